@@ -14,8 +14,8 @@
 //! Four other crates belong to the agent:
 //!
 //! - `agent/checkpoint`: the files that a restarted agent reads, and the ordering of writes and messages.
-//! - `agent/containerizer`: sandboxes, processes and isolators. Does not depend on frameworks or tasks.
-//! - `agent/executors`: the built-in executors, which run tasks that have no custom executor. They are separate
+//! - `agent/containerizer`: sandboxes, processes, isolators and checks. Does not depend on frameworks.
+//! - `agent/executors`: the built-in executors, for task groups and for tasks in Docker containers. They are separate
 //!   processes.
 //! - `agent/supervisor`: the parent process of all containers, which outlives the agent.
 //!
@@ -57,7 +57,8 @@ pub use mesos_containerizer::isolators::{
 pub use mesos_containerizer::launch::{Preparation, unsupported_features};
 pub use mesos_containerizer::linkage;
 pub use mesos_containerizer::{
-    ContainerConfig, Containerizer, Report, ReportKind, ResourceLimits, Stat, Termination, Usage, wait_status,
+    Cause, ContainerConfig, Containerizer, ProgramEnd, Report, ReportKind, ResourceLimits, Stat, TaskConfig,
+    Termination, Usage, wait_status,
 };
 
 pub use self::actor::{Agent, Host, NotRegistered, StartContainerizer};

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use mesos_containerizer::checks::session;
 use mesos_containerizer::launch::launcher::BuiltIn;
 use mesos_containerizer::launch::{Program, launcher};
 use mesos_containerizer::{docker, rootless, terminal};
@@ -21,9 +22,10 @@ pub fn fork_server(batch_worker: Option<BuiltIn>) -> ExitCode {
 fn launch(batch_worker: Option<BuiltIn>) -> ExitCode {
     // The built-in executors are part of this binary. Calling them directly is faster than `exec`.
     launcher::main(|program| {
-        let built_in: [(_, BuiltIn); 2] = [
-            (EXECUTOR_ARGUMENTS, executors::command::main),
+        let built_in: [(_, BuiltIn); 3] = [
+            (EXECUTOR_ARGUMENTS, executors::docker::main),
             (DEFAULT_EXECUTOR_ARGUMENTS, executors::default::main),
+            (session::ARGUMENTS, session::main),
         ];
         let batch_worker = batch_worker.map(|main| (BATCH_WORKER_ARGUMENTS, main));
         let mut all = built_in.into_iter().chain(batch_worker);
@@ -51,9 +53,9 @@ pub fn terminal() -> ExitCode {
     terminal::main()
 }
 
-/// `mesos executor command`: runs the command of a task that has no executor of its own.
+/// `mesos executor command`: runs a command task in a Docker container.
 pub fn command_executor() -> ExitCode {
-    executors::command::main()
+    executors::docker::main()
 }
 
 /// `mesos executor default`: runs task groups.

@@ -156,7 +156,7 @@ fn after_the_grace_period_all_processes_of_a_killed_task_are_killed() {
 }
 
 #[test]
-fn killing_an_executor_kills_all_processes_in_its_container() {
+fn killing_the_init_of_a_container_kills_all_its_processes() {
     let cluster = AgentFixture::start();
     cluster.run(&framework(), shell("t", "env -i setsid sleep 98764.1 & sleep 98764.2"));
     cluster.until_state("t", TaskState::TaskRunning);
@@ -168,7 +168,7 @@ fn killing_an_executor_kills_all_processes_in_its_container() {
     kill(nix::unistd::Pid::from_raw(pid as i32), Signal::SIGKILL).unwrap();
     cluster.until_state("t", TaskState::TaskFailed);
     let history = cluster.history();
-    let reported = "TASK_FAILED REASON_EXECUTOR_TERMINATED: the executor terminated with signal Killed";
+    let reported = "TASK_FAILED REASON_EXECUTOR_TERMINATED: the container terminated with signal Killed";
     assert_eq!(history["t"].last().unwrap(), reported);
     assert!(processes("sleep 98764.").is_empty(), "the end is reported after all processes have ended");
     cluster.stop();

@@ -30,7 +30,7 @@ fn a_killed_task_fails() {
 }
 
 #[test]
-fn a_killed_executor_fails_its_task_and_leaves_no_process() {
+fn a_killed_init_fails_its_task_and_leaves_no_process() {
     let cluster = Cluster::start();
     let command = unique_sleep();
     // Without `exec`, the parent would be the shell.
@@ -144,8 +144,8 @@ fn ctrl_c_stops_pi_and_leaves_no_process() {
         };
         processes_with("pi-executor")
             .into_iter()
-            // The container's init process is between them.
-            .filter(|executor| parent_of(*executor).and_then(parent_of) == Some(pi.pid()))
+            // The container's init and the supervisor are between them.
+            .filter(|executor| parent_of(*executor).and_then(parent_of).and_then(parent_of) == Some(pi.pid()))
             .collect()
     };
     let mut seen = Vec::new();

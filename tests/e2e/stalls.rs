@@ -63,7 +63,13 @@ fn stall(victim: Victim) {
     // Without checkpointing and without a failover timeout.
     let framework = Framework::plain(port);
     framework.launch("short", &wait_for("during"));
-    framework.launch_with("command", &wait_for("after"), |task| *task = checked(task.clone()));
+    framework.launch_with("command", &wait_for("after"), move |task| {
+        *task = checked(task.clone());
+        // The agent checks a command task, and rightly finds a frozen one unhealthy.
+        if let (Victim::Executors, Some(check)) = (victim, &mut task.health_check) {
+            check.consecutive_failures = Some(3);
+        }
+    });
     framework.until("short", "TASK_RUNNING");
     framework.until_it("command", "is healthy", |status| status.healthy == Some(true));
     framework.launch_group(vec![checked(task("member", &wait_for("after")))]);

@@ -1,5 +1,5 @@
-//! The host of a simulated agent. Its containers are executors that use the real driver and whose tasks only
-//! sleep. The containers and the disk outlive the agent.
+//! The host of a simulated agent. Its containers are command tasks that only sleep, and executors that use the real driver.
+//! The containers and the disk outlive the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,9 +8,13 @@ use std::time::Duration;
 use libprocess::sim::{SimNode, Simulation};
 use libprocess::{Context, Deferred, Future, Id, Pid, Process, Upid};
 use mesos_agent::{
-    ContainerConfig, Containerizer, Host, Machine, Report, ReportKind, ResourceLimits, Termination, Usage,
+    Cause, ContainerConfig, Containerizer, Host, Machine, ProgramEnd, Report, ReportKind, ResourceLimits,
+    TaskConfig, Termination, Usage,
 };
-use mesos_api::v1::{ContainerId, Resource, TaskId, TaskInfo, TaskState, TaskStatus, task_status};
+use mesos_api::v1::{
+    ContainerId, ContainerInfo, Resource, TaskId, TaskInfo, TaskState, TaskStatus, container_info,
+    task_status,
+};
 use mesos_driver::{Executor, ExecutorCalls, ExecutorEnvironment, ExecutorProcess};
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
@@ -35,6 +39,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The consecutive failed checks after which an executor kills its task.
 const CHECK_FAILURES_MAX: usize = 3;
 const ACKNOWLEDGEMENT_CHECKS_MAX: usize = 600;
+
+/// Makes an agent run each command task through an executor process, as it does for Docker containers.
+pub fn use_executors(flags: &mut mesos_agent::Flags) {
+    let docker = ContainerInfo { r#type: container_info::Type::Docker.into(), ..Default::default() };
+    flags.containers.default_container_info = Some(docker);
+}
 
 /// The tasks of an agent.
 #[derive(Default)]
@@ -120,18 +130,19 @@ impl Computer {
         self.n_boots += 1;
     }
 
-    /// Crashes a random executor without a terminal update.
+    /// Kills a random container without a terminal update.
     pub fn crash_executor(&self) {
         self.containers.call(|containers, ctx| {
-            let nth = ctx.rng().random_range(0..containers.running.len().max(1));
-            if let Some((executor, _)) = containers.running.values().nth(nth) {
-                ctx.terminate(executor);
+            let all: Vec<_> = containers.running.keys().chain(containers.commands.keys()).cloned().collect();
+            if let Some(id) = all.get(ctx.rng().random_range(0..all.len().max(1))) {
+                containers.destroy(id, ctx);
             }
         });
     }
 
     pub fn n_containers(&self, sim: &mut Simulation) -> usize {
-        sim.with(&self.containers, |containers| containers.running.len()).expect("it runs")
+        sim.with(&self.containers, |containers| containers.running.len() + containers.commands.len())
+            .expect("it runs")
     }
 
     /// Returns the `Host` for the next agent process.
@@ -143,6 +154,7 @@ impl Computer {
             disk: self.disk.clone(),
             containerizer: Box::new(move |ctx| {
                 let agent_side = ctx.spawn(Id::prefix("containerizer"), AgentSide)?;
+                containers.call(|containers, _| containers.n_agents += 1);
                 Ok(Arc::new(Simulated { agent_side, containers, countdown }))
             }),
             lock: None,
@@ -169,6 +181,12 @@ impl Simulated {
     }
 }
 
+impl Drop for Simulated {
+    fn drop(&mut self) {
+        self.containers.call(Containers::disconnected);
+    }
+}
+
 impl Containerizer for Simulated {
     fn upid(&self) -> &Upid {
         self.agent_side.upid()
@@ -176,6 +194,21 @@ impl Containerizer for Simulated {
 
     fn launch(&self, config: ContainerConfig, report: Deferred<Report>) {
         self.call(move |containers, ctx| containers.launch(config, report, ctx));
+    }
+
+    fn start(&self, container: &ContainerId) {
+        let id = container.clone();
+        self.call(move |containers, ctx| containers.start_command(id, ctx));
+    }
+
+    fn stop(&self, container: &ContainerId, _: Duration) {
+        let id = container.clone();
+        self.call(move |containers, _| containers.exit(&id, 15, Some(Cause::Requested)));
+    }
+
+    fn acknowledge(&self, container: &ContainerId) {
+        let id = container.clone();
+        self.call(move |containers, _| drop(containers.exits.remove(&id)));
     }
 
     fn recover(&self, config: ContainerConfig, report: Deferred<Report>) {
@@ -200,29 +233,50 @@ impl Containerizer for Simulated {
 
     fn destroy(&self, container: &ContainerId) {
         let id = container.clone();
-        self.call(move |containers, ctx| {
-            if let Some((executor, _)) = containers.running.get(&id) {
-                ctx.terminate(executor);
-            }
-        });
+        self.call(move |containers, ctx| containers.destroy(&id, ctx));
     }
 }
 
 struct Containers {
     /// Each container's executor, and the callback that reports its termination to the agent.
     running: BTreeMap<ContainerId, (Upid, Deferred<Report>)>,
+    commands: BTreeMap<ContainerId, Command>,
+    /// The unacknowledged terminations of command tasks.
+    exits: BTreeMap<ContainerId, Termination>,
+    /// How many agents have connected.
+    n_agents: u64,
     tasks: Arc<Mutex<Tasks>>,
+}
+
+/// The container of a command task.
+struct Command {
+    config: Arc<TaskConfig>,
+    is_started: bool,
+    report: Deferred<Report>,
 }
 
 impl Process for Containers {}
 
 impl Containers {
     fn start(sim: &mut Simulation, node: SimNode, tasks: &Arc<Mutex<Tasks>>) -> Pid<Containers> {
-        let containers = Containers { running: BTreeMap::new(), tasks: tasks.clone() };
+        let containers = Containers {
+            running: BTreeMap::new(),
+            commands: BTreeMap::new(),
+            exits: BTreeMap::new(),
+            n_agents: 0,
+            tasks: tasks.clone(),
+        };
         sim.spawn(node, "containers", containers).expect("a process")
     }
 
     fn launch(&mut self, config: ContainerConfig, report: Deferred<Report>, ctx: &mut Context<Self>) {
+        if let Some(task) = config.task {
+            for kind in [ReportKind::Forked { pid: 1, networks: Vec::new() }, ReportKind::Ready] {
+                report.call(Report { container_id: config.id.clone(), kind });
+            }
+            self.commands.insert(config.id, Command { config: task, is_started: false, report });
+            return;
+        }
         let environment = ExecutorEnvironment::read(|name| config.environment.get(name).cloned());
         let (environment, tasks) = (environment.expect("an executor has one"), self.tasks.clone());
         if mesos_batch::queue::is_worker(environment.executor_id.as_str()) {
@@ -256,18 +310,114 @@ impl Containers {
     }
 
     fn recover(&mut self, container_id: ContainerId, report: Deferred<Report>) {
-        let kind = match self.running.get_mut(&container_id) {
-            Some((_, listener)) => {
-                *listener = report.clone();
-                ReportKind::Forked { pid: 1, networks: Vec::new() }
-            }
-            None => ReportKind::Terminated(Termination::default()),
+        let forked = ReportKind::Forked { pid: 1, networks: Vec::new() };
+        let kind = if let Some((_, listener)) = self.running.get_mut(&container_id) {
+            *listener = report.clone();
+            forked
+        } else if let Some(command) = self.commands.get_mut(&container_id) {
+            command.report = report.clone();
+            report.call(Report { container_id: container_id.clone(), kind: forked });
+            ReportKind::Running(Box::default())
+        } else {
+            ReportKind::Terminated(self.exits.get(&container_id).cloned().unwrap_or_default())
         };
         report.call(Report { container_id, kind });
     }
+
+    fn destroy(&mut self, id: &ContainerId, ctx: &mut Context<Self>) {
+        if let Some((executor, _)) = self.running.get(id) {
+            ctx.terminate(executor);
+        }
+        self.terminate(id, Termination { status: Some(9), ..Default::default() });
+    }
+
+    /// Does what the supervisor does when its agent has gone.
+    fn disconnected(&mut self, ctx: &mut Context<Self>) {
+        let all: Vec<_> =
+            self.commands.iter().map(|(id, it)| (id.clone(), it.is_started, it.config.lease)).collect();
+        for (id, is_started, lease) in all {
+            if !is_started {
+                let (state, reason) =
+                    (Some(TaskState::TaskDropped), Some(task_status::Reason::AgentRestarted));
+                self.terminate(&id, Termination { state, reason, ..Default::default() });
+            } else if lease.is_zero() {
+                self.exit(&id, 15, Some(Cause::Lease));
+            } else {
+                let n_agents = self.n_agents;
+                ctx.delay(lease, move |containers, _| {
+                    if containers.n_agents == n_agents {
+                        containers.exit(&id, 15, Some(Cause::Lease));
+                    }
+                });
+            }
+        }
+    }
+
+    fn start_command(&mut self, id: ContainerId, ctx: &mut Context<Self>) {
+        let Some(command) = self.commands.get_mut(&id) else { return };
+        command.is_started = true;
+        command.report.call(Report { container_id: id.clone(), kind: ReportKind::Running(Box::default()) });
+        let (task, mut tasks) = (&command.config.info, self.tasks.lock());
+        tasks.start(task);
+        let life = Duration::from_millis(ctx.rng().random_range(500..15_000));
+        let mut exit_after = |delay, status, cause| {
+            let id = id.clone();
+            ctx.delay(delay, move |containers, _| containers.exit(&id, status, cause));
+        };
+        let line = task.command.as_ref().map_or("", |it| it.value());
+        if line.starts_with(CRASHES) {
+            exit_after(Duration::from_secs(1), 1 << 8, None);
+        }
+        if !tasks.run_forever && !line.starts_with(SERVES) {
+            exit_after(life, 0, None);
+        }
+        if line.starts_with(HANGS) {
+            exit_after(CHECK_GRACE, 15, Some(Cause::Requested));
+        } else if task.health_check.is_some() {
+            ctx.delay(CHECK_INTERVAL, move |containers, ctx| containers.check(id, None, ctx));
+        }
+    }
+
+    /// Runs the health check. `n_failures` counts the consecutive failures, and is `None` before the first check.
+    fn check(&mut self, id: ContainerId, n_failures: Option<usize>, ctx: &mut Context<Self>) {
+        let Some(command) = self.commands.get(&id) else { return };
+        let task_id = &command.config.info.task_id;
+        let fails =
+            self.tasks.lock().failing_checks.get_mut(task_id).filter(|n| **n > 0).map(|n| *n -= 1).is_some();
+        let n_now = if fails { n_failures.unwrap_or(0) + 1 } else { 0 };
+        let mut is_heard = true;
+        if fails || n_failures != Some(0) {
+            let status = Box::new(TaskStatus {
+                reason: Some(task_status::Reason::TaskHealthCheckStatusUpdated as i32),
+                healthy: Some(!fails),
+                ..TaskStatus::default()
+            });
+            let kind = ReportKind::Checked { status, must_be_killed: n_now >= CHECK_FAILURES_MAX };
+            is_heard = command.report.call(Report { container_id: id.clone(), kind });
+        }
+        // The next agent checks again.
+        let n_failures = if is_heard { Some(n_now) } else { None };
+        ctx.delay(CHECK_INTERVAL, move |containers, ctx| containers.check(id, n_failures, ctx));
+    }
+
+    fn exit(&mut self, id: &ContainerId, status: i32, cause: Option<Cause>) {
+        let Some(command) = self.commands.get(id) else { return };
+        if cause == Some(Cause::Lease) {
+            self.tasks.lock().ended_early.push(command.config.info.task_id.clone());
+        }
+        let program = command.is_started.then_some(ProgramEnd::Exited { cause, hint: None });
+        self.terminate(id, Termination { status: Some(status), program, ..Default::default() });
+    }
+
+    fn terminate(&mut self, id: &ContainerId, termination: Termination) {
+        let Some(command) = self.commands.remove(id) else { return };
+        self.tasks.lock().stop(&command.config.info.task_id);
+        self.exits.insert(id.clone(), termination.clone());
+        command.report.call(Report { container_id: id.clone(), kind: ReportKind::Terminated(termination) });
+    }
 }
 
-/// Runs one task, which finishes after `life`.
+/// The executor of a task in a Docker container. Runs one task, which finishes after `life`.
 struct Sleeper {
     life: Duration,
     task: Option<TaskId>,

@@ -71,6 +71,9 @@ impl StallFixture {
         let mut flags = mesos_agent::Flags::new(list.clone(), "/agent");
         flags.hostname = Some("host".to_owned());
         flags.resources = Some(containers::RESOURCES.to_owned());
+        if seed % 2 == 1 {
+            containers::use_executors(&mut flags);
+        }
         let prepared = mesos_agent::prepare(sim.address(agent), flags, computer.host()).unwrap();
         sim.spawn(agent, "slave(1)", prepared.agent).unwrap();
         let info = FrameworkInfo { user: "root".into(), name: "stalls".into(), ..Default::default() };

@@ -247,6 +247,9 @@ impl SimulatedCluster {
         flags.hostname = Some(format!("host-{n}"));
         flags.resources = Some(containers::RESOURCES.to_owned());
         flags.registration_backoff_factor = Duration::from_millis(250).into();
+        if n % 2 == 1 {
+            containers::use_executors(&mut flags);
+        }
         let prepared =
             mesos_agent::prepare(self.sim.address(it.node), flags, it.computer.host()).expect("good flags");
         it.failure = prepared.failure;

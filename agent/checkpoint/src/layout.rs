@@ -299,7 +299,7 @@ impl Layout {
         self.run_meta(path, container).join("pids").join("libprocess.pid")
     }
 
-    /// A file that exists once the executor has subscribed over HTTP.
+    /// A file that exists once the executor has subscribed over HTTP, or a command task without an executor may have started.
     pub fn http_marker(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         self.run_meta(path, container).join("pids").join("http.marker")
     }

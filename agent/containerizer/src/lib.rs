@@ -1,11 +1,12 @@
 //! The containerizer: launches, isolates and destroys containers. Each container has a sandbox and a set of
 //! processes that are destroyed together.
 //!
-//! This crate does not depend on frameworks or tasks.
+//! This crate does not depend on frameworks. Of a task, it knows the command and the checks.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test waits with a deadline"))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
 
+pub mod checks;
 mod compression;
 mod container;
 mod containerizer;
@@ -36,6 +37,7 @@ pub mod wait_status;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use libprocess::{Deferred, Future, Upid};
 use mesos_api::process_options::ProcessOptions;
@@ -44,10 +46,11 @@ use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
     CommandInfo, ContainerId, ContainerInfo, ContainerStatus, NetworkInfo, Resource, ResourceStatistics,
-    TaskState,
+    TaskInfo, TaskState, TaskStatus,
 };
 use mesos_checkpoint::Layout;
 pub use mesos_process_tree::Stat;
+pub use mesos_supervisor::Cause;
 use nix::sys::signal::Signal;
 
 pub use self::containerizer::MesosContainerizer;
@@ -69,6 +72,13 @@ pub trait Containerizer: Send + Sync + 'static {
     /// Launches a container. `report` is called when its first process has started and when the container has
     /// terminated.
     fn launch(&self, config: ContainerConfig, report: Deferred<Report>);
+
+    /// Executes the command of a container that has reported [`ReportKind::Ready`].
+    fn start(&self, container: &ContainerId);
+
+    /// Asks a command task to exit, and kills it after `grace`, even if the agent is down by then. A later call can only
+    /// shorten the grace period.
+    fn stop(&self, container: &ContainerId, grace: Duration);
 
     /// Returns whether a container without an image can run the host's programs.
     fn runs_processes(&self) -> bool {
@@ -171,6 +181,8 @@ pub struct ContainerConfig {
     /// The framework and the tasks for which an executor's container is launched, for custom isolators. `None` for other
     /// containers, and for a recovered one.
     pub launched_for: Option<Arc<(mesos_api::v1::FrameworkInfo, Vec<mesos_api::v1::TaskInfo>)>>,
+    /// Set if `command` is that of a task, which runs without an executor.
+    pub task: Option<Arc<TaskConfig>>,
     /// The requirements beyond a sandbox, such as an image.
     pub container: Option<ContainerInfo>,
     /// The environment of the command. A session also inherits its parent container's.
@@ -224,6 +236,21 @@ impl ContainerConfig {
     }
 }
 
+/// What the container of a command task does in place of an executor.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct TaskConfig {
+    /// For the task's checks and `max_completion_time`. Empty in a recovered container, whose launch record has the checks.
+    pub info: TaskInfo,
+    /// See [`TaskChecks::new`](checks::TaskChecks::new).
+    pub reports_details: bool,
+    /// How long the task keeps running without an agent.
+    pub lease: Duration,
+    /// The grace period after that.
+    pub grace: Duration,
+    /// In a recovered container, the task's last status, which is empty if it has none.
+    pub last_status: Option<TaskStatus>,
+}
+
 /// The upper limits of a container, where they differ from its resource requests. A limit may be infinite.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ResourceLimits {
@@ -273,6 +300,18 @@ pub enum ReportKind {
         /// The container's own networks. Empty on the host network.
         networks: Vec<NetworkInfo>,
     },
+    /// A command task's files are fetched, and it waits for [`Containerizer::start`].
+    Ready,
+    /// A command task's program has been executed. Also sent after recovery, and before the termination of a program that
+    /// has exited at once. The status has only labels and the results of checks.
+    Running(Box<TaskStatus>),
+    /// A check of a command task has a result to report.
+    Checked {
+        /// Has only a reason, a message and the results of checks.
+        status: Box<TaskStatus>,
+        /// Whether the task has failed too many health checks.
+        must_be_killed: bool,
+    },
     /// The container has terminated and all of its processes have exited.
     Terminated(Termination),
 }
@@ -291,6 +330,22 @@ pub struct Termination {
     pub message: String,
     /// The resources whose limits the container exceeded.
     pub limited_resources: Vec<Resource>,
+    /// Set if the container ended with its program. `None` if it could not be set up, or was destroyed.
+    pub program: Option<ProgramEnd>,
+}
+
+/// How a container's program ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ProgramEnd {
+    /// execve(2) failed, with this message.
+    NotExecuted(String),
+    /// It exited with [`Termination::status`].
+    Exited {
+        /// Why it was asked to, if it was.
+        cause: Option<Cause>,
+        /// A likely cause of a failure, such as the wrong user for its image.
+        hint: Option<String>,
+    },
 }
 
 /// The current usage and status of a container.

@@ -86,7 +86,7 @@ pub fn kill_strays(layout: &Layout, in_image: &Path, sandboxes: &[PathBuf]) -> u
             tracing::error!(?left, "processes without a supervisor survived SIGKILL");
             return killed.len();
         }
-        killed.extend(left.into_iter().flat_map(mesos_process_tree::kill_any_tree));
+        killed.extend(left.into_iter().flat_map(mesos_process_tree::kill_tree));
         std::thread::sleep(PAUSE);
     }
 }

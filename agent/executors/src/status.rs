@@ -3,8 +3,9 @@
 use mesos_api::try_eprintln;
 use mesos_api::v1::framework_info::capability;
 use mesos_api::v1::task_status::Reason;
-use mesos_api::v1::{FrameworkInfo, TaskId, TaskState, TaskStatus};
-use mesos_driver::{Executor, ExecutorCalls};
+use mesos_api::v1::{FrameworkInfo, TaskId, TaskInfo, TaskState, TaskStatus};
+use mesos_containerizer::environment::variables;
+use mesos_driver::{Executor, ExecutorCalls, HEALTH_DETAILS_VARIABLE};
 
 /// A status of a task. [`send`] adds the ids and the time.
 pub(super) fn status(
@@ -30,6 +31,12 @@ pub(super) fn send<E: Executor>(status: TaskStatus, calls: &mut ExecutorCalls<'_
 }
 
 /// Whether the framework has the `TASK_KILLING_STATE` capability.
-pub(super) fn supports_killing(framework: &FrameworkInfo) -> bool {
+pub fn supports_killing(framework: &FrameworkInfo) -> bool {
     framework.capabilities.iter().any(|it| it.r#type == Some(capability::Type::TaskKillingState as i32))
+}
+
+/// Whether the task sets [`HEALTH_DETAILS_VARIABLE`].
+pub fn reports_health_details(task: &TaskInfo) -> bool {
+    let mut environment = task.command.iter().flat_map(|it| &it.environment).flat_map(variables);
+    environment.any(|it| it == (HEALTH_DETAILS_VARIABLE, "1"))
 }

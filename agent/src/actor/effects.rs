@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Future};
 use mesos_api::internal::{ExitedExecutorMessage, ReconnectExecutorMessage};
-use mesos_api::v1::ContainerId;
+use mesos_api::v1::task_status::Source;
+use mesos_api::v1::{ContainerId, TaskState};
 use mesos_checkpoint::journal;
 use mesos_containerizer::{Containerizer, Report, ReportKind};
 
@@ -88,12 +89,16 @@ impl Agent {
                 let agent = ctx.pid();
                 self.after_updates(move || agent.call(|_, ctx| drop(detached(ctx, tell))), ctx);
             }
+            Effect::Stop { container_id, grace } => helpers.containerizer.stop(&container_id, grace),
             Effect::Destroy { container_id } => helpers.containerizer.destroy(&container_id),
             Effect::AcknowledgeExit { container_id } => helpers.containerizer.acknowledge(&container_id),
             Effect::ExecutorNotification(tell) => self.notify_executor(*tell, ctx),
             Effect::Store { update, file, then } => {
                 if let Some(counter) = metrics::terminal_counter(&update) {
                     ctx.metrics().counter(counter).inc();
+                }
+                if then.is_none() && update.status.source() == Source::Executor {
+                    self.count("valid_status_updates", ctx);
                 }
                 let stored = ctx
                     .dispatch(&helpers.updates, move |manager, ctx| manager.update(*update, file, ctx))
@@ -152,6 +157,11 @@ impl Agent {
             ExecutorAddress::Stream { container_id } => {
                 self.stream_event(&container_id, &to_executor::event_of(tell.event));
             }
+            ExecutorAddress::Container(container_id) => {
+                if let (ExecutorEvent::Launch { .. }, Some(helpers)) = (&tell.event, &self.helpers) {
+                    helpers.containerizer.start(&container_id);
+                }
+            }
         }
     }
 
@@ -193,6 +203,14 @@ impl Agent {
                 self.report_pull(&container_id, None, ctx);
             }
             ReportKind::Forked { pid, networks } => self.workload.forked(&container_id, pid, networks),
+            ReportKind::Ready => self.act(ctx, |workload| workload.command_ready(&container_id)),
+            ReportKind::Running(status) => {
+                self.health.launch_succeeded();
+                self.act(ctx, |workload| workload.command_running(&container_id, *status));
+            }
+            ReportKind::Checked { status, must_be_killed } => {
+                self.act(ctx, |workload| workload.command_checked(&container_id, *status, must_be_killed));
+            }
             ReportKind::Terminated(termination) => {
                 ctx.metrics().counter("slave/executors_terminated").inc();
                 self.streams.close(&container_id);
@@ -204,7 +222,13 @@ impl Agent {
                 if termination.reason == Some(mesos_api::v1::task_status::Reason::ContainerLaunchFailed) {
                     ctx.metrics().counter("slave/container_launch_errors").inc();
                 }
-                if self.workload.executor_of(&container_id).is_some_and(|executor| !executor.was_sent) {
+                let is_staging = self
+                    .workload
+                    .command_in(&container_id)
+                    .is_some_and(|it| it.state() == TaskState::TaskStaging);
+                if is_staging && termination.program.is_none()
+                    || self.workload.executor_of(&container_id).is_some_and(|executor| !executor.was_sent)
+                {
                     self.health.launch_failed();
                 }
                 if termination.status.is_none() {

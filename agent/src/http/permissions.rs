@@ -107,7 +107,7 @@ pub(super) fn is_own(agent: &Agent, own: &str, call: &Call) -> bool {
     // A token outlives its executor, and a standalone container would run as the agent's user.
     let Some(executor) = agent.workload.executor_of(&ContainerId::from(own)) else { return false };
     let is_standalone = call.launch_container.as_ref().is_some_and(|it| it.container_id.parent.is_none());
-    // The command executor makes no calls, but its task has its credentials. A nested container or its fetcher would let
+    // A command task has the credentials of an executor. A nested container or its fetcher would let
     // that task out of its image.
     let is_confined =
         executor.for_command_task && mesos_auth::admission::has_image(executor.info.container.as_ref());

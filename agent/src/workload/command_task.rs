@@ -1,20 +1,18 @@
 //! Generates the `ExecutorInfo` for a command task, which has no executor of its own.
 
 use std::path::Path;
-use std::time::Duration;
 
 use mesos_api::v1::{CommandInfo, DurationInfo, ExecutorId, ExecutorInfo, Resource, TaskInfo, value};
+use mesos_executors::kill::SHUTDOWN_SLACK;
 
-/// CPUs added for the command executor, on top of the task's resources.
+/// CPUs added on top of the task's resources, as in Apache Mesos. The container's init and its checks use them.
 const OVERHEAD_CPUS: f64 = 0.1;
-/// Memory added for the command executor, in megabytes.
+/// Memory added likewise, in megabytes.
 const OVERHEAD_MEM_MB: f64 = 32.0;
-/// Time added to the task's grace period so that the executor can send the terminal update.
-const SHUTDOWN_SLACK: Duration = Duration::from_secs(2);
 /// How many characters of the command the executor's name shows.
 const NAME_COMMAND_CHARS: usize = 15;
 
-/// The arguments of the `mesos` command that start the command executor.
+/// The arguments of the `mesos` command that start the command executor. Only a Docker container needs that process.
 pub(crate) const EXECUTOR_ARGUMENTS: [&str; 2] = ["executor", "command"];
 
 /// Returns the command executor for `task`, run by `launcher`, or `None` if the task has its own executor.

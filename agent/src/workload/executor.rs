@@ -86,6 +86,11 @@ impl Executor {
             || super::launch::is_batch_worker(&self.info)
     }
 
+    /// Returns whether the agent itself runs this executor's task, which has been sent. See `commands.rs`.
+    pub(crate) fn has_no_process(&self) -> bool {
+        matches!(self.address, Some(ExecutorAddress::Container(_)))
+    }
+
     pub(crate) fn id(&self) -> &ExecutorId {
         &self.info.executor_id
     }

@@ -215,10 +215,10 @@ impl Workload {
         executor_id: &ExecutorId,
     ) -> Result<&Executor, ExecutorCallError> {
         let executor = self.caller(framework_id, executor_id)?;
+        let not_subscribed = || ExecutorCallError::NotSubscribed(executor_id.to_string());
         match executor.state {
-            ExecutorState::Registering | ExecutorState::Recovering => {
-                Err(ExecutorCallError::NotSubscribed(executor_id.to_string()))
-            }
+            ExecutorState::Registering | ExecutorState::Recovering => Err(not_subscribed()),
+            _ if executor.for_command_task => Err(not_subscribed()),
             _ => Ok(executor),
         }
     }
@@ -233,7 +233,9 @@ impl Workload {
         updates: Vec<StatusUpdate>,
     ) -> Result<Subscription, ExecutorCallError> {
         let executor = self.caller(framework_id, executor_id)?;
+        // A command task has the credentials of its executor, and must not take its place.
         let ending = self.terminating
+            || executor.for_command_task
             || matches!(executor.state, ExecutorState::Terminating | ExecutorState::Terminated)
             || self.frameworks.get(framework_id).is_some_and(|f| f.state == FrameworkState::Terminating);
         if ending {

@@ -64,6 +64,9 @@ impl Workload {
             return;
         }
         match state {
+            ExecutorState::Running if executor.has_no_process() => {
+                self.kill_command(&container_id, kill_policy)
+            }
             ExecutorState::Running => {
                 let kill = ExecutorEvent::Kill { task_id: task_id.clone(), kill_policy };
                 self.effects.extend(
@@ -115,7 +118,11 @@ impl Workload {
         let container_id = container_id.clone();
         let (tell, delay) =
             (executor.notification(ExecutorEvent::Shutdown), executor.shutdown_grace(default));
-        self.effects.extend(tell.map(|tell| Effect::ExecutorNotification(Box::new(tell))));
+        if executor.has_no_process() {
+            self.shut_down_command(&container_id);
+        } else {
+            self.effects.extend(tell.map(|tell| Effect::ExecutorNotification(Box::new(tell))));
+        }
         self.effects.push(if has_time {
             Effect::After { delay, container_id, timeout: Timeout::Shutdown }
         } else {
@@ -218,11 +225,12 @@ impl Workload {
         self.effects.push(Effect::Destroy { container_id: container_id.clone() });
     }
 
-    /// Destroys the container of an executor that did not register in time.
+    /// Destroys the container of an executor that did not register in time, or of a command that did not start.
     pub(crate) fn registration_timeout(&mut self, container_id: &ContainerId) {
         let waited = self.settings.flags.executor_registration_timeout.to_string();
+        let is_setting_up = self.command_state(container_id) == Some(TaskState::TaskStaging);
         let Some(executor) = self.executor_mut(container_id) else { return };
-        if executor.state != ExecutorState::Registering {
+        if executor.state != if is_setting_up { ExecutorState::Running } else { ExecutorState::Registering } {
             return;
         }
         warn!(%container_id, waited, "an executor did not register in time");

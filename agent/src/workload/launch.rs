@@ -21,7 +21,7 @@ use super::executor::limits;
 use super::framework::dropped;
 use super::{
     Effect, Executor, ExecutorEvent, ExecutorState, Framework, FrameworkState, Record, Timeout, Workload,
-    command_task, environment,
+    command_task, commands, environment,
 };
 
 /// The arguments of the `mesos` command that start the default executor, which runs task groups.
@@ -223,7 +223,12 @@ impl Workload {
         let layout = &self.settings.layout;
         let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: &info.executor_id };
         let sandbox = layout.sandbox(path, &container_id);
-        let command = command_of(info, &self.settings.flags.launcher);
+        let flags = &self.settings.flags;
+        let task = first
+            .first()
+            .filter(|_| for_command_task && commands::needs_no_executor(info.container.as_ref(), flags));
+        let command =
+            task.and_then(|it| it.command.clone()).unwrap_or_else(|| command_of(info, &flags.launcher));
         let user = Executor::user_of(info, &framework.info, self.settings.flags.switch_user);
         let token = self.settings.key.as_ref().map(|key| {
             key.of_executor(framework_id.as_str(), info.executor_id.as_str(), &container_id.value)
@@ -296,6 +301,8 @@ impl Workload {
                 trusts_image_users: false,
             },
         );
+        let task = task.zip(framework.executors.get(&info.executor_id));
+        let task = task.map(|(task, executor)| commands::task_config(task, executor, flags));
         self.containers.insert(container_id.clone(), (framework_id.clone(), info.executor_id.clone()));
         self.unschedule_gc(directories);
         let resources = info.resources.iter().chain(first.iter().flat_map(|task| &task.resources));
@@ -305,6 +312,7 @@ impl Workload {
             id: container_id,
             command,
             launched_for,
+            task,
             container: info.container.clone(),
             environment,
             sandbox,

@@ -6,6 +6,7 @@
 mod admission;
 mod archive;
 mod command_task;
+mod commands;
 mod drain;
 mod environment;
 mod executor;
@@ -66,6 +67,8 @@ pub(crate) enum ExecutorAddress {
     Process(Upid),
     /// The `/api/v1/executor` stream of an HTTP executor, keyed by container.
     Stream { container_id: ContainerId },
+    /// The container of a command task, which has no executor process. See `commands.rs`.
+    Container(ContainerId),
 }
 
 /// An event for an executor.
@@ -148,6 +151,8 @@ pub(crate) enum Effect {
     },
     /// Tell the custom isolators how a task has ended.
     TaskEnded { container_id: ContainerId, status: Box<mesos_api::v1::TaskStatus> },
+    /// Ask a command task to exit, and kill it after the grace period.
+    Stop { container_id: ContainerId, grace: Duration },
     /// Destroy a container. Its termination is reported as usual.
     Destroy { container_id: ContainerId },
     /// Tell the containerizer that no later agent needs the exit status of a container.

@@ -42,11 +42,14 @@ impl Workload {
             return self.terminated(container_id, termination);
         }
         let Some(executor) = framework.executors.get(&executor_id) else { return };
+        let destroy =
+            executor.has_no_process().then(|| Effect::Destroy { container_id: container_id.clone() });
         // Kill tasks that were sent to the executor before the write failed.
         let sent = tasks.iter().filter(|task_id| executor.launched.contains_key(*task_id));
         let kill = |task_id: &TaskId| ExecutorEvent::Kill { task_id: task_id.clone(), kill_policy: None };
         let kills: Vec<_> = sent.filter_map(|task_id| executor.notification(kill(task_id))).collect();
         self.effects.extend(kills.into_iter().map(|tell| Effect::ExecutorNotification(Box::new(tell))));
+        self.effects.extend(destroy);
         for task_id in tasks {
             let (executor_id, reason) = (Some(executor_id.clone()), Some(Reason::GcError));
             let update = self.agent_update(&framework_id, task_id, executor_id, state, reason, &message);

@@ -5,13 +5,14 @@
 //! expires, so that the master learns of all tasks at once.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use libprocess::{Time, Upid};
 use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, ContainerInfo, FrameworkId, TaskId, TaskState};
 use mesos_checkpoint::ExecutorPath;
-use mesos_containerizer::{ContainerConfig, Termination};
+use mesos_containerizer::{ContainerConfig, TaskConfig, Termination};
 use tracing::info;
 
 use super::framework::{dropped, state_or_lost};
@@ -48,7 +49,7 @@ impl Workload {
             self.recover_framework(framework, past.rebooted, &mut updates);
         }
         // The caller schedules the garbage collection, because the delay started before the restart.
-        self.to_remove.extend(past.over.into_iter().map(|(path, _)| std::sync::Arc::from(path)));
+        self.to_remove.extend(past.over.into_iter().map(|(path, _)| Arc::from(path)));
         self.trim_history();
         self.finish_drain();
         updates
@@ -161,6 +162,9 @@ impl Workload {
             (true, false) => None,
         };
         let mut executor = Executor { user: user.clone(), pending_termination, ..as_it_was };
+        if past.for_command_task && past.http {
+            executor.address = Some(ExecutorAddress::Container(container_id.clone()));
+        }
         for past in past.tasks {
             let (task_id, mut task) = (past.task.task_id.clone(), past.task);
             // The master compares this with what it has acknowledged.
@@ -193,7 +197,11 @@ impl Workload {
             ..ContainerConfig::default()
         };
         let nested: Vec<_> = past.nested.into_iter().map(|it| container(&it.id, it.info)).collect();
+        let last_status =
+            executor.launched.values().find_map(|it| it.statuses.last().cloned()).unwrap_or_default();
+        let task = || Arc::new(TaskConfig { last_status: Some(last_status), ..TaskConfig::default() });
         let container = ContainerConfig {
+            task: executor.has_no_process().then(task),
             command: executor.info.command.clone().unwrap_or_default(),
             resources: executor.resources().cloned().collect(),
             ..container(&container_id, executor.info.container.clone())
@@ -230,6 +238,12 @@ impl Workload {
 
     /// Destroys the executors that did not reregister in time.
     pub(crate) fn recovery_timeout(&mut self) {
+        // The supervisor vouches for a command task, however long its isolators take to recover.
+        for executor in self.frameworks.values_mut().flat_map(|it| it.executors.values_mut()) {
+            if executor.state == ExecutorState::Recovering && executor.has_no_process() {
+                executor.state = ExecutorState::Running;
+            }
+        }
         let waited = &self.settings.flags.executor_reregistration_timeout;
         let message = format!("the executor did not reregister within {waited} after the agent restarted");
         self.destroy_all_recovering(Reason::ExecutorReregistrationTimeout, &message);

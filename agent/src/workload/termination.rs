@@ -23,8 +23,9 @@ impl Workload {
     }
 
     /// Handles a container that terminated or failed to launch.
-    pub(crate) fn terminated(&mut self, container_id: &ContainerId, termination: Termination) {
+    pub(crate) fn terminated(&mut self, container_id: &ContainerId, mut termination: Termination) {
         self.apply_early_updates(container_id);
+        self.command_terminated(container_id, &mut termination);
         let Some((framework, executor_id)) = self.framework_mut(container_id) else { return };
         let (framework_id, sends_updates) =
             (framework.id.clone(), framework.state == FrameworkState::Running);

@@ -75,7 +75,7 @@ impl Workload {
             .or_else(|| executor_id.as_ref().and_then(|id| framework.executors.get(id)));
         let is_sender = |it: &&Executor| match &address {
             ExecutorAddress::Stream { container_id } => it.container_id == *container_id,
-            ExecutorAddress::Process(_) => is_at_address(it),
+            ExecutorAddress::Process(_) | ExecutorAddress::Container(_) => is_at_address(it),
         };
         // One framework can run the tasks of several tenants. Apache Mesos forwards an update for any task ID, and frameworks
         // for a single tenant rely on that.

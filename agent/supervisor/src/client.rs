@@ -189,6 +189,12 @@ impl Client {
         self.shared.lock().send(&Request::Signal(name.to_owned(), delivery));
     }
 
+    /// Asks the program of a container with [`Spec::deadlines`] to exit, and kills the container after `grace`, even if
+    /// the agent is down by then. A later call can only shorten the grace period.
+    pub fn stop(&self, name: &str, grace: Duration) {
+        self.shared.lock().send(&Request::Stop(name.to_owned(), grace));
+    }
+
     /// Kills all processes of a container and of its nested containers.
     pub fn kill(&self, name: &str) {
         self.shared.lock().send(&Request::Kill(name.to_owned()));
@@ -362,6 +368,9 @@ impl Shared {
                 drop(mirror);
                 self.exits.notify_all();
                 watched.and_then(|it| it.exited).into_iter().for_each(|call| call(exit.clone()));
+            }
+            Event::NotUpgraded(error) => {
+                tracing::warn!(error, "the supervisor keeps running its old binary until the agent restarts");
             }
             Event::Welcome(_) | Event::Unsupported(_) => {}
         }

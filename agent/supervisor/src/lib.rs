@@ -2,7 +2,7 @@
 //! needs no root and has no network. Its models are containerd's shim and conmon.
 //!
 //! ```text
-//! agent ── Unix socket: create, start, signal, kill, acknowledge ──► supervisor ── parent of ──► container
+//! agent ── Unix socket: create, start, stop, kill, acknowledge ────► supervisor ── parent of ──► container
 //!                                                                        └─ stdout, stderr, and their index
 //! ```
 //!
@@ -17,7 +17,8 @@
 //! 6. The exit of a checkpointed container is kept until an agent acknowledges it.
 //! 7. The supervisor serves one agent at a time. It exits if it has no agent and no running container, and leaves the
 //!    unacknowledged exits in a file for its successor.
-//! 8. For an agent with another binary, the supervisor executes that binary in place, and so remains the parent.
+//! 8. Deadlines hold while the agent is down: the SIGKILL after a grace period, a time limit, and the agent's lease.
+//! 9. For an agent with another binary, the supervisor executes that binary in place, and so remains the parent.
 //!
 //! `table` has the rules as a pure state machine, `server` makes the system calls, and [`Client`] is the agent's end.
 
@@ -35,7 +36,7 @@ mod table;
 
 pub use self::client::{Client, Error, Files, Settings, Watcher};
 pub use self::output::{Capture, Limit, Mark, counter_file, index_file};
-pub use self::protocol::{Delivery, Exit, Refusal, Spec, State, Status, Title};
+pub use self::protocol::{Cause, Deadlines, Delivery, Exit, Refusal, Spec, State, Status, Title};
 pub use self::server::main;
 pub use self::stop::{Stop, WAIT_FOR_ALL};
 

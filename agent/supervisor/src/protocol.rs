@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,8 @@ pub(crate) enum Request {
     Create(Box<Spec>),
     Start(String),
     Signal(String, Delivery),
+    /// With the grace period.
+    Stop(String, Duration),
     Kill(String),
     Acknowledge(String),
 }
@@ -35,6 +38,8 @@ pub(crate) enum Event {
     Welcome(BTreeMap<String, Status>),
     /// Answers `Hello` with the version that the supervisor speaks.
     Unsupported(u32),
+    /// Follows `Welcome` with the reason for which the supervisor has not executed the agent's binary.
+    NotUpgraded(String),
     /// The pid of the container's first process.
     Created(Result<u32, Refusal>),
     Running(String),
@@ -56,6 +61,32 @@ pub struct Spec {
     pub title: Title,
     /// How the output is written to the sandbox. `None` if the agent reads it.
     pub capture: Option<Capture>,
+    /// `None` for a container that stops itself, such as an executor.
+    pub deadlines: Option<Deadlines>,
+}
+
+/// When and how the supervisor stops a container.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Deadlines {
+    /// How the program is asked to exit.
+    pub stop: Stop,
+    /// How long the program may run.
+    pub time_limit: Option<Duration>,
+    /// How long the container keeps running without an agent.
+    pub lease: Duration,
+    /// The grace period after the lease has expired.
+    pub grace: Duration,
+}
+
+/// Why a container was asked to exit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// An agent called [`Client::stop`](crate::Client::stop).
+    Requested,
+    /// See [`Deadlines::time_limit`].
+    TimeLimit,
+    /// See [`Deadlines::lease`].
+    Lease,
 }
 
 /// The command line `mesos containerizer VERB ID`, and the environment `MESOS_DIRECTORY=SANDBOX`.
@@ -141,6 +172,8 @@ pub struct Exit {
     pub status: i32,
     /// See [`State::was_started`].
     pub was_started: bool,
-    /// The launcher's error, if it could not set up the container.
+    /// The first reason for which it was asked to exit, if any.
+    pub cause: Option<Cause>,
+    /// Set if the status is not the program's: the launcher's error, or empty if the first process itself was killed.
     pub failure: Option<String>,
 }

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use mesos_process_tree::{descendants, signal, signal_by_number};
+use mesos_process_tree::{children, descendants, signal, signal_by_number};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
-/// Tells a container's init to wait for the processes that outlive the program. Executors ignore this signal by default.
+/// Tells a container's init to wait for the processes that outlive the program.
 pub const WAIT_FOR_ALL: Signal = Signal::SIGURG;
 
 /// How a container's program is asked to exit.
@@ -28,18 +28,19 @@ impl Default for Stop {
 }
 
 impl Stop {
-    /// Sends the signal. `launcher` is the executor or the container's first process, which has started the program.
-    pub fn request(self, launcher: u32) {
-        let [own, of_children] =
-            ["pid", "pid_for_children"].map(|kind| fs::read_link(format!("/proc/{launcher}/ns/{kind}")).ok());
-        // A launcher outside the container's PID namespace has a second launcher as its only child.
-        let mut processes = descendants(launcher).into_iter();
-        let init = if own == of_children { Some(launcher) } else { processes.next() };
-        if let (Stop::Shell(_), Some(init)) = (self, init) {
+    /// Sends the signal. `first` is the container's first process.
+    pub(crate) fn request(self, first: u32) {
+        let namespace = |pid: u32, kind: &str| fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok();
+        // With a PID namespace, the first process and the helpers of a rootless network are outside.
+        let inner = namespace(first, "pid_for_children");
+        let mut candidates = std::iter::once(first).chain(children(first));
+        let Some(init) = candidates.find(|pid| namespace(*pid, "pid") == inner) else { return };
+        if let Stop::Shell(_) = self {
             signal(init, WAIT_FOR_ALL);
         }
+        let processes = descendants(init).into_iter();
         match self {
-            // The program is the oldest child.
+            // The program is init's oldest child.
             Stop::Main(number) => processes.take(1).for_each(|pid| signal_by_number(pid, number)),
             Stop::All(number) | Stop::Shell(number) => {
                 processes.for_each(|pid| signal_by_number(pid, number))

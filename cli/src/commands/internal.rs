@@ -29,7 +29,7 @@ pub(crate) fn terminal() -> ExitCode {
     mesos_agent::programs::terminal()
 }
 
-/// `mesos executor command`: the executor for tasks without a custom executor.
+/// `mesos executor command`: the executor for command tasks in Docker containers.
 pub(crate) fn command_executor() -> ExitCode {
     mesos_agent::programs::command_executor()
 }

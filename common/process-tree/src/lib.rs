@@ -150,60 +150,50 @@ pub fn signal(pid: u32, signal: Signal) {
     let _ = kill(Pid::from_raw(pid as i32), signal);
 }
 
-/// Whether any descendant of `pid` has yet to exit.
-pub fn has_live_descendants(pid: u32) -> bool {
-    descendants(pid).into_iter().filter_map(Stat::of).any(|it| it.state != 'Z' || it.threads > 1)
-}
-
 /// Sends a signal, which may be a real-time signal. Ignores a process that has exited.
 pub fn signal_by_number(pid: u32, number: i32) {
     // SAFETY: kill(2) touches no memory.
     unsafe { nix::libc::kill(pid.cast_signed(), number) };
 }
 
-/// Kills `top`, a child of this process, and all its descendants. First stops them with SIGSTOP, parents
-/// before children, until no new ones appear, because a stopped process cannot fork.
-///
-/// A child keeps its pid until it is reaped. If `top` is no longer a child, the pid may have been reused, and
-/// nothing is killed.
-pub fn kill_tree(top: u32) {
-    if Stat::of(top).is_none_or(|stat| stat.parent != std::process::id()) {
-        return;
-    }
-    kill_any_tree(top);
-}
+/// The most scans of a process tree. Its processes can resume each other, and so keep forking for ever.
+const SCANS_MAX: usize = 8;
 
-/// Kills any process and all its descendants, and returns their pids.
-pub fn kill_any_tree(top: u32) -> BTreeSet<u32> {
+/// Kills a process and its descendants, and returns their pids. Descendants that resist [`stop_descendants`] may survive as
+/// orphans of the nearest subreaper.
+pub fn kill_tree(top: u32) -> BTreeSet<u32> {
     signal(top, Signal::SIGSTOP);
-    kill_all(top, BTreeSet::from([top]))
+    let mut stopped = stop_descendants(top);
+    stopped.insert(top);
+    stopped.iter().for_each(|pid| signal(*pid, Signal::SIGKILL));
+    stopped
 }
 
-/// Kills all descendants of `pid`, but not `pid` itself.
-pub fn kill_descendants(pid: u32) {
-    if pid != std::process::id() || has_children() {
-        kill_all(pid, BTreeSet::new());
+/// Kills all descendants of this process, which must be a subreaper.
+pub fn kill_descendants() {
+    let mut killed = BTreeSet::new();
+    while has_children() {
+        let stopped = stop_descendants(std::process::id());
+        if stopped.is_subset(&killed) {
+            return;
+        }
+        stopped.iter().for_each(|pid| signal(*pid, Signal::SIGKILL));
+        killed = stopped;
     }
 }
 
-/// Sends SIGSTOP to the descendants of `top` until no new ones appear, and returns their pids.
+/// Sends SIGSTOP to the descendants of `top`, parents before children, until no new ones appear or eight scans are done.
+/// Returns the pids of the last scan, because earlier ones may have been reused.
 pub fn stop_descendants(top: u32) -> BTreeSet<u32> {
     let mut stopped = BTreeSet::new();
-    loop {
-        let new: Vec<u32> = descendants(top).into_iter().filter(|pid| stopped.insert(*pid)).collect();
+    for _ in 0..SCANS_MAX {
+        let found = descendants(top);
+        let new: Vec<_> = found.iter().copied().filter(|pid| !stopped.contains(pid)).collect();
+        new.iter().for_each(|pid| signal(*pid, Signal::SIGSTOP));
+        stopped = found.into_iter().collect();
         if new.is_empty() {
-            return stopped;
+            break;
         }
-        for pid in new {
-            signal(pid, Signal::SIGSTOP);
-        }
-    }
-}
-
-fn kill_all(top: u32, mut stopped: BTreeSet<u32>) -> BTreeSet<u32> {
-    stopped.extend(stop_descendants(top));
-    for pid in &stopped {
-        signal(*pid, Signal::SIGKILL);
     }
     stopped
 }
@@ -237,18 +227,6 @@ mod tests {
         })
         .join()
         .unwrap();
-    }
-
-    #[test]
-    fn nothing_but_a_child_of_this_process_is_killed() {
-        let mut child = Command::new("/bin/sh").args(["-c", "sleep 100 & wait"]).spawn().unwrap();
-        eventually(Duration::from_secs(10), "the grandchild starts", || !descendants(child.id()).is_empty());
-        let grandchild = descendants(child.id())[0];
-        kill_tree(grandchild);
-        let stat = Stat::of(grandchild).unwrap();
-        assert!(!"TZ".contains(stat.state), "it was killed: {stat:?}");
-        kill_tree(child.id());
-        child.wait().unwrap();
     }
 
     #[test]

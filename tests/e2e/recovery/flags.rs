@@ -8,10 +8,10 @@ use libprocess::{Context, Node, Process};
 use mesos_api::internal::ReconnectExecutorMessage;
 use mesos_api::v1::task_status::Reason;
 use mesos_testkit::framework::{Framework, task};
-use mesos_testkit::{SOON, eventually, post, processes_with, unique_sleep};
+use mesos_testkit::{SOON, eventually, post, processes_in, processes_with, unique_sleep};
 use serde_json::{Value, json};
 
-use super::{Restarting, first_process, signal};
+use super::{Restarting, signal};
 
 impl Restarting {
     /// Runs the task `t`, then kills its agent.
@@ -23,10 +23,26 @@ impl Restarting {
         framework
     }
 
+    /// Runs the task `t` under the default executor, then kills its agent. Returns the executor's process group too.
+    fn killed_under_executor(&mut self, command: &str) -> (Framework, u32) {
+        let framework = Framework::start(self.cluster.port);
+        framework.launch_group(vec![task("t", command)]);
+        framework.until("t", "TASK_RUNNING");
+        self.stop_agent("-KILL");
+        let sandbox = self.sandbox("executor of t").canonicalize().expect("it exists");
+        let mut executors = processes_in(&sandbox);
+        executors.retain(|pid| fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|it| it == sandbox));
+        (framework, mesos_agent::Stat::of(executors[0]).expect("it runs").group)
+    }
+
     /// Returns the path of a checkpoint of the container of `t`.
     fn checkpoint(&self, name: &str) -> PathBuf {
+        self.checkpoint_of("t", name)
+    }
+
+    fn checkpoint_of(&self, executor: &str, name: &str) -> PathBuf {
         let work = self.cluster.dir.path().join("agent");
-        work.join("meta").join(self.sandbox("t").strip_prefix(&work).expect("inside")).join(name)
+        work.join("meta").join(self.sandbox(executor).strip_prefix(&work).expect("inside")).join(name)
     }
 }
 
@@ -68,7 +84,7 @@ fn after_a_reboot_a_task_with_torn_checkpoints_is_gone() {
         let (before, _) = it.agents();
         let framework = it.killed_under(&unique_sleep());
         fs::write(it.checkpoint(torn), [0xff; 8]).expect("written");
-        fs::remove_file(it.checkpoint("pids/libprocess.pid")).expect("removed");
+        fs::remove_file(it.checkpoint("pids/http.marker")).expect("removed");
         fs::write(it.cluster.dir.path().join("agent/meta/boot_id"), "earlier").expect("written");
         it.start_agent();
         assert_eq!(framework.until("t", "TASK_GONE").reason(), Reason::AgentRestarted);
@@ -134,12 +150,13 @@ impl Process for UnresponsiveExecutor {
 #[test]
 fn reconnect_is_retried_until_the_timeout() {
     let mut it = Restarting::start();
-    let framework = it.killed_under(&unique_sleep());
+    let (framework, executor) = it.killed_under_executor(&unique_sleep());
     let node = Node::builder().listen("127.0.0.1:0").start().expect("a node");
     // The real executor would reconnect by itself.
-    signal(first_process(&framework, "t"), "-STOP");
+    signal(executor, "-STOP");
     let silent = node.spawn("silent", UnresponsiveExecutor(0)).expect("a process");
-    fs::write(it.checkpoint("pids/libprocess.pid"), silent.upid().to_string()).expect("written");
+    fs::write(it.checkpoint_of("executor of t", "pids/libprocess.pid"), silent.upid().to_string())
+        .expect("written");
     it.start_agent_with(&[
         "--executor_reregistration_retry_interval=20ms",
         "--executor_reregistration_timeout=1secs",
@@ -152,10 +169,10 @@ fn reconnect_is_retried_until_the_timeout() {
 fn an_agent_that_unregisters_during_recovery_stops_its_tasks_gracefully() {
     let (mut it, dir, sleep) = (Restarting::start(), mesos_testkit::shared_dir(), unique_sleep());
     let saved = dir.path().join("saved");
-    let framework = it.killed_under(&format!("trap ': >{}' TERM; {sleep} & wait", saved.display()));
+    let (_framework, executor) =
+        it.killed_under_executor(&format!("trap ': >{}' TERM; {sleep} & wait", saved.display()));
     eventually(SOON, "the trap is set", || mesos_testkit::sleepers(&sleep).len() == 1);
     // A stopped executor keeps the agent in recovery.
-    let executor = first_process(&framework, "t");
     signal(executor, "-STOP");
     let log = tempfile::NamedTempFile::new().expect("a file");
     let mut agent = it.agent_command();

@@ -41,6 +41,20 @@ fn the_tasks_of_a_killed_supervisor_are_killed_and_the_next_task_gets_a_new_one(
 }
 
 #[test]
+fn a_task_that_resists_sigstop_is_killed_and_delays_no_other_task() {
+    let (it, marker) = (Restarting::start(), unique_sleep());
+    let framework = Framework::start(it.cluster.port);
+    let resist = r#"$SIG{TERM} = "IGNORE"; fork; fork; while (1) { kill "CONT", 0; fork or exit; wait }"#;
+    framework.launch("t", &format!("exec perl -e '{resist}' {marker}"));
+    eventually(SOON, "it forks", || processes_with(&marker).len() >= 4);
+    framework.kill("t");
+    framework.launch("other", "true");
+    framework.until("other", "TASK_FINISHED");
+    framework.until("t", "TASK_KILLED");
+    assert_eq!(processes_with(&marker), [0; 0]);
+}
+
+#[test]
 fn a_container_that_the_next_agent_does_not_know_is_killed_before_it_registers() {
     let (mut it, sleep) = (Restarting::start(), unique_sleep());
     let framework = Framework::start(it.cluster.port);
@@ -64,7 +78,7 @@ fn a_supervisor_exits_when_it_is_not_needed_and_its_successor_has_the_exit_statu
     eventually(SOON, "the supervisor has exited", || has_exited(supervisor));
     assert_eq!(processes_with(&sleep), [0; 0]);
     it.start_agent();
-    assert_eq!(framework.until("t", "TASK_FAILED").message(), "the executor terminated with signal Killed");
+    assert_eq!(framework.until("t", "TASK_FAILED").message(), "the container terminated with signal Killed");
 }
 
 #[test]

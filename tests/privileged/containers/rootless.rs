@@ -204,6 +204,28 @@ fn exec_enters_an_app_on_the_bridge() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
+fn the_stop_signal_reaches_an_app_on_the_bridge() {
+    let laptop = Laptop::start("nobody:200000:65536\n", "666");
+    let script = "trap 'echo saved; exit' TERM; echo ready; while sleep 0.1; do :; done";
+    let app = json!({ "id": "/db", "args": ["/bin/sh", "-c", script], "networks": [{ "mode": "container/bridge" }],
+        "container": { "type": "MESOS", "docker": { "image": laptop.image("root") } } });
+    let file = laptop.home.path().join("db.json");
+    fs::write(&file, app.to_string()).expect("a file");
+    let (code, output) =
+        laptop.run(&["deploy", "--yes", "--timeout=1mins", &file.to_string_lossy()]).into_combined();
+    assert_eq!(code, Some(0), "{output}");
+    let sandboxes = laptop.home.path().join("work/agent-1/slaves");
+    let printed =
+        || capture(Command::new("grep").args(["-rh", "--include=stdout", ""]).arg(&sandboxes)).stdout;
+    eventually_is(SOON, "the trap is set", "ready\n".to_owned(), printed);
+    let (code, output) = laptop.run(&["apps", "remove", "db", "--yes"]).into_combined();
+    assert_eq!(code, Some(0), "{output}");
+    eventually_is(SOON, "the trap has run", "ready\nsaved\n".to_owned(), printed);
+    laptop.stop_and_delete();
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn the_apps_of_a_stack_share_names_and_a_volume() {
     let laptop = Laptop::start("nobody:200000:65536\n", "666");
     let app = |id: &str, script: &str, ports, mount| {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesos_agent::Disk as _;
-use mesos_api::v1::TaskState::{TaskKilled, TaskLost, TaskRunning};
+use mesos_api::v1::TaskState::{TaskKilled, TaskLost, TaskRunning, TaskStarting};
 use mesos_api::v1::task_status::Reason;
 use serde_json::{Value, json};
 
@@ -93,7 +93,12 @@ impl History {
                 let is_lost = (end.state(), end.reason()) == (TaskLost, Reason::AgentRestarted);
                 assert!(is_lost || end.state() == TaskKilled, "point {}: {end:?}", self.point);
             } else {
-                assert_eq!(states, [TaskRunning, TaskKilled], "point {}: {received_updates:?}", self.point);
+                assert_eq!(
+                    states,
+                    [TaskStarting, TaskRunning, TaskKilled],
+                    "point {}: {received_updates:?}",
+                    self.point
+                );
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use libprocess::{Context, Deferred, Future, Id, Pid, Process, Promise, SpawnError, Upid};
 use mesos_api::v1::{ContainerId, Resource};
@@ -79,6 +80,14 @@ impl Containerizer for MesosContainerizer {
 
     fn launch(&self, config: ContainerConfig, report: Deferred<Report>) {
         self.actor.call(move |it, ctx| it.add(config, false, report, ctx));
+    }
+
+    fn start(&self, container: &ContainerId) {
+        self.with(container, Container::start_program);
+    }
+
+    fn stop(&self, container: &ContainerId, grace: Duration) {
+        self.with(container, move |container, ctx| container.stop(grace, ctx));
     }
 
     fn runs_processes(&self) -> bool {
@@ -219,7 +228,7 @@ impl Containers {
     }
 
     /// Adds a container. `is_recovered` is true if a previous agent run launched it.
-    fn add(
+    pub(super) fn add(
         &mut self,
         mut config: ContainerConfig,
         is_recovered: bool,
@@ -283,7 +292,11 @@ impl Containers {
     fn forward_report(&mut self, news: Report) {
         let Some(entry) = self.containers.get_mut(&news.container_id) else { return };
         match &news.kind {
-            ReportKind::Pulling(_) | ReportKind::Pulled => _ = entry.report.call(news),
+            ReportKind::Pulling(_)
+            | ReportKind::Pulled
+            | ReportKind::Ready
+            | ReportKind::Running(_)
+            | ReportKind::Checked { .. } => _ = entry.report.call(news),
             ReportKind::Forked { .. } => {
                 entry.was_forked = true;
                 entry.report.call(news);
@@ -296,6 +309,10 @@ impl Containers {
                 self.report_termination(id);
             }
         }
+    }
+
+    pub(super) fn destroy(&self, id: &ContainerId) {
+        self.containers.get(id).iter().for_each(|entry| _ = entry.pid.call(Container::destroy));
     }
 
     /// Returns the direct children of a container.

@@ -123,7 +123,7 @@ pub(super) fn kill_processes(engine: &Engine, exec: &str) -> Result<(), EngineEr
     let pid = found["Pid"].as_u64().filter(|_| found["Running"] == true);
     if let Some(pid) = pid.filter(|pid| is_in_container(*pid, &found["ContainerID"])) {
         // All are stopped first, so that no stage of a pipeline sees EOF.
-        mesos_process_tree::kill_any_tree(pid as u32);
+        mesos_process_tree::kill_tree(pid as u32);
     }
     Ok(())
 }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesos_api::process_options::ProcessOptions;
-use mesos_api::v1::{CommandInfo, Label, Labels};
-use mesos_discovery::EPHEMERAL_VOLUME_LABEL;
+use mesos_api::v1::CommandInfo;
 use mesos_supervisor::Stop;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -54,7 +53,7 @@ pub enum RuntimeError {
 }
 
 /// Applies the stop signal in the command's [`ProcessOptions`], if any.
-pub fn with_stop_signal_of(command: &CommandInfo, mut stop: Stop) -> Stop {
+pub(crate) fn with_stop_signal_of(command: &CommandInfo, mut stop: Stop) -> Stop {
     let (Stop::Main(signal) | Stop::All(signal) | Stop::Shell(signal)) = &mut stop;
     let requested = ProcessOptions::of(command).ok().and_then(|it| it.stop_signal);
     *signal = requested.filter(|it| (1..=SIGRTMAX).contains(it)).unwrap_or(*signal);
@@ -62,22 +61,17 @@ pub fn with_stop_signal_of(command: &CommandInfo, mut stop: Stop) -> Stop {
 }
 
 /// Returns how to stop a task that has no image.
-pub fn stop_without_image(command: &CommandInfo) -> Stop {
+pub(crate) fn stop_without_image(command: &CommandInfo) -> Stop {
     if command.shell() { Stop::Shell(Signal::SIGTERM as i32) } else { Stop::default() }
 }
 
-/// The part of an image's config that applies to a command. The command executor gets it from the agent.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+/// The part of an image's config that applies to a command.
+#[derive(Debug, Clone)]
 pub struct ImageCommand {
     entrypoint: Vec<String>,
     cmd: Vec<String>,
     /// `None` for [`Stop::default`].
     stop_signal: Option<i32>,
-    /// Explains a likely cause if the command fails.
-    pub failure_hint: Option<String>,
-    /// The image's `Volumes` for which the container has no volume of its own.
-    #[serde(default)]
-    pub(crate) ephemeral_volumes: Vec<String>,
 }
 
 impl ImageCommand {
@@ -99,15 +93,7 @@ impl ImageCommand {
                 None
             }
         };
-        Ok(ImageCommand { entrypoint, cmd, stop_signal, failure_hint: None, ephemeral_volumes: Vec::new() })
-    }
-
-    /// Returns the labels that tell the framework which of the image's volumes are deleted with the task.
-    pub fn status_labels(&self) -> Option<Labels> {
-        let label =
-            |path: &String| Label { key: EPHEMERAL_VOLUME_LABEL.to_owned(), value: Some(path.clone()) };
-        let labels: Vec<_> = self.ephemeral_volumes.iter().map(label).collect();
-        (!labels.is_empty()).then_some(Labels { labels })
+        Ok(ImageCommand { entrypoint, cmd, stop_signal })
     }
 
     /// Returns the program to execute. As in `docker run`, the command's `arguments` replace the image's `Cmd`, and

@@ -25,9 +25,6 @@ use crate::rootless::id_map::SubordinateIds;
 use crate::rootless::is_rootless;
 use crate::rootless::leases::Leases;
 
-/// The environment variable that passes an [`ImageCommand`] to the built-in executors.
-pub const IMAGE_VARIABLE: &str = "MESOS_IMAGE_RUNTIME";
-
 /// The host devices that are mounted into every container with an image.
 const DEVICES: [&str; 6] = ["full", "null", "random", "tty", "urandom", "zero"];
 /// The host's name resolution files, which containers on the host network need.
@@ -285,24 +282,15 @@ impl Isolator for DockerRuntime {
         };
         let (root, overlay) = self.provision(image, &place)?;
         let invalid = |why: RuntimeError| failed("apply the image's config")(io::Error::other(why));
-        let mut command = ImageCommand::new(&image.runtime, self.semantics).map_err(invalid)?;
-        let mut environment = environment(config, image);
+        let command = ImageCommand::new(&image.runtime, self.semantics).map_err(invalid)?;
+        let environment = environment(config, image);
         let built_in = match &config.command.arguments[..] {
-            [_, word, kind] if word == "executor" && config.id.parent.is_none() => Some(kind.as_str()),
+            [_, word, kind] if word == "executor" && config.id.parent.is_none() && config.task.is_none() => {
+                Some(kind.as_str())
+            }
             _ => None,
         };
-        let program = if built_in == Some("command") {
-            // The command executor receives its task's command only later.
-            command.failure_hint = failure_hint(config, image);
-            command.ephemeral_volumes =
-                ephemeral_volumes(config, image).map(|it| it.display().to_string()).collect();
-            let text = serde_json::to_string(&command)
-                .map_err(|error| failed("describe the image")(error.into()))?;
-            environment.insert(IMAGE_VARIABLE.to_owned(), text);
-            None
-        } else {
-            Some(command.program(&config.command).map_err(invalid)?)
-        };
+        let program = Some(command.program(&config.command).map_err(invalid)?);
         let (sandbox, working_dir) = (&self.filesystem.sandbox_directory, &image.runtime.working_dir);
         let is_docker = self.semantics == ImageSemantics::Docker;
         let in_sandbox = matches!(built_in, Some("default" | "batch"))
@@ -325,6 +313,8 @@ impl Isolator for DockerRuntime {
             program,
             stop: Some(command.stop(&config.command)),
             environment,
+            failure_hint: failure_hint(config, image),
+            ephemeral_volumes: ephemeral_volumes(config, image).map(|it| it.display().to_string()).collect(),
             ..Preparation::default()
         })
     }

@@ -3,18 +3,20 @@
 //! It starts the program, reaps the container's orphans and kills the processes that the program leaves
 //! behind. If the supervisor dies, it kills the container, so that no program runs without an owner.
 
-use std::io::{self, PipeReader, Read, Write};
+use std::io::{self, IsTerminal, PipeReader, Read, Write};
 use std::os::fd::OwnedFd;
-use std::os::unix::process::parent_id;
-use std::process::{Command, ExitCode};
+use std::os::unix::process::{CommandExt, parent_id};
+use std::process::{Child, Command, ExitCode};
 
 use mesos_process_tree::kill_descendants;
 use mesos_supervisor::WAIT_FOR_ALL;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpid, setpgid, setsid, tcsetpgrp};
 use rustix::process::{WaitOptions, wait};
+
+use super::error::confirm;
 
 /// Signals that init ignores because they are meant for the program. The container itself is destroyed with
 /// SIGKILL.
@@ -32,21 +34,37 @@ pub(super) fn follow(child: Pid, mut status_pipe: PipeReader) -> io::Result<Exit
     Ok(exit_with_status(text.trim().parse().unwrap_or(ended)))
 }
 
-/// Runs the program to completion, writes its wait status to `status`, and exits with the same status. Closes `control`
-/// once the container can receive signals.
-pub(super) fn run(
-    mut program: Command,
-    control: Option<OwnedFd>,
-    mut status: impl Write,
-) -> io::Result<ExitCode> {
-    let child = program.spawn()?.id();
+/// Keeps the signals for a task's process group, as from `kill 0` or Ctrl-C, away from init. The task gets a session of its
+/// own. With a terminal, which belongs to init's session, it becomes the foreground process group instead.
+pub(super) fn detach(task: &mut Command) {
+    let (input, has_terminal) = (io::stdin(), io::stdin().is_terminal());
+    let detach = move || {
+        if !has_terminal {
+            return Ok(setsid().map(drop)?);
+        }
+        setpgid(getpid(), getpid())?;
+        // tcsetpgrp(3) stops a background process with SIGTTOU unless that signal is ignored.
+        handle(&[Signal::SIGTTOU], SigHandler::SigIgn);
+        tcsetpgrp(&input, getpid())?;
+        handle(&[Signal::SIGTTOU], SigHandler::SigDfl);
+        Ok(())
+    };
+    // SAFETY: the closure only makes system calls.
+    unsafe { task.pre_exec(detach) };
+}
+
+/// Waits for the program, writes its wait status to `status`, and exits with the same status. Confirms the launch on
+/// `control` once the container can receive signals.
+pub(super) fn run(program: Child, control: OwnedFd, mut status: impl Write) -> io::Result<ExitCode> {
+    let child = program.id();
     handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
     SigSet::from(WAIT_FOR_ALL).thread_block()?;
     let reaper = Reaper::new()?;
-    drop(control);
+    confirm(&control);
     let ended = reaper.reap_until(Some(child.cast_signed()))?;
+    confirm(control);
     if !is_pending(WAIT_FOR_ALL) {
-        kill_descendants(std::process::id());
+        kill_descendants();
     }
     // This ends with ECHILD.
     let _ = reaper.reap_until(None);
@@ -79,7 +97,7 @@ impl Reaper {
                 }
             }
             if parent_id() != self.parent {
-                kill_descendants(std::process::id());
+                kill_descendants();
             }
             SigSet::from(Signal::SIGCHLD).wait()?;
         }

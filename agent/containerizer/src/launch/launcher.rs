@@ -1,5 +1,5 @@
-//! The launcher, `mesos containerizer launch`: sets up a container's first process, then runs the executor in
-//! it.
+//! The launcher, `mesos containerizer launch`: sets up a container's first process, then runs its executor or
+//! its task.
 //!
 //! The supervisor creates it with the executor's output pipes. Its stdin has two lines: the plan from the agent, and an
 //! empty line once everything that needs the pid is done. The launcher reads the plan, calls setsid(2), waits
@@ -21,9 +21,8 @@ use nix::unistd::{
     ForkResult, Gid, Uid, User, dup2_stdin, fork, getegid, geteuid, getgrouplist, getgroups, setegid,
     seteuid, setgid, setgroups, setsid, setuid,
 };
-use rustix::net::{SendFlags, send};
 
-use super::error::{LaunchError, step};
+use super::error::{Failure, LaunchError, confirm, step};
 use super::mounts::MountView;
 use super::seccomp::{Filters, Profile};
 use super::{LaunchPlan, Program, Run, inheritance, init, namespaces, privileges};
@@ -45,7 +44,7 @@ pub fn main(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> ExitCode {
         try_eprintln!("{why}");
         // Send the error to the agent for the task's status update. This fails once stdin has been replaced
         // with the program's.
-        let _ = send(io::stdin(), why.as_bytes(), SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
+        Failure::Setup(why).send(io::stdin());
         ExitCode::FAILURE
     })
 }
@@ -110,7 +109,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         match unsafe { fork() }.map_err(step("start the first process"))? {
             ForkResult::Parent { child } => {
                 drop((to, view));
-                // Close the socket: the supervisor waits until every copy of it is closed.
+                // Only the child answers the supervisor.
                 dup2_stdin(&input).map_err(step("replace the standard input"))?;
                 return init::follow(child, from).map_err(step("wait for the container"));
             }
@@ -151,28 +150,35 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         // SAFETY: the launcher is single-threaded, so nothing reads the environment concurrently.
         unsafe { std::env::set_var(name, value) };
     }
-    // The supervisor holds back signals until the socket is closed, so keep it open until the program exists.
-    let spawns_program = built_in.is_none() && matches!(plan.run, Run::Program(_));
-    let agent = spawns_program.then(|| io::stdin().as_fd().try_clone_to_owned().ok()).flatten();
+    let control = io::stdin().as_fd().try_clone_to_owned().map_err(step("keep the supervisor's socket"))?;
     dup2_stdin(&input).map_err(step("replace the standard input"))?;
     drop(input);
-    let program = match plan.run {
+    let program = match &plan.run {
         Run::Fetch(request) => {
             filters.iter().try_for_each(Filters::install).map_err(step("limit the system calls"))?;
-            return Ok(fetcher::main(&request));
+            confirm(control);
+            return Ok(fetcher::main(request));
         }
-        Run::Program(program) => program,
+        Run::Program(program) | Run::Task(program) => program,
     };
     if let Some(run) = built_in {
         filters.iter().try_for_each(Filters::install).map_err(step("limit the system calls"))?;
+        confirm(control);
         return Ok(run());
     }
     let mut command = program.command();
+    if matches!(plan.run, Run::Task(_)) {
+        init::detach(&mut command);
+    }
     for filters in filters {
         filters.limit(&mut command);
     }
     // Never `exec`: this process adopts the container's orphans, and an arbitrary program would not reap them.
-    init::run(command, agent, status_writer).map_err(step(format!("execute `{}`", program.path)))
+    let child =
+        command.spawn().map_err(step(format!("execute `{}`", program.path))).inspect_err(|error| {
+            Failure::Exec(with_causes(error)).send(&control);
+        })?;
+    init::run(child, control, status_writer).map_err(step("wait for the program"))
 }
 
 /// Adds the variables that Docker sets, and returns the program's stdin.

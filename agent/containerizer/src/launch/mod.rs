@@ -29,7 +29,7 @@ mod volume_owner;
 mod volumes;
 
 pub(super) use self::early::open_stderr;
-pub(super) use self::error::{LaunchError, step};
+pub(super) use self::error::{Failure, LaunchError, step};
 pub use self::features::unsupported_features;
 pub(super) use self::fetch::{Confinement, fetch, fetch_to_cache};
 pub(super) use self::mounts::{create_in_sandbox, open_path, path_of};

@@ -256,6 +256,10 @@ pub struct Preparation {
     pub(crate) program: Option<Program>,
     /// Overrides how the program is asked to exit.
     pub(crate) stop: Option<Stop>,
+    /// Explains a likely cause if the program fails.
+    pub(crate) failure_hint: Option<String>,
+    /// The image's `Volumes` for which the container has no volume of its own.
+    pub(crate) ephemeral_volumes: Vec<String>,
     /// Environment variables for the container. The variables of its command override them.
     pub(crate) environment: BTreeMap<String, String>,
     /// Programs that run as the agent's user before the container's program starts. Each one must succeed.
@@ -315,6 +319,8 @@ impl Preparation {
         self.capabilities = self.capabilities.take().or(other.capabilities);
         self.slirp = self.slirp.take().or(other.slirp);
         self.leased.extend(other.leased);
+        self.failure_hint = self.failure_hint.take().or(other.failure_hint);
+        self.ephemeral_volumes.extend(other.ephemeral_volumes);
         self.joins |= other.joins;
         self.no_new_privileges |= other.no_new_privileges;
         self.runs_as_agent |= other.runs_as_agent;
@@ -393,8 +399,10 @@ pub struct LaunchPlan {
 /// The last step of a launcher.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Run {
-    /// Executes this program.
+    /// Executes this program, or calls it if it is built in.
     Program(Program),
+    /// Executes the program of a command task, in a session of its own.
+    Task(Program),
     /// Fetches the URIs of a command.
     Fetch(FetchRequest),
 }

@@ -25,4 +25,12 @@ pub struct LaunchRecord {
     pub(crate) sandbox_in_image: Option<PathBuf>,
     pub(crate) stop: Stop,
     pub(crate) limits: Vec<super::ProcessLimit>,
+    /// See [`Preparation`](super::Preparation).
+    pub(crate) failure_hint: Option<String>,
+    /// See [`Preparation`](super::Preparation).
+    pub(crate) ephemeral_volumes: Vec<String>,
+    /// The checks of a command task, as an encoded `TaskInfo`.
+    pub(crate) checks: Vec<u8>,
+    /// See [`TaskConfig::reports_details`](crate::TaskConfig::reports_details).
+    pub(crate) reports_details: bool,
 }

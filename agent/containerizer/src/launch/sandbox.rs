@@ -24,7 +24,7 @@ use crate::rotation::LimitError;
 pub(crate) enum SandboxError {
     #[error("the variable MESOS_PROCESS_OPTIONS is invalid, or needs a newer agent")]
     ProcessOptions(#[source] serde_json::Error),
-    #[error("the executor's command names no program")]
+    #[error("the command names no program")]
     NoProgram,
     #[error("this agent cannot create the container: {0} needs {1}, which its --isolation does not name")]
     MissingIsolator(&'static str, &'static str),

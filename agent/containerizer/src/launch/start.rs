@@ -5,11 +5,14 @@ use std::io::{self, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use mesos_api::process_options::ProcessOptions;
+use mesos_api::process_options::{self, ProcessOptions};
 use mesos_api::resources::Resources;
-use mesos_supervisor::{Capture, Files, Refusal, Spec, Stop, Title};
+use mesos_api::v1::TaskInfo;
+use mesos_supervisor::{Capture, Deadlines, Files, Refusal, Spec, Stop, Title};
 use nix::unistd::User;
+use prost::Message as _;
 use rustix::fs::{Mode, fchmod};
 
 use super::features::refuse_unenforced;
@@ -18,8 +21,7 @@ use super::plan::in_mount_order;
 use super::sandbox::{SandboxError, failed, make_private, make_sandbox, open_sandbox, outputs, owner_of};
 use super::volumes::{AttachMethod, attach_volumes, shares_mounts_with_agent};
 use super::{LaunchPlan, LaunchRecord, Namespace, Preparation, Program, Run, inner_process};
-use crate::images::stop_without_image;
-use crate::isolators::docker_runtime::IMAGE_VARIABLE;
+use crate::images::{stop_without_image, with_stop_signal_of};
 use crate::rotation::limits_of;
 use crate::supervision::Events;
 use crate::terminal::Terminal;
@@ -51,7 +53,8 @@ pub(crate) fn start(
     let options = ProcessOptions::of(&config.command).map_err(SandboxError::ProcessOptions)?;
     let own = config.command.environment.as_ref();
     let owner = owner_of(config)?;
-    let mut plan = plan(settings, config, owner.as_ref(), Run::Program(program));
+    let run = if config.task.is_some() { Run::Task(program) } else { Run::Program(program) };
+    let mut plan = plan(settings, config, owner.as_ref(), run);
     let mut own: BTreeMap<_, _> = own.into_iter().flat_map(environment::variables).collect();
     if preparation.runs_as_agent {
         (plan.user, plan.oom_score) = (None, None);
@@ -89,9 +92,19 @@ pub(crate) fn start(
         Some(task) if config.stdio.is_some() && preparation.limits.is_empty() => task.limits.clone(),
         _ => preparation.limits,
     };
-    let is_task = config.parent.is_some() && config.stdio.is_none();
-    let stop = preparation.stop.or(is_task.then(|| stop_without_image(&config.command)));
-    let record = record(config, &plan, in_image, stop.unwrap_or_default());
+    let is_task = config.task.is_some() || config.parent.is_some() && config.stdio.is_none();
+    let mut stop =
+        preparation.stop.or(is_task.then(|| stop_without_image(&config.command))).unwrap_or_default();
+    if config.task.is_some() {
+        stop = with_stop_signal_of(&config.command, stop);
+        plan.environment.remove(process_options::VARIABLE);
+        plan.environment.extend(role_variable(config));
+    }
+    let record = LaunchRecord {
+        failure_hint: preparation.failure_hint,
+        ephemeral_volumes: preparation.ephemeral_volumes,
+        ..record(config, &plan, in_image, stop)
+    };
     plan.cgroups = preparation.cgroups;
     plan.gids = preparation.gids;
     plan.capabilities = preparation.capabilities;
@@ -146,8 +159,26 @@ pub(crate) fn start(
         record: serde_json::to_string(&record).ok().filter(|_| config.is_checkpointed).unwrap_or_default(),
         title: title("launch", config),
         capture,
+        // The relay of a session in a Docker container must live to kill its command.
+        deadlines: deadlines(config, stop).filter(|_| !preparation.runs_as_agent),
     };
     Ok((launch(settings, spec, &plan, outputs, captured)?, record))
+}
+
+/// An executor keeps its own deadlines.
+fn deadlines(config: &ContainerConfig, stop: Stop) -> Option<Deadlines> {
+    let Some(task) = &config.task else {
+        // Only the agent that has launched a session waits for it.
+        let (lease, grace) = (Duration::ZERO, Duration::ZERO);
+        return config.stdio.is_some().then_some(Deadlines { stop, time_limit: None, lease, grace });
+    };
+    let nanos = task.info.max_completion_time.and_then(|it| u64::try_from(it.nanoseconds).ok());
+    Some(Deadlines {
+        stop,
+        time_limit: nanos.map(Duration::from_nanos),
+        lease: task.lease,
+        grace: task.grace,
+    })
 }
 
 /// Returns the sandbox's path inside the image of the container or of an ancestor.
@@ -165,22 +196,27 @@ fn record(
     sandbox_in_image: Option<PathBuf>,
     stop: Stop,
 ) -> LaunchRecord {
-    // The command executor makes the same two changes for its task.
-    let mut environment = plan.environment.clone();
-    environment.remove(IMAGE_VARIABLE);
-    if let Some(role) = Resources::from_checked(&config.resources).allocation_role() {
-        environment.insert("MESOS_ALLOCATION_ROLE".to_owned(), role.to_owned());
-    }
-    let (user, account) = (config.user.clone(), config.account.clone());
+    let checks = config.task.as_ref().map(|task| {
+        let (check, health_check) = (task.info.check.clone(), task.info.health_check.clone());
+        TaskInfo { check, health_check, ..TaskInfo::default() }.encode_to_vec()
+    });
     LaunchRecord {
         limits: plan.limits.clone(),
-        environment,
-        user,
-        account,
+        environment: plan.environment.clone().into_iter().chain(role_variable(config)).collect(),
+        user: config.user.clone(),
+        account: config.account.clone(),
         directory: plan.directory.clone(),
         sandbox_in_image,
         stop,
+        checks: checks.unwrap_or_default(),
+        reports_details: config.task.as_ref().is_some_and(|it| it.reports_details),
+        ..LaunchRecord::default()
     }
+}
+
+fn role_variable(config: &ContainerConfig) -> Option<(String, String)> {
+    let resources = Resources::from_checked(&config.resources);
+    Some(("MESOS_ALLOCATION_ROLE".to_owned(), resources.allocation_role()?.to_owned()))
 }
 
 /// Returns the write ends of two pipes for the container, and [`Files::capture`].

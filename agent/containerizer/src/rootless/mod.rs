@@ -82,7 +82,7 @@ pub(crate) fn enter(plan: &LaunchPlan) -> Result<Option<SocketAddr>, LaunchError
     let slirp = plan.slirp.as_ref().map(Slirp::prepare).transpose()?;
     let (uid, gid) =
         plan.account.as_ref().map_or((geteuid().as_raw(), getegid().as_raw()), |it| (it.uid, it.gid));
-    // Many images need only one user. If the container fails, `docker/runtime` has told its executor what is missing.
+    // Many images need only one user. If the container fails, `docker/runtime` says what is missing.
     let others = (has_own_user && !is_nested).then(SubordinateIds::find).and_then(Result::ok);
     id_map::enter(uid, gid, others).map_err(step("create a user namespace"))?;
     for path in &plan.leased {

@@ -19,23 +19,21 @@ use mesos_api::v1::{
     AgentInfo, ContainerId, Environment, ExecutorInfo, FrameworkInfo, KillPolicy, TaskId, TaskInfo,
     TaskResourceLimitation, TaskState, TaskStatus, environment,
 };
+use mesos_containerizer::checks::{
+    CheckAction, CheckCommand, KILLED_CHECK_DELAY, ProbeLocation, ProbeResult, TaskChecks,
+};
 use mesos_driver::{Executor, ExecutorCalls};
 use nix::sys::signal::Signal;
 use prost::Message as _;
 
-use super::checks::{CheckAction, CheckCommand, ProbeLocation, ProbeResult, TaskChecks};
-use super::command::SHUTDOWN_SLACK;
-use super::command::running::{KillReason, grace, terminal_state};
-use super::status::{send, status, supports_killing};
+use super::kill::{KillReason, SHUTDOWN_SLACK, grace, terminal_state};
+use super::status::{reports_health_details, send, status, supports_killing};
 use crate::{AgentCall, AgentCallResponse};
 
 /// How long the executor waits for the agent to acknowledge the last updates before it exits anyway.
 const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Like [`ACK_TIMEOUT`], after a shutdown. An agent does not acknowledge the updates of a framework that it is shutting down.
 const SHUTDOWN_ACK_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the result of a check that was killed before its timeout is held back. When a task exits, the agent kills its running
-/// check first, and reports the exit afterwards.
-const KILLED_CHECK_DELAY: Duration = Duration::from_secs(5);
 
 /// `mesos executor default`: runs until all of its tasks have terminated.
 pub fn main() -> ExitCode {
@@ -253,7 +251,7 @@ impl DefaultExecutor {
         let run = calls.defer(move |executor: &mut Self, run: CheckCommand, calls| {
             executor.run_check(&for_run, run, calls)
         });
-        member.checked.start(&member.task, health, check, Some(ProbeLocation::Nested(run)), calls.context());
+        member.checked.start(&member.task, health, check, ProbeLocation::Nested(run), calls.context());
     }
 
     /// Reports a check result. The task's state does not change.
@@ -495,7 +493,7 @@ impl Executor for DefaultExecutor {
                 runs: false,
                 kill_reason: None,
                 deadline: None,
-                checked: TaskChecks::new(&task),
+                checked: TaskChecks::new(&task, reports_health_details(&task)),
                 task,
                 limitation: None,
                 is_terminal: false,

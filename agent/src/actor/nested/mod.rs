@@ -180,6 +180,7 @@ impl Agent {
         let user = named_user(command.user.as_deref()).filter(|_| self.flags.switch_user);
         Ok(Some(ContainerConfig {
             launched_for: None,
+            task: None,
             user: user.or_else(|| self.root_user(&id)),
             trusts_image_users: self.workload.executor_of(id.root()).is_some_and(|it| it.trusts_image_users),
             account: None,
@@ -290,6 +291,8 @@ impl Agent {
         match report.kind {
             ReportKind::Pulling(progress) => self.report_pull(&report.container_id, Some(&progress), ctx),
             ReportKind::Pulled => self.report_pull(&report.container_id, None, ctx),
+            // Only command tasks report these.
+            ReportKind::Ready | ReportKind::Running(_) | ReportKind::Checked { .. } => {}
             ReportKind::Forked { pid, .. } => {
                 inner.pid = Some(pid);
                 if let Some(launched) = inner.launched.take() {

@@ -21,6 +21,8 @@ enum Step {
     Terminate(usize),
     RegistrationTimeout(usize),
     ShutdownExecutor(u8),
+    /// The next report of a command task's container.
+    Command(usize, u8),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -36,6 +38,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0usize..4).prop_map(Step::Terminate),
         1 => (0usize..4).prop_map(Step::RegistrationTimeout),
         1 => (0u8..3).prop_map(Step::ShutdownExecutor),
+        6 => (0usize..4, 0u8..4).prop_map(|(container, kind)| Step::Command(container, kind)),
     ]
 }
 
@@ -132,6 +135,7 @@ impl History {
                 let id = TaskId::from(task.as_str());
                 let framework = self.scenario.workload.framework(&fw());
                 let executor = framework.and_then(|framework| framework.executor_with(&id));
+                let executor = executor.filter(|it| !it.has_no_process());
                 let Some(address) = executor.and_then(|executor| executor.address.clone()) else { return };
                 self.n_updates = self.n_updates.wrapping_add(1);
                 let state = if end { TaskState::TaskFinished } else { TaskState::TaskRunning };
@@ -142,6 +146,21 @@ impl History {
                     ..Default::default()
                 };
                 self.step(|workload| workload.status_update(update, address)).unwrap();
+            }
+            Step::Command(container, kind) => {
+                let is_command = |id: &ContainerId| {
+                    self.scenario.workload.executor_of(id).is_some_and(|it| it.for_command_task)
+                };
+                let Some(id) = nth(&self.alive, container).filter(is_command) else { return };
+                match kind {
+                    0 => self.step(|workload| workload.command_ready(&id)),
+                    1 => self.step(|workload| workload.command_running(&id, TaskStatus::default())),
+                    2 => self.step(|workload| workload.command_checked(&id, TaskStatus::default(), true)),
+                    _ => {
+                        self.alive.remove(&id);
+                        self.step(|workload| workload.terminated(&id, exited(0, None)));
+                    }
+                }
             }
             Step::Acknowledge => {
                 if !self.to_acknowledge.is_empty() {

@@ -1,5 +1,6 @@
 //! Workload tests. Each runs a sequence of events and compares the effects with a snapshot.
 
+mod commands;
 mod histories;
 mod launches;
 mod recovery;
@@ -17,7 +18,7 @@ use mesos_api::v1::{
     AgentId, AgentInfo, CommandInfo, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, TaskId, TaskInfo,
     TaskState, TaskStatus, framework_info,
 };
-use mesos_containerizer::{ContainerConfig, Termination};
+use mesos_containerizer::{Cause, ContainerConfig, ProgramEnd, Termination};
 use uuid::Uuid;
 
 use super::*;
@@ -150,6 +151,14 @@ impl Scenario {
     }
 }
 
+fn exited(status: i32, cause: Option<Cause>) -> Termination {
+    Termination {
+        status: Some(status),
+        program: Some(ProgramEnd::Exited { cause, hint: None }),
+        ..Default::default()
+    }
+}
+
 fn written(write: &Write) -> String {
     match write {
         Write::Durable(write) => format!("{} and sync", written(write)),
@@ -173,6 +182,7 @@ fn shown(effect: &Effect) -> String {
         Effect::TaskEnded { container_id, .. } => format!("task ended in {container_id}"),
         Effect::Resize { container_id, .. } => format!("resize {container_id}"),
         Effect::AcknowledgeExit { container_id } => format!("acknowledge the exit of {container_id}"),
+        Effect::Stop { container_id, grace } => format!("stop {container_id} within {grace:?}"),
         Effect::Destroy { container_id } => format!("destroy {container_id}"),
         Effect::ExecutorNotification(tell) | Effect::AcknowledgeIgnored(tell) => {
             format!("tell {} {}", tell.executor_id, shown_event(&tell.event))

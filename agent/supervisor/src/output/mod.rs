@@ -78,6 +78,8 @@ pub(crate) struct Output {
 impl Output {
     /// Starts the thread, which ends when all write ends of the pipes are closed.
     pub(crate) fn start(pipes: [Inherited; 2], sink: Sink) -> io::Result<Arc<Output>> {
+        // A container can open its own pipe for reading, and empty it between two calls.
+        pipes.iter().try_for_each(|pipe| rustix::io::ioctl_fionbio(pipe, true))?;
         let output = Arc::new(Output { pipes, sink: Mutex::new(sink), is_complete: AtomicBool::new(false) });
         let own = output.clone();
         std::thread::Builder::new().name("output".to_owned()).stack_size(STACK_BYTES).spawn(move || {
@@ -123,29 +125,27 @@ impl Output {
             if poll(&mut polled, PollTimeout::NONE).is_err() {
                 continue;
             }
-            let mut ready = polled.iter().map(|it| it.any().unwrap_or(true));
-            open.retain(|stream| {
-                !ready.next().unwrap_or(false)
-                    || match self.copy(*stream, &mut scratch, &mut buffer) {
-                        Ok(length) => length > 0,
-                        Err(error) => error.kind() == io::ErrorKind::Interrupted,
-                    }
+            let mut events = polled.iter().map(|it| it.revents().unwrap_or(PollFlags::POLLERR));
+            open.retain(|stream| match events.next().unwrap_or(PollFlags::empty()) {
+                events if events.contains(PollFlags::POLLIN) => {
+                    // An error is that of an emptied pipe or of a signal.
+                    let _ = self.copy(*stream, &mut scratch, &mut buffer);
+                    true
+                }
+                events => events.is_empty(),
             });
         }
     }
 
-    /// Copies one chunk and returns its length, or 0 at EOF. Peeks with tee(2), writes, and only then consumes.
+    /// Copies one chunk. Peeks with tee(2), writes, and only then consumes.
     fn copy(
         &self,
         stream: usize,
         scratch: &mut Option<(PipeReader, PipeWriter)>,
         buffer: &mut Vec<u8>,
-    ) -> io::Result<usize> {
+    ) -> io::Result<()> {
         let pipe = self.pipes[stream].as_fd();
         let available = usize::try_from(rustix::io::ioctl_fionread(pipe)?).unwrap_or(CHUNK_BYTES);
-        if available == 0 {
-            return Ok(0);
-        }
         buffer.resize(available.min(CHUNK_BYTES), 0);
         if scratch.is_none() {
             *scratch = io::pipe().ok();
@@ -154,7 +154,8 @@ impl Output {
         let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |it| it.as_nanos() as u64);
         let peeked = scratch.as_mut().and_then(|(from, to)| {
             // SAFETY: both descriptors are open, and the call touches no memory of this process.
-            let peeked = unsafe { libc::tee(pipe.as_raw_fd(), to.as_raw_fd(), buffer.len(), 0) };
+            let peeked =
+                unsafe { libc::tee(pipe.as_raw_fd(), to.as_raw_fd(), buffer.len(), libc::SPLICE_F_NONBLOCK) };
             let length = usize::try_from(peeked).ok()?;
             from.read_exact(&mut buffer[..length]).ok().map(|()| length)
         });
@@ -162,10 +163,10 @@ impl Output {
             // A seccomp profile may forbid tee(2). Then a chunk reaches the file a moment after it has left the pipe.
             let length = rustix::io::read(pipe, &mut buffer[..])?;
             sink.write(stream, &buffer[..length], now);
-            return Ok(length);
+            return Ok(());
         };
         sink.write(stream, &buffer[..length], now);
-        Ok(rustix::io::read(pipe, &mut buffer[..length])?)
+        Ok(rustix::io::read(pipe, &mut buffer[..length]).map(drop)?)
     }
 }
 

@@ -14,11 +14,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mesos_process_tree::{adopt_orphans, descendants, kill_any_tree, own_children, signal_by_number};
+use mesos_process_tree::{adopt_orphans, descendants, kill_tree, own_children, signal_by_number};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl::set_name;
 use nix::sys::signal::{SigHandler, SigSet, Signal, signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::time::{ClockId, clock_gettime};
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use rustix::process::{WaitOptions, wait};
 
@@ -28,19 +29,19 @@ use crate::SOCKET;
 use crate::descriptors::{Inherited, identity};
 use crate::fork_server::ForkServer;
 use crate::output::{Output, Sink};
-use crate::protocol::{Delivery, Event, Refusal, Request, Spec, State, Title, VERSION};
+use crate::protocol::{Cause, Delivery, Event, Refusal, Request, Spec, State, Title, VERSION};
 use crate::table::{Effect, Table};
 
 /// How long an exit waits for killed processes and for unwritten output. A process that takes longer is blocked in the
 /// kernel, and runs no more of its program.
 const LINGER: Duration = Duration::from_secs(5);
-/// How often the supervisor wakes up while it waits for a deadline or for a full disk, in milliseconds.
-const TICK_MS: u16 = 250;
+/// How often the supervisor wakes up while an exit lingers, or the disk is full.
+const TICK: Duration = Duration::from_millis(250);
 
 /// What the supervisor holds for a container until it has exited.
 struct Held {
-    /// The other end of the launcher's stdin. A line break starts the launcher, which closes its end once it has executed
-    /// the program. A launcher that fails sends its error first.
+    /// The other end of the launcher's stdin. A line break starts the launcher. It answers with a line break once it has
+    /// executed the program, or else with its error. An init sends another line break once it has reaped the program.
     control: Inherited,
     output: Option<Arc<Output>>,
 }
@@ -101,18 +102,28 @@ fn run() -> io::Result<()> {
 impl Server {
     /// Waits for the next event, and handles the launchers that have set up their containers.
     fn wait(&mut self, wakeups: &SignalFd) {
-        let starting = self.held.iter().filter(|(name, _)| self.table.state(name) == Some(&State::Starting));
+        let deadline = self.table.enforce(now()).map(|at| at.saturating_sub(now()));
+        self.perform();
+        // A launcher that has failed is about to exit.
+        let starting = (self.held.iter()).filter(|(name, it)| {
+            self.table.state(name) == Some(&State::Starting) && it.answer().is_none_or(|it| it.is_ok())
+        });
         let (names, mut polled): (Vec<_>, Vec<_>) =
-            starting.map(|(name, it)| (name, PollFd::new(it.control.as_fd(), PollFlags::empty()))).unzip();
+            starting.map(|(name, it)| (name, PollFd::new(it.control.as_fd(), PollFlags::POLLIN))).unzip();
         polled.push(PollFd::new(wakeups.as_fd(), PollFlags::POLLIN));
         polled.push(match &self.agent {
             Some(agent) => agent.interest(),
             None => PollFd::new(self.listener.as_fd(), PollFlags::POLLIN),
         });
         let is_patient = self.exiting.is_empty() && (self.agent.is_some() || !self.table.have_all_exited());
-        let _ = poll(&mut polled, if is_patient { PollTimeout::NONE } else { TICK_MS.into() });
+        let timeout = deadline.into_iter().chain((!is_patient).then_some(TICK)).min();
+        // poll(2) counts whole milliseconds.
+        let rounded = |it: Duration| PollTimeout::try_from(it.as_millis() + 1).unwrap_or(PollTimeout::MAX);
+        let _ = poll(&mut polled, timeout.map_or(PollTimeout::NONE, rounded));
         for (name, _) in names.into_iter().zip(&polled).filter(|(_, it)| it.any().unwrap_or(true)) {
-            self.table.set_up(name);
+            if self.held[name].answer().is_some_and(|it| it.is_ok()) {
+                self.table.set_up(name, now());
+            }
         }
         self.perform();
     }
@@ -129,7 +140,7 @@ impl Server {
                 Effect::Deliver(pid, Delivery::All(number)) => {
                     std::iter::once(pid).chain(descendants(pid)).for_each(|it| signal_by_number(it, number));
                 }
-                Effect::Kill(pid) => drop(kill_any_tree(pid)),
+                Effect::Kill(pid) => drop(kill_tree(pid)),
                 Effect::Send(event) => self.send(&event),
             }
         }
@@ -157,7 +168,7 @@ impl Server {
 
     fn disconnect(&mut self) {
         self.fork_server = None;
-        self.table.disconnected();
+        self.table.disconnected(now());
         self.agent = None;
     }
 
@@ -168,11 +179,13 @@ impl Server {
             Request::Hello { program, has_descriptor, .. } => {
                 let file = if has_descriptor { agent.take_files().pop() } else { None };
                 let program = Program { path: program, file };
-                if !self.table.have_all_exited() && program.is_not_running() {
-                    // The agent connects again. If the upgrade fails, this program still speaks its version.
-                    let _ = handover::upgrade(&self.table, &self.held, &program);
+                // After an upgrade, the agent connects again. If it fails, this program still speaks the agent's version.
+                let failed = (!self.table.have_all_exited() && program.is_not_running())
+                    .then(|| handover::upgrade(&self.table, &self.held, &program));
+                agent.welcome(program, self.table.connected());
+                if let Some(Err(error)) = failed {
+                    agent.send(&Event::NotUpgraded(error.to_string()));
                 }
-                agent.welcome(program, self.table.statuses());
             }
             Request::Create(spec) => {
                 let files = agent.take_files();
@@ -181,6 +194,9 @@ impl Server {
             }
             Request::Start(name) => self.table.start(&name),
             Request::Signal(name, delivery) => self.table.signal(&name, delivery),
+            Request::Stop(name, grace) => {
+                self.table.stop(&name, Cause::Requested, now().saturating_add(grace))
+            }
             Request::Kill(name) => self.table.kill(&name),
             Request::Acknowledge(name) => self.table.acknowledge(&name),
         }
@@ -235,7 +251,13 @@ impl Server {
             self.fork_server.take_if(|it| it.pid() == pid);
             let name = self.table.first_processes().find(|(first, _)| *first == pid).map(|it| it.1.clone());
             if let Some(name) = name {
-                let failure = self.held.get(&name).and_then(Held::failure);
+                let failure = match self.held.get(&name).and_then(Held::answer) {
+                    // An init ends with its program's signal, so the status alone does not say which of them was killed.
+                    Some(Ok(2..)) => None,
+                    Some(Ok(_)) if status.as_raw() != Signal::SIGKILL as i32 => None,
+                    Some(Err(error)) => Some(error),
+                    _ => Some(String::new()),
+                };
                 self.table.reaped(&name, status.as_raw(), failure);
                 self.exiting.insert(name, Instant::now());
                 // The pids in the effects are safe only until the next process is reaped.
@@ -253,7 +275,7 @@ impl Server {
         let before = std::mem::take(&mut self.orphans);
         for pid in own_children().into_iter().filter(|pid| !known.contains(pid)) {
             let killed = before.get(&pid).copied().unwrap_or_else(|| {
-                kill_any_tree(pid);
+                kill_tree(pid);
                 Instant::now()
             });
             self.orphans.insert(pid, killed);
@@ -290,11 +312,24 @@ impl Server {
     }
 }
 
+fn now() -> Duration {
+    clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from).unwrap_or_default()
+}
+
 impl Held {
-    fn failure(&self) -> Option<String> {
+    /// Returns the number of the launcher's line breaks, or its error, which is empty if it has died without an answer.
+    fn answer(&self) -> Option<Result<usize, String>> {
         let mut text = [0; 1024];
-        let (length, _) = recv(&self.control, &mut text, RecvFlags::DONTWAIT).ok()?;
-        (length > 0).then(|| String::from_utf8_lossy(&text[..length]).into_owned())
+        let length = match recv(&self.control, &mut text, RecvFlags::DONTWAIT | RecvFlags::PEEK) {
+            Err(rustix::io::Errno::AGAIN) => return None,
+            received => received.map_or(0, |(length, _)| length),
+        };
+        let text = &text[..length];
+        Some(if text.starts_with(b"\n") {
+            Ok(length)
+        } else {
+            Err(String::from_utf8_lossy(text).into_owned())
+        })
     }
 
     fn is_written(&self) -> bool {

@@ -1,19 +1,23 @@
 //! The containers of a supervisor, as a state machine without I/O. Each event is a method that records effects.
+//! Times are readings of `CLOCK_MONOTONIC`, which an upgrade does not reset.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::{Delivery, Event, Exit, Refusal, Spec, State, Status};
+use crate::protocol::{Cause, Deadlines, Delivery, Event, Exit, Refusal, Spec, State, Status};
 
 /// The most signals that wait for a container's program.
 const HELD_MAX: usize = 64;
+/// The grace period after a time limit. Without it, SIGKILL could overtake the stop signal.
+const LAST_GRACE: Duration = Duration::from_millis(100);
 
-/// An action for the server. A pid in it is that of a child which has not been reaped, so it cannot have been reused.
+/// An action for the server. A pid in it is that of a child which has not been reaped, so it has not been reused.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// Let the container's launcher go on.
@@ -32,11 +36,19 @@ struct Container {
     is_checkpointed: bool,
     /// Signals that wait until there is a program to get them.
     held: Vec<Delivery>,
+    deadlines: Option<Deadlines>,
+    /// When the time limit is reached.
+    expires_at: Option<Duration>,
+    cause: Option<Cause>,
+    /// The end of the grace period.
+    kill_at: Option<Duration>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Table {
     containers: BTreeMap<String, Container>,
+    /// Since when there has been no agent.
+    alone_since: Option<Duration>,
     #[serde(skip)]
     effects: Vec<Effect>,
 }
@@ -50,7 +62,7 @@ impl Table {
         self.containers.get(name).map(|it| &it.status.state)
     }
 
-    pub(crate) fn statuses(&self) -> BTreeMap<String, Status> {
+    fn statuses(&self) -> BTreeMap<String, Status> {
         self.containers.iter().map(|(name, it)| (name.clone(), it.status.clone())).collect()
     }
 
@@ -83,8 +95,17 @@ impl Table {
     pub(crate) fn created(&mut self, spec: Spec, pid: u32) {
         self.acknowledge(&spec.name);
         let status = Status { pid, state: State::Created, record: spec.record };
-        let (parent, is_checkpointed) = (spec.parent, spec.is_checkpointed);
-        self.containers.insert(spec.name, Container { status, parent, is_checkpointed, held: Vec::new() });
+        let container = Container {
+            status,
+            parent: spec.parent,
+            is_checkpointed: spec.is_checkpointed,
+            held: Vec::new(),
+            deadlines: spec.deadlines,
+            expires_at: None,
+            cause: None,
+            kill_at: None,
+        };
+        self.containers.insert(spec.name, container);
     }
 
     pub(crate) fn start(&mut self, name: &str) {
@@ -95,11 +116,12 @@ impl Table {
         }
     }
 
-    /// The launcher has executed the program, or is about to exit.
-    pub(crate) fn set_up(&mut self, name: &str) {
+    /// The launcher has executed the program.
+    pub(crate) fn set_up(&mut self, name: &str, now: Duration) {
         if let Some(container) = self.containers.get_mut(name).filter(|it| it.status.state == State::Starting)
         {
             container.status.state = State::Running;
+            container.expires_at = container.deadlines.and_then(|it| now.checked_add(it.time_limit?));
             self.effects.extend(container.held.drain(..).map(|it| Effect::Deliver(container.status.pid, it)));
             self.effects.push(Effect::Send(Event::Running(name.to_owned())));
         }
@@ -117,6 +139,46 @@ impl Table {
         }
     }
 
+    /// Asks a container to exit, unless that has been done, and kills it at the earliest of the deadlines.
+    pub(crate) fn stop(&mut self, name: &str, cause: Cause, kill_at: Duration) {
+        let container = self.containers.get_mut(name).filter(|it| it.status.state.is_alive());
+        let Some((stop, container)) = container.and_then(|it| Some((it.deadlines?.stop, it))) else { return };
+        container.kill_at = Some(container.kill_at.map_or(kill_at, |earlier| earlier.min(kill_at)));
+        if container.cause.is_none() {
+            container.cause = Some(cause);
+            self.signal(name, Delivery::Stop(stop));
+            // A stopped process cannot handle the signal.
+            self.signal(name, Delivery::All(Signal::SIGCONT as i32));
+        }
+    }
+
+    /// Enforces the deadlines that have passed, and returns the next one.
+    pub(crate) fn enforce(&mut self, now: Duration) -> Option<Duration> {
+        loop {
+            let all = self
+                .containers
+                .iter()
+                .flat_map(|(name, it)| it.timers(self.alone_since).map(move |it| (it, name)));
+            let ((at, timer), name) = all.min()?;
+            if at > now {
+                return Some(at);
+            }
+            let name = name.clone();
+            let container = self.containers.get_mut(&name)?;
+            match timer {
+                Timer::TimeLimit => {
+                    container.expires_at = None;
+                    self.stop(&name, Cause::TimeLimit, now + LAST_GRACE);
+                }
+                Timer::Lease(grace) => self.stop(&name, Cause::Lease, now.saturating_add(grace)),
+                Timer::Kill => {
+                    container.kill_at = None;
+                    self.kill(&name);
+                }
+            }
+        }
+    }
+
     pub(crate) fn kill(&mut self, name: &str) {
         let container = self.containers.get(name).filter(|it| it.status.state.is_alive());
         self.effects.extend(container.map(|it| Effect::Kill(it.status.pid)));
@@ -125,7 +187,12 @@ impl Table {
     /// The container's first process has been reaped.
     pub(crate) fn reaped(&mut self, name: &str, status: i32, failure: Option<String>) {
         let Some(container) = self.containers.get_mut(name) else { return };
-        let exit = Exit { status, was_started: container.status.state.was_started(), failure };
+        let exit = Exit {
+            status,
+            was_started: container.status.state.was_started(),
+            cause: container.cause,
+            failure,
+        };
         (container.status.state, container.status.record) = (State::Exiting(exit), String::new());
         self.nested(name).iter().for_each(|nested| self.kill(nested));
     }
@@ -162,8 +229,15 @@ impl Table {
         }
     }
 
+    /// An agent has connected, which renews all leases. Returns what it is told.
+    pub(crate) fn connected(&mut self) -> BTreeMap<String, Status> {
+        self.alone_since = None;
+        self.statuses()
+    }
+
     /// The agent has disconnected, and the next one will not finish its launches.
-    pub(crate) fn disconnected(&mut self) {
+    pub(crate) fn disconnected(&mut self, now: Duration) {
+        self.alone_since.get_or_insert(now);
         let waiting = self.containers.values().filter(|it| it.status.state == State::Created);
         self.effects.extend(waiting.map(|it| Effect::Kill(it.status.pid)));
     }
@@ -174,7 +248,25 @@ impl Table {
     }
 }
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Timer {
+    TimeLimit,
+    /// With the grace period.
+    Lease(Duration),
+    Kill,
+}
+
 impl Container {
+    fn timers(&self, alone_since: Option<Duration>) -> impl Iterator<Item = (Duration, Timer)> + use<> {
+        let lease = self.deadlines.zip(alone_since).filter(|_| self.cause.is_none());
+        let all = [
+            self.expires_at.map(|at| (at, Timer::TimeLimit)),
+            lease.map(|(it, since)| (since.saturating_add(it.lease), Timer::Lease(it.grace))),
+            self.kill_at.map(|at| (at, Timer::Kill)),
+        ];
+        self.status.state.is_alive().then_some(all).into_iter().flatten().flatten()
+    }
+
     fn has_exited(&self) -> bool {
         matches!(self.status.state, State::Exited(_))
     }

@@ -7,9 +7,22 @@ use crate::Stop;
 
 const NAMES: [&str; 5] = ["a", "a.x", "a.x.check", "a.y", "b"];
 
+fn at(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
 fn spec(name: &str, is_checkpointed: bool) -> Spec {
     let parent = name.rsplit_once('.').map(|(parent, _)| parent.to_owned());
-    Spec { name: name.to_owned(), parent, is_checkpointed, record: "secret".into(), ..Spec::default() }
+    let deadlines =
+        Some(Deadlines { stop: Stop::Main(3), time_limit: Some(at(100)), lease: at(20), grace: at(5) });
+    Spec {
+        name: name.to_owned(),
+        parent,
+        is_checkpointed,
+        record: "secret".into(),
+        deadlines,
+        ..Spec::default()
+    }
 }
 
 #[test]
@@ -21,7 +34,7 @@ fn a_signal_waits_for_the_program_unless_it_continues_the_launcher() {
     table.signal("a", stop);
     table.signal("a", resume);
     assert_eq!(table.take_effects(), [Effect::Start("a".into()), Effect::Deliver(7, resume)]);
-    table.set_up("a");
+    table.set_up("a", at(0));
     assert_eq!(table.take_effects(), [Effect::Deliver(7, stop), Effect::Send(Event::Running("a".into()))]);
 }
 
@@ -31,16 +44,57 @@ fn only_containers_that_were_not_started_die_with_the_agent() {
     table.created(spec("a", true), 7);
     table.created(spec("b", true), 8);
     table.start("a");
-    table.disconnected();
+    table.disconnected(at(0));
     assert_eq!(table.take_effects(), [Effect::Start("a".into()), Effect::Kill(8)]);
     table.reaped("b", 9, None);
     assert_eq!(table.state("b").map(State::was_started), Some(false));
+}
+
+#[test]
+fn a_container_is_stopped_once_and_killed_at_the_earliest_deadline() {
+    type Events = fn(&mut Table);
+    let cases: [(Events, _, _, _); 3] = [
+        (
+            |table| [9, 4, 6].into_iter().for_each(|it| table.stop("a", Cause::Requested, at(it))),
+            None,
+            at(4),
+            Cause::Requested,
+        ),
+        (|table| table.disconnected(at(1)), Some(at(21)), at(26), Cause::Lease),
+        (
+            |table| {
+                table.disconnected(at(1));
+                table.connected();
+            },
+            Some(at(100)),
+            at(100) + LAST_GRACE,
+            Cause::TimeLimit,
+        ),
+    ];
+    for (events, stop_at, kill_at, cause) in cases {
+        let mut table = Table::default();
+        table.created(spec("a", true), 7);
+        table.start("a");
+        table.set_up("a", at(0));
+        table.take_effects();
+        events(&mut table);
+        assert_eq!(table.enforce(at(2)), stop_at.or(Some(kill_at)));
+        assert_eq!(table.enforce(stop_at.unwrap_or(at(3))), Some(kill_at));
+        let signals = [Delivery::Stop(Stop::Main(3)), Delivery::All(Signal::SIGCONT as i32)];
+        assert_eq!(table.take_effects(), signals.map(|it| Effect::Deliver(7, it)));
+        table.enforce(kill_at);
+        assert_eq!(table.take_effects(), [Effect::Kill(7)]);
+        table.reaped("a", 9, None);
+        assert!(matches!(table.state("a"), Some(State::Exiting(exit)) if exit.cause == Some(cause)));
+        assert_eq!(table.enforce(kill_at), None);
+    }
 }
 
 /// The processes that a table is about, and what its agent was told.
 #[derive(Default)]
 struct World {
     table: Table,
+    now: Duration,
     n_forks: u32,
     /// The first processes that have not been reaped.
     alive: BTreeMap<&'static str, u32>,
@@ -62,7 +116,7 @@ impl World {
                 self.table.created(spec(name, flag), self.n_forks);
             }
             2 => self.table.start(name),
-            3 => self.table.set_up(name),
+            3 => self.table.set_up(name, self.now),
             4 if flag => self.table.kill(name),
             4 => self.table.signal(name, Delivery::All(1)),
             5 if self.alive.remove(name).is_some() => self.table.reaped(name, 0, None),
@@ -73,7 +127,13 @@ impl World {
                 }
                 self.table.acknowledge(name);
             }
-            8 => self.table.disconnected(),
+            8 if flag => self.table.disconnected(self.now),
+            8 => drop(self.table.connected()),
+            10 => self.table.stop(name, Cause::Requested, self.now + at(10)),
+            11 => {
+                self.now += at(15);
+                assert!(self.table.enforce(self.now).is_none_or(|next| next > self.now));
+            }
             // An upgrade.
             9 => self.table = serde_json::from_slice(&serde_json::to_vec(&self.table).unwrap()).unwrap(),
             _ => {}
@@ -124,7 +184,7 @@ impl World {
 proptest! {
     #[test]
     fn every_exit_is_reported_once_and_kept_until_it_is_acknowledged(
-        steps in prop::collection::vec((0..10u8, 0..NAMES.len(), any::<bool>()), 0..200),
+        steps in prop::collection::vec((0..12u8, 0..NAMES.len(), any::<bool>()), 0..200),
     ) {
         let mut world = World::default();
         for (kind, name, flag) in steps {

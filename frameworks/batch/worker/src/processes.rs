@@ -203,5 +203,5 @@ fn catches(pid: u32, signal: i32) -> bool {
 }
 
 pub(crate) fn kill_all() {
-    mesos_process_tree::kill_descendants(std::process::id());
+    mesos_process_tree::kill_descendants();
 }

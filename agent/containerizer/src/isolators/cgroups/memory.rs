@@ -108,8 +108,14 @@ impl Controller for Memory {
 
     fn limitation_at_exit(&self, group: &Cgroup) -> Option<Limitation> {
         let memory = group.controller_of::<MemController>()?;
-        // In cgroups v1, the kernel kills only one process, and the agent kills the rest after the OOM event.
-        (group.v2() && has_reached_limit(memory.path(), true)).then(|| limitation(memory))
+        // In cgroups v1, reclaiming the page cache also counts as reaching the limit.
+        let has_killed = || {
+            let events =
+                std::fs::read_to_string(memory.path().join("memory.oom_control")).unwrap_or_default();
+            events.lines().any(|line| line.strip_prefix("oom_kill ").is_some_and(|n| n != "0"))
+        };
+        ((group.v2() || has_killed()) && has_reached_limit(memory.path(), group.v2()))
+            .then(|| limitation(memory))
     }
 }
 

@@ -73,6 +73,7 @@ fn config(id: &str, n: f64) -> ContainerConfig {
         volume_images: Vec::new(),
         is_checkpointed: false,
         recovered_pid: None,
+        task: None,
     }
 }
 

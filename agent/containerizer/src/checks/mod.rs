@@ -3,6 +3,7 @@
 mod checked;
 mod checker;
 mod docker;
+pub mod session;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -13,12 +14,15 @@ use mesos_api::v1::{
     CheckInfo, CheckStatusInfo, CommandInfo, HealthCheck, check_info, check_status_info, health_check,
     network_info,
 };
-use mesos_containerizer::fetcher::download;
-use mesos_containerizer::wait_status;
 
-pub(super) use self::checked::{CheckAction, TaskChecks};
-pub(super) use self::checker::{CheckCommand, ProbeLocation};
+pub use self::checked::{CheckAction, TaskChecks};
+pub use self::checker::{CheckCommand, ProbeLocation, ProbeRequest};
+use crate::fetcher::download;
+use crate::wait_status;
 
+/// How long the result of a check that was killed before its timeout is held back. When a task exits, its running check is
+/// killed first, and the exit is reported afterwards.
+pub const KILLED_CHECK_DELAY: Duration = Duration::from_secs(5);
 /// The timeout used for a check whose `timeout_seconds` is 0, which means no timeout.
 const NO_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -35,7 +39,7 @@ pub(crate) enum Probe {
 
 /// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ProbeResult {
+pub enum ProbeResult {
     /// The command's exit code, and the end of its output.
     Exited(i32, String),
     /// The HTTP status code.
@@ -49,7 +53,7 @@ pub(crate) enum ProbeResult {
 impl ProbeResult {
     /// Returns whether the result is healthy. `statuses` lists the healthy HTTP status codes; if empty, 200
     /// to 399 are healthy.
-    pub(super) fn is_healthy(&self, statuses: &[u32]) -> bool {
+    pub fn is_healthy(&self, statuses: &[u32]) -> bool {
         match self {
             ProbeResult::Exited(code, _) => *code == 0,
             ProbeResult::HttpStatus(status) if statuses.is_empty() => (200..400).contains(status),
@@ -57,6 +61,13 @@ impl ProbeResult {
             ProbeResult::Connected(connected) => *connected,
             ProbeResult::Inconclusive(_) => false,
         }
+    }
+
+    pub(crate) fn timed_out(timeout: Duration) -> ProbeResult {
+        ProbeResult::Inconclusive(format!(
+            "the check timed out after {}",
+            mesos_api::duration::format(timeout)
+        ))
     }
 
     /// Describes the result for the message of a status update.
@@ -73,7 +84,8 @@ impl ProbeResult {
         }
     }
 
-    pub(crate) fn of_exit(status: Option<i32>, output: String) -> ProbeResult {
+    /// Returns the result of a command with this wait status, and this end of its output.
+    pub fn of_exit(status: Option<i32>, output: String) -> ProbeResult {
         match status.map(|status| (wait_status::exit_code(status), status)) {
             Some((Some(code), _)) => ProbeResult::Exited(code, output),
             Some((None, status)) => {

@@ -1,30 +1,28 @@
 //! Tracks the results of one task's check and health check, and decides what to report to its framework.
 
 use libprocess::{Context, Deferred, Id, Pid, Process, Time};
-use mesos_api::try_eprintln;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{CheckStatusInfo, TaskInfo, TaskStatus};
-use mesos_containerizer::environment::variables;
-use mesos_driver::HEALTH_DETAILS_VARIABLE;
 
 use super::checker::{Checker, ProbeLocation};
 use super::{Health, HealthVerdict, ProbeResult, empty_status, plan_check, plan_health, status_of};
 
 /// What an executor must do after a check result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CheckAction {
+pub enum CheckAction {
     /// Send a status update with this reason.
     Report(Reason),
     /// Send a status update, then kill the task, which has failed too many health checks.
     Kill(Reason),
 }
 
+/// The checks of one task, and their latest results.
 #[derive(Default)]
-pub(crate) struct TaskChecks {
+pub struct TaskChecks {
     health: Option<Health>,
     /// The last reported health.
     healthy: Option<bool>,
-    /// See [`HEALTH_DETAILS_VARIABLE`].
+    /// See [`TaskChecks::new`].
     reports_details: bool,
     /// Why the last health check failed.
     failure: Option<String>,
@@ -34,36 +32,45 @@ pub(crate) struct TaskChecks {
 }
 
 impl TaskChecks {
-    pub(crate) fn new(task: &TaskInfo) -> TaskChecks {
-        let mut environment = task.command.iter().flat_map(|it| &it.environment).flat_map(variables);
-        let reports_details = environment.any(|it| it == (HEALTH_DETAILS_VARIABLE, "1"));
+    /// With `reports_details`, a failure is reported with the check's output, and also during the grace period.
+    pub fn new(task: &TaskInfo, reports_details: bool) -> TaskChecks {
         TaskChecks { reports_details, status: task.check.as_ref().map(empty_status), ..TaskChecks::default() }
     }
 
+    /// Continues from the task's last status, after a restart of the agent.
+    pub(crate) fn resume(&mut self, last: &TaskStatus) {
+        (self.healthy, self.status) = (last.healthy, last.check_status.or(self.status));
+    }
+
     /// Starts the checks. Their results are sent to `health` and `check`.
-    pub(crate) fn start<P: Process>(
+    pub fn start<P: Process>(
         &mut self,
         task: &TaskInfo,
         health: Deferred<ProbeResult>,
         check: Deferred<ProbeResult>,
-        location: Option<ProbeLocation>,
+        location: ProbeLocation,
         ctx: &mut Context<P>,
     ) {
         let health_check = task.health_check.as_ref();
-        self.health = health_check.map(|check| Health::new(check, ctx.now()));
+        self.health = health_check.map(|check| Health {
+            reported: self.healthy,
+            was_healthy: self.healthy == Some(true),
+            ..Health::new(check, ctx.now())
+        });
         let plans = [
             health_check.and_then(plan_health).map(|plan| (plan, health)),
             task.check.as_ref().and_then(plan_check).map(|plan| (plan, check)),
         ];
         for (plan, found) in plans.into_iter().flatten() {
-            match ctx.spawn(Id::prefix("checker"), Checker::new(plan, found, location.clone())) {
-                Ok(checker) => self.checkers.push(checker),
-                Err(error) => try_eprintln!("cannot start the task's checker: {error}"),
-            }
+            // This fails only while the node shuts down.
+            self.checkers.extend(
+                ctx.spawn(Id::prefix("checker"), Checker { plan, found, location: location.clone() }),
+            );
         }
     }
 
-    pub(crate) fn on_health_result(&mut self, result: &ProbeResult, now: Time) -> Option<CheckAction> {
+    /// Handles a result of the health check. Returns `None` if there is nothing to report.
+    pub fn on_health_result(&mut self, result: &ProbeResult, now: Time) -> Option<CheckAction> {
         let verdict = self.health.as_mut()?.evaluate(result, now);
         let reason = Reason::TaskHealthCheckStatusUpdated;
         let (healthy, action) = match verdict {
@@ -77,7 +84,8 @@ impl TaskChecks {
         Some(action)
     }
 
-    pub(crate) fn on_check_result(&mut self, task: &TaskInfo, result: &ProbeResult) -> Option<CheckAction> {
+    /// Handles a result of the check. Returns `None` if it is the same as before.
+    pub fn on_check_result(&mut self, task: &TaskInfo, result: &ProbeResult) -> Option<CheckAction> {
         let status = Some(status_of(task.check.as_ref()?, result));
         let is_new = self.status != status;
         self.status = status;
@@ -85,7 +93,7 @@ impl TaskChecks {
     }
 
     /// Adds the latest results to a task status.
-    pub(crate) fn describe(&self, status: &mut TaskStatus) {
+    pub fn describe(&self, status: &mut TaskStatus) {
         status.healthy = self.healthy;
         if self.failure.is_some() && status.reason() == Reason::TaskHealthCheckStatusUpdated {
             status.message.clone_from(&self.failure);
@@ -93,7 +101,8 @@ impl TaskChecks {
         status.check_status = self.status;
     }
 
-    pub(crate) fn stop<P: Process>(&mut self, ctx: &mut Context<P>) {
+    /// Stops the checks. A probe that is running is not cancelled.
+    pub fn stop<P: Process>(&mut self, ctx: &mut Context<P>) {
         for checker in self.checkers.drain(..) {
             ctx.terminate(&checker);
         }

@@ -1,11 +1,10 @@
-//! The command executor: runs the command of a task that has no executor of its own.
-//!
-//! The launcher starts it as a separate process. It exchanges libprocess messages with the agent.
+//! The executor of a command task in a Docker container, which is also that container's shim. Other command tasks have no
+//! executor process.
 
-pub(super) mod running;
 mod runtime;
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::{Time, Timer};
@@ -14,12 +13,12 @@ use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{
     AgentInfo, ExecutorInfo, FrameworkInfo, KillPolicy, NetworkInfo, TaskId, TaskInfo, TaskState, TaskStatus,
 };
+use mesos_containerizer::checks::{CheckAction, ProbeLocation, ProbeResult, TaskChecks};
+use mesos_containerizer::docker::{Shim, ShimConfig};
 use mesos_driver::{Executor, ExecutorCalls};
 
-use self::running::KillReason;
-use self::runtime::TaskRuntime;
-use super::checks::{CheckAction, ProbeResult, TaskChecks};
-use super::status::{send, status, supports_killing};
+use super::kill::{self, KillReason, SHUTDOWN_SLACK};
+use super::status::{reports_health_details, send, status, supports_killing};
 
 /// How long the executor waits for the agent to acknowledge the task's terminal update before it exits
 /// anyway.
@@ -29,12 +28,15 @@ const ACK_TIMEOUT_AT_SHUTDOWN: Duration = Duration::from_secs(1);
 /// The grace period for a task that exceeded its `max_completion_time`. Without it, SIGKILL could overtake
 /// SIGTERM.
 const LAST_GRACE: Duration = Duration::from_millis(100);
-/// The part of the executor's shutdown grace period that is reserved for sending the terminal update.
-pub(super) const SHUTDOWN_SLACK: Duration = Duration::from_secs(2);
 
 /// `mesos executor command`: runs until the agent has acknowledged the task's terminal update.
 pub fn main() -> ExitCode {
-    super::run(|_| CommandExecutor::new(TaskRuntime::from_environment()))
+    let Some(config) = ShimConfig::from_environment() else {
+        try_eprintln!("`mesos executor command` must be started by an agent, for a Docker container");
+        return ExitCode::FAILURE;
+    };
+    let shim = Arc::new(Shim::new(config));
+    super::run(|_| DockerExecutor { supports_killing: false, shim, task: None, shutting_down: false })
 }
 
 /// The executor's task and its state.
@@ -49,32 +51,27 @@ struct RunningTask {
     checked: TaskChecks,
 }
 
-struct CommandExecutor {
+struct DockerExecutor {
     /// Whether its framework supports TASK_KILLING.
     supports_killing: bool,
-    runtime: TaskRuntime,
+    shim: Arc<Shim>,
     task: Option<RunningTask>,
     /// Whether the executor is shutting down.
     shutting_down: bool,
 }
 
-impl CommandExecutor {
-    fn new(runtime: TaskRuntime) -> CommandExecutor {
-        CommandExecutor { supports_killing: false, runtime, task: None, shutting_down: false }
-    }
-
+impl DockerExecutor {
     /// Reports TASK_RUNNING with `data` for the framework, and starts the checks.
     fn started(&mut self, data: Option<Vec<u8>>, calls: &mut ExecutorCalls<'_, Self>) {
         let Some(running) = &self.task else { return };
         let (max_completion_time, kill_reason) = (running.task.max_completion_time, running.kill_reason);
         let too_late = running.deadline.as_ref().is_some_and(|(at, _)| *at <= calls.now());
         let status = status(&running.task.task_id, TaskState::TaskRunning, None, "");
-        let labels = running::image().and_then(|it| it.status_labels());
-        self.send(TaskStatus { data, labels, ..status }, calls);
+        self.send(TaskStatus { data, ..status }, calls);
         self.start_checks(calls);
         if kill_reason.is_some() {
             // The task was killed while starting. Its grace period may already have expired.
-            self.runtime.terminate(too_late, calls);
+            self.terminate(too_late, calls);
         }
         if let Some(limit) = max_completion_time.and_then(|time| u64::try_from(time.nanoseconds).ok()) {
             calls.after(Duration::from_nanos(limit), |executor, calls| {
@@ -98,7 +95,7 @@ impl CommandExecutor {
             timer.cancel();
         }
         let task_id = running.task.task_id.clone();
-        self.runtime.terminate(true, calls);
+        self.terminate(true, calls);
         self.report(&task_id, state, reason, message, calls);
         self.schedule_exit(calls);
     }
@@ -125,7 +122,13 @@ impl CommandExecutor {
         let check = calls.defer(|executor: &mut Self, found: ProbeResult, calls| {
             executor.report_check(|checked, task| checked.on_check_result(task, &found), calls);
         });
-        running.checked.start(&running.task, health, check, self.runtime.probe_location(), calls.context());
+        running.checked.start(
+            &running.task,
+            health,
+            check,
+            ProbeLocation::Docker(self.shim.clone()),
+            calls.context(),
+        );
     }
 
     /// Reports a check result. The task's state does not change.
@@ -138,7 +141,7 @@ impl CommandExecutor {
         let Some(action) = judge(&mut running.checked, &running.task) else { return };
         let killing = running.kill_reason.is_some() && self.supports_killing;
         let state = if killing { TaskState::TaskKilling } else { TaskState::TaskRunning };
-        let (task_id, grace) = (running.task.task_id.clone(), running::grace(None, running.task.kill_policy));
+        let (task_id, grace) = (running.task.task_id.clone(), kill::grace(None, running.task.kill_policy));
         let (CheckAction::Report(reason) | CheckAction::Kill(reason)) = action;
         self.report(&task_id, state, Some(reason), "", calls);
         if matches!(action, CheckAction::Kill(_)) {
@@ -156,7 +159,7 @@ impl CommandExecutor {
             }
             timer.cancel();
         }
-        let timer = calls.timeout(grace, |executor, calls| executor.runtime.terminate(true, calls));
+        let timer = calls.timeout(grace, |executor, calls| executor.terminate(true, calls));
         running.deadline = Some((deadline, timer));
         if running.kill_reason.is_some() {
             return;
@@ -166,7 +169,7 @@ impl CommandExecutor {
         if self.supports_killing && why == KillReason::Killed {
             self.report(&task_id, TaskState::TaskKilling, None, "", calls);
         }
-        self.runtime.terminate(false, calls);
+        self.terminate(false, calls);
     }
 
     fn shut_down(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
@@ -206,7 +209,7 @@ impl CommandExecutor {
     }
 }
 
-impl Executor for CommandExecutor {
+impl Executor for DockerExecutor {
     const NEEDS_REGISTRATION_INFO: bool = false;
 
     fn registered(
@@ -233,7 +236,7 @@ impl Executor for CommandExecutor {
         }
         let task_id = task.task_id.clone();
         self.task = Some(RunningTask {
-            checked: TaskChecks::new(&task),
+            checked: TaskChecks::new(&task, reports_health_details(&task)),
             task,
             networks: Vec::new(),
             kill_reason: None,
@@ -253,7 +256,7 @@ impl Executor for CommandExecutor {
         let Some(running) = self.task.as_ref().filter(|running| running.task.task_id == *task_id) else {
             return;
         };
-        let grace = running::grace(policy, running.task.kill_policy);
+        let grace = kill::grace(policy, running.task.kill_policy);
         self.stop_task(KillReason::Killed, grace, calls);
     }
 

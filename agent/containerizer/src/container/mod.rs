@@ -17,13 +17,15 @@
 //! | `Recovering` | the container has exited, or the supervisor does not know it | `finish` | `Terminated` |
 //! | `Preparing` | the launcher is forked and isolated | `launched` | `Waiting` |
 //! | `Preparing` | creating the sandbox, an isolator or the fork fails | `finish` | `Terminated` |
-//! | `Waiting` | the URIs are fetched, or there are none | `start_program` | `Running` |
+//! | `Waiting` | the URIs are fetched, and a command task is told to start | `start_program` | `Running` |
 //! | `Waiting`, `Running` | the supervisor reports the exit, or dies | `finish` | `Terminated` |
 //!
 //! Only the methods in this table assign the state. Once a process exists, a destroy request, an exceeded limit or a
 //! failed fetch or update does not change the state: it kills the processes, and their exit leads to `Terminated`. A destroy
 //! request during `Preparing` or `Recovering` is recorded in `destroying`, and executed in the next state.
 //! In `Terminated` the actor cleans up the isolators, reports the [`Termination`] and terminates.
+
+mod task;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,16 +37,17 @@ use mesos_api::v1::{NetworkInfo, Resource, TaskState};
 use mesos_supervisor::{Delivery, Exit};
 use nix::sys::signal::Signal;
 
+use self::task::CommandTask;
 use super::containerizer::{Containers, LaunchPermit};
 use super::docker::is_for_docker;
 use super::fetcher::cache::{Cache, CachedFile};
 use super::images::{Images, PullResult, image_of};
 use super::isolators::{Isolation, IsolatorError, Limitation};
-use super::launch::{self, AttachMethod, Confinement, LaunchRecord, Launcher, SandboxError};
+use super::launch::{self, AttachMethod, Confinement, Failure, LaunchRecord, Launcher, SandboxError};
 use super::supervision::{Events, kill_strays};
 use super::{
-    ContainerConfig, ContainerizerSettings, Report, ReportKind, ResourceLimits, Termination, metrics,
-    wait_status,
+    ContainerConfig, ContainerizerSettings, ProgramEnd, Report, ReportKind, ResourceLimits, Termination,
+    metrics, wait_status,
 };
 
 /// A guard held by a container's actor and by every thread that is spawning a process for the container. Once
@@ -136,10 +139,12 @@ pub(super) struct Container {
     forked: Option<ReportKind>,
     /// Whether the container must be destroyed, even if none of its processes has started yet.
     destroying: bool,
-    /// Whether the executor has registered, which implies that the launcher has set up all mounts.
+    /// Whether the executor has registered or the task runs, which implies that the launcher has set up all mounts.
     has_started: bool,
     /// The termination to report instead of the first process's exit status.
     failure: Option<Termination>,
+    /// Set once the program of a command task has been executed.
+    task: Option<CommandTask>,
     /// The last field, so that it is dropped last.
     alive: AliveGuard,
 }
@@ -172,6 +177,7 @@ impl Container {
             destroying: false,
             has_started: is_recovered,
             failure: None,
+            task: None,
             alive,
         }
     }
@@ -344,19 +350,18 @@ impl Container {
             self.permit = None;
             self.fetch_uris(confinement, ctx);
         } else {
-            self.start_program(ctx);
-            if self.config.id.parent.is_some() {
-                // A nested container is not an executor and never registers.
-                self.permit = None;
-            } else {
-                ctx.delay(START_TIME, |container, _| container.permit = None);
-            }
+            self.ready(ctx);
         }
+    }
+
+    /// The program can be executed. A task waits for the agent, which may have reported by now that it never ran.
+    fn ready(&mut self, ctx: &mut Context<Self>) {
+        if self.config.task.is_some() { self.send_report(ReportKind::Ready) } else { self.start_program(ctx) }
     }
 
     /// Takes over a container of a previous agent run from the supervisor.
     fn recover(&mut self, ctx: &mut Context<Self>) {
-        let (watcher, Events { exited, .. }) = Events::new();
+        let (watcher, Events { running, exited }) = Events::new();
         let status = self.settings.supervisor.watch(&self.name(), watcher);
         let Some(status) = status else { return self.finish(None, ctx) };
         if !status.state.is_alive() {
@@ -377,6 +382,8 @@ impl Container {
             ctx.then(exited, Self::exited);
             Self::watch_limits(limits, ctx);
             container.recovered(ctx);
+            let has_run = status.state == mesos_supervisor::State::Running;
+            Self::run_task_when(if has_run { Future::ready(()) } else { running }, ctx);
         });
     }
 
@@ -441,7 +448,7 @@ impl Container {
             cache.call(move |cache, _| cache.count(has_succeeded));
         }
         if has_succeeded {
-            return self.start_program(ctx);
+            return self.ready(ctx);
         }
         let why = if wait_status::exit_code(status) == Some(crate::fetcher::EXIT_DISK_FULL.into()) {
             "the sandbox's disk is full, or its quota is used up".to_owned()
@@ -452,9 +459,21 @@ impl Container {
         self.kill(ctx);
     }
 
-    fn start_program(&mut self, ctx: &mut Context<Self>) {
-        let State::Waiting(running) = std::mem::replace(&mut self.state, State::Running) else { return };
+    pub(super) fn start_program(&mut self, ctx: &mut Context<Self>) {
+        let running = match std::mem::replace(&mut self.state, State::Running) {
+            State::Waiting(running) if !self.destroying => running,
+            other => return self.state = other,
+        };
         self.settings.supervisor.start(&self.name());
+        if self.config.id.parent.is_some() {
+            // A nested container is not an executor and never registers.
+            self.permit = None;
+        } else {
+            ctx.delay(START_TIME, |container, _| container.permit = None);
+        }
+        if self.config.task.is_some() {
+            return Self::run_task_when(running, ctx);
+        }
         if self.forked.is_some() && self.config.stdio.is_none() && self.settings.has("filesystem/linux") {
             // A check may enter the container immediately. Until the mounts are set up, it would see the
             // host's filesystem.
@@ -505,8 +524,8 @@ impl Container {
         let updated = self.spawn_blocking(ctx, move |settings, config, isolation| {
             let first = || launch::inner_process(&settings.supervisor.processes(&config.id.to_string()));
             let method = match settings.has("filesystem/linux") {
-                // The processes still see the host's mounts. Another update follows when the executor
-                // registers.
+                // The processes still see the host's mounts. An executor gets another update when it registers, and the
+                // volumes of a command task do not change.
                 true if !has_started => AttachMethod::Plan,
                 // With a PID namespace, the first process is outside the namespace.
                 true => first().map_or(AttachMethod::Plan, AttachMethod::of_running),
@@ -586,6 +605,14 @@ impl Container {
         }
     }
 
+    /// Asks a command task to exit. See [`Containerizer::stop`](crate::Containerizer::stop).
+    pub(super) fn stop(&mut self, grace: Duration, ctx: &mut Context<Self>) {
+        match self.state {
+            State::Recovering(_) | State::Running => self.settings.supervisor.stop(&self.name(), grace),
+            _ => self.destroy(ctx),
+        }
+    }
+
     /// Sends SIGCONT so that stopped processes can handle a shutdown request.
     pub(super) fn wake(&mut self, ctx: &mut Context<Self>) {
         self.signal(Signal::SIGCONT, ctx);
@@ -623,38 +650,72 @@ impl Container {
 
     /// Cleans up and reports the termination. `exit` is `None` if the launch has failed, or no supervisor knows it.
     fn finish(&mut self, exit: Option<Exit>, ctx: &mut Context<Self>) {
+        let was_killed = self.destroying;
+        let status = exit.as_ref().map(|it| it.status).or(was_killed.then_some(Signal::SIGKILL as i32));
+        let ended =
+            Termination { status, ..self.failure.take().unwrap_or_else(|| self.describe(exit, status)) };
+        if matches!(ended.program, Some(ProgramEnd::Exited { .. })) {
+            self.report_running();
+        }
+        self.stop_checks(ctx);
         if matches!(std::mem::replace(&mut self.state, State::Terminated), State::Running) {
             self.report_forked();
         }
         (self.forked, self.permit) = (None, None);
-        let was_killed = self.destroying;
         let cleaned = self.spawn_blocking(ctx, move |settings, config, isolation| {
             isolation.kill();
             // A launch can fail after its launcher was created.
             settings.supervisor.kill_and_wait(&config.id.to_string());
-            let cause = if was_killed { None } else { isolation.limitation_at_exit() };
-            (cause, isolation.cleanup())
+            let limit = if was_killed { None } else { isolation.limitation_at_exit() };
+            (limit, isolation.cleanup())
         });
-        let status = exit.as_ref().map(|it| it.status).or(was_killed.then_some(Signal::SIGKILL as i32));
         ctx.then(cleaned, move |container, cleaned, ctx| {
-            let (cause, failed) = cleaned.unwrap_or_default();
+            let (limit, failed) = cleaned.unwrap_or_default();
             if !failed.is_empty() {
                 container.helpers.containers.call(move |_, ctx| metrics::count(&failed, ctx));
             }
-            let failure = container.failure.take().or_else(|| Some(cause?.into()));
-            let mut termination = failure.unwrap_or_else(|| {
-                let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
-                let message = match exit.and_then(|it| it.failure) {
-                    Some(why) => format!("the container did not start: {why}"),
-                    None if container.config.id.parent.is_some() => format!("the container {ended}"),
-                    None => format!("the executor {ended}"),
-                };
-                Termination { message, ..Default::default() }
-            });
-            termination.status = status;
-            container.send_report(ReportKind::Terminated(termination));
+            // A task may have handled a failed fork, or the death of a child.
+            let is_to_blame = |it: &Limitation| {
+                container.config.task.is_none()
+                    || ended.program.is_none()
+                    || it.reason == Reason::ContainerLimitationMemory && status != Some(0)
+            };
+            let limit = limit.filter(|it| ended.state.is_none() && is_to_blame(it));
+            let ended = limit.map_or(ended, |limit| Termination { status, ..limit.into() });
+            container.send_report(ReportKind::Terminated(ended));
             ctx.terminate_self();
         });
+    }
+
+    /// Describes a termination that the containerizer has not caused by a failure.
+    fn describe(&self, exit: Option<Exit>, status: Option<i32>) -> Termination {
+        let is_task = self.config.task.is_some();
+        let subject = if is_task || self.config.id.parent.is_some() { "container" } else { "executor" };
+        let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
+        let plain = Termination { message: format!("the {subject} {ended}"), ..Default::default() };
+        // A program that has exited before its container was destroyed keeps its outcome.
+        let is_own = |exit: &Exit| !self.destroying || exit.status != Signal::SIGKILL as i32;
+        let Some(exit) = exit.filter(is_own) else { return plain };
+        let is_recovered = self.config.task.as_ref().is_some_and(|it| it.last_status.is_some());
+        let not_started = |why: &str| format!("the container did not start: {why}");
+        match exit.failure.as_deref().and_then(Failure::decode) {
+            Some(Failure::Setup(why)) => Termination { message: not_started(&why), ..plain },
+            Some(Failure::Exec(why)) => Termination {
+                message: not_started(&why),
+                program: Some(ProgramEnd::NotExecuted(why)),
+                ..plain
+            },
+            None if exit.failure.is_none() || exit.was_started && exit.cause.is_some() => {
+                let hint = self.record.as_ref().and_then(|it| it.failure_hint.clone());
+                Termination { program: Some(ProgramEnd::Exited { cause: exit.cause, hint }), ..plain }
+            }
+            // The supervisor kills a container whose agent dies before starting it.
+            None if !exit.was_started && is_recovered => Termination {
+                reason: Some(Reason::AgentRestarted),
+                ..never_ran("the agent restarted before it had started the task".to_owned())
+            },
+            None => plain,
+        }
     }
 }
 
@@ -665,7 +726,7 @@ impl From<Limitation> for Termination {
             reason: Some(limit.reason),
             message: limit.message,
             limited_resources: limit.resources,
-            status: None,
+            ..Default::default()
         }
     }
 }
@@ -695,7 +756,8 @@ impl Process for Container {
     }
 
     /// Called on agent shutdown. The container keeps running if the next agent can recover it.
-    fn finalize(&mut self, _ctx: &mut Context<Self>) {
+    fn finalize(&mut self, ctx: &mut Context<Self>) {
+        self.stop_checks(ctx);
         match self.state {
             State::Recovering(_) | State::Running if self.config.is_checkpointed && !self.destroying => {
                 let id = self.config.id.clone();

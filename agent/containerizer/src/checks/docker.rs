@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
+use crate::docker::Shim;
+use crate::output_tail::OutputTail;
 use mesos_api::error::with_causes;
-use mesos_containerizer::docker::Shim;
-use mesos_containerizer::output_tail::OutputTail;
 use nix::sched::{CloneFlags, setns};
 
 use super::{Probe, ProbeResult, probe_network};
@@ -21,10 +21,7 @@ pub(super) fn probe(shim: &Shim, probe: &Probe, timeout: Duration) -> Option<Pro
     let output = OutputTail::default();
     Some(match container.execute(command, timeout, &output) {
         Ok(Some(code)) => ProbeResult::Exited(code, output.into_line()),
-        Ok(None) => {
-            let timeout = mesos_api::duration::format(timeout);
-            ProbeResult::Inconclusive(format!("the check timed out after {timeout}"))
-        }
+        Ok(None) => ProbeResult::timed_out(timeout),
         Err(error) if error.is_conflict() => return None,
         Err(error) => ProbeResult::Inconclusive(with_causes(&error)),
     })
