@@ -168,10 +168,15 @@ fn init_and_join(cluster: &mut Cluster) {
         }
         let binary = machine.program.clone().unwrap_or_else(crate::binary);
         let mut command = if n == 0 { admin.program(&binary) } else { crate::program(&binary) };
+        let token = |role| {
+            let output = admin.run(&["nodes", "token", role]);
+            assert!(output.code == Some(0) && !output.stdout.is_empty(), "no join token: {output:?}");
+            output.stdout.trim().to_owned()
+        };
         match (n, has_master) {
             (0, _) => command.arg("init"),
-            (_, true) => command.args(["join", &admin.ok(&["nodes", "token", "--role=master"]), "--master"]),
-            (_, false) => command.args(["join", &admin.ok(&["nodes", "token"])]),
+            (_, true) => command.args(["join", &token("--role=master"), "--master"]),
+            (_, false) => command.args(["join", &token("--role=agent")]),
         };
         add_setup_flags(&mut command, machine, has_master);
         machine.enter(|| output_of(&mut command));
