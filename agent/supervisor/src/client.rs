@@ -85,13 +85,16 @@ struct Entry {
     exited: Option<Box<dyn FnOnce(Exit) + Send>>,
 }
 
+/// Gets the pid of a new container's first process.
+type Reply = Sender<Result<u32, Refusal>>;
+
 /// What the client's threads share.
 #[derive(Default)]
 struct Mirror {
     /// The queue of the writing thread. `None` while there is no supervisor.
     requests: Option<Sender<(Vec<u8>, Vec<OwnedFd>)>>,
     /// The unanswered requests to create a container.
-    creating: VecDeque<(String, Watcher, Sender<Result<u32, Refusal>>)>,
+    creating: VecDeque<(String, Watcher, Reply)>,
     /// A container stays until its exit has been passed to a watcher, or acknowledged.
     containers: BTreeMap<String, Entry>,
 }

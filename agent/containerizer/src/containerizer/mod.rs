@@ -312,7 +312,7 @@ impl Containers {
     }
 
     pub(super) fn destroy(&self, id: &ContainerId) {
-        self.containers.get(id).iter().for_each(|entry| _ = entry.pid.call(Container::destroy));
+        self.containers.get(id).iter().for_each(|entry| entry.pid.call(Container::destroy));
     }
 
     /// Returns the direct children of a container.
