@@ -144,7 +144,10 @@ pub(crate) fn a_task_has_its_options_and_a_busy_actor_is_not_flooded() {
         (count("::Poll") >= 2).then(|| count("::Forward"))
     };
     eventually_is(SOON, "messages forwarded to a blocked actor", Some(0), forwarded);
-    let executor = executors(&mesos).filter_map(|pid| {
+    // In an image, the executor's working directory has no path on the host.
+    let executor = kit::processes_with("").into_iter().filter_map(|pid| {
+        let environment = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
+        environment.split(|byte| *byte == 0).find(|it| *it == b"ANSWER=42")?;
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         status.split("RssAnon:").nth(1)?.split_whitespace().next()?.parse::<u64>().ok()
     });

@@ -78,13 +78,20 @@ fn survive(fault: Fault, n_masters: usize) {
         Daemon::start(cluster.command().args(args).current_dir(&project).stdout(Stdio::null()))
     };
     let resources = "--resources=cpus:0.1;mem:64";
+    // Only a task group has an executor process.
+    let scalar = |name: &str, value: f64| json!({"name": name, "type": "SCALAR", "scalar": {"value": value}});
+    let group = json!({"tasks": [{
+        "name": "member", "task_id": {"value": "member"}, "agent_id": {"value": ""},
+        "command": {"value": work("group", "during")}, "resources": [scalar("cpus", 0.1), scalar("mem", 32.0)],
+    }]});
     let mut commands = [
+        start(&["execute", &format!("--task_group={group}")]),
         start(&["execute", resources, "--command", &work("execute", "during")]),
         start(&["submit", resources, "--", "sh", "-c", &work("submit", "during")]),
     ];
     // Only with a single master, because this scheduler does not follow a leader change.
     let http_task = (n_masters == 1).then(|| run_http_scheduler(&cluster, work("http", "after")));
-    let names = &["job", "execute", "submit", "http"][..3 + usize::from(http_task.is_some())];
+    let names = &["job", "execute", "group", "submit", "http"][..4 + usize::from(http_task.is_some())];
     let starts = || -> BTreeMap<_, _> { names.iter().map(|name| (*name, lines(file(name)).len())).collect() };
     until("all tasks run", || starts().values().all(|n| *n == 1));
 
