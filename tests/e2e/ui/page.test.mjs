@@ -224,7 +224,7 @@ test('the actors pages show how an offer and a task travel', async () => {
     const { id } = (await small.get('/views/agents')).rows[0]
     const journeys = {
       actors: [/allocator → master: .*Allocation/, /master → scheduler ↗: .*ResourceOffers/, /scheduler ↗ → master: .*Call/, /master → agent ↗: .*RunTask/],
-      [`agents/${id}/actors`]: [/master ↗ → agent: .*RunTask/, /agent → containerizer/, /executor ↗ → agent: .*StatusUpdate/],
+      [`agents/${id}/actors`]: [/master ↗ → agent: .*RunTask/, /agent → containerizer/, /containerizer → agent: .*Report/, /agent → master ↗: .*StatusUpdate/],
     }
     for (const [n, [path, hops]] of Object.entries(journeys).entries()) {
       const page = await open(browser, small, `#/${path}`, { scheme: 'light', width: 1280, height: 900 })
