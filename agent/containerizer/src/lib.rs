@@ -181,7 +181,7 @@ pub struct ContainerConfig {
     /// The framework and the tasks for which an executor's container is launched, for custom isolators. `None` for other
     /// containers, and for a recovered one.
     pub launched_for: Option<Arc<(mesos_api::v1::FrameworkInfo, Vec<mesos_api::v1::TaskInfo>)>>,
-    /// Set if `command` is that of a task, which runs without an executor.
+    /// Set for a command task, which runs without an executor.
     pub task: Option<Arc<TaskConfig>>,
     /// The requirements beyond a sandbox, such as an image.
     pub container: Option<ContainerInfo>,

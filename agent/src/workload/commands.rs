@@ -8,8 +8,8 @@
 //! | `Terminated`, with its program | the terminal update |
 //!
 //! Which updates are missing follows from the task's recorded state, and why the task was stopped from the supervisor. A
-//! restarted agent therefore needs no other state. If a container does not end with its program, its task fails as that of
-//! any executor does.
+//! restarted agent therefore needs no other state. If a container does not end with its program, its task fails as if its
+//! executor had exited.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -128,7 +128,7 @@ impl Output {
             let mut events = polled.iter().map(|it| it.revents().unwrap_or(PollFlags::POLLERR));
             open.retain(|stream| match events.next().unwrap_or(PollFlags::empty()) {
                 events if events.contains(PollFlags::POLLIN) => {
-                    // An error is that of an emptied pipe or of a signal.
+                    // This fails only with EAGAIN or EINTR, so poll again.
                     let _ = self.copy(*stream, &mut scratch, &mut buffer);
                     true
                 }

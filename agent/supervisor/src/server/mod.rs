@@ -46,6 +46,18 @@ struct Held {
     output: Option<Arc<Output>>,
 }
 
+/// What a launcher has sent on [`Held::control`].
+enum Progress {
+    /// Nothing yet.
+    SettingUp,
+    /// It has executed the program.
+    Executed,
+    /// It has also reaped the program.
+    Reaped,
+    /// Its error, which is empty if it has closed the socket without one.
+    Failed(String),
+}
+
 struct Server {
     table: Table,
     held: BTreeMap<String, Held>,
@@ -106,7 +118,7 @@ impl Server {
         self.perform();
         // A launcher that has failed is about to exit.
         let starting = (self.held.iter()).filter(|(name, it)| {
-            self.table.state(name) == Some(&State::Starting) && it.answer().is_none_or(|it| it.is_ok())
+            self.table.state(name) == Some(&State::Starting) && !matches!(it.progress(), Progress::Failed(_))
         });
         let (names, mut polled): (Vec<_>, Vec<_>) =
             starting.map(|(name, it)| (name, PollFd::new(it.control.as_fd(), PollFlags::POLLIN))).unzip();
@@ -121,7 +133,7 @@ impl Server {
         let rounded = |it: Duration| PollTimeout::try_from(it.as_millis() + 1).unwrap_or(PollTimeout::MAX);
         let _ = poll(&mut polled, timeout.map_or(PollTimeout::NONE, rounded));
         for (name, _) in names.into_iter().zip(&polled).filter(|(_, it)| it.any().unwrap_or(true)) {
-            if self.held[name].answer().is_some_and(|it| it.is_ok()) {
+            if matches!(self.held[name].progress(), Progress::Executed | Progress::Reaped) {
                 self.table.set_up(name, now());
             }
         }
@@ -251,11 +263,11 @@ impl Server {
             self.fork_server.take_if(|it| it.pid() == pid);
             let name = self.table.first_processes().find(|(first, _)| *first == pid).map(|it| it.1.clone());
             if let Some(name) = name {
-                let failure = match self.held.get(&name).and_then(Held::answer) {
+                let failure = match self.held.get(&name).map(Held::progress) {
                     // An init ends with its program's signal, so the status alone does not say which of them was killed.
-                    Some(Ok(2..)) => None,
-                    Some(Ok(_)) if status.as_raw() != Signal::SIGKILL as i32 => None,
-                    Some(Err(error)) => Some(error),
+                    Some(Progress::Reaped) => None,
+                    Some(Progress::Executed) if status.as_raw() != Signal::SIGKILL as i32 => None,
+                    Some(Progress::Failed(error)) => Some(error),
                     _ => Some(String::new()),
                 };
                 self.table.reaped(&name, status.as_raw(), failure);
@@ -317,19 +329,17 @@ fn now() -> Duration {
 }
 
 impl Held {
-    /// Returns the number of the launcher's line breaks, or its error, which is empty if it has died without an answer.
-    fn answer(&self) -> Option<Result<usize, String>> {
+    fn progress(&self) -> Progress {
         let mut text = [0; 1024];
         let length = match recv(&self.control, &mut text, RecvFlags::DONTWAIT | RecvFlags::PEEK) {
-            Err(rustix::io::Errno::AGAIN) => return None,
+            Err(rustix::io::Errno::AGAIN) => return Progress::SettingUp,
             received => received.map_or(0, |(length, _)| length),
         };
-        let text = &text[..length];
-        Some(if text.starts_with(b"\n") {
-            Ok(length)
-        } else {
-            Err(String::from_utf8_lossy(text).into_owned())
-        })
+        match &text[..length] {
+            [b'\n'] => Progress::Executed,
+            [b'\n', ..] => Progress::Reaped,
+            error => Progress::Failed(String::from_utf8_lossy(error).into_owned()),
+        }
     }
 
     fn is_written(&self) -> bool {
