@@ -45,20 +45,21 @@ mod status_updates;
 mod workload;
 
 pub use mesos_checkpoint::{CheckpointError, Disk, Records, Write, read_records};
-pub use mesos_containerizer::dns::DefaultDns;
 pub use mesos_containerizer::docker::check as check_docker_container;
 pub use mesos_containerizer::flags::{Backend, IsolationFlags, LauncherKind};
+pub use mesos_containerizer::host::linkage;
+pub use mesos_containerizer::host::wait_status;
 pub use mesos_containerizer::images::ImageGcConfig;
 pub use mesos_containerizer::isolators::auto::{AUTO, ISOLATORS as AUTO_ISOLATORS, LeftOut};
-pub use mesos_containerizer::isolators::cni::{AddressPool, is_on_bridge};
-pub use mesos_containerizer::isolators::{
-    IsolationError, Isolator, IsolatorError, Limitation, check_name as check_isolator,
-};
-pub use mesos_containerizer::launch::{Preparation, unsupported_features};
-pub use mesos_containerizer::linkage;
+pub use mesos_containerizer::isolators::{IsolationError, check_name as check_isolator};
+pub use mesos_containerizer::network::cni::{AddressPool, is_on_bridge};
+pub use mesos_containerizer::network::dns::DefaultDns;
+pub use mesos_containerizer::plan::Preparation;
+pub use mesos_containerizer::plan::{Isolator, IsolatorError, Limitation};
+pub use mesos_containerizer::runtime::features::unsupported_features;
 pub use mesos_containerizer::{
     Cause, ContainerConfig, Containerizer, ProgramEnd, Report, ReportKind, ResourceLimits, Stat, TaskConfig,
-    Termination, Usage, wait_status,
+    Termination, Usage,
 };
 
 pub use self::actor::{Agent, Host, NotRegistered, StartContainerizer};

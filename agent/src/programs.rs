@@ -3,9 +3,12 @@
 use std::process::ExitCode;
 
 use mesos_containerizer::checks::session;
-use mesos_containerizer::launch::launcher::BuiltIn;
-use mesos_containerizer::launch::{Program, launcher};
-use mesos_containerizer::{docker, rootless, terminal};
+use mesos_containerizer::docker;
+use mesos_containerizer::host::owners;
+use mesos_containerizer::host::terminal;
+use mesos_containerizer::launcher;
+use mesos_containerizer::launcher::BuiltIn;
+use mesos_containerizer::plan::Program;
 use mesos_executors as executors;
 use mesos_supervisor::fork_server;
 
@@ -40,7 +43,7 @@ pub fn supervisor() -> ExitCode {
 
 /// Runs `mesos containerizer reclaim`, which returns the files of rootless containers to the calling user.
 pub fn reclaim() -> ExitCode {
-    rootless::owners::main()
+    owners::main()
 }
 
 /// `mesos containerizer docker`: runs an executor in a Docker container.

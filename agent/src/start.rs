@@ -17,10 +17,14 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::{AgentInfo, ContainerId, DomainInfo};
 use mesos_checkpoint::{CheckpointError, FileSystem, Layout, Write};
 use mesos_containerizer::docker::{self, Docker, EngineError};
-use mesos_containerizer::fetcher::{FetcherSettings, cache};
-use mesos_containerizer::isolators::cni::agent_port;
-use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Isolators};
-use mesos_containerizer::{ContainerizerSettings, MesosContainerizer, isolators, launch, supervision};
+use mesos_containerizer::host::own_program;
+use mesos_containerizer::images::fetcher::FetcherSettings;
+use mesos_containerizer::isolators::IsolationError;
+use mesos_containerizer::network::cni::agent_port;
+use mesos_containerizer::plan::{Isolator, IsolatorError, Isolators};
+use mesos_containerizer::runtime::fetcher_cache;
+use mesos_containerizer::runtime::supervision;
+use mesos_containerizer::{ContainerizerSettings, MesosContainerizer, isolators};
 use mesos_detector::{HostPort, InvalidMasters, Masters};
 use mesos_http::files::Files;
 use mesos_supervisor::{Client, State};
@@ -371,7 +375,7 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
 /// Opens the binary that containers execute through a read-only mount. Only needed as root, because only root
 /// in a container could overwrite it.
 fn own_program(launcher: &Path) -> Option<OwnedFd> {
-    let opened = geteuid().is_root().then(|| launch::read_only(launcher))?;
+    let opened = geteuid().is_root().then(|| own_program::read_only(launcher))?;
     let warn = |error: &io::Error| {
         tracing::warn!(%error, "cannot protect this binary from root in containers; that requires Linux 5.12");
     };
@@ -409,7 +413,9 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     let fetcher = FetcherSettings {
         frameworks_home: flags.frameworks_home.clone(),
         hadoop_home: flags.hadoop_home.clone(),
-        environment: mesos_containerizer::fetcher::base_environment(&flags.executor_environment_variables),
+        environment: mesos_containerizer::images::fetcher::base_environment(
+            &flags.executor_environment_variables,
+        ),
         keeps_query: flags.fetcher_query_in_file_names,
         stall: *flags.fetcher_stall_timeout,
         // The cache is cleared on every start, so use a subdirectory of the operator's directory.
@@ -419,7 +425,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
             .map_or_else(|| flags.work_dir.join("fetch"), |dir| dir.join("mesos-fetch")),
         cache_bytes: *flags.fetcher_cache_size,
     };
-    let gpus = isolators.iter().find_map(|isolator| isolator.gpu_pool());
+    let gpus = isolators::gpu::pool_of(&isolators);
     let docker = flags
         .docker()
         .map(|it| Docker::start(docker::Settings { gpus, ..it }))
@@ -471,7 +477,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
             .guarding(guarded_port),
     );
     guarded_port.into_iter().for_each(|port| agent_port::reserve(layout.work_dir(), port));
-    cache::clear(&fetcher.cache);
+    fetcher_cache::clear(&fetcher.cache);
     FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();
     let (running, n_ended) = take_over(&supervisor, &prepared.agent.flags, &mut prepared.agent.recovered)?;
     if n_ended > 0 {

@@ -10,8 +10,9 @@ use mesos_api::secrets::HideSecrets;
 use mesos_api::v1::{ContainerInfo, container_info};
 use serde::{Serialize, Serializer};
 
-use crate::dns::DefaultDns;
-use crate::http::redact_in;
+use crate::images::http::redact_in;
+use crate::network::dns::DefaultDns;
+pub(crate) use crate::plan::ImageSemantics;
 
 /// The agent flags that configure containers.
 #[derive(Clone, Debug, Args, Serialize)]
@@ -87,16 +88,6 @@ pub enum Backend {
     Copy,
 }
 
-/// The values of `--image_semantics`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ImageSemantics {
-    /// As under `docker run`.
-    Docker,
-    /// As in Apache Mesos: host users, the sandbox as the default working directory, and SIGTERM.
-    Mesos,
-}
-
 /// The value of a container flag is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum FlagError {
@@ -121,7 +112,7 @@ fn absolute_paths(text: &str) -> Result<String, FlagError> {
     }
 }
 
-fn container(json: &str) -> Result<ContainerInfo, FlagError> {
+pub(crate) fn container(json: &str) -> Result<ContainerInfo, FlagError> {
     let container: ContainerInfo = mesos_api::json::from_slice(json.as_bytes())?;
     let is_ours = container.r#type() == container_info::Type::Mesos;
     if is_ours { Ok(container) } else { Err(FlagError::ContainerType) }

@@ -4,7 +4,7 @@ use mesos_api::try_eprintln;
 use mesos_api::v1::framework_info::capability;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{FrameworkInfo, TaskId, TaskInfo, TaskState, TaskStatus};
-use mesos_containerizer::environment::variables;
+use mesos_containerizer::host::environment::variables;
 use mesos_driver::{Executor, ExecutorCalls, HEALTH_DETAILS_VARIABLE};
 
 /// A status of a task. [`send`] adds the ids and the time.

@@ -10,7 +10,7 @@ use mesos_api::internal::AgentHealthMessage;
 use mesos_api::resources::Resources;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, container_info};
 use mesos_checkpoint::Disk;
-use mesos_containerizer::environment::DEFAULT_PATH;
+use mesos_containerizer::host::environment::DEFAULT_PATH;
 use mesos_containerizer::{ContainerConfig, Report, ReportKind, Termination};
 
 use super::{Agent, AgentState};

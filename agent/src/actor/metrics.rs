@@ -5,7 +5,7 @@ use libprocess::daemon::DaemonContext;
 use mesos_api::internal::{StatusUpdate, agent_condition};
 use mesos_api::resources::Resources;
 use mesos_api::v1::TaskState;
-use mesos_containerizer::machine::scalar_amount;
+use mesos_containerizer::host::machine::scalar_amount;
 
 use super::{Agent, AgentState};
 use crate::workload::{ExecutorState, FrameworkState, task_state};

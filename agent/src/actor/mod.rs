@@ -38,7 +38,7 @@ use mesos_auth::AuthPolicy;
 use mesos_checkpoint::journal::Journal;
 use mesos_checkpoint::{Disk, Layout, Write, journal};
 use mesos_containerizer::Containerizer;
-use mesos_containerizer::gc::GarbageCollector;
+use mesos_containerizer::sandbox::gc::GarbageCollector;
 use mesos_detector::Masters;
 use mesos_discovery::TableUpdate;
 use nix::fcntl::Flock;

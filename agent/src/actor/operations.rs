@@ -17,7 +17,8 @@ use mesos_api::resources::{Conversion, Entry, Resources};
 use mesos_api::v1::offer::Operation as Info;
 use mesos_api::v1::{FrameworkId, Operation, OperationState, OperationStatus, Resource, Uuid};
 use mesos_checkpoint::{Write, is_mount, journal};
-use mesos_containerizer::rootless;
+use mesos_containerizer::host::user_namespace::is_rootless;
+use mesos_containerizer::sandbox::leases;
 
 use super::{Agent, AgentState};
 use crate::recovery::resources::write_for_rollback;
@@ -248,12 +249,12 @@ impl Agent {
             }
             let to = layout.destroyed_volumes(volume).join(format!("{}-{n}", ctx.now().as_nanos()));
             destroyed.push(to.clone());
-            if rootless::is_rootless() && self.flags.isolation.contains("docker/runtime") {
+            if is_rootless() && self.flags.isolation.contains("docker/runtime") {
                 // The last task's container may still hold its lease, and only its owner can move a directory.
                 let (launcher, paths) = (self.flags.launcher.clone(), [path.clone()]);
                 // If this fails, the write reports the missing permission.
                 journal::wait(self, move |_, ctx| {
-                    ctx.blocking(move || drop(rootless::reclaim(&launcher, &paths)))
+                    ctx.blocking(move || drop(leases::reclaim(&launcher, &paths)))
                 });
             }
             self.write(match is_mount(volume) {

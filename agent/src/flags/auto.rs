@@ -4,9 +4,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
-use mesos_containerizer::flags::ImageSemantics;
+use mesos_containerizer::host::user_namespace::is_rootless;
 use mesos_containerizer::isolators::{auto, privileges, seccomp};
-use mesos_containerizer::rootless::is_rootless;
+use mesos_containerizer::plan::ImageSemantics;
 
 use super::Flags;
 use crate::StartError;

@@ -3,7 +3,8 @@
 use mesos_api::v1::ResourceStatistics;
 use mesos_containerizer::Stat;
 use mesos_containerizer::flags::LauncherKind;
-use mesos_containerizer::isolators::{self, IsolationError, Isolators};
+use mesos_containerizer::isolators::{self, IsolationError};
+use mesos_containerizer::plan::Isolators;
 
 fn named(names: &str) -> Result<Isolators, IsolationError> {
     isolators::named(names, &crate::Flags::new("m", "/w").isolators())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mesos_auth::Action;
 use mesos_auth::grant::Grant;
 use mesos_checkpoint::Layout;
-use mesos_containerizer::launch::volume_at;
+use mesos_containerizer::runtime::volumes::volume_at;
 use mesos_http::files;
 use mesos_http::files::{ConfinedPath, MayRead, PathResolver};
 use nix::unistd::{Uid, User};

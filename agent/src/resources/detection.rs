@@ -1,7 +1,7 @@
 //! Computes the agent's resources from `--resources`, auto-detecting any that it omits.
 
 use mesos_api::resources::{Entry, Name, ParseError, Resources};
-use mesos_containerizer::machine::Machine;
+use mesos_containerizer::host::machine::Machine;
 
 /// Fallbacks for resources that cannot be detected.
 const FALLBACK_CPUS: f64 = 1.0;

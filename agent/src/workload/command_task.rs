@@ -136,7 +136,10 @@ mod tests {
         assert_eq!(command.user.as_deref(), Some("nobody"));
         assert_eq!(executor.executor_id.value, "t");
         assert_eq!(executor.shutdown_grace_period.unwrap().nanoseconds, 9_000_000_000);
-        assert_eq!(mesos_containerizer::machine::scalar_amount(&executor.resources, "cpus"), OVERHEAD_CPUS);
+        assert_eq!(
+            mesos_containerizer::host::machine::scalar_amount(&executor.resources, "cpus"),
+            OVERHEAD_CPUS
+        );
     }
 
     #[test]

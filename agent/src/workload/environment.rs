@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use mesos_api::duration;
 use mesos_api::v1::{ExecutorInfo, FrameworkId};
-use mesos_containerizer::environment::{DEFAULT_PATH, is_variable, variables};
+use mesos_containerizer::host::environment::{DEFAULT_PATH, is_variable, variables};
 
 use crate::flags::Flags;
 

@@ -12,7 +12,7 @@ use mesos_api::v1::{
     TaskInfo, TaskState, TaskStatus, executor_info,
 };
 use mesos_auth::admission::{Needs, Nesting, Privilege};
-use mesos_containerizer::machine::scalar_amount;
+use mesos_containerizer::host::machine::scalar_amount;
 use mesos_containerizer::{ResourceLimits, Termination};
 
 use super::{COMPLETED_TASKS_MAX, Effect, ExecutorAddress, ExecutorEvent, ExecutorNotification, task_state};

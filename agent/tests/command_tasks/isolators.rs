@@ -9,9 +9,9 @@ use libprocess::{Future, Node, Pid, Process, Promise};
 use mesos_agent::{Isolator, IsolatorError, Limitation, Preparation};
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerStatus, Resource, ResourceStatistics, TaskState};
-use mesos_containerizer::fetcher::FetcherSettings;
-use mesos_containerizer::flags::ImageSemantics;
 use mesos_containerizer::images::ImageSettings;
+use mesos_containerizer::images::fetcher::FetcherSettings;
+use mesos_containerizer::plan::ImageSemantics;
 use mesos_containerizer::{
     ContainerConfig, Containerizer, ContainerizerSettings, MesosContainerizer, Report, ReportKind,
     ResourceLimits, Stat, Termination,

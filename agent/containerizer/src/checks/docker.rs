@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
-use crate::docker::Shim;
-use crate::output_tail::OutputTail;
 use mesos_api::error::with_causes;
 use nix::sched::{CloneFlags, setns};
 
 use super::{Probe, ProbeResult, probe_network};
+use crate::docker::Shim;
+use crate::host::output_tail::OutputTail;
 
 /// Runs a probe in the container. Returns `None` if the container is not running, which is not a check
 /// failure; its exit is reported separately. Blocks for at most about `timeout`.

@@ -17,8 +17,8 @@ use mesos_api::v1::{
 
 pub use self::checked::{CheckAction, TaskChecks};
 pub use self::checker::{CheckCommand, ProbeLocation, ProbeRequest};
-use crate::fetcher::download;
-use crate::wait_status;
+use crate::host::wait_status;
+use crate::images::http;
 
 /// How long the result of a check that was killed before its timeout is held back. When a task exits, its running check is
 /// killed first, and the exit is reported afterwards.
@@ -313,7 +313,7 @@ fn http_get(address: SocketAddr, path: &str, timeout: Duration) -> std::io::Resu
 /// certificates are not verified, because none is issued for a task's address.
 fn http_get_with_redirects(url: &str, timeout: Duration) -> std::io::Result<u16> {
     let config = ureq::Agent::config_builder()
-        .tls_config(download::tls().disable_verification(true).build())
+        .tls_config(http::tls().disable_verification(true).build())
         .http_status_as_error(false)
         .proxy(None)
         .timeout_global(Some(timeout));

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use mesos_api::error::with_causes;
 use mesos_api::try_eprintln;
 use mesos_api::v1::network_info::{IpAddress, Protocol};
-use mesos_api::v1::{CommandInfo, NetworkInfo};
+use mesos_api::v1::{CommandInfo, ContainerId, NetworkInfo};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
@@ -21,11 +21,11 @@ use serde_json::{Value, json};
 use super::description::PersistentVolume;
 use super::engine::{Engine, EngineError, EngineRequest};
 use super::{CreateRequest, ShimConfig, files, parameters};
-use crate::environment::variables;
+use crate::host::environment::variables;
+use crate::host::output_tail::OutputTail;
+use crate::host::paths::open_path;
 use crate::images::{InvalidReference, Reference, account};
 use crate::isolators::filesystem_linux::create_dirs_beneath;
-use crate::launch::open_path;
-use crate::output_tail::OutputTail;
 
 /// The interval between attempts to reconnect to an engine that is down, for example for an upgrade.
 const RETRY: Duration = Duration::from_secs(1);
@@ -442,6 +442,10 @@ fn copy(mut from: impl Read, tail: Option<&OutputTail>) {
         }
         let _ = to.flush();
     }
+}
+
+pub(super) fn name_of(id: &ContainerId) -> String {
+    format!("mesos-{}", id.value)
 }
 
 #[cfg(test)]

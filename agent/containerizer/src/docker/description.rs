@@ -3,20 +3,22 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use mesos_api::v1::container_info::docker_info;
-use mesos_api::v1::container_info::docker_info::Network;
+use mesos_api::v1::container_info::docker_info::{self, Network};
 use mesos_api::v1::volume::{Mode, source};
 use mesos_api::v1::{CommandInfo, ContainerInfo, Resource, Volume, mount_propagation, r_limit_info, value};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::parameters::{self, ClientOptions, ParameterError, push};
-use crate::dns::DefaultDns;
-use crate::environment::variables;
+use super::parameters;
+use super::parameters::{ClientOptions, ParameterError, push};
+use crate::host::environment::variables;
+use crate::host::machine::scalar_amount;
+use crate::host::terminal;
 use crate::images::{InvalidReference, Reference};
 use crate::isolators::gpu::GpuGrant;
-use crate::machine::scalar_amount;
-use crate::{ResourceLimits, dns, terminal};
+use crate::network::dns;
+use crate::network::dns::DefaultDns;
+use crate::plan::ResourceLimits;
 
 /// The label that holds the work directory of the agent that owns a container.
 pub(super) const LABEL: &str = "mesos.work_dir";

@@ -17,19 +17,18 @@ use mesos_checkpoint::Layout;
 use mesos_process_tree::Stat;
 use serde_json::{Value, json};
 
-use super::container::{Container, networks_in, pid_in};
+use super::container::{Container, name_of, networks_in, pid_in};
 use super::description::{LABEL, PersistentVolume, shares};
 use super::engine::{Engine, EngineError, EngineRequest};
 use super::parameters::REMOVE_LABEL;
 use super::{AgentConfig, ContainerRequest, ShimConfig, session};
-use crate::dns::DefaultDns;
+use crate::host::machine::scalar_amount;
 use crate::images::DockerConfig;
 use crate::isolators::gpu::{GpuGrant, GpuPool};
-use crate::isolators::{Isolator, IsolatorError, Limitation};
-use crate::launch::{Preparation, Program};
-use crate::machine::scalar_amount;
-use crate::stdio::Stdio;
-use crate::{ContainerConfig, ResourceLimits};
+use crate::network::dns::DefaultDns;
+use crate::plan::{
+    ContainerConfig, Isolator, IsolatorError, Limitation, Preparation, Program, ResourceLimits, Stdio,
+};
 
 /// How often the agent sweeps for exited containers to remove.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
@@ -86,17 +85,15 @@ struct Shared {
 /// The isolator for containers that a Docker engine runs.
 pub struct Docker(Arc<Shared>);
 
-pub(super) fn name_of(id: &ContainerId) -> String {
-    format!("mesos-{}", id.value)
-}
-
 /// Recognizes the command executor by its arguments. It receives the task's command only later.
 fn kind_of(config: &ContainerConfig) -> ContainerKind {
     let is_own = config.command.arguments.get(1).is_some_and(|word| word == "executor");
     if is_own { ContainerKind::Task } else { ContainerKind::Executor }
 }
 
-fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(what: &str) -> impl FnOnce(E) -> IsolatorError {
+pub(crate) fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(
+    what: &str,
+) -> impl FnOnce(E) -> IsolatorError {
     let what = what.to_owned();
     move |why| IsolatorError { isolator: "docker", what, source: io::Error::other(why) }
 }

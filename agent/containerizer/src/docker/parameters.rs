@@ -2,6 +2,7 @@
 //!
 //! The table has every option of Docker 28. See <https://docs.docker.com/reference/cli/docker/container/run/>.
 
+use ValueFormat::*;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -63,8 +64,6 @@ enum ValueFormat {
     /// Refused with this reason, unless the value is one of these, which ask for what happens anyway.
     Refused(&'static [&'static str], &'static str),
 }
-
-use ValueFormat::*;
 
 /// The names of an option, separated by spaces, its format, and the JSON pointer of its field.
 type Row = (&'static str, ValueFormat, &'static str);

@@ -17,13 +17,11 @@ use rustix::fs::{fstat, stat};
 use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr};
 use serde_json::{Value, json};
 
-use super::container::{Container, copy_output, is_in_container};
+use super::container::{Container, copy_output, is_in_container, name_of};
 use super::engine::{Engine, EngineError, EngineRequest};
-use super::isolator::name_of;
-use crate::ContainerConfig;
-use crate::environment::variables;
-use crate::launch::Program;
-use crate::stdio::{Input, Output};
+use crate::host::environment::variables;
+use crate::host::stdio::{Input, Output};
+use crate::plan::{ContainerConfig, Program};
 
 const WHAT: &str = "run a command in the container";
 /// How often the relay looks for a new window size, in milliseconds.

@@ -11,9 +11,9 @@ use mesos_api::try_eprintln;
 use nix::sys::signal::{SigSet, Signal};
 use serde::{Deserialize, Serialize};
 
-use super::container::{self, Container, RunError};
+use super::container::{Container, RunError};
 use super::engine::EngineError;
-use super::{AgentConfig, CreateRequest, session};
+use super::{AgentConfig, CreateRequest, container, session};
 
 /// The exit code for a container that failed to start, as with `docker run`.
 const NOT_STARTED: u8 = 125;

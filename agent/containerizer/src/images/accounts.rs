@@ -4,23 +4,11 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 
 use libprocess::quoted;
-use serde::{Deserialize, Serialize};
 
 use super::stack::LayerStack;
+use crate::plan::Account;
 
 const FILE_BYTES_MAX: u64 = 10 << 20;
-
-/// The credentials and home directory of a process in an image.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Account {
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
-    /// The supplementary groups, including `gid`.
-    pub(crate) groups: Vec<u32>,
-    pub(crate) home: String,
-    /// Whether the task had to run as this host user, although the image is built for another user.
-    pub(crate) is_imposed: bool,
-}
 
 /// A user cannot be resolved in an image.
 #[derive(Debug, thiserror::Error)]

@@ -5,10 +5,9 @@ use std::path::PathBuf;
 
 use ureq::http::StatusCode;
 
-use super::InvalidReference;
-use super::store::LAYERS_MAX;
-use crate::http::{self, RedactedUri, RequestError};
-use crate::isolators::secrets::SecretError;
+use super::http::{RedactedUri, RequestError};
+use super::{InvalidReference, http};
+use crate::host::secrets::SecretError;
 
 /// An image could not be pulled into the store.
 #[derive(Debug, thiserror::Error)]
@@ -106,3 +105,6 @@ impl RegistryError {
         }
     }
 }
+
+/// The most layers that an image may have for the kernel to mount it.
+pub(super) const LAYERS_MAX: usize = 128;

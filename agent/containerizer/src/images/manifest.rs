@@ -5,8 +5,8 @@
 
 use serde::Deserialize;
 
-use super::Runtime;
 use super::platform::Platform;
+use crate::plan::ExecutionParameters;
 
 /// An OCI descriptor: a reference to content by its digest.
 #[derive(Debug, Clone, Deserialize)]
@@ -40,16 +40,7 @@ pub(super) struct ArchiveManifest {
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct ImageConfig {
     #[serde(default)]
-    pub(super) config: Option<Runtime>,
-}
-
-/// Returns the host's architecture under its Docker name, such as `amd64`.
-pub(crate) fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
+    pub(super) config: Option<ExecutionParameters>,
 }
 
 impl Manifest {
@@ -60,3 +51,6 @@ impl Manifest {
         exact.or_else(|| self.manifests.iter().find(|it| it.platform.is_none()))
     }
 }
+
+/// The maximum size of a manifest or an image config, in bytes.
+pub(super) const DOCUMENT_MAX: u64 = 8 << 20;

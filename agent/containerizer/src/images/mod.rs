@@ -4,17 +4,22 @@
 mod accounts;
 mod address;
 mod attributes;
+mod command;
+mod compression;
 pub(crate) mod copy;
 mod credentials;
+mod digest;
 mod error;
+pub mod fetcher;
+pub(crate) mod http;
 mod layer;
 mod manifest;
 mod platform;
 mod progress;
 mod prune;
+mod pull;
 mod reference;
 mod registry;
-mod runtime;
 mod stack;
 mod store;
 
@@ -26,29 +31,26 @@ use std::time::Duration;
 use libprocess::metrics::TimerMetric;
 use libprocess::{Context, Future, Process, Promise};
 use mesos_api::error::with_causes;
-use mesos_api::v1::{ContainerInfo, Secret};
+use mesos_api::v1::Secret;
 use prost::Message;
-use serde::{Deserialize, Serialize};
 
-pub use self::accounts::Account;
 pub(super) use self::accounts::{AccountError, UserDatabase};
+pub use self::command::{ImageCommand, RuntimeError};
+pub(crate) use self::command::{stop_without_image, with_stop_signal_of};
 pub(super) use self::copy::copy;
 pub use self::credentials::DockerConfig;
 pub(super) use self::credentials::account;
 use self::error::{CredentialsError, PullError};
-pub(super) use self::manifest::architecture;
 use self::progress::{Open, Progress};
 use self::prune::ImagesInUse;
 pub(super) use self::prune::LAYERS;
 pub use self::prune::{GcConfigError, ImageGcConfig, PruneError};
 pub use self::reference::InvalidReference;
 pub(super) use self::reference::Reference;
-pub use self::runtime::{ImageCommand, Runtime, RuntimeError};
-pub(crate) use self::runtime::{stop_without_image, with_stop_signal_of};
 use self::store::Store;
-pub(super) use self::store::make_private;
-use super::isolators::secrets::Secrets;
-use super::long_wait::on_own_thread;
+use crate::host::long_wait::on_own_thread;
+use crate::host::secrets::Secrets;
+use crate::plan::Image;
 
 /// The delay before retrying a garbage collection that a pull blocked. After a full interval, another pull
 /// may be running.
@@ -105,22 +107,8 @@ impl ImageSettings {
     }
 }
 
-/// An image that is in the store.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Image {
-    /// The names of the layers' directories in the store, the lowest one first.
-    pub(crate) layers: Vec<String>,
-    pub(crate) runtime: Runtime,
-}
-
 /// The outcome of a pull, shared by all containers that wait for the image.
 pub(super) type PullResult = Result<Arc<Image>, Arc<PullError>>;
-
-/// Returns the Docker image that a Mesos container requests.
-pub(super) fn image_of(container: Option<&ContainerInfo>) -> Option<&mesos_api::v1::Image> {
-    let image = container?.mesos.as_ref()?.image.as_ref()?;
-    image.docker.is_some().then_some(image)
-}
 
 /// An image name and its encoded credentials. A container without credentials must not share a pull that uses
 /// another container's.

@@ -20,7 +20,7 @@ impl Platform {
         };
         let variant = self.variant.as_deref().unwrap_or_default().trim_start_matches('v');
         let rank = host_variants().iter().position(|it| *it == variant);
-        rank.filter(|_| self.os == "linux" && architecture == super::architecture())
+        rank.filter(|_| self.os == "linux" && architecture == crate::plan::architecture())
     }
 }
 
@@ -47,8 +47,8 @@ fn host_variants() -> Vec<&'static str> {
 mod tests {
     use serde_json::json;
 
-    use crate::images::architecture;
     use crate::images::manifest::Manifest;
+    use crate::plan::architecture;
 
     #[test]
     fn the_baseline_variant_is_preferred_and_an_unsupported_one_is_never_chosen() {

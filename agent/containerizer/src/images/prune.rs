@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, TryLockError, 
 
 use serde::{Deserialize, Serialize};
 
-use super::Image;
 use super::reference::{InvalidReference, Reference};
 use super::store::{Store, read};
+use crate::plan::Image;
 
 /// The file in a container's provisioner directory that lists its layers.
 pub(crate) const LAYERS: &str = "layers";

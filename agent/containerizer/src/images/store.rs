@@ -3,36 +3,30 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use mesos_api::error::with_causes;
-use mesos_checkpoint::Write;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::error::PullError;
-use super::manifest::{ArchiveManifest, ImageConfig, Manifest};
+use super::compression::Compression;
+use super::digest::{NAME_LENGTH, hash_of};
+use super::error::{LAYERS_MAX, PullError};
+use super::manifest::{ArchiveManifest, DOCUMENT_MAX, ImageConfig, Manifest};
 use super::progress::{Cancellable, Progress};
 use super::reference::Reference;
-use super::registry::DOCUMENT_MAX;
-use super::registry::ImageRegistry;
-use super::{Image, ImageSettings, address, layer};
-use crate::compression::Compression;
-use crate::digest::{NAME_LENGTH, hash, hash_of};
+use super::{ImageSettings, layer};
+use crate::plan::Image;
 
-/// The most layers that an image may have for the kernel to mount it.
-pub(super) const LAYERS_MAX: usize = 128;
 /// The version of the store's contents. An image of another version is pulled again.
-const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 2;
 
 /// The content of `images/NAME`.
 #[derive(Serialize, Deserialize)]
-struct ImageRecord {
+pub(crate) struct ImageRecord {
     #[serde(default)]
-    format: u32,
+    pub(crate) format: u32,
     #[serde(flatten)]
-    image: Image,
+    pub(crate) image: Image,
 }
 
 /// Returns the names of the layers with these digests. Like a chain ID of the OCI image spec, a name also covers the
@@ -68,13 +62,6 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, PullError> {
     serde_json::from_slice(&text).map_err(|source| PullError::ParseDocument { path: path.to_owned(), source })
 }
 
-/// Creates a directory with mode 0700 for image files. Tasks must not reach it, because an image can contain
-/// setuid-root binaries.
-pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
-    fs::create_dir_all(directory)?;
-    fs::set_permissions(directory, fs::Permissions::from_mode(0o700))
-}
-
 impl Store {
     pub(super) fn new(settings: ImageSettings) -> Store {
         Store { settings }
@@ -92,51 +79,6 @@ impl Store {
     pub(super) fn find(&self, reference: &Reference) -> Option<Image> {
         let ImageRecord { format, image } = read(&self.image(reference)).ok()?;
         (format == FORMAT && image.layers.iter().all(|name| self.has(name))).then_some(image)
-    }
-
-    /// Pulls an image into the store, blocking until done. The credentials in `accounts` take precedence over
-    /// the agent's.
-    pub(super) fn pull(
-        &self,
-        reference: &Reference,
-        accounts: Option<&str>,
-        progress: &Progress,
-    ) -> Result<Image, PullError> {
-        let failed = |source| PullError::Store { image: reference.to_string(), source };
-        let store = &self.settings.store;
-        progress.state().has_started = true;
-        for part in ["layers", "images", "staging"] {
-            make_private(&store.join(part)).map_err(failed)?;
-        }
-        let staging = tempfile::tempdir_in(store.join("staging")).map_err(failed)?;
-        let (layers, config) = if self.settings.registry.starts_with('/') {
-            let (blobs, config) = self.archive(reference, staging.path())?;
-            let digests: io::Result<Vec<_>> =
-                blobs.iter().map(|blob| hash(blob).map(|hex| format!("sha256:{hex}"))).collect();
-            let names = layer_names(reference, &digests.map_err(failed)?)?;
-            self.add_layers(reference, &names, staging.path(), progress, |n| {
-                File::open(&blobs[n]).map_err(failed)
-            })?;
-            (names, config)
-        } else {
-            let pull = |address: &str| {
-                // Use a fresh directory, because a failed attempt may leave a partial layer.
-                let own = tempfile::tempdir_in(staging.path()).map_err(failed)?;
-                ImageRegistry::new(&self.settings, address, reference, accounts, progress)
-                    .pull(self, own.path())
-            };
-            let mirrors = address::mirrors(&self.settings, reference);
-            let mirrored = mirrors
-                .iter()
-                .find_map(|it| pull(it).inspect_err(|why| progress.log(&with_causes(why))).ok());
-            mirrored.map_or_else(|| pull(&address::of(&self.settings, reference)), Ok)?
-        };
-        let image = Image { layers, runtime: config.config.unwrap_or_default() };
-        let record = ImageRecord { format: FORMAT, image };
-        let text = serde_json::to_vec(&record).map_err(|error| failed(error.into()))?;
-        let index = Write::Replace { path: self.image(reference), bytes: text };
-        index.durable().perform().map_err(|error| failed(io::Error::other(error)))?;
-        Ok(record.image)
     }
 
     /// Returns whether a layer is in the store.
@@ -191,7 +133,7 @@ impl Store {
     }
 
     /// Returns the layers and the config of an image in a `docker save` or OCI layout archive.
-    fn archive(
+    pub(crate) fn archive(
         &self,
         reference: &Reference,
         staging: &Path,

@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use caps::{CapSet, Capability};
 use nix::unistd::geteuid;
 
-use super::{Settings, SetupError, cgroups, cni, expand_alias, needs};
+use super::{Settings, SetupError, cgroups, expand_alias, needs};
 use crate::flags::LauncherKind;
-use crate::launch::has_sys_admin;
-use crate::launch::probe::{self, Probe};
-use crate::rootless::{is_rootless, network};
+use crate::host::probe;
+use crate::host::probe::Probe;
+use crate::host::user_namespace::{has_sys_admin, is_rootless};
+use crate::network::slirp;
 
 /// The value in `--isolation`.
 pub const AUTO: &str = "auto";
@@ -62,9 +63,9 @@ impl LeftOut {
 /// An isolator that the value also names is never left out, so the agent refuses to start without it.
 pub fn resolve(isolation: &str, settings: &Settings) -> Option<(String, LeftOut)> {
     let (mut selected, left_out) = select(isolation, |name, selected| check(name, selected, settings))?;
-    if is_rootless() && left_out.reason("namespaces/pid").is_none() && !selected.contains(network::NAME) {
+    if is_rootless() && left_out.reason("namespaces/pid").is_none() && !selected.contains(slirp::NAME) {
         // It takes the place of `network/cni`.
-        selected = format!("{selected},{}", network::NAME);
+        selected = format!("{selected},{}", slirp::NAME);
     }
     Some((selected, left_out))
 }
@@ -130,7 +131,6 @@ fn check(name: &str, selected: &[&str], settings: &Settings) -> Result<(), Setup
         "namespaces/pid" | "docker/runtime" => attempt(Probe::Pid, "mount /proc in a new PID namespace"),
         "namespaces/ipc" => attempt(Probe::Ipc, "create an IPC namespace"),
         "network/cni" if !has(Capability::CAP_NET_ADMIN) => requires("the capability NET_ADMIN"),
-        "network/cni" => cni::Cni::new(settings.cni.clone()).map(drop),
         "linux/capabilities" if !has(Capability::CAP_SETPCAP) => requires("the capability SETPCAP"),
         "cgroups/devices" if has_unmanaged_gpus && !selected.contains(&"cgroups/all") => {
             requires("`gpu/nvidia` in --isolation, or tasks could not open the `gpus` in --resources")

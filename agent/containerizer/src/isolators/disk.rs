@@ -18,9 +18,9 @@ use mesos_api::v1::{ContainerId, Resource, ResourceStatistics, value};
 use mesos_checkpoint::Layout;
 use mesos_process_tree::Stat;
 
-use super::{Isolator, IsolatorError, Limitation};
-use crate::launch::{Preparation, Profile};
-use crate::{ContainerConfig, ResourceLimits};
+use crate::plan::{
+    ContainerConfig, Isolator, IsolatorError, Limitation, Preparation, Profile, ResourceLimits,
+};
 
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 

@@ -20,7 +20,7 @@ use rustix::ioctl::{Getter, Opcode, Setter, ioctl, opcode};
 
 use super::SetupError;
 use super::disk::{DiskMeter, QuotaTree};
-use crate::launch::Profile;
+use crate::plan::Profile;
 
 /// The unit of the kernel's block limits, in bytes.
 const BLOCK: u64 = 1024;

@@ -15,15 +15,18 @@ use nix::sched::{CloneFlags, unshare};
 
 use super::filesystem_linux::FilesystemLinux;
 use super::trash::Trash;
-use super::{Isolator, IsolatorError, Settings, SetupError, namespaces};
-use crate::ContainerConfig;
-use crate::flags::{Backend, ImageSemantics};
-use crate::images::{Image, ImageCommand, LAYERS, RuntimeError, UserDatabase, copy, make_private};
-use crate::launch::probe::rootless_overlay;
-use crate::launch::{IsolationFeature, Mount, Namespace, Overlay, Preparation, has_sys_admin};
-use crate::rootless::id_map::SubordinateIds;
-use crate::rootless::is_rootless;
-use crate::rootless::leases::Leases;
+use super::{Settings, SetupError, namespaces};
+use crate::flags::Backend;
+use crate::host::id_map::SubordinateIds;
+use crate::host::paths::make_private;
+use crate::host::probe::rootless_overlay;
+use crate::host::user_namespace::{has_sys_admin, is_rootless};
+use crate::images::{ImageCommand, LAYERS, RuntimeError, UserDatabase, copy};
+use crate::plan::{
+    ContainerConfig, Image, ImageSemantics, IsolationFeature, Isolator, IsolatorError, Mount, Namespace,
+    Overlay, Preparation,
+};
+use crate::sandbox::leases::Leases;
 
 /// The host devices that are mounted into every container with an image.
 const DEVICES: [&str; 6] = ["full", "null", "random", "tty", "urandom", "zero"];

@@ -3,13 +3,13 @@
 use mesos_discovery::{AgentFeatures, Feature};
 
 use super::expand_alias;
-use crate::rootless::network;
+use crate::network::slirp;
 
 /// Returns the features of an `--isolation` in which `auto` has been resolved. Blocks.
 pub fn of(isolation: &str) -> AgentFeatures {
     let has = |name: &str| isolation.split(',').flat_map(expand_alias).any(|it| it == name);
     let features = [
-        (Feature::Bridge, has("network/cni") || has(network::NAME) && network::is_available()),
+        (Feature::Bridge, has("network/cni") || has(slirp::NAME) && slirp::is_available()),
         (Feature::Images, has("docker/runtime")),
         (Feature::Mounts, has("filesystem/linux")),
         (Feature::FileMounts, has("volume/secret")),

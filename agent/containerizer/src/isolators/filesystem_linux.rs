@@ -8,20 +8,21 @@ use std::{fs, io};
 
 use mesos_api::process_options::ProcessOptions;
 use mesos_api::resources::Resources;
-use mesos_api::v1::volume::{Mode, source};
-use mesos_api::v1::{ContainerId, ContainerInfo, Resource, Secret, Volume, volume};
+use mesos_api::v1::volume::{self, Mode, source};
+use mesos_api::v1::{ContainerId, ContainerInfo, Resource, Secret, Volume};
 use mesos_checkpoint::Layout;
 use rustix::fs::{AtFlags, Gid, OFlags, ResolveFlags, Uid, chmodat, chownat, mkdirat, openat2};
 use rustix::io::Errno;
 
 use super::inherited::Inherited;
-use super::{Isolator, IsolatorError};
-use crate::launch::{
-    Access, FileId, IsolationFeature, Mount, Namespace, Preparation, SandboxError, admit_writer,
-    make_sandbox, open_path, owner_of,
+use crate::host::paths::open_path;
+use crate::host::user_namespace::is_rootless;
+use crate::plan::{
+    Access, ContainerConfig, FileId, IsolationFeature, Isolator, IsolatorError, Mount, Namespace,
+    Preparation, ResourceLimits,
 };
-use crate::rootless::is_rootless;
-use crate::{ContainerConfig, ResourceLimits};
+use crate::sandbox::volume_owner::admit_writer;
+use crate::sandbox::{SandboxError, make_sandbox, owner_of};
 
 #[derive(Clone)]
 pub(super) struct FilesystemLinux {

@@ -19,11 +19,12 @@ use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use super::SetupError;
 use super::filesystem_linux::FilesystemLinux;
 use super::inherited::Inherited;
-use super::{Isolator, IsolatorError, SetupError};
-use crate::ContainerConfig;
-use crate::launch::{Preparation, open_path, owner_of};
+use crate::host::paths::open_path;
+use crate::plan::{ContainerConfig, Isolator, IsolatorError, Preparation};
+use crate::sandbox::owner_of;
 
 pub(crate) const NAME: &str = "volume_gid_manager";
 /// The checkpoint file in the work directory that holds the gids of all volumes.

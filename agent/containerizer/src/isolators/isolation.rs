@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use libprocess::Future;
-use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, Resource};
+use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, Resource, ResourceStatistics};
 use mesos_process_tree::Stat;
 
-use super::{Isolator, IsolatorError, Isolators, Limitation};
-use crate::launch::Preparation;
-use crate::{ContainerConfig, ResourceLimits, Usage};
+use crate::plan::{
+    ContainerConfig, Isolator, IsolatorError, Isolators, Limitation, Preparation, ResourceLimits,
+};
 
 /// Serializes the isolator calls for one container, and suppresses them after cleanup. Every method may
 /// block.
@@ -121,4 +121,13 @@ impl Isolation {
         }
         failed
     }
+}
+
+/// The current usage and status of a container.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Usage {
+    /// The resource usage and limits. Boxed, because the message takes kilobytes.
+    pub statistics: Box<ResourceStatistics>,
+    /// The status that the isolators report, such as IP addresses.
+    pub status: ContainerStatus,
 }

@@ -11,10 +11,7 @@ use mesos_api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics, 
 use mesos_discovery::Backend;
 use mesos_process_tree::Stat;
 
-use super::gpu::GpuPool;
-use super::{Isolator, IsolatorError, Limitation};
-use crate::launch::Preparation;
-use crate::{ContainerConfig, ResourceLimits};
+use crate::plan::{ContainerConfig, Isolator, IsolatorError, Limitation, Preparation, ResourceLimits};
 
 /// An isolator that is called through a [`Monitor`]. A panic becomes an error where the method has one, and a limitation in `watch`.
 /// Other methods then return their default.
@@ -51,10 +48,6 @@ impl Isolator for Monitored {
 
     fn gpus(&self) -> Option<usize> {
         self.or_default(|it| it.gpus())
-    }
-
-    fn gpu_pool(&self) -> Option<Arc<GpuPool>> {
-        self.or_default(|it| it.gpu_pool())
     }
 
     fn stack_backend(&self) -> Option<Box<dyn Backend>> {

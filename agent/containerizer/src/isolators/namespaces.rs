@@ -6,9 +6,9 @@ use std::path::Path;
 
 use mesos_api::v1::linux_info::IpcMode;
 
-use super::{Isolator, IsolatorError};
-use crate::ContainerConfig;
-use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
+use crate::plan::{
+    ContainerConfig, IsolationFeature, Isolator, IsolatorError, Mount, Namespace, Preparation,
+};
 
 /// Kernel settings that a container may read but not write.
 const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];

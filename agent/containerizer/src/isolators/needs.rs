@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use Prerequisite::{Administrator, Kernel, Namespaces, Other, Root};
+
 use super::SetupError;
 use crate::flags::LauncherKind;
-use crate::launch::{has_sys_admin, has_user_namespaces};
+use crate::host::user_namespace::{has_sys_admin, has_user_namespaces};
 
 enum Prerequisite {
     /// The agent runs as root.
@@ -18,7 +20,6 @@ enum Prerequisite {
     /// A prerequisite that is checked when the isolator is created.
     Other(&'static str),
 }
-use Prerequisite::{Administrator, Kernel, Namespaces, Other, Root};
 
 const MOUNTS: Prerequisite = Other("filesystem/linux");
 

@@ -13,9 +13,7 @@ use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, Resource, value};
 use procfs::net::TcpState;
 
-use super::{Isolator, IsolatorError, Limitation};
-use crate::launch::Preparation;
-use crate::{ContainerConfig, ResourceLimits};
+use crate::plan::{ContainerConfig, Isolator, IsolatorError, Limitation, Preparation, ResourceLimits};
 
 /// How often the thread checks whether the isolator has been dropped.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,10 +1,9 @@
 //! `posix/cpu`: measures the CPU time of a container's processes. Enforces no limit.
 
 use mesos_api::v1::{ContainerId, ResourceStatistics};
-use mesos_process_tree::Stat;
+use mesos_process_tree::{Stat, ticks_per_second};
 
-use super::Isolator;
-use mesos_process_tree::ticks_per_second;
+use crate::plan::Isolator;
 
 pub(crate) struct PosixCpu;
 

@@ -4,7 +4,7 @@ use mesos_api::v1::{ContainerId, ResourceStatistics};
 use mesos_process_tree::Stat;
 use nix::unistd::{SysconfVar, sysconf};
 
-use super::Isolator;
+use crate::plan::Isolator;
 
 pub(crate) struct PosixMem;
 

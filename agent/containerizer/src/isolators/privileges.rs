@@ -6,9 +6,8 @@ use mesos_api::v1::capability_info::Capability;
 use mesos_api::v1::{CapabilityInfo, ContainerId, LinuxInfo};
 
 use super::inherited::Inherited;
-use super::{Isolator, IsolatorError};
-use crate::ContainerConfig;
-use crate::launch::{Capabilities, IsolationFeature, Preparation, owner_of};
+use crate::plan::{Capabilities, ContainerConfig, IsolationFeature, Isolator, IsolatorError, Preparation};
+use crate::sandbox::owner_of;
 
 /// The offset between a capability's number in the Mesos API and in the kernel.
 const API_OFFSET: i32 = 1000;

@@ -11,12 +11,10 @@ use prost::Message as _;
 use rustix::fs::{AtFlags, Mode, OFlags, fstat, mkdirat, openat, renameat, symlinkat, unlinkat};
 
 use super::filesystem_linux::secret_in;
-use super::secrets::Secrets;
-use super::{Isolator, IsolatorError};
-use crate::ContainerConfig;
-use crate::launch::{
-    IsolationFeature, Preparation, create_in_sandbox, file_tree, make_sandbox, open_path, owner_of, path_of,
-};
+use crate::host::paths::{create_in_sandbox, open_path, path_of};
+use crate::host::secrets::Secrets;
+use crate::plan::{ContainerConfig, IsolationFeature, Isolator, IsolatorError, Preparation};
+use crate::sandbox::{file_tree, make_sandbox, owner_of};
 
 const STAGING: &str = ".staging";
 

@@ -10,9 +10,9 @@ use mesos_api::v1::volume::Mode;
 use mesos_api::v1::volume::source::{SandboxPath, sandbox_path};
 
 use super::filesystem_linux::FilesystemLinux;
-use super::{Isolator, IsolatorError};
-use crate::ContainerConfig;
-use crate::launch::{IsolationFeature, Preparation, make_sandbox, open_path, owner_of};
+use crate::host::paths::open_path;
+use crate::plan::{ContainerConfig, IsolationFeature, Isolator, IsolatorError, Preparation};
+use crate::sandbox::{make_sandbox, owner_of};
 
 pub(super) struct SandboxLinks(pub(super) FilesystemLinux);
 

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use mesos_api::error::with_causes;
 use mesos_api::v1::ContainerId;
 
+use super::SetupError;
 use super::inherited::Inherited;
-use super::{Isolator, IsolatorError, ReadFileError, SetupError, operator_files};
-use crate::ContainerConfig;
-use crate::launch::{IsolationFeature, Preparation, Profile};
+use crate::host::operator_files;
+use crate::host::operator_files::ReadFileError;
+use crate::plan::{ContainerConfig, IsolationFeature, Isolator, IsolatorError, Preparation, Profile};
 
 /// The name of the built-in profile.
 pub const BUILTIN: &str = "builtin";

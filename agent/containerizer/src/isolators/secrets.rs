@@ -3,50 +3,16 @@
 
 use std::error::Error;
 use std::io;
-use std::path::PathBuf;
 
-use mesos_api::v1::Secret;
 use mesos_api::v1::environment::variable;
 use mesos_api::v1::volume::Mode;
 
 use super::filesystem_linux::{FilesystemLinux, secret_in};
-use super::{Isolator, IsolatorError, ReadFileError, operator_files};
-use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
-use crate::{ContainerConfig, launch};
-
-/// Resolves secrets. Holds `--secret_dir`.
-#[derive(Debug, Clone, Default)]
-pub struct Secrets(pub Option<PathBuf>);
-
-/// A secret cannot be resolved. No variant holds its value, so the error is safe to log.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SecretError {
-    #[error("it must have either a value or a reference")]
-    Empty,
-    #[error("it is a reference, and this agent has no --secret_dir: send its value")]
-    NoSecretDirectory,
-    #[error(transparent)]
-    Read(#[from] ReadFileError),
-    #[error("its value is not valid UTF-8")]
-    NotUtf8,
-}
-
-impl Secrets {
-    /// Returns the value of a secret. Blocks.
-    pub(crate) fn resolve(&self, secret: &Secret) -> Result<Vec<u8>, SecretError> {
-        match (&secret.value, &secret.reference) {
-            (Some(value), _) => Ok(value.data.clone()),
-            (None, Some(reference)) => {
-                let directory = self.0.as_deref().ok_or(SecretError::NoSecretDirectory)?;
-                // A name may be a path, as in Marathon's secrets.
-                let names = std::iter::once(&reference.name).chain(&reference.key);
-                let names: Vec<&str> = names.flat_map(|name| name.split('/')).collect();
-                Ok(operator_files::read(directory, &names)?)
-            }
-            (None, None) => Err(SecretError::Empty),
-        }
-    }
-}
+use crate::host::secrets::{SecretError, Secrets};
+use crate::plan;
+use crate::plan::{
+    ContainerConfig, IsolationFeature, Isolator, IsolatorError, Mount, Namespace, Preparation,
+};
 
 fn refused<E: Error + Send + Sync + 'static>(
     isolator: &'static str,
@@ -102,7 +68,7 @@ impl Isolator for SecretVolumes {
                 .mount_at(config, &volume.container_path)
                 .map_err(refused(self.name(), what))?;
             let read_only = !is_tree || volume.mode() == Mode::Ro;
-            mounts.push(Mount { secret: Some(launch::Secret(value)), is_tree, read_only, ..place });
+            mounts.push(Mount { secret: Some(plan::Secret(value)), is_tree, read_only, ..place });
         }
         let namespaces = if mounts.is_empty() { Vec::new() } else { vec![Namespace::Mount] };
         Ok(Preparation { grants, namespaces, mounts, ..Preparation::default() })

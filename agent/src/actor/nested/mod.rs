@@ -15,8 +15,8 @@ use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
 use mesos_auth::admission::{Needs, Nesting};
 use mesos_checkpoint::{CONTAINER_INFO, Write, journal};
 use mesos_containerizer::docker::is_for_docker;
-use mesos_containerizer::environment::{DEFAULT_PATH, variables};
-use mesos_containerizer::output_tail::OutputTail;
+use mesos_containerizer::host::environment::{DEFAULT_PATH, variables};
+use mesos_containerizer::host::output_tail::OutputTail;
 use mesos_containerizer::{ContainerConfig, Report, ReportKind, ResourceLimits, Termination};
 use nix::sys::signal::Signal;
 

@@ -8,8 +8,8 @@ use libprocess::{Context, Future, Pid, Promise, Upid};
 use mesos_api::v1::{CommandInfo, ContainerId, FrameworkId, TaskId};
 use mesos_auth::{Action, Permissions};
 use mesos_containerizer::docker::is_for_docker;
-use mesos_containerizer::environment::variables;
-use mesos_containerizer::output_tail::OutputTail;
+use mesos_containerizer::host::environment::variables;
+use mesos_containerizer::host::output_tail::OutputTail;
 use mesos_containerizer::{ContainerConfig, Report, Stdio};
 
 use super::{NestedContainer, Refused, unknown};

@@ -8,7 +8,7 @@ use mesos_api::v1::ContainerId;
 use mesos_api::v1::agent::call::attach_container_input;
 use mesos_api::v1::agent::{Call, ProcessIo, call, process_io};
 use mesos_auth::Permissions;
-use mesos_containerizer::terminal;
+use mesos_containerizer::host::terminal;
 use mesos_http::Media;
 use prost::bytes::Bytes;
 

@@ -16,7 +16,7 @@ use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo};
 use mesos_auth::gate::forbidden;
 use mesos_auth::grant::Grant;
 use mesos_auth::{Action, Permissions};
-use mesos_containerizer::terminal;
+use mesos_containerizer::host::terminal;
 use mesos_http::EventStream;
 
 pub(super) use self::feed::attach_input;

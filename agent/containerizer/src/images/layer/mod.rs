@@ -22,10 +22,11 @@ use rustix::io::Errno;
 
 use self::entries::{Entry, EntryKind, EntryReader};
 use super::attributes::{Attributes, mtime_of, set_mtime};
+use super::compression::Compression;
 use super::copy::copy_file;
 use super::stack::{LayerStack, Node, lstat};
-use crate::compression::Compression;
-use crate::rootless::{is_rootless, owners};
+use crate::host::owners;
+use crate::host::user_namespace::is_rootless;
 
 /// The read buffer size.
 const CHUNK_BYTES: usize = 256 << 10;

@@ -12,8 +12,8 @@ use serde_json::json;
 use tempfile::{TempDir, tempdir};
 
 use super::*;
-use crate::digest::hash_of;
 use crate::images::copy;
+use crate::images::digest::hash_of;
 
 /// Builds a layer from words: `file`, `directory/`, `symlink>target`, `hardlink=target`, `fifo|` and `device%`. The
 /// content and the attributes of each entry derive from `seed` plus its position.

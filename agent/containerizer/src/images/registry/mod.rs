@@ -19,18 +19,16 @@ use ureq::http::{Response, StatusCode};
 
 use self::session::RegistrySession;
 use super::ImageSettings;
+use super::digest::{digits, hash_of, is_sha256};
 use super::error::{PullError, RegistryError};
-use super::manifest::{Descriptor, ImageConfig, Manifest};
+use super::manifest::{DOCUMENT_MAX, Descriptor, ImageConfig, Manifest};
 use super::progress::Progress;
 use super::reference::Reference;
 use super::store::{Store, layer_names};
-use crate::digest::{digits, hash_of, is_sha256};
 
 const MANIFESTS: &str = "application/vnd.docker.distribution.manifest.v2+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.oci.image.index.v1+json";
-/// The maximum size of a manifest or an image config, in bytes.
-pub(super) const DOCUMENT_MAX: u64 = 8 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The number of layers that are downloaded concurrently.

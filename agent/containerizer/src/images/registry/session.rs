@@ -8,9 +8,9 @@ use ureq::http::{Response, StatusCode};
 use url::Url;
 
 use super::read_document;
-use crate::http::{self, HttpClient, Proxies, RequestError};
 use crate::images::error::RegistryError;
-use crate::images::{ImageSettings, Reference, account, address};
+use crate::images::http::{HttpClient, Proxies, RequestError};
+use crate::images::{ImageSettings, Reference, account, address, http};
 
 /// How often one request is sent. A token that another thread has just renewed may expire, too.
 const ATTEMPTS: usize = 5;

@@ -7,9 +7,10 @@ use mesos_api::error::with_causes;
 use serde_json::json;
 
 use super::*;
-use crate::http::test_server::{Request, response, serve};
+use crate::images::DockerConfig;
+use crate::images::http::test_server::{Request, response, serve};
 use crate::images::stack::LayerStack;
-use crate::images::{DockerConfig, Image};
+use crate::plan::Image;
 
 /// The documents of `test:1` by their paths: an index, a manifest, a config and a repeated layer.
 fn documents() -> BTreeMap<String, Vec<u8>> {

@@ -4,10 +4,10 @@ use cgroups_rs::fs::Cgroup;
 use cgroups_rs::fs::cpu::CpuController;
 use cgroups_rs::fs::error::Error;
 use mesos_api::v1::{Resource, ResourceStatistics};
+use mesos_process_tree::ticks_per_second;
 
 use super::{CgroupFiles, Controller, amount};
-use crate::ResourceLimits;
-use mesos_process_tree::ticks_per_second;
+use crate::plan::ResourceLimits;
 
 /// The weight per CPU, in cgroups v1 and v2.
 const WEIGHTS: [f64; 2] = [1024.0, 100.0];

@@ -11,8 +11,8 @@ use mesos_api::v1::{ContainerId, Resource};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::{Cgroups, Controller, device_program};
-use crate::ResourceLimits;
-use crate::isolators::{IsolatorError, gpu};
+use crate::isolators::gpu;
+use crate::plan::{IsolatorError, ResourceLimits};
 
 pub(super) const NAME: &str = "cgroups/devices";
 

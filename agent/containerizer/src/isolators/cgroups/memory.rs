@@ -12,8 +12,7 @@ use mesos_api::v1::{Resource, ResourceStatistics, value};
 
 use super::oom::{OomWatch, has_reached_limit};
 use super::{CgroupFiles, Controller, amount};
-use crate::ResourceLimits;
-use crate::isolators::Limitation;
+use crate::plan::{Limitation, ResourceLimits};
 
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 /// The minimum limit. No executor runs with less.

@@ -10,7 +10,7 @@ mod cpu;
 mod device_program;
 mod devices;
 mod files;
-mod hierarchy;
+pub(crate) mod hierarchy;
 mod memory;
 mod oom;
 mod pids;
@@ -34,9 +34,11 @@ use self::hierarchy::Hierarchy;
 pub use self::hierarchy::supervisor_cgroup;
 use self::oom::OomWatch;
 use self::teardown::remove;
-use super::{Isolator, IsolatorError, Limitation, SetupError};
-use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
-use crate::{ContainerConfig, ResourceLimits};
+use super::SetupError;
+use crate::plan::{
+    ContainerConfig, IsolationFeature, Isolator, IsolatorError, Limitation, Mount, Namespace, Preparation,
+    ResourceLimits,
+};
 
 /// The child cgroup that holds the processes in cgroups v2.
 const LEAF: &str = "leaf";
@@ -473,5 +475,5 @@ fn name_of(container: &ContainerId) -> PathBuf {
 
 /// Returns the amount of a resource in the kernel's unit.
 fn amount(resources: &[Resource], name: &str, unit: f64) -> i64 {
-    (crate::machine::scalar_amount(resources, name) * unit) as i64
+    (crate::host::machine::scalar_amount(resources, name) * unit) as i64
 }

@@ -11,7 +11,7 @@ use libprocess::{Future, Promise};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, eventfd};
 
-use crate::isolators::Limitation;
+use crate::plan::Limitation;
 
 type Describe = Box<dyn FnOnce() -> Limitation + Send>;
 

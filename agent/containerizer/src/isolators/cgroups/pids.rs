@@ -8,8 +8,7 @@ use mesos_api::v1::{Resource, ResourceStatistics};
 
 use super::files::parse_flat_keyed;
 use super::{CgroupFiles, Controller, LEAF};
-use crate::ResourceLimits;
-use crate::isolators::Limitation;
+use crate::plan::{Limitation, ResourceLimits};
 
 pub(super) struct Pids {
     /// 0 means unlimited.

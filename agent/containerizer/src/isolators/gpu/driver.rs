@@ -33,11 +33,11 @@ pub(crate) trait Driver {
 }
 
 /// The real driver, queried through NVML.
-pub(in crate::isolators) struct Nvidia;
+pub(crate) struct Nvidia;
 
 impl Driver for Nvidia {
     fn gpus(&self) -> Result<Vec<u32>, GpuError> {
-        if crate::linkage::is_static() {
+        if crate::host::linkage::is_static() {
             return Err(GpuError::StaticBinary);
         }
         let find = || -> Result<Vec<u32>, NvmlError> {

@@ -5,6 +5,8 @@
 
 mod assignments;
 mod driver;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,11 +21,8 @@ use self::assignments::{AssignmentChange, Assignments};
 use self::driver::Driver;
 pub(super) use self::driver::Nvidia;
 use super::filesystem_linux::has_image;
-use super::{Isolator, IsolatorError};
-use crate::images::Image;
-use crate::launch::{Mount, Preparation};
-use crate::machine::scalar_amount;
-use crate::{ContainerConfig, ResourceLimits};
+use crate::host::machine::scalar_amount;
+use crate::plan::{ContainerConfig, Image, Isolator, IsolatorError, Mount, Preparation, ResourceLimits};
 
 const NAME: &str = "gpu/nvidia";
 /// The major device number of NVIDIA GPUs.
@@ -281,6 +280,12 @@ fn wants_driver(image: &Image) -> bool {
     }
 }
 
+/// Returns the GPUs that `gpu/nvidia` shares with Docker containers, or `None` if it is not among `isolators`.
+pub fn pool_of(isolators: &[Arc<dyn Isolator>]) -> Option<Arc<GpuPool>> {
+    let gpus = isolators.iter().find_map(|it| (&**it as &dyn std::any::Any).downcast_ref::<Gpus>())?;
+    Some(gpus.pool.clone())
+}
+
 impl Isolator for Gpus {
     fn name(&self) -> &'static str {
         NAME
@@ -288,10 +293,6 @@ impl Isolator for Gpus {
 
     fn gpus(&self) -> Option<usize> {
         Some(self.pool.n)
-    }
-
-    fn gpu_pool(&self) -> Option<Arc<GpuPool>> {
-        Some(self.pool.clone())
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
@@ -336,6 +337,3 @@ impl Isolator for Gpus {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests;

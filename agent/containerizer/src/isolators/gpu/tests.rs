@@ -6,7 +6,7 @@ use mesos_api::v1::container_info::MesosInfo;
 use mesos_api::v1::{ContainerInfo, value};
 
 use super::*;
-use crate::images::Runtime;
+use crate::plan::ExecutionParameters;
 
 struct FakeDriver;
 
@@ -134,10 +134,10 @@ fn containers_with_an_image_see_the_devices_and_what_the_image_needs_of_the_driv
     let mut n = 0;
     let mut mounts = |env: &[&str], label: Option<&str>| -> Vec<String> {
         n += 1;
-        let runtime = Runtime {
+        let runtime = ExecutionParameters {
             env: env.iter().map(|it| it.to_string()).collect(),
             labels: label.map(|name| [(name.to_owned(), String::new())].into()),
-            ..Runtime::default()
+            ..ExecutionParameters::default()
         };
         let config = ContainerConfig {
             container: Some(ContainerInfo {

@@ -1,0 +1,209 @@
+//! The HTTP client of the fetcher and of image pulls.
+//!
+//! It follows redirects itself, because the proxy and the credentials have to be chosen anew for each URL.
+
+mod forward;
+mod proxy;
+mod redact;
+#[cfg(test)]
+pub(crate) mod test_server;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use percent_encoding::percent_decode_str;
+use ureq::http::{Response, StatusCode};
+use ureq::tls::{RootCerts, TlsConfig, TlsConfigBuilder};
+use ureq::{Agent, Body, Proxy};
+use url::{Position, Url};
+
+pub(crate) use self::proxy::Proxies;
+pub(crate) use self::redact::{RedactedUri, redact_in};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+const REDIRECTS_MAX: usize = 20;
+
+/// A request got no final response. The messages contain no URL, which may have secrets.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error("invalid URL: {0}")]
+    Url(url::ParseError),
+    #[error("the URL or its redirect is neither http nor https")]
+    Scheme,
+    #[error("more than {REDIRECTS_MAX} redirects")]
+    Redirects,
+    #[error("`{0}` is not the http or https URL of a proxy")]
+    ProxyVariable(String),
+    #[error("{0}")]
+    Transport(Box<ureq::Error>),
+    #[error("{error}, through the proxy {proxy}")]
+    Proxy { proxy: String, error: Box<ureq::Error> },
+}
+
+impl RequestError {
+    /// Whether a retry may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        use ureq::Error::{ConnectionFailed, HostNotFound, Io, Timeout};
+        let (Self::Transport(error) | Self::Proxy { error, .. }) = self else { return false };
+        matches!(**error, Io(_) | Timeout(_) | ConnectionFailed | HostNotFound)
+    }
+}
+
+/// Returns whether a request that got this status may succeed later.
+pub(crate) fn is_transient(status: StatusCode) -> bool {
+    status.is_server_error() || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT)
+}
+
+pub(crate) fn header<'a>(response: &'a Response<Body>, name: &str) -> Option<&'a str> {
+    std::str::from_utf8(response.headers().get(name)?.as_bytes()).ok()
+}
+
+pub(crate) struct HttpClient {
+    agent: Agent,
+    /// Sends plain HTTP requests to a proxy.
+    forwarding: Agent,
+    proxies: Proxies,
+}
+
+impl HttpClient {
+    /// `stall` is how long a server may send no data.
+    pub(crate) fn new(stall: Duration, proxies: Proxies) -> HttpClient {
+        let config = Agent::config_builder()
+            // Use the system trust store, which may include an organization's own CA.
+            .tls_config(tls().root_certs(RootCerts::PlatformVerifier).build())
+            .proxy(None)
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .timeout_connect(Some(CONNECT_TIMEOUT))
+            .timeout_recv_response(Some(stall))
+            .timeout_per_read(Some(stall))
+            .build();
+        HttpClient {
+            forwarding: forward::agent(config.clone()),
+            agent: Agent::new_with_config(config),
+            proxies,
+        }
+    }
+
+    /// Sends a GET request and follows redirects. `authorization` defaults to the URL's user and password. Only the
+    /// URL's own origin gets it: object stores reject a signed URL that comes with other credentials.
+    pub(crate) fn get(
+        &self,
+        url: &str,
+        authorization: Option<&str>,
+        headers: &[(&str, &str)],
+    ) -> Result<Response<Body>, RequestError> {
+        let mut url = Url::parse(url).map_err(RequestError::Url)?;
+        let (origin, authorization) =
+            (url.origin(), authorization.map(str::to_owned).or_else(|| basic(&url)));
+        for _ in 0..=REDIRECTS_MAX {
+            let is_same_origin = url.origin() == origin;
+            let authorization = authorization.clone().filter(|_| is_same_origin).or_else(|| basic(&url));
+            let mut headers = headers.to_vec();
+            headers.extend(authorization.as_deref().map(|it| ("Authorization", it)));
+            let mut response = self.send(&url, &headers)?;
+            if let Some(location) =
+                header(&response, "Location").filter(|_| response.status().is_redirection())
+            {
+                url = url.join(location).map_err(RequestError::Url)?;
+                continue;
+            }
+            if !is_same_origin {
+                // Another server must not choose where the caller sends its credentials.
+                response.headers_mut().remove("WWW-Authenticate");
+            }
+            return Ok(response);
+        }
+        Err(RequestError::Redirects)
+    }
+
+    fn send(&self, url: &Url, headers: &[(&str, &str)]) -> Result<Response<Body>, RequestError> {
+        if !matches!(url.scheme(), "http" | "https") {
+            return Err(RequestError::Scheme);
+        }
+        let target = format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]);
+        let proxy = self.proxies.select(url)?;
+        let failed = |error| match &proxy {
+            Some(proxy) => RequestError::Proxy { proxy: authority(proxy).to_owned(), error: Box::new(error) },
+            None => RequestError::Transport(Box::new(error)),
+        };
+        let request = match &proxy {
+            None => self.agent.get(target),
+            Some(proxy) if url.scheme() == "https" => self
+                .agent
+                .get(target)
+                .config()
+                .proxy(Some(Proxy::new(proxy.as_str()).map_err(failed)?))
+                .build(),
+            Some(proxy) => {
+                let request =
+                    self.forwarding.get(format!("{}://{}/{target}", proxy.scheme(), authority(proxy)));
+                let request = request.header("Host", authority(url));
+                match basic(proxy) {
+                    Some(credentials) => request.header("Proxy-Authorization", credentials),
+                    None => request,
+                }
+            }
+        };
+        headers
+            .iter()
+            .fold(request, |request, (name, value)| request.header(*name, *value))
+            .call()
+            .map_err(failed)
+    }
+}
+
+fn authority(url: &Url) -> &str {
+    &url[Position::BeforeHost..Position::AfterPort]
+}
+
+/// Returns the Basic credentials for a URL's user and password. See RFC 7617.
+fn basic(url: &Url) -> Option<String> {
+    let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+    (pair != ":").then(|| format!("Basic {}", BASE64.encode(percent_decode_str(&pair).collect::<Vec<u8>>())))
+}
+
+/// A TLS configuration for ureq that uses the `ring` provider of rustls.
+pub(crate) fn tls() -> TlsConfigBuilder {
+    #[expect(deprecated, reason = "the provider with post-quantum algorithms takes minutes to compile")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    TlsConfig::builder().unversioned_rustls_crypto_provider(provider)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::test_server::{response, serve};
+    use super::*;
+
+    #[test]
+    fn each_redirect_gets_its_own_proxy_request_and_credentials() {
+        let (seen, requests) = channel();
+        let proxy = serve(move |request| {
+            let headers = ["host", "authorization", "proxy-authorization"].map(|name| request.header(name));
+            seen.send(format!("{} {}", request.target, headers.join("|"))).unwrap();
+            match request.target.as_str() {
+                "http://a.test/one" => response(302, "Location: two\r\n", b""),
+                "http://a.test/two" => response(307, "Location: http://b.test:81/a b?sig=%2F+\r\n", b""),
+                "b.test:443" => response(403, "", b""),
+                _ => response(302, "Location: https://b.test/\r\n", b""),
+            }
+        });
+        let proxies = Proxies::new([("all_proxy".to_owned(), format!("u:v@{proxy}"))]);
+        let client = HttpClient::new(Duration::from_secs(60), proxies);
+        let error = client.get("http://ann:p%40ss@a.test/one#x", None, &[]).unwrap_err();
+        assert!(error.to_string().ends_with(&format!("through the proxy {proxy}")), "{error}");
+        assert_eq!(
+            requests.try_iter().collect::<Vec<_>>(),
+            [
+                "http://a.test/one a.test|Basic YW5uOnBAc3M=|Basic dTp2",
+                "http://a.test/two a.test|Basic YW5uOnBAc3M=|Basic dTp2",
+                "http://b.test:81/a%20b?sig=%2F+ b.test:81||Basic dTp2",
+                "b.test:443 b.test:443||Basic dTp2",
+            ]
+        );
+    }
+}

@@ -1,0 +1,64 @@
+//! Pulls an image into the store: from an archive, or from a mirror or the registry.
+
+use std::fs::File;
+use std::io;
+
+use mesos_api::error::with_causes;
+use mesos_checkpoint::Write;
+
+use super::address;
+use super::digest::hash;
+use super::error::PullError;
+use super::progress::Progress;
+use super::reference::Reference;
+use super::registry::ImageRegistry;
+use super::store::{FORMAT, ImageRecord, Store, layer_names};
+use crate::host::paths::make_private;
+use crate::plan::Image;
+
+impl Store {
+    /// Pulls an image into the store, blocking until done. The credentials in `accounts` take precedence over
+    /// the agent's.
+    pub(super) fn pull(
+        &self,
+        reference: &Reference,
+        accounts: Option<&str>,
+        progress: &Progress,
+    ) -> Result<Image, PullError> {
+        let failed = |source| PullError::Store { image: reference.to_string(), source };
+        let store = &self.settings.store;
+        progress.state().has_started = true;
+        for part in ["layers", "images", "staging"] {
+            make_private(&store.join(part)).map_err(failed)?;
+        }
+        let staging = tempfile::tempdir_in(store.join("staging")).map_err(failed)?;
+        let (layers, config) = if self.settings.registry.starts_with('/') {
+            let (blobs, config) = self.archive(reference, staging.path())?;
+            let digests: io::Result<Vec<_>> =
+                blobs.iter().map(|blob| hash(blob).map(|hex| format!("sha256:{hex}"))).collect();
+            let names = layer_names(reference, &digests.map_err(failed)?)?;
+            self.add_layers(reference, &names, staging.path(), progress, |n| {
+                File::open(&blobs[n]).map_err(failed)
+            })?;
+            (names, config)
+        } else {
+            let pull = |address: &str| {
+                // Use a fresh directory, because a failed attempt may leave a partial layer.
+                let own = tempfile::tempdir_in(staging.path()).map_err(failed)?;
+                ImageRegistry::new(&self.settings, address, reference, accounts, progress)
+                    .pull(self, own.path())
+            };
+            let mirrors = address::mirrors(&self.settings, reference);
+            let mirrored = mirrors
+                .iter()
+                .find_map(|it| pull(it).inspect_err(|why| progress.log(&with_causes(why))).ok());
+            mirrored.map_or_else(|| pull(&address::of(&self.settings, reference)), Ok)?
+        };
+        let image = Image { layers, runtime: config.config.unwrap_or_default() };
+        let record = ImageRecord { format: FORMAT, image };
+        let text = serde_json::to_vec(&record).map_err(|error| failed(error.into()))?;
+        let index = Write::Replace { path: self.image(reference), bytes: text };
+        index.durable().perform().map_err(|error| failed(io::Error::other(error)))?;
+        Ok(record.image)
+    }
+}

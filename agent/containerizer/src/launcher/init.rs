@@ -1,0 +1,148 @@
+//! The init process of a container whose program is not a built-in executor.
+//!
+//! It starts the program, reaps the container's orphans and kills the processes that the program leaves
+//! behind. If the supervisor dies, it kills the container, so that no program runs without an owner.
+
+use std::io::{self, IsTerminal, PipeReader, Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::process::{CommandExt, parent_id};
+use std::process::{Child, Command, ExitCode};
+
+use mesos_process_tree::kill_descendants;
+use mesos_supervisor::WAIT_FOR_ALL;
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::resource::{Resource, setrlimit};
+use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
+use nix::unistd::{Pid, getpid, setpgid, setsid, tcsetpgrp};
+use rustix::process::{WaitOptions, wait};
+
+use crate::host::error::confirm;
+
+/// Signals that init ignores because they are meant for the program. The container itself is destroyed with
+/// SIGKILL.
+const IGNORED_SIGNALS: [Signal; 6] =
+    [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2];
+
+/// Waits for PID 1 of a container's PID namespace, which only its parent can do, and exits with the program's
+/// status. PID 1 sends that status over a pipe, because it cannot terminate itself with a signal. See
+/// pid_namespaces(7).
+pub(super) fn follow(child: Pid, mut status_pipe: PipeReader) -> io::Result<ExitCode> {
+    handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
+    let ended = Reaper::new()?.reap_until(Some(child.as_raw()))?;
+    let mut text = String::new();
+    let _ = status_pipe.read_to_string(&mut text);
+    Ok(exit_with_status(text.trim().parse().unwrap_or(ended)))
+}
+
+/// Keeps the signals for a task's process group, as from `kill 0` or Ctrl-C, away from init. The task gets a session of its
+/// own. With a terminal, which belongs to init's session, it becomes the foreground process group instead.
+pub(super) fn detach(task: &mut Command) {
+    let (input, has_terminal) = (io::stdin(), io::stdin().is_terminal());
+    let detach = move || {
+        if !has_terminal {
+            return Ok(setsid().map(drop)?);
+        }
+        setpgid(getpid(), getpid())?;
+        // tcsetpgrp(3) stops a background process with SIGTTOU unless that signal is ignored.
+        handle(&[Signal::SIGTTOU], SigHandler::SigIgn);
+        tcsetpgrp(&input, getpid())?;
+        handle(&[Signal::SIGTTOU], SigHandler::SigDfl);
+        Ok(())
+    };
+    // SAFETY: the closure only makes system calls.
+    unsafe { task.pre_exec(detach) };
+}
+
+/// Waits for the program, writes its wait status to `status`, and exits with the same status. Confirms the launch on
+/// `control` once the container can receive signals.
+pub(super) fn run(program: Child, control: OwnedFd, mut status: impl Write) -> io::Result<ExitCode> {
+    let child = program.id();
+    handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
+    SigSet::from(WAIT_FOR_ALL).thread_block()?;
+    let reaper = Reaper::new()?;
+    confirm(&control);
+    let ended = reaper.reap_until(Some(child.cast_signed()))?;
+    confirm(control);
+    if !is_pending(WAIT_FOR_ALL) {
+        kill_descendants();
+    }
+    // This ends with ECHILD.
+    let _ = reaper.reap_until(None);
+    let _ = status.write_all(ended.to_string().as_bytes());
+    Ok(exit_with_status(ended))
+}
+
+/// Waits for this process's children, and for the death of its parent.
+struct Reaper {
+    parent: u32,
+}
+
+impl Reaper {
+    /// Call it after the last change of credentials, which would clear the parent-death signal. See
+    /// PR_SET_PDEATHSIG(2const).
+    fn new() -> io::Result<Reaper> {
+        SigSet::from(Signal::SIGCHLD).thread_block()?;
+        let parent = parent_id();
+        set_pdeathsig(Signal::SIGCHLD)?;
+        Ok(Reaper { parent })
+    }
+
+    /// Reaps children until `child` exits, and returns its raw wait status. See waitpid(2). The `nix` wrapper fails for
+    /// a process that a real-time signal has killed.
+    fn reap_until(&self, child: Option<i32>) -> io::Result<i32> {
+        loop {
+            while let Some((pid, status)) = wait(WaitOptions::NOHANG)? {
+                if Some(pid.as_raw_nonzero().get()) == child {
+                    return Ok(status.as_raw());
+                }
+            }
+            if parent_id() != self.parent {
+                kill_descendants();
+            }
+            SigSet::from(Signal::SIGCHLD).wait()?;
+        }
+    }
+}
+
+fn is_pending(signal: Signal) -> bool {
+    let mut pending = *SigSet::empty().as_ref();
+    // SAFETY: both calls get a pointer to an initialized set.
+    unsafe {
+        nix::libc::sigpending(&raw mut pending) == 0
+            && nix::libc::sigismember(&raw const pending, signal as i32) == 1
+    }
+}
+
+fn exit_with_status(ended: i32) -> ExitCode {
+    match (ended >> 8) & 0xff {
+        _ if ended & 0x7f != 0 => exit_by_signal(ended & 0x7f),
+        // The exit handlers of a forked process take longer than the exit itself: they fault in pages only to free them.
+        // SAFETY: _exit(2) is always safe to call, and this process has no buffered output.
+        code => unsafe { nix::libc::_exit(code) },
+    }
+}
+
+/// Restores the signals that the agent may have inherited as ignored, as under nohup(1). A shell cannot trap such a signal.
+pub(super) fn reset_signals() {
+    // The Rust runtime has set these three, and a spawned program gets their defaults.
+    let is_inherited = |it: &Signal| ![Signal::SIGPIPE, Signal::SIGSEGV, Signal::SIGBUS].contains(it);
+    handle(&Signal::iterator().filter(is_inherited).collect::<Vec<_>>(), SigHandler::SigDfl);
+    let _ = SigSet::empty().thread_set_mask();
+}
+
+/// Terminates this process with a signal, without a second core dump.
+fn exit_by_signal(number: i32) -> ExitCode {
+    if let Ok(by) = Signal::try_from(number) {
+        let _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);
+        handle(&[by], SigHandler::SigDfl);
+        let _ = raise(by);
+    }
+    ExitCode::from(128 + number as u8)
+}
+
+fn handle(signals: &[Signal], how: SigHandler) {
+    for each in signals {
+        // SAFETY: `how` is `SigIgn` or `SigDfl`, never a handler function.
+        let _ = unsafe { signal(*each, how) };
+    }
+}

@@ -1,0 +1,210 @@
+//! Decides what one machine needs of the service table. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+
+use mesos_discovery::{Instance, Protocol, PublishedPort, ServiceTable, Subnet};
+
+/// What the plan depends on besides the table.
+pub(super) struct Machine {
+    /// The address that the agent advertises.
+    pub(super) agent_ip: Ipv4Addr,
+    /// The addresses of the machine's interfaces.
+    pub(super) addresses: BTreeSet<Ipv4Addr>,
+    /// Where the host ports of bridged containers lead. The kernel translates a destination only once.
+    pub(super) host_ports: BTreeMap<(Protocol, u16), SocketAddrV4>,
+}
+
+impl Machine {
+    pub(super) fn is_local(&self, ip: Ipv4Addr) -> bool {
+        ip == self.agent_ip || ip.is_loopback() || self.addresses.contains(&ip)
+    }
+
+    /// Returns the address of the instance's agent, unless this machine cannot reach that agent.
+    fn agent_of(&self, instance: &Instance) -> Option<Ipv4Addr> {
+        ipv4(instance.agent_ip?).filter(|ip| !ip.is_loopback() || self.agent_ip.is_loopback())
+    }
+
+    fn backend(&self, instance: &Instance, port: PublishedPort, has_overlay: bool) -> Option<SocketAddrV4> {
+        let (target, agent) = (instance.target(port)?, self.agent_of(instance)?);
+        if let Some(ip) = instance.overlay_ip.filter(|_| has_overlay) {
+            return Some(SocketAddrV4::new(ip, target.container_port));
+        }
+        let host_port = target.host_port?;
+        let container = self.host_ports.get(&(port.protocol, host_port)).filter(|_| self.is_local(agent));
+        Some(container.copied().unwrap_or(SocketAddrV4::new(agent, host_port)))
+    }
+}
+
+fn ipv4(ip: IpAddr) -> Option<Ipv4Addr> {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => Some(ip),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// Returns the source address of the connections that an agent forwards through the tunnel, so that replies return
+/// through the tunnel. It is the agent's address moved into the reserved 240.0.0.0/4, which needs no allocation.
+pub(super) fn tunnel_address(agent: Ipv4Addr) -> Ipv4Addr {
+    agent | Ipv4Addr::new(240, 0, 0, 0)
+}
+
+/// A stack with an instance on this machine.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Stack {
+    /// The overlay IPs on this machine.
+    pub(super) local: BTreeSet<Ipv4Addr>,
+    /// Whether an instance runs in this machine's own network namespace.
+    pub(super) includes_host: bool,
+    /// All virtual IPs and overlay IPs.
+    pub(super) addresses: BTreeSet<Ipv4Addr>,
+}
+
+/// The rules and routes of one machine. All agents of a machine compute the same plan.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Plan {
+    /// The backends of each published port.
+    pub(super) ports: BTreeMap<PublishedPort, Vec<SocketAddrV4>>,
+    /// The overlay's range. If it is `None`, the remaining fields are empty.
+    pub(super) subnet: Option<Subnet>,
+    pub(super) stacks: BTreeMap<String, Stack>,
+    /// The backends of each virtual IP in `stacks`.
+    pub(super) virtual_ips: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
+    /// The agents on other machines.
+    pub(super) peers: BTreeSet<Ipv4Addr>,
+    /// The peer behind each address that is routed through the tunnel.
+    pub(super) routes: BTreeMap<Ipv4Addr, Ipv4Addr>,
+}
+
+impl Plan {
+    pub(super) fn new(table: &ServiceTable, machine: &Machine, has_overlay: bool) -> Plan {
+        let mut plan = Plan::default();
+        for service in table.services.values() {
+            for port in &service.published {
+                let backends =
+                    service.published_instances().filter_map(|it| machine.backend(it, *port, has_overlay));
+                plan.ports.insert(*port, backends.collect());
+            }
+        }
+        if has_overlay {
+            plan.add_overlay(table, machine);
+        }
+        plan
+    }
+
+    fn add_overlay(&mut self, table: &ServiceTable, machine: &Machine) {
+        self.subnet = Some(table.subnet);
+        self.peers.extend(table.agents.iter().copied().filter_map(ipv4).filter(|ip| !machine.is_local(*ip)));
+        let members =
+            || table.services.values().filter_map(|service| Some((service, service.stack.as_ref()?)));
+        for (service, member) in members() {
+            for instance in service.instances.values() {
+                match machine.agent_of(instance) {
+                    Some(agent) if machine.is_local(agent) => {
+                        let stack = self.stacks.entry(member.stack.clone()).or_default();
+                        stack.local.extend(instance.overlay_ip);
+                        stack.includes_host |= instance.overlay_ip.is_none();
+                    }
+                    // After a master failover, `agents` may lack the agents that have not reregistered yet.
+                    agent => self.peers.extend(agent),
+                }
+            }
+        }
+        for (service, member) in members() {
+            let instances = || service.instances.values();
+            if let Some(stack) = self.stacks.get_mut(&member.stack) {
+                stack.addresses.extend(instances().filter_map(|it| it.overlay_ip).chain([member.virtual_ip]));
+                let backends =
+                    service.published_instances().filter_map(|it| it.overlay_ip.or(machine.agent_of(it)));
+                self.virtual_ips.insert(member.virtual_ip, backends.collect());
+            } else if service.published.is_empty() {
+                continue;
+            }
+            // A withdrawn instance keeps its route, because it finishes its open connections.
+            let routes = instances().filter_map(|it| it.overlay_ip.zip(machine.agent_of(it)));
+            self.routes.extend(routes.filter(|(_, agent)| !machine.is_local(*agent)));
+        }
+        self.routes.extend(self.peers.iter().map(|peer| (tunnel_address(*peer), *peer)));
+    }
+
+    /// Returns where a new UDP flow to `destination` may lead, or `None` if that is not the address of a service.
+    pub(super) fn udp_backends(
+        &self,
+        machine: &Machine,
+        destination: SocketAddrV4,
+    ) -> Option<Vec<SocketAddrV4>> {
+        let (ip, port) = (*destination.ip(), destination.port());
+        if !machine.is_local(ip) {
+            return Some(self.virtual_ips.get(&ip)?.iter().map(|ip| SocketAddrV4::new(*ip, port)).collect());
+        }
+        let get =
+            |loopback_only| self.ports.get(&PublishedPort { port, protocol: Protocol::Udp, loopback_only });
+        get(false).or(get(ip.is_loopback())).cloned()
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// `/shop/web` is on machine 1 and, withdrawn, on machine 2. `/shop/db` and `/blog/db` are on machine 2. `/plain`
+    /// has host ports on machines 1 and 2.
+    pub(crate) fn table() -> ServiceTable {
+        let instance = |machine: u8, overlay: Option<u8>, is_published: bool| {
+            let targets = [(80, "tcp"), (53, "udp")].map(|(published, protocol)| {
+                json!({ "published": published, "protocol": protocol, "host_port": 31000, "container_port": 8000 })
+            });
+            json!({ "agent_ip": format!("10.0.0.{machine}"), "overlay_ip": overlay.map(overlay_ip),
+                    "is_published": is_published, "targets": targets })
+        };
+        let member = |stack: &str, name: &str, n| json!({ "stack": stack, "names": [name], "virtual_ip": overlay_ip(n) });
+        let port = |port: u16, protocol: &str| json!([{ "port": port, "protocol": protocol, "loopback_only": false }]);
+        let services = json!({
+            "/shop/web": { "stack": member("/shop", "web", 10), "published": port(80, "tcp"),
+                           "instances": { "a": instance(1, Some(11), true), "b": instance(2, Some(12), false) } },
+            "/shop/db": { "stack": member("/shop", "db", 20), "instances": { "a": instance(2, Some(21), true) } },
+            "/blog/db": { "stack": member("/blog", "db", 30), "instances": { "a": instance(2, Some(31), true) } },
+            "/plain": { "published": port(53, "udp"),
+                        "instances": { "a": instance(1, None, true), "b": instance(2, None, true) } },
+        });
+        serde_json::from_value(json!({ "agents": ["10.0.0.1", "10.0.0.3"], "services": services })).unwrap()
+    }
+
+    fn overlay_ip(n: u8) -> Ipv4Addr {
+        Ipv4Addr::new(198, 19, 0, n)
+    }
+
+    fn machine(n: u8) -> Machine {
+        let host_ports = [((Protocol::Udp, 31000), "172.29.0.2:8000".parse().unwrap())].into();
+        Machine { agent_ip: Ipv4Addr::new(10, 0, 0, n), addresses: BTreeSet::new(), host_ports }
+    }
+
+    #[test]
+    fn a_withdrawn_instance_keeps_its_route_but_gets_no_connections() {
+        let plan = Plan::new(&table(), &machine(1), true);
+        assert_eq!(plan.virtual_ips[&overlay_ip(10)], [overlay_ip(11)]);
+        assert_eq!(plan.ports.values().nth(1).unwrap(), &[SocketAddrV4::new(overlay_ip(11), 8000)]);
+        assert_eq!(plan.routes[&overlay_ip(12)], Ipv4Addr::new(10, 0, 0, 2));
+    }
+
+    #[test]
+    fn a_machine_knows_only_its_own_stacks_and_the_published_services() {
+        let plan = Plan::new(&table(), &machine(1), true);
+        assert_eq!(plan.stacks.keys().collect::<Vec<_>>(), ["/shop"]);
+        assert_eq!(plan.stacks["/shop"].addresses, BTreeSet::from([10, 11, 12, 20, 21].map(overlay_ip)));
+        let idle = Plan::new(&table(), &machine(3), true);
+        let routes: Vec<_> = idle.routes.keys().map(Ipv4Addr::to_string).collect();
+        assert_eq!(routes, ["198.19.0.11", "198.19.0.12", "250.0.0.1", "250.0.0.2"]);
+        assert!(idle.virtual_ips.is_empty());
+    }
+
+    #[test]
+    fn only_a_local_host_port_is_resolved_to_its_container() {
+        let plan = Plan::new(&table(), &machine(1), false);
+        let backends = |to: &str| format!("{:?}", plan.udp_backends(&machine(1), to.parse().unwrap()));
+        assert_eq!(backends("127.0.0.1:53"), "Some([172.29.0.2:8000, 10.0.0.2:31000])");
+        assert_eq!(backends("10.0.0.9:53"), "None");
+    }
+}

@@ -1,0 +1,160 @@
+//! What the container of a command task does in place of an executor: reports that the program runs, and checks it.
+
+use std::collections::BTreeMap;
+use std::io::PipeWriter;
+
+use libprocess::{Context, Future, Timer};
+use mesos_api::v1::{ContainerId, Label, Labels, TaskInfo, TaskStatus};
+use mesos_discovery::EPHEMERAL_VOLUME_LABEL;
+use nix::sys::signal::Signal;
+use prost::Message as _;
+
+use super::{Container, State};
+use crate::checks::{
+    CheckAction, KILLED_CHECK_DELAY, ProbeLocation, ProbeRequest, ProbeResult, TaskChecks, session,
+};
+use crate::host::environment::variables;
+use crate::host::output_tail::OutputTail;
+use crate::plan::{ContainerConfig, Stdio};
+use crate::runtime::report::{ProgramEnd, Report, ReportKind, Termination};
+
+/// A task whose program has been executed.
+pub(super) struct CommandTask {
+    /// Has only the checks.
+    info: TaskInfo,
+    checks: TaskChecks,
+    probes: BTreeMap<ContainerId, RunningProbe>,
+}
+
+/// A session that runs a probe.
+struct RunningProbe {
+    request: ProbeRequest,
+    output: OutputTail,
+    /// Held until the session has opened it.
+    pipe: Option<PipeWriter>,
+    /// Starts when the session does, so that a slow agent does not fail the check.
+    timeout: Option<Timer>,
+}
+
+impl Container {
+    /// Waits until the program has been executed. Does nothing in the container of an executor.
+    pub(super) fn run_task_when(running: Future<()>, ctx: &mut Context<Self>) {
+        ctx.then(running, |container, running, ctx| {
+            if running.is_ok() && matches!(container.state, State::Running) && container.report_running() {
+                container.has_started(ctx);
+                container.start_checks(ctx);
+            }
+        });
+    }
+
+    /// Returns false if this is no command task, or if it has been reported.
+    pub(super) fn report_running(&mut self) -> bool {
+        let Some(config) = self.config.task.as_ref().filter(|_| self.task.is_none()) else { return false };
+        let record = self.record.clone().unwrap_or_default();
+        let info = TaskInfo::decode(&*record.checks).unwrap_or_default();
+        let mut checks = TaskChecks::new(&info, record.reports_details);
+        config.last_status.iter().for_each(|last| checks.resume(last));
+        let label =
+            |path: &String| Label { key: EPHEMERAL_VOLUME_LABEL.to_owned(), value: Some(path.clone()) };
+        let labels: Vec<_> = record.ephemeral_volumes.iter().map(label).collect();
+        let mut status =
+            TaskStatus { labels: (!labels.is_empty()).then_some(Labels { labels }), ..Default::default() };
+        checks.describe(&mut status);
+        self.send_report(ReportKind::Running(Box::new(status)));
+        self.task = Some(CommandTask { info, checks, probes: BTreeMap::new() });
+        true
+    }
+
+    fn start_checks(&mut self, ctx: &mut Context<Self>) {
+        let Some(task) = &mut self.task else { return };
+        let health = ctx.defer(|container: &mut Self, result: ProbeResult, ctx| {
+            container.report_check(|task| task.checks.on_health_result(&result, ctx.now()));
+        });
+        let check = ctx.defer(|container: &mut Self, result: ProbeResult, _| {
+            container.report_check(|task| task.checks.on_check_result(&task.info, &result));
+        });
+        let location = ProbeLocation::Session(ctx.defer(Self::run_probe));
+        task.checks.start(&task.info, health, check, location, ctx);
+    }
+
+    pub(super) fn stop_checks(&mut self, ctx: &mut Context<Self>) {
+        self.task.iter_mut().for_each(|task| task.checks.stop(ctx));
+    }
+
+    /// Returns the task, unless its container is ending. A check then fails through no fault of the task.
+    fn checked_task(&mut self) -> Option<&mut CommandTask> {
+        self.task.as_mut().filter(|_| matches!(self.state, State::Running) && !self.destroying)
+    }
+
+    fn report_check(&mut self, judge: impl FnOnce(&mut CommandTask) -> Option<CheckAction>) {
+        let Some(task) = self.checked_task() else { return };
+        let Some(action @ (CheckAction::Report(reason) | CheckAction::Kill(reason))) = judge(task) else {
+            return;
+        };
+        let mut status = Box::new(TaskStatus { reason: Some(reason.into()), ..Default::default() });
+        task.checks.describe(&mut status);
+        self.send_report(ReportKind::Checked {
+            status,
+            must_be_killed: matches!(action, CheckAction::Kill(_)),
+        });
+    }
+
+    fn run_probe(&mut self, request: ProbeRequest, ctx: &mut Context<Self>) {
+        let mut output = OutputTail::default();
+        // If the agent is out of descriptors, that is not the task's fault.
+        let Ok(pipe) = output.pipe() else { return };
+        let command = session::command(&request.probe, request.timeout, &self.settings.launcher);
+        let own = command.environment.iter().flat_map(variables);
+        let config = ContainerConfig {
+            id: self.config.id.child(format!("check-{}", ctx.uuid())),
+            environment: own.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            command,
+            sandbox: self.config.sandbox.clone(),
+            user: self.config.user.clone(),
+            stdio: Some(Stdio::writing_to(&pipe)),
+            ..ContainerConfig::default()
+        };
+        let Some(task) = self.checked_task() else { return };
+        task.probes
+            .insert(config.id.clone(), RunningProbe { request, output, pipe: Some(pipe), timeout: None });
+        let report = ctx.defer(Self::probe_reported);
+        self.helpers.containers.call(|containers, ctx| containers.add(config, false, report, ctx));
+    }
+
+    fn probe_reported(&mut self, Report { container_id: id, kind }: Report, ctx: &mut Context<Self>) {
+        let Some(task) = &mut self.task else { return };
+        match (kind, task.probes.get_mut(&id)) {
+            (ReportKind::Forked { .. }, Some(probe)) => {
+                probe.pipe = None;
+                probe.timeout = Some(ctx.timeout(probe.request.timeout, move |container, _| {
+                    container.helpers.containers.call(move |containers, _| containers.destroy(&id));
+                }));
+            }
+            (ReportKind::Terminated(ended), _) => {
+                task.probes.remove(&id).into_iter().for_each(|probe| probe.finish(ended.clone(), ctx));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl RunningProbe {
+    fn finish(self, ended: Termination, ctx: &mut Context<Container>) {
+        let RunningProbe { request: ProbeRequest { probe, timeout, done }, output, timeout: timer, .. } =
+            self;
+        // The agent could not launch the session, which says nothing about the task.
+        let Some(timer) = timer else { return };
+        let has_timed_out = !timer.cancel();
+        match (ended.program, ended.status) {
+            (Some(ProgramEnd::NotExecuted(why)), _) => done.set(ProbeResult::Inconclusive(why)),
+            (Some(ProgramEnd::Exited { .. }), Some(status)) if status != Signal::SIGKILL as i32 => {
+                drop(ctx.blocking(move || done.set(session::result(&probe, status, output.into_line()))));
+            }
+            _ if has_timed_out => done.set(ProbeResult::timed_out(timeout)),
+            _ => {
+                let result = ProbeResult::Inconclusive(format!("the check has no result: {}", ended.message));
+                ctx.timeout(KILLED_CHECK_DELAY, |_, _| done.set(result));
+            }
+        }
+    }
+}

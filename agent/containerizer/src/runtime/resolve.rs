@@ -1,0 +1,116 @@
+//! Completes a container's config from its image and its parent container.
+//!
+//! An image can map any name to any UID, and containers share the host's UIDs. The image therefore defines the user
+//! only for a task that could also run as root.
+
+use nix::unistd::geteuid;
+
+use super::settings::ContainerizerSettings;
+use crate::host::environment::DEFAULT_PATH;
+use crate::host::users::{groups_of, look_up};
+use crate::images::{AccountError, UserDatabase};
+use crate::plan::{Account, ContainerConfig, ImageSemantics};
+use crate::sandbox::{SandboxError, owner_of};
+
+/// Sets the container's account, and a session's environment. Blocks.
+pub(crate) fn resolve(
+    settings: &ContainerizerSettings,
+    mut config: ContainerConfig,
+) -> Result<ContainerConfig, SandboxError> {
+    let is_session = config.stdio.is_some();
+    if let Some(image) = &config.image {
+        if settings.image_semantics == ImageSemantics::Docker {
+            let store = settings.images.store.join("layers");
+            let layers: Vec<_> = image.layers.iter().map(|name| store.join(name)).collect();
+            let account = account(&config, &image.runtime.user, &UserDatabase::read(&layers)?)?;
+            if settings.separates_teams && geteuid().is_root() {
+                check_root_is_named(&account, config.command.user())?;
+            }
+            config.account = Some(account);
+        }
+    } else if let Some(parent) = &config.parent {
+        // A parent that is authorized as root may run as its image's user instead.
+        let has_same_user = config.user == parent.user && config.command.user() != "root";
+        if has_same_user || is_session && config.command.user.is_none() {
+            config.account.clone_from(&parent.account);
+            config.user = parent.user.clone().or(config.user);
+        }
+        if is_session {
+            config.environment = parent.environment.clone().into_iter().chain(config.environment).collect();
+        }
+    }
+    if is_session {
+        config.environment.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.to_owned());
+    }
+    Ok(config)
+}
+
+/// In a managed cluster, a task is root only if its spec says so, whatever its image maps to UID 0.
+fn check_root_is_named(account: &Account, spec: &str) -> Result<(), AccountError> {
+    let is_named = matches!(spec.split(':').next(), Some("root" | "0"));
+    if account.uid == 0 && !is_named { Err(AccountError::UnnamedRoot) } else { Ok(()) }
+}
+
+fn account(
+    config: &ContainerConfig,
+    of_image: &str,
+    database: &UserDatabase,
+) -> Result<Account, SandboxError> {
+    // A root agent with `--switch_user=false` ignores the command's user.
+    let is_named = !config.command.user().is_empty() && (config.user.is_some() || !geteuid().is_root());
+    let spec = if is_named { config.command.user() } else { of_image };
+    let (user, is_imposed) = match owner_of(config) {
+        Ok(Some(user)) if !(is_named && config.trusts_image_users) => {
+            let is_imposed = !database.resolve(of_image).is_ok_and(|it| it.uid == user.uid.as_raw());
+            (user, is_imposed)
+        }
+        Err(error) if !(is_named && config.trusts_image_users) => return Err(error),
+        _ => match database.resolve(spec) {
+            Err(unknown @ AccountError::UnknownUser(_)) if is_named => {
+                (look_up(spec).map_err(|_| unknown)?, false)
+            }
+            resolved => return Ok(resolved?),
+        },
+    };
+    let groups = groups_of(&user)?.into_iter().map(|gid| gid.as_raw()).collect();
+    let uid = user.uid.as_raw();
+    Ok(Account { uid, gid: user.gid.as_raw(), groups, home: database.home(uid), is_imposed })
+}
+
+#[cfg(test)]
+mod tests {
+    use mesos_api::v1::CommandInfo;
+
+    use super::*;
+
+    #[test]
+    fn an_image_defines_a_named_user_only_if_the_master_trusts_it() {
+        let layer = tempfile::tempdir().unwrap();
+        std::fs::create_dir(layer.path().join("etc")).unwrap();
+        std::fs::write(layer.path().join("etc/passwd"), "daemon:x:0:0\nonly-in-image:x:0:0").unwrap();
+        let database = UserDatabase::read(&[layer.path().to_owned()]).unwrap();
+        for name in ["daemon", "only-in-image", "0", "0:0"] {
+            for (is_named, trusts_image_users) in [(true, true), (true, false), (false, true), (false, false)]
+            {
+                let command =
+                    CommandInfo { user: is_named.then(|| name.to_owned()), ..CommandInfo::default() };
+                let config = ContainerConfig {
+                    command,
+                    user: Some(name.to_owned()),
+                    trusts_image_users,
+                    ..Default::default()
+                };
+                let is_root = account(&config, "root", &database).is_ok_and(|it| it.uid == 0);
+                assert_eq!(is_root, is_named && trusts_image_users, "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_image_makes_nobody_root_unasked() {
+        let root = UserDatabase::read(&[]).unwrap().resolve("0").unwrap();
+        for (spec, is_allowed) in [("", false), ("toor", false), ("root", true), ("0:5", true)] {
+            assert_eq!(check_root_is_named(&root, spec).is_ok(), is_allowed, "{spec}");
+        }
+    }
+}
