@@ -20,7 +20,7 @@ use mesos_containerizer::docker::{self, Docker, EngineError};
 use mesos_containerizer::host::own_program;
 use mesos_containerizer::images::fetcher::FetcherSettings;
 use mesos_containerizer::isolators::IsolationError;
-use mesos_containerizer::network::cni::agent_port;
+use mesos_containerizer::network::cni::{self, agent_port};
 use mesos_containerizer::plan::{Isolator, IsolatorError, Isolators};
 use mesos_containerizer::runtime::fetcher_cache;
 use mesos_containerizer::runtime::supervision;
@@ -272,7 +272,7 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
-    isolators::cni::clean_up(&flags.isolators().cni);
+    cni::clean_up(&flags.isolators().cni);
     agent_port::release(&flags.work_dir);
     Write::Remove { path: layout.latest_agent() }.durable().perform()?;
     Ok(n_ended)

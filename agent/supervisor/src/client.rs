@@ -69,6 +69,8 @@ pub struct Files {
     pub control: OwnedFd,
     /// With [`Spec::capture`]: the read ends of stdout and stderr, the two files, open for appending, and the sandbox.
     pub capture: Option<[OwnedFd; 5]>,
+    /// The directory of a v2 cgroup to create the launcher in.
+    pub cgroup: Option<OwnedFd>,
 }
 
 /// The callbacks for one container. They run on the client's thread, and must not block.
@@ -172,11 +174,16 @@ impl Client {
         self.connect(true)?;
         let name = spec.name.clone();
         let line = encode(&Request::Create(Box::new(spec)))?;
+        let cgroup = files.cgroup;
         let files =
             files.streams.into_iter().chain([files.control]).chain(files.capture.into_iter().flatten());
         let (answer, answered) = channel();
         let mut mirror = self.shared.lock();
-        mirror.requests.as_ref().and_then(|it| it.send((line, files.collect())).ok()).ok_or(Error::Lost)?;
+        mirror
+            .requests
+            .as_ref()
+            .and_then(|it| it.send((line, files.chain(cgroup).collect())).ok())
+            .ok_or(Error::Lost)?;
         mirror.creating.push_back((name, watcher, answer));
         drop(mirror);
         Ok(answered.recv().map_err(|_| Error::Lost)??)

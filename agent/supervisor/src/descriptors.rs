@@ -15,7 +15,7 @@ use rustix::net::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The most descriptors that one message carries.
-const PASSED_MAX: usize = 9;
+const PASSED_MAX: usize = 10;
 
 /// Sends bytes with descriptors, and returns how many bytes were sent. See `SCM_RIGHTS` in unix(7).
 pub(crate) fn send(socket: impl AsFd, bytes: &[u8], files: &[BorrowedFd<'_>]) -> io::Result<usize> {

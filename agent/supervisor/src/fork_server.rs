@@ -11,7 +11,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Child, Command, ExitCode};
 use std::time::Duration;
@@ -68,14 +68,14 @@ impl ForkServer {
         self.process.id()
     }
 
-    /// Forks a launcher with `files` as its stdin, stdout and stderr, and returns its pid. After an error, the server
-    /// must be dropped, and it may have forked a launcher nevertheless.
-    pub(crate) fn fork(&self, title: &Title, files: [BorrowedFd<'_>; 3]) -> io::Result<u32> {
+    /// Forks a launcher, and returns its pid. `files` are its stdin, stdout and stderr, and optionally its cgroup. After an
+    /// error, the server must be dropped, and it may have forked a launcher nevertheless.
+    pub(crate) fn fork(&self, title: &Title, files: &[BorrowedFd<'_>]) -> io::Result<u32> {
         let id = &title.id.as_bytes()[..title.id.len().min(ARGUMENTS_BYTES)];
         send(
             &self.socket,
             &[title.verb.as_bytes(), id, title.sandbox.as_os_str().as_bytes()].join(&0),
-            &files,
+            files,
         )?;
         let mut answer = [0; size_of::<i32>()];
         if receive(&self.socket, &mut answer)?.0 == 0 {
@@ -87,11 +87,11 @@ impl ForkServer {
     }
 }
 
-/// `mesos containerizer fork-server`: runs `launch` in each forked launcher, with all signals blocked. Exits when the
-/// supervisor closes its socket.
-pub fn main(launch: impl FnOnce() -> ExitCode) -> ExitCode {
+/// `mesos containerizer fork-server`: runs `launch` in each forked launcher, with all signals blocked. Its argument is whether
+/// the launcher was created in [its cgroup](crate::Files::cgroup). Exits when the supervisor closes its socket.
+pub fn main(launch: impl FnOnce(bool) -> ExitCode) -> ExitCode {
     match serve() {
-        Ok(Role::Launcher) => launch(),
+        Ok(Role::Launcher { is_in_cgroup }) => launch(is_in_cgroup),
         Ok(Role::Server) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }
@@ -100,7 +100,7 @@ pub fn main(launch: impl FnOnce() -> ExitCode) -> ExitCode {
 /// The role of the process in which `serve` returns.
 enum Role {
     Server,
-    Launcher,
+    Launcher { is_in_cgroup: bool },
 }
 
 fn serve() -> io::Result<Role> {
@@ -110,15 +110,17 @@ fn serve() -> io::Result<Role> {
     let mut text = vec![0; ARGUMENTS_BYTES + 2 * SANDBOX_BYTES];
     loop {
         let (length, files) = receive(&supervisor, &mut text)?;
-        let Some([input, output, errors]) = files.as_deref() else { return Ok(Role::Server) };
-        let forked = fork_for_parent();
+        let Some([input, output, errors, cgroup @ ..]) = files.as_deref() else { return Ok(Role::Server) };
+        // If this fails, the launcher moves itself into the cgroup, and reports any error to the task's owner.
+        let cloned = cgroup.first().and_then(|cgroup| fork_into(cgroup).ok());
+        let forked = cloned.map_or_else(fork_for_parent, Ok);
         if let Ok(0) = forked {
             // The new stdin replaces the socket.
             dup2_stdin(input)?;
             dup2_stdout(output)?;
             dup2_stderr(errors)?;
             title.replace(&text[..length]);
-            return Ok(Role::Launcher);
+            return Ok(Role::Launcher { is_in_cgroup: cloned.is_some() });
         }
         drop(files);
         let answer = forked.unwrap_or_else(|error| -error.raw_os_error().unwrap_or(libc::EIO));
@@ -133,6 +135,19 @@ fn fork_for_parent() -> io::Result<i32> {
     // SAFETY: with no other flags and no new stack, this is equivalent to fork(2). The process is
     // single-threaded, so the child cannot inherit a lock held by another thread.
     let pid = unsafe { libc::syscall(libc::SYS_clone, flags, none, none, none, none) };
+    if pid < 0 { Err(io::Error::last_os_error()) } else { Ok(pid as i32) }
+}
+
+/// Like [`fork_for_parent`], into a v2 cgroup. Moving a process there afterwards makes the kernel synchronize with all CPUs,
+/// which takes milliseconds. Needs Linux 5.7. See `CLONE_INTO_CGROUP` in clone(2).
+fn fork_into(cgroup: &OwnedFd) -> io::Result<i32> {
+    const CLONE_INTO_CGROUP: u64 = 1 << 33;
+    // `struct clone_args`. With `CLONE_PARENT`, the exit signal must be 0, and the caller's is used.
+    let mut arguments = [0u64; 11];
+    (arguments[0], arguments[10]) =
+        (libc::CLONE_PARENT as u64 | CLONE_INTO_CGROUP, cgroup.as_raw_fd() as u64);
+    // SAFETY: as in `fork_for_parent`. The kernel only reads the arguments, which have no pointers.
+    let pid = unsafe { libc::syscall(libc::SYS_clone3, arguments.as_ptr(), size_of_val(&arguments)) };
     if pid < 0 { Err(io::Error::last_os_error()) } else { Ok(pid as i32) }
 }
 

@@ -26,6 +26,7 @@
 
 mod channel;
 mod client;
+mod control;
 mod descriptors;
 pub mod fork_server;
 mod output;
@@ -35,10 +36,11 @@ mod stop;
 mod table;
 
 pub use self::client::{Client, Error, Files, Settings, Watcher};
+pub use self::control::{Failure, confirm};
 pub use self::output::{Capture, Limit, Mark, counter_file, index_file};
 pub use self::protocol::{Cause, Deadlines, Delivery, Exit, Refusal, Spec, State, Status, Title};
 pub use self::server::main;
-pub use self::stop::{Stop, WAIT_FOR_ALL};
+pub use self::stop::{Scope, Stop, WAIT_FOR_ALL};
 
 /// The socket, in the supervisor's directory.
 const SOCKET: &str = "socket";

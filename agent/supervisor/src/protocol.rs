@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Capture, Stop};
+use crate::{Capture, Failure, Stop};
 
 /// The version of these messages, and of the state that a supervisor passes to its successor. A release that changes it
 /// must first greet with the previous version, and read that version's state. [`Request::Hello`] and [`Event::Unsupported`]
@@ -174,6 +174,6 @@ pub struct Exit {
     pub was_started: bool,
     /// The first reason for which it was asked to exit, if any.
     pub cause: Option<Cause>,
-    /// Set if the status is not the program's: the launcher's error, or empty if the first process itself was killed.
-    pub failure: Option<String>,
+    /// Set if the status is not the program's.
+    pub failure: Option<Failure>,
 }

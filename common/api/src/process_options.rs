@@ -19,6 +19,8 @@ pub struct ProcessOptions {
     pub working_dir: Option<String>,
     /// The number of the signal that replaces the image's `StopSignal`, or SIGTERM.
     pub stop_signal: Option<i32>,
+    /// Whether an init is process 1 in an image, instead of the command. It reaps orphans, as with `docker run --init`.
+    pub init: bool,
     /// The `container_path` of each secret volume whose value is an encoded [`FileTree`].
     pub file_trees: BTreeSet<String>,
     /// The `container_path` of each volume that gets the image's files at that path if it is empty.

@@ -203,11 +203,7 @@ impl Shared {
             [&self.settings.launcher, &self.settings.socket, &stdio.input].map(|it| it.display().to_string());
         let arguments =
             [&*path, "containerizer", "docker", "exec", &socket, &exec, &input].map(str::to_owned).into();
-        Ok(Preparation {
-            program: Some(Program { path, arguments }),
-            runs_as_agent: true,
-            ..Preparation::default()
-        })
+        Ok(Preparation { program: Some(Program { path, arguments }), ..Preparation::default() })
     }
 
     fn container(&self, id: &ContainerId) -> Container {
@@ -360,7 +356,6 @@ impl Isolator for Docker {
         Ok(Preparation {
             program,
             environment: [(ShimConfig::VARIABLE.to_owned(), json)].into(),
-            runs_as_agent: true,
             ..Preparation::default()
         })
     }

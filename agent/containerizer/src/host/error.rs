@@ -1,9 +1,6 @@
 //! The errors of the launcher.
 
 use std::io;
-use std::os::fd::AsFd;
-
-use rustix::net::{SendFlags, send};
 
 use crate::plan::Program;
 
@@ -19,38 +16,6 @@ pub(crate) enum LaunchError {
     Step { what: String, source: io::Error },
     #[error("there is no user `{0}` on this machine{hint}", hint = crate::host::linkage::unknown_user_hint())]
     UnknownUser(String),
-}
-
-/// What a launcher that has failed sends on its stdin.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
-    /// The container could not be set up.
-    Setup(String),
-    /// The program could not be executed.
-    Exec(String),
-}
-
-impl Failure {
-    /// The first byte is the kind, so that a truncated message can still be decoded.
-    pub(crate) fn send(&self, control: impl AsFd) {
-        let text = match self {
-            Failure::Setup(why) => format!("S{why}"),
-            Failure::Exec(why) => format!("E{why}"),
-        };
-        let _ = send(control, text.as_bytes(), SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
-    }
-
-    /// Returns `None` if the launcher has sent nothing.
-    pub(crate) fn decode(text: &str) -> Option<Failure> {
-        let (kind, why) = text.split_at_checked(1)?;
-        Some(if kind == "E" { Failure::Exec(why.to_owned()) } else { Failure::Setup(why.to_owned()) })
-    }
-}
-
-/// Tells the supervisor that the program runs, or the second time that it has exited. The supervisor holds back the
-/// container's signals until the first time.
-pub(crate) fn confirm(control: impl AsFd) {
-    let _ = send(control, b"\n", SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
 }
 
 pub(crate) fn step<E: Into<io::Error>>(what: impl Into<String>) -> impl FnOnce(E) -> LaunchError {

@@ -2,7 +2,7 @@
 
 use mesos_api::process_options::ProcessOptions;
 use mesos_api::v1::CommandInfo;
-use mesos_supervisor::Stop;
+use mesos_supervisor::{Scope, Stop};
 use nix::sys::signal::Signal;
 
 use crate::plan::{ExecutionParameters, ImageSemantics, Program};
@@ -22,17 +22,9 @@ pub enum RuntimeError {
     StopSignal(String),
 }
 
-/// Applies the stop signal in the command's [`ProcessOptions`], if any.
-pub(crate) fn with_stop_signal_of(command: &CommandInfo, mut stop: Stop) -> Stop {
-    let (Stop::Main(signal) | Stop::All(signal) | Stop::Shell(signal)) = &mut stop;
-    let requested = ProcessOptions::of(command).ok().and_then(|it| it.stop_signal);
-    *signal = requested.filter(|it| (1..=SIGRTMAX).contains(it)).unwrap_or(*signal);
-    stop
-}
-
-/// Returns how to stop a task that has no image.
-pub(crate) fn stop_without_image(command: &CommandInfo) -> Stop {
-    if command.shell() { Stop::Shell(Signal::SIGTERM as i32) } else { Stop::default() }
+/// Returns the stop signal in the command's [`ProcessOptions`], if it is valid.
+pub(crate) fn stop_signal_of(options: &ProcessOptions) -> Option<i32> {
+    options.stop_signal.filter(|it| (1..=SIGRTMAX).contains(it))
 }
 
 /// The part of an image's config that applies to a command.
@@ -89,11 +81,9 @@ impl ImageCommand {
 
     /// Returns how to stop the [program](Self::program) of `command`.
     pub fn stop(&self, command: &CommandInfo) -> Stop {
-        match self.stop_signal {
-            Some(signal) if command.shell() && command.value.is_some() => Stop::Shell(signal),
-            Some(signal) => Stop::Main(signal),
-            None => Stop::default(),
-        }
+        let Some(signal) = self.stop_signal else { return Stop::default() };
+        let scope = if command.shell() && command.value.is_some() { Scope::Shell } else { Scope::Main };
+        Stop { signal, scope, ..Stop::default() }
     }
 }
 
@@ -120,10 +110,11 @@ mod tests {
 
     use super::*;
 
-    fn run(config: &Value, semantics: ImageSemantics, command: Value) -> Option<(String, Stop)> {
+    fn run(config: &Value, semantics: ImageSemantics, command: Value) -> Option<(String, (Scope, i32))> {
         let image = ImageCommand::new(&serde_json::from_value(config.clone()).unwrap(), semantics).unwrap();
         let command: CommandInfo = mesos_api::json::from_value(&command).unwrap();
-        Some((image.program(&command).ok()?.arguments.join(" "), image.stop(&command)))
+        let stop = image.stop(&command);
+        Some((image.program(&command).ok()?.arguments.join(" "), (stop.scope, stop.signal)))
     }
 
     #[test]
@@ -132,16 +123,24 @@ mod tests {
         let only_cmd = json!({"Entrypoint": [""], "Cmd": ["/cmd", "-v"], "User": null, "Volumes": null});
         let arguments = json!({"shell": false, "arguments": ["a"]});
         for (config, command, line, stop) in [
-            (&both, json!({}), "/run -v", Stop::Main(3)),
-            (&both, arguments.clone(), "/run a", Stop::Main(3)),
-            (&both, json!({"shell": false, "value": "/x", "arguments": ["x", "y"]}), "/x y", Stop::Main(3)),
-            (&both, json!({"value": "echo $A"}), "sh -c echo $A", Stop::Shell(3)),
-            (&only_cmd, json!({}), "/cmd -v", Stop::Main(15)),
-            (&only_cmd, arguments.clone(), "a", Stop::Main(15)),
+            (&both, json!({}), "/run -v", (Scope::Main, 3)),
+            (&both, arguments.clone(), "/run a", (Scope::Main, 3)),
+            (
+                &both,
+                json!({"shell": false, "value": "/x", "arguments": ["x", "y"]}),
+                "/x y",
+                (Scope::Main, 3),
+            ),
+            (&both, json!({"value": "echo $A"}), "sh -c echo $A", (Scope::Shell, 3)),
+            (&only_cmd, json!({}), "/cmd -v", (Scope::Main, 15)),
+            (&only_cmd, arguments.clone(), "a", (Scope::Main, 15)),
         ] {
             assert_eq!(run(config, ImageSemantics::Docker, command), Some((line.to_owned(), stop)));
         }
-        assert_eq!(run(&only_cmd, ImageSemantics::Mesos, arguments), Some(("/cmd a".into(), Stop::All(15))));
+        assert_eq!(
+            run(&only_cmd, ImageSemantics::Mesos, arguments),
+            Some(("/cmd a".into(), (Scope::All, 15)))
+        );
         assert_eq!(run(&json!({}), ImageSemantics::Docker, json!({})), None);
     }
 

@@ -35,8 +35,8 @@ use mesos_api::v1::Secret;
 use prost::Message;
 
 pub(super) use self::accounts::{AccountError, UserDatabase};
+pub(crate) use self::command::stop_signal_of;
 pub use self::command::{ImageCommand, RuntimeError};
-pub(crate) use self::command::{stop_without_image, with_stop_signal_of};
 pub(super) use self::copy::copy;
 pub use self::credentials::DockerConfig;
 pub(super) use self::credentials::account;

@@ -1,37 +1,99 @@
-//! The init process of a container whose program is not a built-in executor.
+//! The processes that stay with a program: its init, and the launcher outside its PID namespace.
 //!
-//! It starts the program, reaps the container's orphans and kills the processes that the program leaves
-//! behind. If the supervisor dies, it kills the container, so that no program runs without an owner.
+//! An init starts the program, reaps the container's orphans and kills the processes that the program leaves behind. If the
+//! supervisor dies, both kill the container, so that no program runs without an owner.
 
-use std::io::{self, IsTerminal, PipeReader, Read, Write};
+use std::io::{self, IsTerminal, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::{CommandExt, parent_id};
 use std::process::{Child, Command, ExitCode};
 
-use mesos_process_tree::kill_descendants;
-use mesos_supervisor::WAIT_FOR_ALL;
+use mesos_process_tree::{adopt_orphans, kill_descendants};
+use mesos_supervisor::{WAIT_FOR_ALL, confirm};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
-use nix::unistd::{Pid, getpid, setpgid, setsid, tcsetpgrp};
+use nix::unistd::{ForkResult, Pid, getpid, setpgid, setsid, tcsetpgrp};
 use rustix::process::{WaitOptions, wait};
-
-use crate::host::error::confirm;
 
 /// Signals that init ignores because they are meant for the program. The container itself is destroyed with
 /// SIGKILL.
 const IGNORED_SIGNALS: [Signal; 6] =
     [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2];
 
-/// Waits for PID 1 of a container's PID namespace, which only its parent can do, and exits with the program's
-/// status. PID 1 sends that status over a pipe, because it cannot terminate itself with a signal. See
-/// pid_namespaces(7).
-pub(super) fn follow(child: Pid, mut status_pipe: PipeReader) -> io::Result<ExitCode> {
-    handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
-    let ended = Reaper::new()?.reap_until(Some(child.as_raw()))?;
-    let mut text = String::new();
-    let _ = status_pipe.read_to_string(&mut text);
-    Ok(exit_with_status(text.trim().parse().unwrap_or(ended)))
+/// What process 1 sends just before it executes the program, and again if that fails.
+const EXECUTING: &str = "x";
+
+/// The two sides of a fork into a PID namespace.
+pub(super) enum Forked {
+    Outside(FirstChild),
+    Inside(Parent),
+}
+
+/// The first process inside the PID namespace.
+pub(super) struct FirstChild {
+    pid: Pid,
+    pipe: PipeReader,
+}
+
+/// The pipe to the launcher outside the PID namespace, if there is one. It is closed on exec.
+#[derive(Default)]
+pub(super) struct Parent(Option<PipeWriter>);
+
+pub(super) fn fork() -> io::Result<Forked> {
+    let (pipe, to_parent) = io::pipe()?;
+    // SAFETY: the launcher is single-threaded.
+    match unsafe { nix::unistd::fork() }? {
+        ForkResult::Parent { child } => Ok(Forked::Outside(FirstChild { pid: child, pipe })),
+        ForkResult::Child => {
+            // A child does not inherit this. In a shared PID namespace, orphans would outlive their container.
+            adopt_orphans()?;
+            Ok(Forked::Inside(Parent(Some(to_parent))))
+        }
+    }
+}
+
+impl FirstChild {
+    /// Waits for the child, which only its parent can do, and exits with the program's status. An init sends that status,
+    /// because process 1 cannot terminate itself with a signal. See pid_namespaces(7).
+    pub(super) fn follow(mut self, control: OwnedFd, is_init: bool) -> io::Result<ExitCode> {
+        handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
+        let reaper = Reaper::new()?;
+        if is_init {
+            // The init answers the supervisor itself.
+            drop(control);
+            let ended = reaper.reap_until(Some(self.pid.as_raw()))?;
+            return Ok(exit_with_status(self.read().parse().unwrap_or(ended)));
+        }
+        let control = (self.read() == EXECUTING).then_some(control);
+        control.iter().for_each(confirm);
+        let ended = reaper.reap_until(Some(self.pid.as_raw()))?;
+        control.iter().for_each(confirm);
+        Ok(exit_with_status(ended))
+    }
+
+    /// Returns all that the child sends until it exits or executes a program.
+    fn read(&mut self) -> String {
+        let mut text = String::new();
+        let _ = self.pipe.read_to_string(&mut text);
+        text
+    }
+}
+
+impl Parent {
+    /// Calls `exec`, which returns only if it fails, and lets the parent know the outcome.
+    pub(super) fn around_exec(&mut self, exec: impl FnOnce() -> io::Error) -> io::Error {
+        // In case the parent is killed along with the supervisor.
+        let _ = set_pdeathsig(Signal::SIGKILL);
+        self.send(EXECUTING);
+        let error = exec();
+        self.send(EXECUTING);
+        error
+    }
+
+    fn send(&mut self, text: &str) {
+        self.0.iter_mut().for_each(|pipe| _ = pipe.write_all(text.as_bytes()));
+    }
 }
 
 /// Keeps the signals for a task's process group, as from `kill 0` or Ctrl-C, away from init. The task gets a session of its
@@ -53,9 +115,9 @@ pub(super) fn detach(task: &mut Command) {
     unsafe { task.pre_exec(detach) };
 }
 
-/// Waits for the program, writes its wait status to `status`, and exits with the same status. Confirms the launch on
+/// Waits for the program, sends its wait status to `parent`, and exits with the same status. Confirms the launch on
 /// `control` once the container can receive signals.
-pub(super) fn run(program: Child, control: OwnedFd, mut status: impl Write) -> io::Result<ExitCode> {
+pub(super) fn run(program: Child, control: OwnedFd, mut parent: Parent) -> io::Result<ExitCode> {
     let child = program.id();
     handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
     SigSet::from(WAIT_FOR_ALL).thread_block()?;
@@ -68,7 +130,7 @@ pub(super) fn run(program: Child, control: OwnedFd, mut status: impl Write) -> i
     }
     // This ends with ECHILD.
     let _ = reaper.reap_until(None);
-    let _ = status.write_all(ended.to_string().as_bytes());
+    parent.send(&ended.to_string());
     Ok(exit_with_status(ended))
 }
 

@@ -1,14 +1,12 @@
-//! The launcher, `mesos containerizer launch`: sets up a container's first process, then runs its executor or
-//! its task.
+//! The launcher: the code that runs in a container's forked first process. `launch` has its steps in order.
 //!
-//! The supervisor creates it with the executor's output pipes. Its stdin has two lines: the plan from the agent, and an
-//! empty line once everything that needs the pid is done. The launcher reads the plan, calls setsid(2), waits
-//! for the empty line, switches to the executor's user and runs the executor. It uses no threads and no async
-//! runtime, because it runs for every executor and should cost a few milliseconds at most.
+//! Its stdin has two lines: the plan from the agent, and an empty line once everything that needs the pid is done. It uses no
+//! threads and no async runtime, because it runs for every container and should cost a few milliseconds at most.
 
 mod identity;
 mod inheritance;
 mod init;
+mod input;
 mod mirror;
 mod mounts;
 mod namespaces;
@@ -20,188 +18,190 @@ mod secret;
 mod seed;
 mod slirp;
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, BufRead, IsTerminal, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::io::{self, BufRead};
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{ExitCode, Stdio};
 
 use mesos_api::error::with_causes;
 use mesos_api::try_eprintln;
 use mesos_process_tree::adopt_orphans;
+use mesos_supervisor::{Failure, confirm};
 use nix::sys::stat::{Mode, umask};
-use nix::unistd::{ForkResult, dup2_stdin, fork, geteuid, setsid};
+use nix::unistd::{geteuid, setsid};
 
 use self::identity::Identity;
+use self::init::{Forked, Parent};
+use self::input::Input;
 use self::mounts::MountView;
 use crate::host::environment::{DEFAULT_PATH, is_variable};
-use crate::host::error::{Failure, LaunchError, confirm, step};
+use crate::host::error::{LaunchError, step};
 use crate::images::fetcher;
-use crate::plan::{Filters, LaunchPlan, Profile, Program, Run};
+use crate::plan::{Cgroup, Filters, LaunchPlan, Profile, Program, Run};
 
 /// The entry point of a program that is built into this binary.
 pub type BuiltIn = fn() -> ExitCode;
 
-/// Executes the plan from stdin and runs its program: in this process if `built_in` provides it, otherwise as
-/// a child. Returns when the program has exited.
-pub fn main(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> ExitCode {
-    launch(built_in).unwrap_or_else(|error| {
+/// Executes the plan from stdin and runs its program, in this process if `built_in` provides it. Returns when the program
+/// has exited. `is_in_cgroup` says whether this process was created in the plan's v2 cgroup.
+pub fn main(is_in_cgroup: bool, built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> ExitCode {
+    launch(is_in_cgroup, built_in).unwrap_or_else(|error| {
         let why = with_causes(&error);
         try_eprintln!("{why}");
-        // Send the error to the agent for the task's status update. This fails once stdin has been replaced
-        // with the program's.
+        // For the task's status update. This fails once stdin has been replaced with the program's.
         Failure::Setup(why).send(io::stdin());
         ExitCode::FAILURE
     })
 }
 
-fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode, LaunchError> {
-    let mut line = Vec::new();
-    let mut agent = io::stdin().lock();
-    agent.read_until(b'\n', &mut line).map_err(step("read the plan"))?;
-    let mut plan: LaunchPlan = serde_json::from_slice(&line).map_err(LaunchError::Plan)?;
-    // Start a new session, so that no signal for a process group reaches another container.
+fn launch(
+    is_in_cgroup: bool,
+    built_in: impl FnOnce(&Program) -> Option<BuiltIn>,
+) -> Result<ExitCode, LaunchError> {
+    // 1. Become the container's first process, and wait until the agent has isolated it.
+    let mut plan: LaunchPlan = serde_json::from_slice(&read_line()?).map_err(LaunchError::Plan)?;
+    // A new session, so that no signal for a process group reaches another container.
     setsid().map_err(step("create a session"))?;
     init::reset_signals();
     adopt_orphans().map_err(step("adopt orphans"))?;
-    for file in &plan.cgroups {
-        // Writing 0 moves the calling process.
-        std::fs::write(file, "0").map_err(step(format!("join the cgroup through `{}`", file.display())))?;
+    if !is_in_cgroup {
+        plan.cgroups.iter().try_for_each(join_cgroup)?;
     }
-    line.clear();
-    if agent.read_until(b'\n', &mut line).map_err(step("wait for the agent"))? == 0 {
+    if read_line()?.is_empty() {
         // The agent has died or cancelled the launch.
         return Ok(ExitCode::FAILURE);
     }
-    drop(agent);
-    // Open stdin now, because the program's user may lack permission. This process leads a new session
-    // without a terminal, so a terminal that it opens becomes its controlling terminal.
-    let input = plan.input.as_deref().unwrap_or(Path::new("/dev/null"));
-    let is_terminal = |path: &Path| path.starts_with("/dev/pts");
-    let can_write = is_terminal(input) || std::fs::read_link(input).is_ok_and(|it| is_terminal(&it));
-    // A shell's job control fails if the leader of its process group is outside its PID namespace. A process that
-    // joins another container therefore acquires its terminal after the fork.
-    let defers_terminal = can_write && plan.enter.is_some();
-    let flags = if defers_terminal { nix::libc::O_NOCTTY } else { 0 };
-    let input = OpenOptions::new()
-        .read(true)
-        .write(can_write)
-        .custom_flags(flags)
-        .open(input)
-        .map_err(step("open the input"))?;
-    if let Some(score) = plan.oom_score {
-        // Only root can lower the score below the agent's. On failure, the container keeps the agent's score.
-        let _ = std::fs::write("/proc/self/oom_score_adj", score.to_string());
-    }
+
+    // 2. Do what needs the host's files and the agent's privileges.
+    let input = Input::open(&plan).map_err(step("open the input"))?;
+    plan.oom_score.into_iter().for_each(set_oom_score);
     plan.commands.iter().try_for_each(run_pre_exec_command)?;
     let user = Identity::of(&plan)?;
+    drop_inherited_state(&plan, &user)?;
+    // This container also sees the parent container's files.
+    plan.no_new_privileges |= plan.enter.is_some_and(has_no_new_privileges);
+    let mut view = MountView::of_host(&plan, &user).map_err(step("open the sandbox"))?;
+
+    // 3. Enter the namespaces. A PID namespace applies only to children, so this process then stays outside and waits.
+    let joins_pids = namespaces::join_parent(&plan)?;
+    let executor_address = if plan.is_rootless { rootless::enter(&plan)? } else { None };
+    let mut parent = Parent::default();
+    if namespaces::unshare_pids(&plan)? || joins_pids {
+        match init::fork().map_err(step("start the first process"))? {
+            Forked::Inside(outside) => parent = outside,
+            Forked::Outside(child) => {
+                drop(view);
+                let control = input.replace_stdin()?;
+                return child.follow(control, plan.has_init).map_err(step("wait for the container"));
+            }
+        }
+    }
+    input.acquire_terminal().map_err(step("acquire the terminal"))?;
+
+    // 4. Mount the filesystems. Enter the working directory now, because its ancestors may be accessible only to root.
+    namespaces::setup_rootfs(&plan, &mut view)?;
+    view.enter(&directories(&plan)).map_err(step(format!("enter `{}`", plan.directory.display())))?;
+
+    // 5. Drop the privileges.
+    if let Some(account) = plan.account.as_ref().filter(|_| plan.is_rootless) {
+        rootless::set_groups(account).map_err(step("set the supplementary groups"))?;
+    }
+    privileges::limit(&plan.limits).map_err(step("set rlimits"))?;
+    privileges::drop_privileges(&plan, || user.switch_user())?;
+    let filters = plan.seccomp.iter().map(filters_of).collect::<io::Result<Vec<_>>>();
+    let filters = filters.map_err(step("read the profile"))?;
+
+    // 6. Run the program.
+    let built_in = if let Run::Program(program) = &plan.run { built_in(program) } else { None };
+    if let Some(address) = executor_address {
+        let port =
+            if built_in.is_some() { mesos_api::built_in::EXECUTOR_PORT_VARIABLE } else { "LIBPROCESS_PORT" };
+        plan.environment.insert("LIBPROCESS_IP".to_owned(), address.ip().to_string());
+        plan.environment.insert(port.to_owned(), address.port().to_string());
+    }
+    set_environment(&mut plan, input.is_terminal());
+    // A process that has acquired its terminal leads a session already.
+    let detaches = (matches!(plan.run, Run::Task(_)) || !plan.has_init) && !input.defers_terminal();
+    let control = input.in_root(&plan).replace_stdin()?;
+    match (&plan.run, built_in) {
+        (Run::Fetch(request), _) => call(|| fetcher::main(request), &filters, control),
+        (_, Some(main)) => call(main, &filters, control),
+        (Run::Program(program) | Run::Task(program), None) => {
+            let mut command = program.command();
+            if detaches {
+                init::detach(&mut command);
+            }
+            filters.into_iter().for_each(|filters| filters.limit(&mut command));
+            let not_executed = |error| {
+                let error = step(format!("execute `{}`", program.path))(error);
+                Failure::Exec(with_causes(&error)).send(&control);
+                error
+            };
+            if !plan.has_init {
+                return Err(not_executed(parent.around_exec(|| command.exec())));
+            }
+            let child = command.spawn().map_err(not_executed)?;
+            init::run(child, control, parent).map_err(step("wait for the program"))
+        }
+    }
+}
+
+/// Returns the next line of stdin, or nothing at its end.
+fn read_line() -> Result<Vec<u8>, LaunchError> {
+    let mut line = Vec::new();
+    io::stdin().lock().read_until(b'\n', &mut line).map_err(step("hear from the agent"))?;
+    Ok(line)
+}
+
+fn join_cgroup(cgroup: &Cgroup) -> Result<(), LaunchError> {
+    // Moving a whole process makes the kernel synchronize with all CPUs. A thread that moves itself through `tasks` avoids that.
+    let file = match cgroup {
+        Cgroup::V1(directory) => directory.join("tasks"),
+        Cgroup::V2(directory) => directory.join("cgroup.procs"),
+    };
+    std::fs::write(&file, "0").map_err(step(format!("join the cgroup through `{}`", file.display())))
+}
+
+fn set_oom_score(score: u32) {
+    // Only root can lower the score below the agent's. On failure, the container keeps the agent's score.
+    let _ = std::fs::write("/proc/self/oom_score_adj", score.to_string());
+}
+
+fn drop_inherited_state(plan: &LaunchPlan, user: &Identity) -> Result<(), LaunchError> {
     if geteuid().is_root() && (plan.is_in_image || user.differs_from_launcher()) {
         inheritance::replace_session_keyring().map_err(step("create a session keyring"))?;
     }
     if plan.is_in_image {
         umask(Mode::from_bits_truncate(0o022));
     }
-    // Inherit no_new_privs, because this container also sees the parent container's files.
-    plan.no_new_privileges |= plan.enter.is_some_and(has_no_new_privileges);
-    let directories = directories(&plan);
-    let mut view = MountView::of_host(&plan, &user).map_err(step("open the sandbox"))?;
-    // The program's wait status goes through a pipe to the process outside the PID namespace, if there is one.
-    let mut status_writer: Box<dyn Write> = Box::new(io::sink());
-    let joins_pids = namespaces::join_parent(&plan)?;
-    let executor_address = if plan.is_rootless { rootless::enter(&plan)? } else { None };
-    if namespaces::unshare_pids(&plan)? || joins_pids {
-        let (from, to) = io::pipe().map_err(step("create a pipe"))?;
-        // SAFETY: this process is single-threaded.
-        match unsafe { fork() }.map_err(step("start the first process"))? {
-            ForkResult::Parent { child } => {
-                drop((to, view));
-                // Only the child answers the supervisor.
-                dup2_stdin(&input).map_err(step("replace the standard input"))?;
-                return init::follow(child, from).map_err(step("wait for the container"));
-            }
-            ForkResult::Child => {
-                status_writer = Box::new(to);
-                // A child does not inherit this. In a shared PID namespace, orphans would outlive their container.
-                adopt_orphans().map_err(step("adopt orphans"))?;
-            }
-        }
-        if defers_terminal {
-            setsid().map_err(step("create a session"))?;
+    Ok(())
+}
+
+/// Exports the plan's variables. In an image, adds those that Docker sets.
+fn set_environment(plan: &mut LaunchPlan, has_terminal: bool) {
+    if plan.is_in_image {
+        let hostname = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+        plan.environment.entry("HOSTNAME".to_owned()).or_insert(hostname);
+        if has_terminal {
+            plan.environment.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
         }
     }
-    if defers_terminal {
-        rustix::process::ioctl_tiocsctty(&input)
-            .map_err(io::Error::from)
-            .map_err(step("acquire the terminal"))?;
-    }
-    namespaces::setup_rootfs(&plan, &mut view)?;
-    // Before switching users, because the sandbox's ancestors may be accessible only to root.
-    view.enter(&directories).map_err(step(format!("enter `{}`", plan.directory.display())))?;
-    if let Some(account) = plan.account.as_ref().filter(|_| plan.is_rootless) {
-        rootless::set_groups(account).map_err(step("set the supplementary groups"))?;
-    }
-    let built_in = if let Run::Program(program) = &plan.run { built_in(program) } else { None };
-    if let Some(address) = executor_address {
-        plan.environment.insert("LIBPROCESS_IP".to_owned(), address.ip().to_string());
-        let name =
-            if built_in.is_some() { mesos_api::built_in::EXECUTOR_PORT_VARIABLE } else { "LIBPROCESS_PORT" };
-        plan.environment.insert(name.to_owned(), address.port().to_string());
-    }
-    privileges::limit(&plan.limits).map_err(step("set rlimits"))?;
-    privileges::drop_privileges(&plan, || user.switch_user())?;
-    let input = if plan.is_in_image { adapt_to_image(&mut plan, input) } else { input };
-    let filters = plan.seccomp.iter().map(filters_of).collect::<io::Result<Vec<_>>>();
-    let filters = filters.map_err(step("read the profile"))?;
     for (name, value) in plan.environment.iter().filter(|(name, value)| is_variable(name, value)) {
         // SAFETY: the launcher is single-threaded, so nothing reads the environment concurrently.
         unsafe { std::env::set_var(name, value) };
     }
-    let control = io::stdin().as_fd().try_clone_to_owned().map_err(step("keep the supervisor's socket"))?;
-    dup2_stdin(&input).map_err(step("replace the standard input"))?;
-    drop(input);
-    let program = match &plan.run {
-        Run::Fetch(request) => {
-            filters.iter().try_for_each(Filters::install).map_err(step("limit the system calls"))?;
-            confirm(control);
-            return Ok(fetcher::main(request));
-        }
-        Run::Program(program) | Run::Task(program) => program,
-    };
-    if let Some(run) = built_in {
-        filters.iter().try_for_each(Filters::install).map_err(step("limit the system calls"))?;
-        confirm(control);
-        return Ok(run());
-    }
-    let mut command = program.command();
-    if matches!(plan.run, Run::Task(_)) {
-        init::detach(&mut command);
-    }
-    for filters in filters {
-        filters.limit(&mut command);
-    }
-    // Never `exec`: this process adopts the container's orphans, and an arbitrary program would not reap them.
-    let child =
-        command.spawn().map_err(step(format!("execute `{}`", program.path))).inspect_err(|error| {
-            Failure::Exec(with_causes(error)).send(&control);
-        })?;
-    init::run(child, control, status_writer).map_err(step("wait for the program"))
 }
 
-/// Adds the variables that Docker sets, and returns the program's stdin.
-fn adapt_to_image(plan: &mut LaunchPlan, input: File) -> File {
-    let hostname = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
-    plan.environment.entry("HOSTNAME".to_owned()).or_insert(hostname);
-    if input.is_terminal() {
-        plan.environment.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
-    }
-    // Through the host's mount of `/dev/null`, root could change the device's owner and mode.
-    let null = Path::new("/dev/null");
-    if plan.input.as_deref().is_none_or(|path| path == null) {
-        File::open(null).unwrap_or(input)
-    } else {
-        input
-    }
+/// Runs a built-in program in this process.
+fn call(
+    main: impl FnOnce() -> ExitCode,
+    filters: &[Filters],
+    control: OwnedFd,
+) -> Result<ExitCode, LaunchError> {
+    filters.iter().try_for_each(Filters::install).map_err(step("limit the system calls"))?;
+    confirm(control);
+    Ok(main())
 }
 
 /// Compiles a profile for this process's current capabilities.

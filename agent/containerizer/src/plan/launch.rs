@@ -65,6 +65,13 @@ pub enum Namespace {
     Network,
 }
 
+/// The directory of a cgroup that a container joins.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Cgroup {
+    V1(PathBuf),
+    V2(PathBuf),
+}
+
 /// A mount in a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
@@ -231,8 +238,7 @@ pub struct Preparation {
     pub(crate) grants: Vec<IsolationFeature>,
     /// Whether the container joins its parent container's namespaces.
     pub(crate) joins: bool,
-    /// The files that the launcher writes to join its cgroups.
-    pub(crate) cgroups: Vec<PathBuf>,
+    pub(crate) cgroups: Vec<Cgroup>,
     /// Additional supplementary groups for the container's user.
     pub(crate) gids: Vec<u32>,
     pub(crate) namespaces: Vec<Namespace>,
@@ -272,9 +278,6 @@ pub struct Preparation {
     /// Seccomp profiles, installed in order. A system call must pass all of them. A profile may forbid
     /// installing further filters.
     pub(crate) seccomp: Vec<Profile>,
-    /// Whether the program is part of the agent and runs with the agent's privileges. It then implements all
-    /// features that the container requests.
-    pub(crate) runs_as_agent: bool,
 }
 
 impl Preparation {
@@ -322,7 +325,6 @@ impl Preparation {
         self.ephemeral_volumes.extend(other.ephemeral_volumes);
         self.joins |= other.joins;
         self.no_new_privileges |= other.no_new_privileges;
-        self.runs_as_agent |= other.runs_as_agent;
         self.grants.extend(other.grants);
         self.cgroups.extend(other.cgroups);
         self.gids.extend(other.gids);
@@ -374,7 +376,7 @@ pub struct LaunchPlan {
     pub(crate) sandbox: PathBuf,
     /// The agent's `--work_dir`.
     pub(crate) work_dir: PathBuf,
-    pub(crate) cgroups: Vec<PathBuf>,
+    pub(crate) cgroups: Vec<Cgroup>,
     pub(crate) gids: Vec<u32>,
     pub(crate) namespaces: Vec<Namespace>,
     pub(crate) network: Option<PathBuf>,
@@ -391,6 +393,8 @@ pub struct LaunchPlan {
     /// See [`Preparation::commands`].
     pub(crate) commands: Vec<Program>,
     pub(crate) run: Run,
+    /// Whether the program is the child of an init. Otherwise it is process 1 of the new PID namespace.
+    pub(crate) has_init: bool,
     /// The program's stdin. `None` means `/dev/null`.
     pub(crate) input: Option<PathBuf>,
 }

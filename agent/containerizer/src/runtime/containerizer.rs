@@ -8,11 +8,14 @@ use libprocess::{Context, Deferred, Future, Id, Pid, Process, Promise, SpawnErro
 use mesos_api::v1::{ContainerId, Resource};
 use nix::sys::signal::Signal;
 
-use super::container::{Container, SharedActors, launch_failed};
+use super::container::{Container, LaunchPermit, Request, Shared, State, launch_failed};
+use super::docker::Docker;
 use super::fetcher_cache::Cache;
 use super::measurement::Measurement;
+use super::native::Native;
 use super::report::{Report, ReportKind, Termination};
 use super::settings::ContainerizerSettings;
+use super::start::Runtime;
 use super::{Containerizer, measurement, metrics};
 use crate::docker::is_for_docker;
 use crate::images::{Images, PruneError};
@@ -44,7 +47,10 @@ impl MesosContainerizer {
         let images = Images::new(settings.images.clone());
         let images = if has_images { ctx.spawn(Id::prefix("images"), images).ok() } else { None };
         let n_cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let of_docker = |isolators| Arc::new(Docker { settings: settings.clone(), isolators }) as _;
         let containers = Containers {
+            native: Arc::new(Native(settings.clone())),
+            docker: docker.clone().map(of_docker),
             settings,
             cache,
             images,
@@ -80,7 +86,7 @@ impl Containerizer for MesosContainerizer {
     }
 
     fn launch(&self, config: ContainerConfig, report: Deferred<Report>) {
-        self.actor.call(move |it, ctx| it.add(config, false, report, ctx));
+        self.actor.call(move |it, ctx| it.add(config, State::new(), report, ctx));
     }
 
     fn start(&self, container: &ContainerId) {
@@ -96,7 +102,7 @@ impl Containerizer for MesosContainerizer {
     }
 
     fn recover(&self, config: ContainerConfig, report: Deferred<Report>) {
-        self.actor.call(move |it, ctx| it.add(config, true, report, ctx));
+        self.actor.call(move |it, ctx| it.add(config, State::Recovering(Vec::new()), report, ctx));
     }
 
     fn update(
@@ -144,7 +150,7 @@ impl Containerizer for MesosContainerizer {
     }
 
     fn wake(&self, container: &ContainerId) {
-        self.with(container, |container, ctx| container.wake(ctx));
+        self.with(container, |container, ctx| container.signal(Signal::SIGCONT, ctx));
     }
 
     fn signal(&self, container: &ContainerId, signal: Signal) {
@@ -174,7 +180,7 @@ struct ContainerEntry {
     isolation: Arc<Isolation>,
     /// Kept here, so that a request for statistics does not wake the actor of every container.
     measurement: Measurement,
-    is_for_docker: bool,
+    runtime: Arc<dyn Runtime>,
     has_image: bool,
     report: Deferred<Report>,
     /// Whether the first process has been spawned.
@@ -186,20 +192,11 @@ struct ContainerEntry {
 /// The number of concurrent container launches per CPU core.
 const PERMITS_PER_CORE: usize = 2;
 
-/// A permit to launch a container. Released on drop.
-pub(super) struct LaunchPermit(Pid<Containers>);
-
-impl Drop for LaunchPermit {
-    fn drop(&mut self) {
-        self.0.call(|containers, ctx| {
-            containers.free_permits += 1;
-            containers.grant_permits(ctx);
-        });
-    }
-}
-
 /// The actor that manages all containers. Each container also has its own actor.
-pub(super) struct Containers {
+struct Containers {
+    native: Arc<dyn Runtime>,
+    /// `None` if the Docker containerizer is disabled.
+    docker: Option<Arc<dyn Runtime>>,
     settings: Arc<ContainerizerSettings>,
     cache: Option<Pid<Cache>>,
     /// `None` if container images are not enabled.
@@ -211,12 +208,18 @@ pub(super) struct Containers {
 }
 
 impl Containers {
-    /// Returns a future that resolves when a launch permit is available.
-    pub(super) fn permit(&mut self, ctx: &mut Context<Self>) -> Future<LaunchPermit> {
-        let (promise, permit) = Promise::new();
-        self.waiting.push_back(promise);
-        self.grant_permits(ctx);
-        permit
+    fn serve(&mut self, request: Request, ctx: &mut Context<Self>) {
+        match request {
+            Request::Permit(promise) => {
+                self.waiting.push_back(promise);
+                self.grant_permits(ctx);
+            }
+            Request::Launch(config, report) => self.add(*config, State::new(), report, ctx),
+            Request::Destroy(id) => {
+                self.containers.get(&id).iter().for_each(|it| it.pid.call(Container::destroy))
+            }
+            Request::Leave(id) => drop(self.containers.remove(&id)),
+        }
     }
 
     fn grant_permits(&mut self, ctx: &mut Context<Self>) {
@@ -224,15 +227,17 @@ impl Containers {
             && let Some(next) = self.waiting.pop_front()
         {
             self.free_permits -= 1;
-            next.set(LaunchPermit(ctx.pid()));
+            next.set(LaunchPermit(ctx.defer(|containers: &mut Self, (), ctx| {
+                containers.free_permits += 1;
+                containers.grant_permits(ctx);
+            })));
         }
     }
 
-    /// Adds a container. `is_recovered` is true if a previous agent run launched it.
-    pub(super) fn add(
+    fn add(
         &mut self,
         mut config: ContainerConfig,
-        is_recovered: bool,
+        state: State,
         report: Deferred<Report>,
         ctx: &mut Context<Self>,
     ) {
@@ -243,29 +248,23 @@ impl Containers {
         let has_image = image_of(config.container.as_ref()).is_some();
         let news = ctx.defer(|it: &mut Self, news: Report, _| it.forward_report(news));
         let (alive, gone) = Promise::new();
-        let outer = self.containers.get(id.root());
-        let is_for_docker =
-            outer.map_or(is_for_docker(config.container.as_ref()), |outer| outer.is_for_docker);
-        let isolators = self.settings.docker.as_ref().filter(|_| is_for_docker);
-        let isolators = isolators.unwrap_or(&self.settings.isolators).clone();
-        let isolation = Arc::new(Isolation::new(id.clone(), isolators));
+        let runtime = match (self.containers.get(id.root()), &self.docker) {
+            (Some(root), _) => root.runtime.clone(),
+            (None, Some(docker)) if is_for_docker(config.container.as_ref()) => docker.clone(),
+            (None, _) => self.native.clone(),
+        };
+        let isolation = Arc::new(Isolation::new(id.clone(), runtime.isolators().clone()));
         let measurement = Measurement::new(isolation.clone(), &config.resources, config.limits);
         let parent = id.parent.as_deref().and_then(|id| self.containers.get(id)).map(|it| it.pid.clone());
-        let helpers = SharedActors {
-            containers: ctx.pid(),
+        let shared = Shared {
+            settings: self.settings.clone(),
+            runtime: runtime.clone(),
+            containerizer: ctx.defer(Self::serve),
             cache: self.cache.clone(),
             images: self.images.clone(),
             parent,
         };
-        let container = Container::new(
-            config,
-            is_recovered,
-            self.settings.clone(),
-            isolation.clone(),
-            helpers,
-            news,
-            Arc::new(alive),
-        );
+        let container = Container::new(config, state, shared, isolation.clone(), news, Arc::new(alive));
         match ctx.spawn(Id::prefix("container"), container) {
             Ok(pid) => {
                 let (was_forked, ended) = (false, None);
@@ -273,7 +272,7 @@ impl Containers {
                     pid,
                     isolation,
                     measurement,
-                    is_for_docker,
+                    runtime,
                     has_image,
                     report,
                     was_forked,
@@ -312,10 +311,6 @@ impl Containers {
         }
     }
 
-    pub(super) fn destroy(&self, id: &ContainerId) {
-        self.containers.get(id).iter().for_each(|entry| entry.pid.call(Container::destroy));
-    }
-
     /// Returns the direct children of a container.
     fn children(&self, outer: &ContainerId) -> impl Iterator<Item = &ContainerEntry> {
         let children = |id: &&ContainerId| id.parent.as_deref() == Some(outer);
@@ -338,12 +333,6 @@ impl Containers {
         if let Some(outer) = outer {
             self.report_termination(outer);
         }
-    }
-
-    /// Forgets a container that keeps running, along with its nested containers, for the next agent to
-    /// recover.
-    pub(super) fn leave(&mut self, id: &ContainerId) {
-        self.containers.remove(id);
     }
 
     /// Called when a container's actor has terminated and no process is being spawned for the container. If
@@ -371,8 +360,8 @@ impl Containers {
 impl Process for Containers {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         metrics::install(ctx);
-        let docker = self.settings.docker.iter().flat_map(|docker| docker.iter());
-        metrics::refresh(self.settings.isolators.iter().chain(docker).cloned().collect(), ctx);
+        let runtimes = std::iter::once(&self.native).chain(&self.docker);
+        metrics::refresh(runtimes.flat_map(|it| it.isolators().iter()).cloned().collect(), ctx);
         if self.images.is_some() {
             let name = "containerizer/mesos/filesystem/containers_new_rootfs";
             ctx.pull_gauge(name, |it: &Self| {

@@ -7,19 +7,17 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use libprocess::Future;
 use mesos_supervisor::{Exit, Spec};
 use nix::unistd::geteuid;
 
-use super::fetcher_cache::CachedFile;
 use super::settings::ContainerizerSettings;
 use super::start::{launch, plan, title};
 use crate::host::environment::DEFAULT_PATH;
 use crate::plan::{
-    Access, Capabilities, ContainerConfig, FetchRequest, LaunchPlan, Mount, Namespace, Preparation,
-    ProcessLimit, Profile, Run,
+    Access, Capabilities, Cgroup, ContainerConfig, FetchRequest, Item, LaunchPlan, Mount, Namespace,
+    Preparation, ProcessLimit, Profile, Run,
 };
 use crate::sandbox::{SandboxError, chown_to, failed, make_private, outputs, owner_of};
 
@@ -66,7 +64,7 @@ const SANDBOX: &str = "/sandbox";
 /// The restrictions of a container that also apply to its fetcher.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Confinement {
-    cgroups: Vec<PathBuf>,
+    cgroups: Vec<Cgroup>,
     limits: Vec<ProcessLimit>,
     capabilities: Option<Capabilities>,
     seccomp: Vec<Profile>,
@@ -84,14 +82,13 @@ impl Confinement {
 }
 
 /// Starts the fetcher for a container's URIs, as a nested container, and returns its exit. Blocks until it has started.
-/// `cached` holds the cache entry, if any, for each URI.
 pub(crate) fn fetch(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     confinement: Confinement,
-    cached: &[Option<Arc<CachedFile>>],
+    items: Vec<Item>,
 ) -> Result<Future<Exit>, SandboxError> {
-    start(settings, config, Some(config.id.to_string()), confinement, cached, None)
+    start(settings, config, Some(config.id.to_string()), confinement, items, None)
 }
 
 /// The fetcher's output goes to `errors`, or else to the sandbox's files.
@@ -100,17 +97,15 @@ fn start(
     config: &ContainerConfig,
     parent: Option<String>,
     Confinement { cgroups, limits, capabilities, seccomp }: Confinement,
-    cached: &[Option<Arc<CachedFile>>],
+    items: Vec<Item>,
     errors: Option<File>,
 ) -> Result<Future<Exit>, SandboxError> {
     let owner = owner_of(config)?;
-    let cached = cached.iter().cloned().chain(std::iter::repeat(None));
-    let items = config.command.uris.iter().zip(cached);
     let volumes = config.resources.iter().filter_map(|it| it.disk.as_ref()?.volume.as_ref());
     let linked = volumes.filter(|_| !settings.has("filesystem/linux"));
     let mut request = FetchRequest {
         linked_volumes: linked.map(|it| PathBuf::from(&it.container_path)).collect(),
-        items: items.map(|(uri, cached)| cached.map_or_else(|| uri.into(), |it| it.item(uri))).collect(),
+        items,
         // The fetcher's working directory is the sandbox. Its user may be unable to traverse the absolute
         // path.
         sandbox: ".".into(),
@@ -165,7 +160,7 @@ pub(crate) fn fetch_to_cache(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     confinement: Confinement,
-    cached: &[Option<Arc<CachedFile>>],
+    items: Vec<Item>,
     errors: Option<File>,
 ) -> Result<Future<Exit>, SandboxError> {
     let owner = owner_of(config)?;
@@ -173,7 +168,7 @@ pub(crate) fn fetch_to_cache(
     fs::create_dir_all(&config.sandbox).map_err(making())?;
     make_private(&config.sandbox)?;
     chown_to(&config.sandbox, owner.as_ref())?;
-    start(settings, config, None, confinement, cached, errors)
+    start(settings, config, None, confinement, items, errors)
 }
 
 /// Returns the contents of the fetcher's own root filesystem, and points `request` to the mounted sources.

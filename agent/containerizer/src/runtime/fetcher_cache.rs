@@ -48,7 +48,7 @@ struct Tree {
 
 impl CachedFile {
     /// Returns the item that fetches `uri` from this entry.
-    pub(crate) fn item(&self, uri: &Uri) -> Item {
+    fn item(&self, uri: &Uri) -> Item {
         let cached = Some(self.tree.as_ref().map_or(self, |tree| &*tree.archive).path.clone());
         Item { cached, extracted: self.is_tree().then(|| self.path.clone()), ..Item::from(uri) }
     }
@@ -64,6 +64,15 @@ impl CachedFile {
             false => fs::metadata(&self.path).ok().map(|it| TreeSize { bytes: it.len(), n_entries: 1 }),
         }
     }
+}
+
+/// Returns what the fetcher must do for a container's URIs. `cached` holds the cache entry, if any, for each.
+pub(super) fn items(config: &ContainerConfig, cached: &[CacheResult]) -> Vec<Item> {
+    let item = |(n, uri): (usize, &Uri)| match cached.get(n) {
+        Some(Some(file)) => file.item(uri),
+        _ => uri.into(),
+    };
+    config.command.uris.iter().enumerate().map(item).collect()
 }
 
 impl Drop for CachedFile {
@@ -193,7 +202,7 @@ impl Cache {
         let file = CachedFile { path: config.sandbox.join(name), tree: None };
         self.fill(key, config, file, ctx, move |settings, config| {
             let errors = open_stderr(&container).ok();
-            fetch_to_cache(settings, config, Confinement::default(), &[], errors)
+            fetch_to_cache(settings, config, Confinement::default(), items(config, &[]), errors)
         })
     }
 
@@ -217,7 +226,7 @@ impl Cache {
             let null = File::options().write(true).open("/dev/null");
             let null =
                 null.map_err(|source| SandboxError::Sandbox { what: "`/dev/null`".to_owned(), source })?;
-            fetch_to_cache(settings, config, confinement, &[archive], Some(null))
+            fetch_to_cache(settings, config, confinement, items(config, &[archive]), Some(null))
         })
     }
 

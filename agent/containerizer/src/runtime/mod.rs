@@ -2,11 +2,13 @@
 
 mod container;
 mod containerizer;
+mod docker;
 pub mod features;
 mod fetch;
 pub mod fetcher_cache;
 mod measurement;
 mod metrics;
+mod native;
 mod report;
 mod resolve;
 mod rootless;

@@ -1,35 +1,78 @@
 //! The agent's side of a launch: builds the plan, spawns a launcher, and sends it the plan.
 
-use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
-use std::time::Duration;
 
-use mesos_api::process_options::{self, ProcessOptions};
+use mesos_api::process_options::ProcessOptions;
 use mesos_api::resources::Resources;
-use mesos_api::v1::TaskInfo;
-use mesos_supervisor::{Capture, Deadlines, Files, Refusal, Spec, Stop, Title};
+use mesos_api::v1::{Image, Resource, TtyInfo};
+use mesos_supervisor::{Capture, Deadlines, Files, Refusal, Spec, Title};
 use nix::unistd::User;
-use prost::Message as _;
 use rustix::fs::{Mode, fchmod};
 
-use super::features::{refuse_unenforced, refuse_unsupported};
-use super::rootless;
+use super::features::refuse_unenforced;
 use super::settings::ContainerizerSettings;
 use super::supervision::Events;
-use super::volumes::{AttachMethod, attach_volumes};
-use crate::host::namespaces::{inner_process, shares_mounts_with_agent};
-use crate::host::terminal::Terminal;
-use crate::host::user_namespace::is_rootless;
-use crate::host::{environment, terminal};
-use crate::images::{stop_without_image, with_stop_signal_of};
+use crate::host::terminal::{self, Terminal};
 use crate::plan::{
-    ContainerConfig, LaunchPlan, LaunchRecord, Namespace, Preparation, Program, Run, in_mount_order,
+    Cgroup, ContainerConfig, IsolatorError, Isolators, LaunchPlan, LaunchRecord, Preparation, Run,
 };
 use crate::sandbox::rotation::limits_of;
+use crate::sandbox::storage::StorageError;
 use crate::sandbox::{SandboxError, failed, make_private, make_sandbox, open_sandbox, outputs, owner_of};
+
+/// What differs between containers of the types `MESOS` and `DOCKER`. A nested container has its root's runtime.
+pub(super) trait Runtime: Send + Sync {
+    fn isolators(&self) -> &Isolators;
+
+    /// Returns the images that the agent must pull first: those of the volumes, then the container's own.
+    fn images(&self, config: &ContainerConfig) -> Vec<Image>;
+
+    /// Turns what the isolators have prepared into a launch, and attaches the volumes. The sandbox exists, and belongs to
+    /// `owner`. Blocks.
+    fn plan(
+        &self,
+        config: &ContainerConfig,
+        preparation: Preparation,
+        owner: Option<&User>,
+    ) -> Result<Launch, SandboxError>;
+
+    /// Replaces the persistent volumes in `before` with those in `resources`. `runs` says whether the program has been
+    /// executed. Blocks.
+    fn update_volumes(
+        &self,
+        config: &ContainerConfig,
+        before: &[Resource],
+        resources: &[Resource],
+        runs: bool,
+    ) -> Result<(), LaunchFailure>;
+
+    /// Returns whether a new task may wait until an update has taken effect.
+    fn updates_promptly(&self) -> bool;
+}
+
+/// How to start a container.
+pub(super) struct Launch {
+    pub(super) plan: LaunchPlan,
+    pub(super) record: LaunchRecord,
+    /// `None` for a container that keeps its own deadlines.
+    pub(super) deadlines: Option<Deadlines>,
+    /// Set if the agent must provide a terminal.
+    pub(super) tty: Option<TtyInfo>,
+}
+
+/// Why a container could not be launched or updated.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LaunchFailure {
+    #[error(transparent)]
+    Sandbox(#[from] SandboxError),
+    #[error(transparent)]
+    Isolator(#[from] IsolatorError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
 
 /// A launcher that has its plan, and waits until the supervisor is told to start it.
 pub(crate) struct Launcher {
@@ -38,107 +81,24 @@ pub(crate) struct Launcher {
 }
 
 /// Creates the sandbox and the container's launcher. Blocks.
-pub(crate) fn start(
+pub(super) fn start(
+    runtime: &dyn Runtime,
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
-    preparation: Preparation,
+    mut preparation: Preparation,
 ) -> Result<(Launcher, LaunchRecord), SandboxError> {
-    let program = preparation.program.or_else(|| Program::of(&config.command));
-    let program = program.ok_or(SandboxError::NoProgram)?;
     refuse_unenforced(&config.rates, &preparation.grants)
         .map_err(|error| error.explained(&settings.left_out))?;
-    if !preparation.runs_as_agent {
-        if !settings.runs_processes {
-            return Err(SandboxError::Containerizer("a container of the type MESOS"));
-        }
-        refuse_unsupported(config.container.as_ref(), &preparation.grants)
-            .map_err(|error| error.explained(&settings.left_out))?;
-    }
-    let options = ProcessOptions::of(&config.command).map_err(SandboxError::ProcessOptions)?;
-    let own = config.command.environment.as_ref();
+    ProcessOptions::of(&config.command).map_err(SandboxError::ProcessOptions)?;
     let owner = owner_of(config)?;
-    let run = if config.task.is_some() { Run::Task(program) } else { Run::Program(program) };
-    let mut plan = plan(settings, config, owner.as_ref(), run);
-    let mut own: BTreeMap<_, _> = own.into_iter().flat_map(environment::variables).collect();
-    if preparation.runs_as_agent {
-        (plan.user, plan.oom_score) = (None, None);
-        // A variable such as LD_PRELOAD would let the container take over the privileged program.
-        std::mem::take(&mut own).into_keys().for_each(|name| drop(plan.environment.remove(name)));
-        plan.environment.insert("PATH".to_owned(), environment::DEFAULT_PATH.to_owned());
-    }
-    let of_isolators =
-        preparation.environment.into_iter().filter(|(name, _)| !own.contains_key(name.as_str()));
-    plan.environment.extend(of_isolators);
-    if let Some(parent) = config.id.parent.as_ref().filter(|_| preparation.joins) {
-        let processes = settings.supervisor.processes(&parent.to_string());
-        let pid = inner_process(&processes).ok_or(SandboxError::ParentNotRunning)?;
-        // A parent that is still fetching or starting is in the host's namespaces.
-        let is_in_image = config.parent.as_ref().is_some_and(|it| it.sandbox_in_image.is_some());
-        // Without root there is one user, and a parent may be an ordinary process for all its life.
-        let is_confined = is_in_image || settings.separates_teams && !is_rootless();
-        if is_confined && settings.has("filesystem/linux") && shares_mounts_with_agent(pid) {
-            return Err(SandboxError::ParentNotRunning);
-        }
-        plan.enter = Some(pid);
-    }
-    let in_image = sandbox_in_image(settings, config);
-    if let Some(sandbox) = in_image.as_ref().filter(|_| !own.contains_key("MESOS_SANDBOX")) {
-        plan.environment.insert("MESOS_SANDBOX".to_owned(), sandbox.display().to_string());
-    }
-    let of_task = config.parent.as_ref().filter(|_| config.stdio.is_some()).map(|it| it.directory.clone());
-    plan.directory = preparation.directory.or(of_task).or(in_image.clone()).unwrap_or(plan.directory);
-    if let Some(directory) = options.working_dir.filter(|_| !preparation.runs_as_agent) {
-        plan.directory.push(directory);
-    }
-    plan.is_in_image = in_image.is_some();
-    plan.limits = match &config.parent {
-        // A check or an exec session has its task's rlimits.
-        Some(task) if config.stdio.is_some() && preparation.limits.is_empty() => task.limits.clone(),
-        _ => preparation.limits,
-    };
-    let is_task = config.task.is_some() || config.parent.is_some() && config.stdio.is_none();
-    let mut stop =
-        preparation.stop.or(is_task.then(|| stop_without_image(&config.command))).unwrap_or_default();
-    if config.task.is_some() {
-        stop = with_stop_signal_of(&config.command, stop);
-        plan.environment.remove(process_options::VARIABLE);
-        plan.environment.extend(role_variable(config));
-    }
-    let record = LaunchRecord {
-        failure_hint: preparation.failure_hint,
-        ephemeral_volumes: preparation.ephemeral_volumes,
-        ..record(config, &plan, in_image, stop)
-    };
-    plan.cgroups = preparation.cgroups;
-    plan.gids = preparation.gids;
-    plan.capabilities = preparation.capabilities;
-    plan.no_new_privileges = preparation.no_new_privileges;
-    plan.seccomp = preparation.seccomp;
-    plan.namespaces = preparation.namespaces;
-    plan.network = preparation.network;
-    plan.hostname = preparation.hostname;
-    plan.mounts = in_mount_order(preparation.mounts, preparation.root.is_some());
-    plan.root = preparation.root;
-    plan.overlay = preparation.overlay;
-    plan.commands = preparation.commands;
-    plan.slirp = preparation.slirp;
-    plan.leased = preparation.leased;
-    if is_rootless() {
-        let joins_namespaces = plan.enter.is_some_and(|pid| !shares_mounts_with_agent(pid));
-        rootless::adapt_plan(&mut plan, config, joins_namespaces, settings.isolates_on_request);
-    }
-    let has_mounts = plan.namespaces.contains(&Namespace::Mount);
     make_sandbox(config, owner.as_ref())?;
     if settings.separates_teams && config.id.parent.is_none() {
         // The users of two teams may have the same primary group.
         make_private(&config.sandbox)?;
     }
-    if !preparation.runs_as_agent {
-        let method = if has_mounts { AttachMethod::Plan } else { AttachMethod::Links };
-        attach_volumes(settings, config, &config.resources, &method, None)?;
-    }
-    let mut outputs = outputs(config, preparation.descriptors, owner.as_ref())?;
-    let tty = config.container.as_ref().and_then(|container| container.tty_info.as_ref());
+    let descriptors = std::mem::take(&mut preparation.descriptors);
+    let Launch { mut plan, record, deadlines, tty } = runtime.plan(config, preparation, owner.as_ref())?;
+    let mut outputs = outputs(config, descriptors, owner.as_ref())?;
     let (mut capture, mut captured) = (None, None);
     if config.stdio.is_none() {
         let limits = limits_of(settings.limits, config)
@@ -147,7 +107,7 @@ pub(crate) fn start(
         let (pipes, files) = pipes_to(config, outputs).map_err(failed("the pipes for its output"))?;
         (outputs, captured) = (pipes, Some(files));
     }
-    if let Some(tty) = tty.filter(|_| !preparation.runs_as_agent) {
+    if let Some(tty) = &tty {
         let (directory, size) = (settings.layout.terminal(&config.id), terminal::size_of(tty));
         let [log, _] = outputs;
         let opened = terminal::start(&settings.launcher, &directory, size, owner.as_ref(), log);
@@ -163,62 +123,24 @@ pub(crate) fn start(
         record: serde_json::to_string(&record).ok().filter(|_| config.is_checkpointed).unwrap_or_default(),
         title: title("launch", config),
         capture,
-        // The relay of a session in a Docker container must live to kill its command.
-        deadlines: deadlines(config, stop).filter(|_| !preparation.runs_as_agent),
+        deadlines,
     };
     Ok((launch(settings, spec, &plan, outputs, captured)?, record))
 }
 
-/// An executor keeps its own deadlines.
-fn deadlines(config: &ContainerConfig, stop: Stop) -> Option<Deadlines> {
-    let Some(task) = &config.task else {
-        // Only the agent that has launched a session waits for it.
-        let (lease, grace) = (Duration::ZERO, Duration::ZERO);
-        return config.stdio.is_some().then_some(Deadlines { stop, time_limit: None, lease, grace });
-    };
-    let nanos = task.info.max_completion_time.and_then(|it| u64::try_from(it.nanoseconds).ok());
-    Some(Deadlines {
-        stop,
-        time_limit: nanos.map(Duration::from_nanos),
-        lease: task.lease,
-        grace: task.grace,
-    })
-}
-
-/// Returns the sandbox's path inside the image of the container or of an ancestor.
-fn sandbox_in_image(settings: &ContainerizerSettings, config: &ContainerConfig) -> Option<PathBuf> {
-    if config.image.is_some() {
-        return Some(settings.sandbox_directory.clone());
-    }
-    let of_parent = config.parent.as_ref()?.sandbox_in_image.clone()?;
-    Some(if config.stdio.is_some() { of_parent } else { of_parent.join("containers").join(&config.id.value) })
-}
-
-fn record(
-    config: &ContainerConfig,
-    plan: &LaunchPlan,
-    sandbox_in_image: Option<PathBuf>,
-    stop: Stop,
-) -> LaunchRecord {
-    let checks = config.task.as_ref().map(|task| {
-        let (check, health_check) = (task.info.check.clone(), task.info.health_check.clone());
-        TaskInfo { check, health_check, ..TaskInfo::default() }.encode_to_vec()
-    });
+/// Returns what every container records of its launch.
+pub(super) fn record(config: &ContainerConfig, plan: &LaunchPlan) -> LaunchRecord {
     LaunchRecord {
         limits: plan.limits.clone(),
         environment: plan.environment.clone().into_iter().chain(role_variable(config)).collect(),
         user: config.user.clone(),
         account: config.account.clone(),
         directory: plan.directory.clone(),
-        sandbox_in_image,
-        stop,
-        checks: checks.unwrap_or_default(),
-        reports_details: config.task.as_ref().is_some_and(|it| it.reports_details),
         ..LaunchRecord::default()
     }
 }
 
-fn role_variable(config: &ContainerConfig) -> Option<(String, String)> {
+pub(super) fn role_variable(config: &ContainerConfig) -> Option<(String, String)> {
     let resources = Resources::from_checked(&config.resources);
     Some(("MESOS_ALLOCATION_ROLE".to_owned(), resources.allocation_role()?.to_owned()))
 }
@@ -273,6 +195,7 @@ pub(super) fn plan(
         seccomp: Vec::new(),
         commands: Vec::new(),
         run,
+        has_init: true,
         input: config.stdio.as_ref().map(|stdio| stdio.input.clone()),
     }
 }
@@ -296,7 +219,11 @@ pub(super) fn launch(
     line.push(b'\n');
     let (input, mut control) = UnixStream::pair().map_err(failed)?;
     let streams = [input.into(), stdout, stderr];
-    let files = Files { streams, control: control.try_clone().map_err(failed)?.into(), capture };
+    let cgroup = match &plan.cgroups[..] {
+        [Cgroup::V2(directory)] => File::open(directory).ok().map(OwnedFd::from),
+        _ => None,
+    };
+    let files = Files { streams, control: control.try_clone().map_err(failed)?.into(), capture, cgroup };
     let (watcher, events) = Events::new();
     let pid = settings.supervisor.create(spec, files, watcher).map_err(|error| match error {
         mesos_supervisor::Error::Refused(Refusal::NoParent) => SandboxError::ParentNotRunning,

@@ -7,7 +7,7 @@ mod handover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,12 +20,12 @@ use nix::sys::prctl::set_name;
 use nix::sys::signal::{SigHandler, SigSet, Signal, signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::time::{ClockId, clock_gettime};
-use rustix::net::{RecvFlags, SendFlags, recv, send};
 use rustix::process::{WaitOptions, wait};
 
 use self::agent::Agent;
 pub(crate) use self::agent::Program;
 use crate::SOCKET;
+use crate::control::{self, Failure, Progress};
 use crate::descriptors::{Inherited, identity};
 use crate::fork_server::ForkServer;
 use crate::output::{Output, Sink};
@@ -40,22 +40,9 @@ const TICK: Duration = Duration::from_millis(250);
 
 /// What the supervisor holds for a container until it has exited.
 struct Held {
-    /// The other end of the launcher's stdin. A line break starts the launcher. It answers with a line break once it has
-    /// executed the program, or else with its error. An init sends another line break once it has reaped the program.
+    /// The other end of the launcher's stdin.
     control: Inherited,
     output: Option<Arc<Output>>,
-}
-
-/// What a launcher has sent on [`Held::control`].
-enum Progress {
-    /// Nothing yet.
-    SettingUp,
-    /// It has executed the program.
-    Executed,
-    /// It has also reaped the program.
-    Reaped,
-    /// Its error, which is empty if it has closed the socket without one.
-    Failed(String),
 }
 
 struct Server {
@@ -143,11 +130,7 @@ impl Server {
     fn perform(&mut self) {
         for effect in self.table.take_effects() {
             match effect {
-                Effect::Start(name) => {
-                    // If the launcher has exited, that is reported.
-                    let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
-                    self.held.get(&name).iter().for_each(|it| _ = send(&it.control, b"\n", flags));
-                }
+                Effect::Start(name) => self.held.get(&name).iter().for_each(|it| control::start(&it.control)),
                 Effect::Deliver(pid, Delivery::Stop(stop)) => stop.request(pid),
                 Effect::Deliver(pid, Delivery::All(number)) => {
                     std::iter::once(pid).chain(descendants(pid)).for_each(|it| signal_by_number(it, number));
@@ -219,6 +202,8 @@ impl Server {
         self.table.admit(&spec)?;
         let failed = |error: io::Error| Refusal::Os(error.to_string());
         let incomplete = |_| failed(rustix::io::Errno::MFILE.into());
+        let n_required = if spec.capture.is_some() { 9 } else { 4 };
+        let cgroup = files.split_off(files.len().min(n_required)).pop();
         let of_capture = files.split_off(files.len().min(4));
         let [input, stdout, stderr, control] = files.try_into().map_err(incomplete)?;
         let output = match spec.capture {
@@ -229,16 +214,17 @@ impl Server {
             }
             None => None,
         };
-        let streams = [input, stdout, stderr];
+        let files =
+            [&input, &stdout, &stderr].into_iter().chain(&cgroup).map(AsFd::as_fd).collect::<Vec<_>>();
         // The fork server may have been killed since the last launch.
-        let pid = self.fork(&spec.title, &streams).or_else(|_| self.fork(&spec.title, &streams));
+        let pid = self.fork(&spec.title, &files).or_else(|_| self.fork(&spec.title, &files));
         let pid = pid.map_err(failed)?;
         self.held.insert(spec.name.clone(), Held { control: Inherited(control), output });
         self.table.created(spec, pid);
         Ok(pid)
     }
 
-    fn fork(&mut self, title: &Title, streams: &[OwnedFd; 3]) -> io::Result<u32> {
+    fn fork(&mut self, title: &Title, files: &[BorrowedFd<'_>]) -> io::Result<u32> {
         let server = match self.fork_server.take() {
             Some(server) => server,
             None => {
@@ -246,7 +232,7 @@ impl Server {
                 ForkServer::start(program.ok_or(io::ErrorKind::NotConnected)?.command())?
             }
         };
-        let forked = server.fork(title, streams.each_ref().map(AsFd::as_fd));
+        let forked = server.fork(title, files);
         self.fork_server = forked.is_ok().then_some(server);
         if forked.is_err() {
             // A launcher whose pid was not reported would read the plan.
@@ -268,7 +254,7 @@ impl Server {
                     Some(Progress::Reaped) => None,
                     Some(Progress::Executed) if status.as_raw() != Signal::SIGKILL as i32 => None,
                     Some(Progress::Failed(error)) => Some(error),
-                    _ => Some(String::new()),
+                    _ => Some(Failure::Killed),
                 };
                 self.table.reaped(&name, status.as_raw(), failure);
                 self.exiting.insert(name, Instant::now());
@@ -330,16 +316,7 @@ fn now() -> Duration {
 
 impl Held {
     fn progress(&self) -> Progress {
-        let mut text = [0; 1024];
-        let length = match recv(&self.control, &mut text, RecvFlags::DONTWAIT | RecvFlags::PEEK) {
-            Err(rustix::io::Errno::AGAIN) => return Progress::SettingUp,
-            received => received.map_or(0, |(length, _)| length),
-        };
-        match &text[..length] {
-            [b'\n'] => Progress::Executed,
-            [b'\n', ..] => Progress::Reaped,
-            error => Progress::Failed(String::from_utf8_lossy(error).into_owned()),
-        }
+        Progress::of(&self.control)
     }
 
     fn is_written(&self) -> bool {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
+use crate::Failure;
 use crate::protocol::{Cause, Deadlines, Delivery, Event, Exit, Refusal, Spec, State, Status};
 
 /// The most signals that wait for a container's program.
@@ -185,7 +186,7 @@ impl Table {
     }
 
     /// The container's first process has been reaped.
-    pub(crate) fn reaped(&mut self, name: &str, status: i32, failure: Option<String>) {
+    pub(crate) fn reaped(&mut self, name: &str, status: i32, failure: Option<Failure>) {
         let Some(container) = self.containers.get_mut(name) else { return };
         let exit = Exit {
             status,

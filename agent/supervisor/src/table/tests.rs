@@ -13,8 +13,12 @@ fn at(seconds: u64) -> Duration {
 
 fn spec(name: &str, is_checkpointed: bool) -> Spec {
     let parent = name.rsplit_once('.').map(|(parent, _)| parent.to_owned());
-    let deadlines =
-        Some(Deadlines { stop: Stop::Main(3), time_limit: Some(at(100)), lease: at(20), grace: at(5) });
+    let deadlines = Some(Deadlines {
+        stop: Stop { signal: 3, ..Stop::default() },
+        time_limit: Some(at(100)),
+        lease: at(20),
+        grace: at(5),
+    });
     Spec {
         name: name.to_owned(),
         parent,
@@ -27,7 +31,8 @@ fn spec(name: &str, is_checkpointed: bool) -> Spec {
 
 #[test]
 fn a_signal_waits_for_the_program_unless_it_continues_the_launcher() {
-    let (stop, resume) = (Delivery::Stop(Stop::Main(3)), Delivery::All(Signal::SIGCONT as i32));
+    let (stop, resume) =
+        (Delivery::Stop(Stop { signal: 3, ..Stop::default() }), Delivery::All(Signal::SIGCONT as i32));
     let mut table = Table::default();
     table.created(spec("a", true), 7);
     table.start("a");
@@ -80,7 +85,8 @@ fn a_container_is_stopped_once_and_killed_at_the_earliest_deadline() {
         events(&mut table);
         assert_eq!(table.enforce(at(2)), stop_at.or(Some(kill_at)));
         assert_eq!(table.enforce(stop_at.unwrap_or(at(3))), Some(kill_at));
-        let signals = [Delivery::Stop(Stop::Main(3)), Delivery::All(Signal::SIGCONT as i32)];
+        let signals =
+            [Delivery::Stop(Stop { signal: 3, ..Stop::default() }), Delivery::All(Signal::SIGCONT as i32)];
         assert_eq!(table.take_effects(), signals.map(|it| Effect::Deliver(7, it)));
         table.enforce(kill_at);
         assert_eq!(table.take_effects(), [Effect::Kill(7)]);

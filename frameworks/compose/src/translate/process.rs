@@ -112,6 +112,7 @@ impl Service<'_> {
         let text = |key| node.optional(key, Node::string).map(|text| text.filter(|it| !it.is_empty()));
         process.working_dir = text("working_dir")?;
         process.stop_signal = text("stop_signal")?;
+        process.init = node.flag("init")?;
         for (name, limit) in node.entries("ulimits")? {
             let value = |key| {
                 let value = if limit.is_map() { limit.required(key)? } else { limit };
@@ -128,7 +129,6 @@ impl Service<'_> {
             self.app["container"]["linuxInfo"]["ipcInfo"] =
                 json!({"mode": "PRIVATE", "shmSize": size as u32});
         }
-        node.accept("init", &["true"]);
         ["privileged", "read_only", "stdin_open"].into_iter().for_each(|key| node.accept(key, &["false"]));
         for option in node.list("security_opt") {
             match &*option.text()?.replace('=', ":") {

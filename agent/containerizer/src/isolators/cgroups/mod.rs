@@ -36,8 +36,8 @@ use self::oom::OomWatch;
 use self::teardown::remove;
 use super::SetupError;
 use crate::plan::{
-    ContainerConfig, IsolationFeature, Isolator, IsolatorError, Limitation, Mount, Namespace, Preparation,
-    ResourceLimits,
+    self, ContainerConfig, IsolationFeature, Isolator, IsolatorError, Limitation, Mount, Namespace,
+    Preparation, ResourceLimits,
 };
 
 /// The child cgroup that holds the processes in cgroups v2.
@@ -244,10 +244,11 @@ impl Cgroups {
         let groups = self.roots.iter().map(|root| (&root.controller, root.path.join(name_of(owner))));
         // A previous agent with fewer controllers may have launched the parent container.
         let groups: Vec<_> = groups.filter(|(_, group)| *owner == config.id || group.is_dir()).collect();
-        // Moving a whole process makes the kernel synchronize with all CPUs, which takes milliseconds. A
-        // thread that moves itself through `tasks` avoids that.
-        let file = if self.is_v2 { Path::new(LEAF).join("cgroup.procs") } else { "tasks".into() };
-        let cgroups = groups.iter().map(|(_, group)| group.join(&file)).collect();
+        let joined = |group: &PathBuf| match self.is_v2 {
+            true => plan::Cgroup::V2(group.join(LEAF)),
+            false => plan::Cgroup::V1(group.clone()),
+        };
+        let cgroups = groups.iter().map(|(_, group)| joined(group)).collect();
         let mut entry =
             Preparation { grants: vec![IsolationFeature::Cgroups], cgroups, ..Preparation::default() };
         // A container that sees the host's cgroup mounts needs the full path of its cgroup to find its

@@ -1,15 +1,14 @@
 //! What the container of a command task does in place of an executor: reports that the program runs, and checks it.
 
 use std::collections::BTreeMap;
-use std::io::PipeWriter;
 
-use libprocess::{Context, Future, Timer};
+use libprocess::{Context, Timer};
 use mesos_api::v1::{ContainerId, Label, Labels, TaskInfo, TaskStatus};
 use mesos_discovery::EPHEMERAL_VOLUME_LABEL;
 use nix::sys::signal::Signal;
 use prost::Message as _;
 
-use super::{Container, State};
+use super::{Container, Request, State};
 use crate::checks::{
     CheckAction, KILLED_CHECK_DELAY, ProbeLocation, ProbeRequest, ProbeResult, TaskChecks, session,
 };
@@ -19,7 +18,7 @@ use crate::plan::{ContainerConfig, Stdio};
 use crate::runtime::report::{ProgramEnd, Report, ReportKind, Termination};
 
 /// A task whose program has been executed.
-pub(super) struct CommandTask {
+pub(crate) struct CommandTask {
     /// Has only the checks.
     info: TaskInfo,
     checks: TaskChecks,
@@ -30,26 +29,31 @@ pub(super) struct CommandTask {
 struct RunningProbe {
     request: ProbeRequest,
     output: OutputTail,
-    /// Held until the session has opened it.
-    pipe: Option<PipeWriter>,
     /// Starts when the session does, so that a slow agent does not fail the check.
     timeout: Option<Timer>,
 }
 
-impl Container {
-    /// Waits until the program has been executed. Does nothing in the container of an executor.
-    pub(super) fn run_task_when(running: Future<()>, ctx: &mut Context<Self>) {
-        ctx.then(running, |container, running, ctx| {
-            if running.is_ok() && matches!(container.state, State::Running) && container.report_running() {
-                container.has_started(ctx);
-                container.start_checks(ctx);
-            }
+impl CommandTask {
+    pub(super) fn start_checks(&mut self, ctx: &mut Context<Container>) {
+        let health = ctx.defer(|container: &mut Container, result: ProbeResult, ctx| {
+            container.report_check(|task| task.checks.on_health_result(&result, ctx.now()));
         });
+        let check = ctx.defer(|container: &mut Container, result: ProbeResult, _| {
+            container.report_check(|task| task.checks.on_check_result(&task.info, &result));
+        });
+        let location = ProbeLocation::Session(ctx.defer(Container::run_probe));
+        self.checks.start(&self.info, health, check, location, ctx);
     }
 
-    /// Returns false if this is no command task, or if it has been reported.
-    pub(super) fn report_running(&mut self) -> bool {
-        let Some(config) = self.config.task.as_ref().filter(|_| self.task.is_none()) else { return false };
+    pub(super) fn stop_checks(&mut self, ctx: &mut Context<Container>) {
+        self.checks.stop(ctx);
+    }
+}
+
+impl Container {
+    /// Reports that the program of a command task has been executed. Returns `None` for other containers.
+    pub(super) fn report_running(&self) -> Option<Box<CommandTask>> {
+        let config = self.config.task.as_ref()?;
         let record = self.record.clone().unwrap_or_default();
         let info = TaskInfo::decode(&*record.checks).unwrap_or_default();
         let mut checks = TaskChecks::new(&info, record.reports_details);
@@ -61,29 +65,12 @@ impl Container {
             TaskStatus { labels: (!labels.is_empty()).then_some(Labels { labels }), ..Default::default() };
         checks.describe(&mut status);
         self.send_report(ReportKind::Running(Box::new(status)));
-        self.task = Some(CommandTask { info, checks, probes: BTreeMap::new() });
-        true
-    }
-
-    fn start_checks(&mut self, ctx: &mut Context<Self>) {
-        let Some(task) = &mut self.task else { return };
-        let health = ctx.defer(|container: &mut Self, result: ProbeResult, ctx| {
-            container.report_check(|task| task.checks.on_health_result(&result, ctx.now()));
-        });
-        let check = ctx.defer(|container: &mut Self, result: ProbeResult, _| {
-            container.report_check(|task| task.checks.on_check_result(&task.info, &result));
-        });
-        let location = ProbeLocation::Session(ctx.defer(Self::run_probe));
-        task.checks.start(&task.info, health, check, location, ctx);
-    }
-
-    pub(super) fn stop_checks(&mut self, ctx: &mut Context<Self>) {
-        self.task.iter_mut().for_each(|task| task.checks.stop(ctx));
+        Some(Box::new(CommandTask { info, checks, probes: BTreeMap::new() }))
     }
 
     /// Returns the task, unless its container is ending. A check then fails through no fault of the task.
     fn checked_task(&mut self) -> Option<&mut CommandTask> {
-        self.task.as_mut().filter(|_| matches!(self.state, State::Running) && !self.destroying)
+        if let State::Running(task) = &mut self.state { task.as_deref_mut() } else { None }
     }
 
     fn report_check(&mut self, judge: impl FnOnce(&mut CommandTask) -> Option<CheckAction>) {
@@ -103,7 +90,7 @@ impl Container {
         let mut output = OutputTail::default();
         // If the agent is out of descriptors, that is not the task's fault.
         let Ok(pipe) = output.pipe() else { return };
-        let command = session::command(&request.probe, request.timeout, &self.settings.launcher);
+        let command = session::command(&request.probe, request.timeout, &self.shared.settings.launcher);
         let own = command.environment.iter().flat_map(variables);
         let config = ContainerConfig {
             id: self.config.id.child(format!("check-{}", ctx.uuid())),
@@ -115,19 +102,21 @@ impl Container {
             ..ContainerConfig::default()
         };
         let Some(task) = self.checked_task() else { return };
-        task.probes
-            .insert(config.id.clone(), RunningProbe { request, output, pipe: Some(pipe), timeout: None });
-        let report = ctx.defer(Self::probe_reported);
-        self.helpers.containers.call(|containers, ctx| containers.add(config, false, report, ctx));
+        task.probes.insert(config.id.clone(), RunningProbe { request, output, timeout: None });
+        let report = ctx.defer(move |container: &mut Self, report, ctx| {
+            // The session opens the pipe by its descriptor's number, which must not be reused while the session exists.
+            let _held = &pipe;
+            container.probe_reported(report, ctx);
+        });
+        self.shared.containerizer.call(Request::Launch(Box::new(config), report));
     }
 
     fn probe_reported(&mut self, Report { container_id: id, kind }: Report, ctx: &mut Context<Self>) {
-        let Some(task) = &mut self.task else { return };
+        let Some(task) = self.checked_task() else { return };
         match (kind, task.probes.get_mut(&id)) {
             (ReportKind::Forked { .. }, Some(probe)) => {
-                probe.pipe = None;
                 probe.timeout = Some(ctx.timeout(probe.request.timeout, move |container, _| {
-                    container.helpers.containers.call(move |containers, _| containers.destroy(&id));
+                    container.shared.containerizer.call(Request::Destroy(id));
                 }));
             }
             (ReportKind::Terminated(ended), _) => {
@@ -140,8 +129,7 @@ impl Container {
 
 impl RunningProbe {
     fn finish(self, ended: Termination, ctx: &mut Context<Container>) {
-        let RunningProbe { request: ProbeRequest { probe, timeout, done }, output, timeout: timer, .. } =
-            self;
+        let RunningProbe { request: ProbeRequest { probe, timeout, done }, output, timeout: timer } = self;
         // The agent could not launch the session, which says nothing about the task.
         let Some(timer) = timer else { return };
         let has_timed_out = !timer.cancel();

@@ -22,6 +22,7 @@ pub(super) fn apply(extensions: &Extensions, mut task: TaskInfo) -> TaskInfo {
     let options = ProcessOptions {
         working_dir: process.working_dir.clone(),
         stop_signal: process.stop_signal_number(),
+        init: process.init,
         file_trees: process.files.keys().cloned().collect(),
         seeded_volumes: volumes.iter().filter(|(_, it)| !it.no_copy).map(|(path, _)| path.clone()).collect(),
         has_named_volumes: !volumes.is_empty(),

@@ -24,6 +24,8 @@ pub struct Process {
     pub working_dir: Option<String>,
     /// Replaces the image's stop signal, such as `SIGQUIT`.
     pub stop_signal: Option<String>,
+    /// Whether an init is process 1 in the image, instead of the command.
+    pub init: bool,
     /// The container's hostname.
     pub hostname: Option<String>,
     /// Files and directories that are mounted into the container, by path in the container.

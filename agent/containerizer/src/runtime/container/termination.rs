@@ -1,0 +1,190 @@
+//! Ends a container, and describes how it has ended.
+
+use libprocess::{Context, FutureError};
+use mesos_api::error::with_causes;
+use mesos_api::v1::TaskState;
+use mesos_api::v1::task_status::Reason;
+use mesos_supervisor::{Exit, Failure};
+use nix::sys::signal::Signal;
+
+use super::{Container, State};
+use crate::host::wait_status;
+use crate::plan::Limitation;
+use crate::runtime::metrics;
+use crate::runtime::report::{ProgramEnd, ReportKind, Termination};
+use crate::runtime::start::LaunchFailure;
+use crate::runtime::supervision::kill_strays;
+use crate::sandbox::SandboxError;
+
+impl Container {
+    pub(super) fn limited(&mut self, limit: Limitation, ctx: &mut Context<Self>) {
+        if !matches!(self.state, State::Terminated) {
+            tracing::info!(container = %self.config.id, message = limit.message, "a container exceeded a limit");
+            self.abort(Some(limit.into()), ctx);
+        }
+    }
+
+    /// Destroys the container in any state. The first `failure` is reported instead of its exit.
+    pub(super) fn abort(&mut self, failure: Option<Termination>, ctx: &mut Context<Self>) {
+        match &mut self.state {
+            State::Pulling { .. } | State::Queued => {
+                if failure.is_none() {
+                    self.enter(State::Cancelled, ctx);
+                }
+                self.finish(None, failure, ctx);
+            }
+            // Nothing else can fail during these steps.
+            State::Preparing | State::Recovering(_) => drop(self.enter(State::Cancelled, ctx)),
+            State::Cancelled | State::Terminated => {}
+            State::Killing(first) => {
+                let failure = first.take().or(failure);
+                self.kill(failure, ctx);
+            }
+            State::Fetching { .. } | State::Ready | State::Starting { .. } | State::Running(_) => {
+                self.kill(failure, ctx)
+            }
+        }
+    }
+
+    pub(super) fn kill(&mut self, failure: Option<Termination>, ctx: &mut Context<Self>) {
+        self.enter(State::Killing(failure), ctx);
+        drop(self.spawn_blocking(ctx, |settings, config, isolation| {
+            isolation.kill();
+            settings.supervisor.kill(&config.id.to_string());
+        }));
+    }
+
+    pub(super) fn exited(&mut self, exit: Result<Exit, FutureError>, ctx: &mut Context<Self>) {
+        if let Ok(exit) = exit {
+            return self.finish(Some(exit), None, ctx);
+        }
+        tracing::error!(container = %self.config.id, "the supervisor has died; destroying the container");
+        let killed = self.spawn_blocking(ctx, |settings, config, isolation| {
+            isolation.kill();
+            kill_strays(&settings.layout, &settings.sandbox_directory, std::slice::from_ref(&config.sandbox))
+        });
+        let message = "the agent's supervisor died, so the container was killed".to_owned();
+        let failure = Termination { message, ..Default::default() };
+        ctx.then(killed, |container, _, ctx| container.finish(None, Some(failure), ctx));
+    }
+
+    /// Cleans up and reports the termination. `exit` is `None` if the launch has failed, or no supervisor knows it.
+    pub(super) fn finish(
+        &mut self,
+        exit: Option<Exit>,
+        failure: Option<Termination>,
+        ctx: &mut Context<Self>,
+    ) {
+        let was_running = matches!(self.state, State::Running(_));
+        let (was_killed, failure) = match self.enter(State::Terminated, ctx) {
+            State::Killing(first) => (true, first.or(failure)),
+            state => (matches!(state, State::Cancelled), failure),
+        };
+        self.permit = None;
+        let status = exit.as_ref().map(|it| it.status).or(was_killed.then_some(Signal::SIGKILL as i32));
+        // A program that has exited before its container was destroyed keeps its outcome.
+        let exit = exit.filter(|exit| !was_killed || exit.status != Signal::SIGKILL as i32);
+        let ended = Termination { status, ..failure.unwrap_or_else(|| self.describe(exit, status)) };
+        if !was_running && matches!(ended.program, Some(ProgramEnd::Exited { .. })) {
+            self.report_running();
+        }
+        let cleaned = self.spawn_blocking(ctx, move |settings, config, isolation| {
+            isolation.kill();
+            // A launch can fail after its launcher was created.
+            settings.supervisor.kill_and_wait(&config.id.to_string());
+            let limit = if was_killed { None } else { isolation.limitation_at_exit() };
+            (limit, isolation.cleanup())
+        });
+        ctx.then(cleaned, move |container, cleaned, ctx| {
+            let (limit, failed) = cleaned.unwrap_or_default();
+            metrics::count(&failed, ctx);
+            // A task may have handled a failed fork, or the death of a child.
+            let is_to_blame = |it: &Limitation| {
+                container.config.task.is_none()
+                    || ended.program.is_none()
+                    || it.reason == Reason::ContainerLimitationMemory && status != Some(0)
+            };
+            let limit = limit.filter(|it| ended.state.is_none() && is_to_blame(it));
+            let ended = limit.map_or(ended, |limit| Termination { status, ..limit.into() });
+            container.send_report(ReportKind::Terminated(ended));
+            ctx.terminate_self();
+        });
+    }
+
+    /// Describes a termination that the containerizer has not caused by a failure.
+    fn describe(&self, exit: Option<Exit>, status: Option<i32>) -> Termination {
+        let is_task = self.config.task.is_some();
+        let subject = if is_task || self.config.id.parent.is_some() { "container" } else { "executor" };
+        let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
+        let plain = Termination { message: format!("the {subject} {ended}"), ..Default::default() };
+        let Some(exit) = exit else { return plain };
+        let is_recovered = self.config.task.as_ref().is_some_and(|it| it.last_status.is_some());
+        let not_started = |why: &str| format!("the container did not start: {why}");
+        let exited = || {
+            let hint = self.record.as_ref().and_then(|it| it.failure_hint.clone());
+            Some(ProgramEnd::Exited { cause: exit.cause, hint })
+        };
+        match exit.failure {
+            None => Termination { program: exited(), ..plain },
+            Some(Failure::Setup(why)) => Termination { message: not_started(&why), ..plain },
+            Some(Failure::Exec(why)) => Termination {
+                message: not_started(&why),
+                program: Some(ProgramEnd::NotExecuted(why)),
+                ..plain
+            },
+            // The grace period has expired.
+            Some(Failure::Killed) if exit.was_started && exit.cause.is_some() => {
+                Termination { program: exited(), ..plain }
+            }
+            // The supervisor kills a container whose agent dies before starting it.
+            Some(Failure::Killed) if !exit.was_started && is_recovered => Termination {
+                reason: Some(Reason::AgentRestarted),
+                ..never_ran("the agent restarted before it had started the task".to_owned())
+            },
+            Some(Failure::Killed) => plain,
+        }
+    }
+}
+
+impl From<LaunchFailure> for Termination {
+    fn from(error: LaunchFailure) -> Termination {
+        let message = with_causes(&error);
+        match error {
+            LaunchFailure::Sandbox(SandboxError::Sandbox { .. } | SandboxError::User(_)) => {
+                never_ran(message)
+            }
+            _ => launch_failed(message),
+        }
+    }
+}
+
+impl From<Limitation> for Termination {
+    fn from(limit: Limitation) -> Termination {
+        Termination {
+            state: Some(TaskState::TaskFailed),
+            reason: Some(limit.reason),
+            message: limit.message,
+            limited_resources: limit.resources,
+            ..Default::default()
+        }
+    }
+}
+
+pub(crate) fn launch_failed(message: String) -> Termination {
+    Termination {
+        state: Some(TaskState::TaskFailed),
+        reason: Some(Reason::ContainerLaunchFailed),
+        message,
+        ..Default::default()
+    }
+}
+
+/// The sandbox could not be created, so nothing was launched. Mesos reports that differently from a failed launch.
+fn never_ran(message: String) -> Termination {
+    Termination {
+        state: Some(TaskState::TaskDropped),
+        reason: Some(Reason::ExecutorTerminated),
+        message,
+        ..Default::default()
+    }
+}
