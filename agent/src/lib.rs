@@ -6,8 +6,11 @@
 //! - `actor/`: handles every message that the agent receives, and executes the workload's effects.
 //! - `workload/`: the state machine of frameworks, executors and tasks. It consumes events and emits effects.
 //! - `status_updates/`: retries each status update until its framework acknowledges it.
+//! - `task_log/`: the one file that checkpoints executors, tasks and status updates.
 //! - `recovery/`: reads the checkpoints at startup.
 //! - `resources/`: resource detection and oversubscription.
+//! - `identity/`: who the agent was at its last registration.
+//! - `health/`: whether the machine can run tasks.
 //! - `router/`: the stable addresses of services.
 //! - `http/`: the executor API, the agent API and the state endpoints.
 //!
@@ -19,8 +22,8 @@
 //!   processes.
 //! - `agent/supervisor`: the parent process of all containers, which outlives the agent.
 //!
-//! **Invariant:** for checkpointing frameworks, every update is written to disk before it is sent (for a full
-//! disk, see `status_updates/manager.rs`). A failed write fails only the task that needs it, not the agent.
+//! **Invariant:** for checkpointing frameworks, every update is written to disk before it is sent. A failed
+//! write fails only the task that needs it, not the agent.
 //!
 //! **Invariant:** every task gets exactly one terminal update, or none if its framework has been removed.
 //!
@@ -35,6 +38,7 @@ mod actor;
 mod flags;
 mod health;
 mod http;
+mod identity;
 mod peer;
 pub mod programs;
 mod recovery;
@@ -42,9 +46,10 @@ mod resources;
 mod router;
 mod start;
 mod status_updates;
+mod task_log;
 mod workload;
 
-pub use mesos_checkpoint::{CheckpointError, Disk, Records, Write, read_records};
+pub use mesos_checkpoint::{CheckpointError, Disk, Write};
 pub use mesos_containerizer::docker::check as check_docker_container;
 pub use mesos_containerizer::flags::{Backend, IsolationFlags, LauncherKind};
 pub use mesos_containerizer::host::linkage;

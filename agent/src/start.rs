@@ -34,9 +34,9 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
 
 use crate::actor::oversubscription::Oversubscription;
-use crate::actor::routes::Routes;
 use crate::actor::{Agent, Host, NotRegistered, Setup};
 use crate::flags::Flags;
+use crate::identity::Fingerprint;
 use crate::recovery;
 use crate::recovery::RecoveredState;
 use crate::recovery::resources::ReservationsError;
@@ -87,7 +87,8 @@ pub enum StartError {
     Isolator(#[from] IsolatorError),
     /// A checkpoint of the previous agent is corrupt or unreadable.
     #[error(
-        "cannot recover the previous agent's tasks. Repair or remove the file, or start once with --strict=false"
+        "cannot recover the previous agent's tasks. Restore the file, or start once with --strict=false, which kills the \
+         tasks that a damaged task log had"
     )]
     Damaged(#[from] CheckpointError),
     /// The reservations and persistent volumes cannot be recovered.
@@ -106,7 +107,7 @@ pub enum StartError {
     },
     /// The configuration differs from the previous agent's, whose tasks may still be running.
     #[error(
-        "{what} changed since the last start, and the previous agent's tasks may still be running; they are listed in \
+        "{what} changed since the last start, and the previous agent's tasks may still be running; its settings are in \
         {work_dir}/meta/slaves/latest. Start the agent as before; or with \
         --reconfiguration_policy=additive, if you only added to it; or kill those tasks: \
         mesos agent --master={master} --work_dir={work_dir} --recover=cleanup"
@@ -466,11 +467,11 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     let guarded_port = flags.security.http.managed.is_some().then_some(address.port());
     let features = mesos_containerizer::isolators::features::of(&flags.isolation);
     let mut prepared = prepare(address, flags, host)?;
-    prepared.agent.fingerprint = recovery::Fingerprint::detect(&layout);
+    prepared.agent.fingerprint = Fingerprint::detect(&layout);
     prepared.agent.features = Some(features);
     let kernel = isolators.iter().find_map(|isolator| isolator.service_backend());
     let stacks = isolators.iter().find_map(|isolator| isolator.stack_backend());
-    prepared.agent.routes = Routes::new(
+    prepared.agent.router = Some(
         Router::open(layout.meta().join("service-table.json"), kernel, address.ip())
             .with_stacks(stacks)
             .with_port_holder(port_holder)
@@ -478,7 +479,6 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     );
     guarded_port.into_iter().for_each(|port| agent_port::reserve(layout.work_dir(), port));
     fetcher_cache::clear(&fetcher.cache);
-    FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();
     let (running, n_ended) = take_over(&supervisor, &prepared.agent.flags, &mut prepared.agent.recovered)?;
     if n_ended > 0 {
         tracing::warn!(processes = n_ended, "killed processes that an earlier agent had left running");
@@ -572,28 +572,26 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     let layout = Layout::new(&flags.work_dir);
     let reserved =
         recovery::resources::read(&*host.disk, &layout, &Resources::from_checked(&info.resources))?;
-    let completed_max = flags.max_completed_executors_per_framework;
-    let read = || recovery::read(&*host.disk, &layout, &host.boot_id, flags.strict, completed_max);
-    let mut recovered = read()?;
+    let read = || recovery::read(&host.disk, &layout, &host.boot_id, flags.strict);
+    let (mut recovered, mut task_log) = read()?;
     if let Some(node) = &security.gate.managed
         && let Some(id) = recovered.info.as_ref().and_then(|info| info.id.as_ref())
         && !mesos_auth::peers::owns_agent_id(&node.name, id.as_str())
     {
-        if !recovered.rebooted && !recovered.frameworks.is_empty() {
+        if recovered.lost.is_none() && !recovered.frameworks.is_empty() {
             let work_dir = flags.work_dir.display().to_string();
             return Err(StartError::OtherNode { master: flags.master, work_dir });
         }
         tracing::info!(previous = %id, "this machine has joined as a new node, so the agent gets a new id");
         host.disk.write(&Write::Remove { path: layout.latest_agent() }.durable())?;
-        recovered = read()?;
+        (recovered, task_log) = read()?;
     }
     if let Some(old) = &recovered.info
         && let Some(what) = recovery::reconfigured(old, &info, flags.reconfiguration_policy)
     {
         // Tasks do not survive a new IP address, and DHCP may change the hostname with it.
-        let last = recovered.last_registration.as_ref();
-        let has_moved = last.is_some_and(|last| last.machine.ip() != address.ip().to_string());
-        if !recovered.rebooted && !has_moved && !recovered.frameworks.is_empty() {
+        let has_moved = recovered.identity.had_other_address(&address.ip().to_string());
+        if recovered.lost.is_none() && !has_moved && !recovered.frameworks.is_empty() {
             let work_dir = flags.work_dir.display().to_string();
             return Err(StartError::Reconfigured { what, master: flags.master, work_dir });
         }
@@ -611,6 +609,7 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
         install_api: crate::http::install,
         oversubscription,
         recovered,
+        task_log,
         failure: ended,
     };
     Ok(Prepared { agent: Agent::new(setup), failure })

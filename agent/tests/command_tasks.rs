@@ -246,10 +246,8 @@ fn unacknowledged_updates_are_sent_again_after_a_reregistration() {
     cluster.run(&framework, shell("t", "true"));
     cluster.until_state("t", TaskState::TaskStarting);
     until("the terminal update to be stored", || {
-        let files =
-            cluster.work_dir.path().join("meta/slaves/S0/frameworks/F/executors/t/runs/latest/tasks/t");
-        let records = mesos_agent::read_records::<StatusUpdateRecord>(&files.join("task.updates"), "record");
-        records.is_ok_and(|records| records.records.len() == 3)
+        let log = std::fs::read(cluster.work_dir.path().join("meta/tasks.log")).unwrap();
+        String::from_utf8_lossy(&log).contains("exited with status 0")
     });
     assert_eq!(cluster.history()["t"], ["TASK_STARTING"], "only one update is sent at a time");
     cluster.send(PingSlaveMessage { connected: false });

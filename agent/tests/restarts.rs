@@ -92,8 +92,7 @@ fn a_group_outlives_its_agent() {
     assert!(history["a"].last().unwrap().contains("exited with status 4"), "{history:?}");
 
     // A restarted agent still lists completed tasks.
-    let meta = cluster.work_dir.path().join("meta/slaves/S0/frameworks/F/executors/default/runs/latest");
-    until("the executor is over", || meta.join("executor.sentinel").exists());
+    until("the executor is over", || state(&cluster)["completed_frameworks"][0].is_object());
     cluster.restart();
     let state = state(&cluster);
     let executor = &state["completed_frameworks"][0]["completed_executors"][0];

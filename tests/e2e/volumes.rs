@@ -235,7 +235,7 @@ fn an_agent_takes_over_the_volumes_of_apache_mesos_and_leaves_them_for_a_rollbac
     framework.until("reads", "TASK_FINISHED");
     eventually(SOON, "Apache Mesos would find the new reservation", || {
         let records = read_records::<Resource>(&Layout::new(&work_dir).resources_info(), "Resource");
-        records.expect("readable").records.iter().filter(|it| it.reservation.is_some()).count() == 3
+        records.expect("readable").iter().filter(|it| it.reservation.is_some()).count() == 3
     });
 }
 

@@ -79,22 +79,30 @@ impl MemoryDisk {
 fn apply(write: Write, entries: &mut Entries) {
     match write {
         Write::Replace { path, bytes } => drop(entries.insert(path, Entry::File(bytes))),
-        Write::Append { path, bytes, .. } => {
-            if let Entry::File(all) = entries.entry(path).or_insert(Entry::File(Vec::new())) {
+        Write::Append { path, offset, bytes, header } => {
+            if let Some(Entry::File(all)) = entries.get_mut(&path) {
+                all.resize(offset as usize, 0);
                 all.extend(bytes);
+                all[..header.len()].copy_from_slice(&header);
             }
         }
         Write::Link { path, target } => drop(entries.insert(path, Entry::Link(target))),
         Write::Directory { path } => drop(entries.insert(path, Entry::Directory)),
         // Only destroyed volumes are renamed, and volumes are empty here.
         Write::Remove { path } | Write::Rename { path, .. } => drop(entries.remove(&path)),
-        Write::Empty { .. } => {}
+        Write::Empty { .. } | Write::Reserve { .. } => {}
         Write::Durable(write) => apply(*write, entries),
     }
 }
 
 impl Disk for MemoryDisk {
     fn write(&self, write: &Write) -> Result<(), CheckpointError> {
+        if matches!(write, Write::Append { .. }) && !self.entries.lock().contains_key(write.path()) {
+            return Err(CheckpointError::Write {
+                path: write.path().into(),
+                source: io::ErrorKind::NotFound.into(),
+            });
+        }
         self.countdown.around(|| {
             apply(write.clone(), &mut self.entries.lock());
             if matches!(write, Write::Durable(_)) {

@@ -3,19 +3,16 @@
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use libprocess::Time;
 use rustix::fs::{Mode, OFlags, fcntl_setfl};
 
-use super::{CheckpointError, DiskSpace, Layout, Write, remove_tree};
+use super::{CheckpointError, DiskSpace, Write, remove_tree};
 
 /// Size of the probe write: roughly what a task launch writes.
 const PROBE_BYTES: usize = 64 << 10;
-/// Name prefix of checkpoint directories that are being removed.
-const REMOVED_PREFIX: &str = "removed.";
 
 /// The storage for the agent's work directory. Every method may block.
 pub trait Disk: Send + Sync + 'static {
@@ -23,7 +20,7 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Returns `CheckpointError::Write`, or `CheckpointError::LeftOut` for a failed append.
+    /// Returns `CheckpointError::Write`.
     fn write(&self, write: &Write) -> Result<(), CheckpointError>;
 
     /// Reads a file. Returns `None` if it does not exist.
@@ -79,28 +76,6 @@ pub trait Disk: Send + Sync + 'static {
 pub struct FileSystem {
     /// The agent's work directory.
     pub directory: PathBuf,
-}
-
-impl FileSystem {
-    /// Renames a checkpoint directory to a name that recovery ignores. A half-deleted directory could make a
-    /// finished task look new. Returns `None` for other directories, or if the disk is too full for the
-    /// rename.
-    fn rename_for_removal(&self, directory: &Path, place: &Path) -> Option<PathBuf> {
-        let meta = Some(Layout::new(&self.directory).meta()).filter(|meta| directory.starts_with(meta))?;
-        let aside = meta.join(format!("{REMOVED_PREFIX}{}", fs::symlink_metadata(place).ok()?.ino()));
-        fs::rename(place, &aside).is_ok().then_some(aside)
-    }
-
-    /// Completes removals that a previous agent left unfinished.
-    pub fn finish_removals(&self) {
-        let meta = Layout::new(&self.directory).meta();
-        for name in
-            self.list(&meta).unwrap_or_default().iter().filter(|name| name.starts_with(REMOVED_PREFIX))
-        {
-            // Retried on the next start.
-            let _ = remove_tree(meta.join(name));
-        }
-    }
 }
 
 impl Disk for FileSystem {
@@ -161,8 +136,7 @@ impl Disk for FileSystem {
             if !fs::read_link(&place)?.ends_with(below.iter().skip(1).collect::<PathBuf>()) {
                 return Err(io::Error::other("a symlink in the path leads to another directory"));
             }
-            let place = place.join(name);
-            remove_tree(self.rename_for_removal(directory, &place).unwrap_or(place))
+            remove_tree(place.join(name))
         };
         match remove() {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -203,21 +177,6 @@ fn write_direct(file: &mut fs::File) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn checkpoint_removal_is_atomic_and_resumed_after_restart() {
-        let work = tempfile::tempdir().unwrap();
-        let (disk, meta) = (FileSystem { directory: work.path().to_owned() }, work.path().join("meta"));
-        let [whole, interrupted] = ["slaves/whole", "slaves/interrupted"].map(|name| meta.join(name));
-        for run in [&whole, &interrupted] {
-            Write::marker(run.join("file")).perform().unwrap();
-        }
-        disk.remove(&whole).unwrap();
-        assert!(disk.rename_for_removal(&interrupted, &interrupted).unwrap().join("file").exists());
-        assert_eq!((disk.list(&meta.join("slaves")).unwrap().len(), disk.list(&meta).unwrap().len()), (0, 2));
-        disk.finish_removals();
-        assert_eq!(disk.list(&meta).unwrap(), ["slaves"]);
-    }
 
     #[test]
     fn removal_does_not_follow_symlinks() {

@@ -2,8 +2,10 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::Path;
+
+use rustix::fs::{FallocateFlags, fallocate};
 
 pub(super) fn parent(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new("."))
@@ -20,25 +22,9 @@ fn with_directories<T>(path: &Path, create: impl Fn() -> io::Result<T>) -> io::R
     }
 }
 
-/// Replaces a file, with an fsync if `syncs` is set. The mode is 0600, because an `ExecutorInfo` contains the
-/// executor's environment.
+/// Replaces a file, with an fsync if `syncs` is set. The mode is 0600, because checkpoints contain the
+/// environments of tasks.
 pub(super) fn replace(path: &Path, bytes: &[u8], syncs: bool) -> io::Result<()> {
-    // A new file needs no rename: readers treat an empty file or a truncated message as a missing file.
-    if !syncs {
-        match with_directories(path, || {
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
-        }) {
-            // Skip the write if the content is unchanged. ext4 starts flushing a file when it is renamed over
-            // another, which takes half a millisecond, and each framework returning to the agent would pay
-            // that twice. Empty files are always rewritten: they are markers whose mtime matters.
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                if !bytes.is_empty() && fs::read(path).is_ok_and(|old| old == bytes) {
-                    return Ok(());
-                }
-            }
-            created => return created?.write_all(bytes).inspect_err(|_| drop(fs::remove_file(path))),
-        }
-    }
     let mut file = with_directories(path, || tempfile::NamedTempFile::new_in(parent(path)))?;
     file.write_all(bytes)?;
     if syncs {
@@ -72,15 +58,17 @@ pub(super) fn fsync_ancestors(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file =
-        with_directories(path, || OpenOptions::new().create(true).append(true).mode(0o600).open(path))?;
-    let whole = file.metadata()?.len();
-    file.write_all(bytes).inspect_err(|_| {
-        // Truncate the partial record, which would make later records unreadable. If that also fails, the
-        // reader reports the corruption.
-        let _ = file.set_len(whole);
-    })
+pub(super) fn append(path: &Path, offset: u64, bytes: &[u8], header: &[u8]) -> io::Result<()> {
+    let file = OpenOptions::new().write(true).open(path)?;
+    file.write_all_at(bytes, offset)?;
+    file.write_all_at(header, 0)
+}
+
+pub(super) fn reserve(path: &Path, offset: u64, length: u64) -> io::Result<()> {
+    match fallocate(OpenOptions::new().write(true).open(path)?, FallocateFlags::KEEP_SIZE, offset, length) {
+        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 pub(super) fn remove(path: &Path) -> io::Result<()> {

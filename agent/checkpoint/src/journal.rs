@@ -1,19 +1,15 @@
 //! Orders an actor's disk writes before the work that depends on them.
 //!
 //! Items run in FIFO order. Queued writes run as one batch on a blocking thread, and later items wait for the
-//! batch. With no write pending, items run immediately. If a write fails, the actor decides whether to drop
-//! it or retry until it succeeds.
+//! batch. With no write pending, items run immediately. A write that fails is passed to the actor, and
+//! later items go on.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use libprocess::{Context, Future, FutureError, Process};
 
 use super::{CheckpointError, Disk, Write};
-
-/// Delay before a failed write is retried.
-pub const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 type Then<P> = Box<dyn FnOnce(&mut P, &mut Context<P>) + Send>;
 type Wait<P> = Box<dyn FnOnce(&mut P, &mut Context<P>) -> Future<()> + Send>;
@@ -29,9 +25,8 @@ pub trait Journaled: Process {
     /// The actor's journal. Must return the same one on every call.
     fn journal(&mut self) -> &mut Journal<Self>;
 
-    /// Handles a failed write. Returns true to retry until it succeeds, blocking later items, or false to
-    /// drop it.
-    fn write_failed(&mut self, write: &Write, error: &CheckpointError, ctx: &mut Context<Self>) -> bool;
+    /// Handles a failed write.
+    fn write_failed(&mut self, write: Write, error: &CheckpointError, ctx: &mut Context<Self>);
 
     /// Handles a panic during a write. The disk state is unknown, so no later item runs.
     fn write_panicked(&mut self, ctx: &mut Context<Self>);
@@ -129,14 +124,10 @@ fn perform<P: Journaled>(disk: Arc<dyn Disk>, writes: Vec<Write>, ctx: &mut Cont
 
 fn written<P: Journaled>(process: &mut P, done: Result<FailedWrites, FutureError>, ctx: &mut Context<P>) {
     // `busy` stays true, so no later item runs.
-    let Ok(mut failed) = done else { return process.write_panicked(ctx) };
-    failed.retain(|(write, error)| process.write_failed(write, error, ctx));
-    if failed.is_empty() {
-        process.journal().busy = false;
-        return run(process, ctx);
-    }
-    let again = failed.into_iter().map(|(write, _)| write).collect();
-    ctx.delay(RETRY_INTERVAL, move |process, ctx| perform(process.journal().disk(), again, ctx));
+    let Ok(failed) = done else { return process.write_panicked(ctx) };
+    failed.into_iter().for_each(|(write, error)| process.write_failed(write, &error, ctx));
+    process.journal().busy = false;
+    run(process, ctx);
 }
 
 /// Takes all writes before the next `Wait`. Writes may be reordered before a `Then`: writing an update before
@@ -178,8 +169,6 @@ mod tests {
         journal: Journal<TestActor>,
         /// The items that ran, and whether the file existed then.
         happened: Vec<(&'static str, bool)>,
-        /// Whether failed writes are retried.
-        retries: bool,
         n_failed: usize,
         write_panicked: bool,
         waits_for: Option<Promise<()>>,
@@ -191,7 +180,7 @@ mod tests {
         fn new() -> TestActor {
             let journal = Journal::new(Arc::new(FileSystem { directory: "/".into() }));
             let (happened, waits_for) = (Vec::new(), None);
-            TestActor { journal, happened, retries: false, n_failed: 0, write_panicked: false, waits_for }
+            TestActor { journal, happened, n_failed: 0, write_panicked: false, waits_for }
         }
     }
 
@@ -200,14 +189,8 @@ mod tests {
             &mut self.journal
         }
 
-        fn write_failed(
-            &mut self,
-            _write: &Write,
-            _error: &CheckpointError,
-            _ctx: &mut Context<Self>,
-        ) -> bool {
+        fn write_failed(&mut self, _write: Write, _error: &CheckpointError, _ctx: &mut Context<Self>) {
             self.n_failed += 1;
-            self.retries
         }
 
         fn write_panicked(&mut self, _ctx: &mut Context<Self>) {
@@ -263,30 +246,19 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_is_dropped_or_retried_before_later_items_run() {
+    fn a_failed_write_is_reported_and_later_items_run() {
         let directory = tempfile::tempdir().unwrap();
         let node = Node::local().unwrap();
         let actor = node.spawn("actor", TestActor::new()).unwrap();
         let (in_the_way, other) = (directory.path().join("in the way"), directory.path().join("other"));
         std::fs::write(&in_the_way, "").unwrap();
-        let submit = |what, retries| {
-            let (failed, other) = (in_the_way.join("file"), other.clone());
-            actor.call(move |actor, ctx| {
-                actor.retries = retries;
-                write(actor, Write::marker(failed));
-                write(actor, Write::marker(other.clone()));
-                record(actor, what, other);
-                run(actor, ctx);
-            });
-        };
-        submit("dropped", false);
-        // The other write succeeds.
-        assert_eq!(wait_until(&actor, |actor| actor.happened.len() == 1), [("dropped", true)]);
-        submit("retried", true);
-        assert_eq!(wait_until(&actor, |actor| actor.n_failed >= 2).len(), 1, "it waits");
-        std::fs::remove_file(&in_the_way).unwrap();
-        assert_eq!(wait_until(&actor, |actor| actor.happened.len() == 2)[1], ("retried", true));
-        assert!(in_the_way.join("file").exists());
+        actor.call(move |actor, ctx| {
+            write(actor, Write::marker(in_the_way.join("file")));
+            write(actor, Write::marker(other.clone()));
+            record(actor, "later", other);
+            run(actor, ctx);
+        });
+        assert_eq!(wait_until(&actor, |actor| actor.n_failed == 1), [("later", true)]);
         node.shutdown().wait(Duration::from_secs(20)).unwrap();
     }
 

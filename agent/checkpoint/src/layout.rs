@@ -1,24 +1,14 @@
 //! Paths under the agent's `work_dir`: sandboxes, and under `meta` the checkpoints from which a restarted
 //! agent recovers its executors and their unacknowledged updates. Follows Apache Mesos's
-//! `src/slave/paths.hpp`.
+//! `src/slave/paths.hpp`, except for the task log.
 
 use std::path::{Component, Path, PathBuf};
 
 use mesos_api::resources::Entry;
 use mesos_api::v1::resource::disk_info::source;
-use mesos_api::v1::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
+use mesos_api::v1::{AgentId, ContainerId, ExecutorId, FrameworkId};
 
 use super::MountDisk;
-
-/// File name of a checkpointed `Task`. The task's updates are read only if this file exists.
-pub const TASK_INFO: &str = "task.info";
-
-/// The checkpointed `ContainerInfo` of a nested or standalone container, relative to its checkpoint directory. Empty if the
-/// container has none.
-pub const CONTAINER_INFO: &str = "container.info";
-/// Marker file written once a container has terminated and all its updates are acknowledged, relative to
-/// [`Layout::run_meta`].
-pub const SENTINEL: &str = "executor.sentinel";
 
 /// Name of the symlink to the current agent or container directory.
 pub const LATEST: &str = "latest";
@@ -56,6 +46,11 @@ impl Layout {
     /// `meta`, the directory of all checkpoints.
     pub fn meta(&self) -> PathBuf {
         self.work_dir.join("meta")
+    }
+
+    /// The [`Log`](crate::Log) of all executors, tasks, status updates and containers.
+    pub fn task_log(&self) -> PathBuf {
+        self.meta().join("tasks.log")
     }
 
     /// The lineage of the masters, if their registry was restored from a backup.
@@ -232,47 +227,20 @@ impl Layout {
         above.join(&container.value)
     }
 
-    /// The sandbox and checkpoint directory of a standalone container, or of a container nested in one.
-    pub fn standalone(&self, container: &ContainerId) -> [PathBuf; 2] {
-        fn below(root: &Path, container: &ContainerId) -> PathBuf {
-            let above = container.parent.as_ref().map(|parent| below(root, parent));
-            above.unwrap_or_else(|| root.to_owned()).join("containers").join(&container.value)
-        }
-        [below(&self.work_dir, container), below(&self.meta(), container)]
-    }
-
-    /// The file with a standalone container's user. It is empty for the agent's user.
-    pub fn user_of_standalone(&self, container: &ContainerId) -> PathBuf {
-        let [_, meta] = self.standalone(container);
-        meta.join("user")
-    }
-
-    fn framework_below(root: &Path, agent: &AgentId, framework: &FrameworkId) -> PathBuf {
-        root.join("slaves").join(&agent.value).join("frameworks").join(&framework.value)
-    }
-
-    fn executor_below(root: &Path, path: ExecutorPath<'_>) -> PathBuf {
-        Self::framework_below(root, path.agent, path.framework).join("executors").join(&path.executor.value)
+    /// The sandbox of a standalone container, or of a container nested in one.
+    pub fn standalone(&self, container: &ContainerId) -> PathBuf {
+        let above = container.parent.as_ref().map(|parent| self.standalone(parent));
+        above.as_ref().unwrap_or(&self.work_dir).join("containers").join(&container.value)
     }
 
     /// A framework's sandboxes.
     pub fn framework(&self, agent: &AgentId, framework: &FrameworkId) -> PathBuf {
-        Self::framework_below(&self.work_dir, agent, framework)
-    }
-
-    /// The checkpoints of a framework.
-    pub fn framework_meta(&self, agent: &AgentId, framework: &FrameworkId) -> PathBuf {
-        Self::framework_below(&self.meta(), agent, framework)
+        self.frameworks(agent).join(&framework.value)
     }
 
     /// An executor's sandboxes, one for each run.
     pub fn executor(&self, path: ExecutorPath<'_>) -> PathBuf {
-        Self::executor_below(&self.work_dir, path)
-    }
-
-    /// The checkpoints of an executor.
-    pub fn executor_meta(&self, path: ExecutorPath<'_>) -> PathBuf {
-        Self::executor_below(&self.meta(), path)
+        self.framework(path.agent, path.framework).join("executors").join(&path.executor.value)
     }
 
     /// A container's directory: inside its parent container's directory, or in `runs` of its executor.
@@ -287,41 +255,6 @@ impl Layout {
     /// The sandbox of a container.
     pub fn sandbox(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         Self::container_below(&self.executor(path), container)
-    }
-
-    /// The checkpoints of a container.
-    pub fn run_meta(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
-        Self::container_below(&self.executor_meta(path), container)
-    }
-
-    /// The file with the libprocess address of a driver-based executor.
-    pub fn libprocess_pid(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
-        self.run_meta(path, container).join("pids").join("libprocess.pid")
-    }
-
-    /// A file that exists once the executor has subscribed over HTTP, or a command task without an executor may have started.
-    pub fn http_marker(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
-        self.run_meta(path, container).join("pids").join("http.marker")
-    }
-
-    /// See [`SENTINEL`].
-    pub fn sentinel(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
-        self.run_meta(path, container).join(SENTINEL)
-    }
-
-    /// The checkpoints of a task.
-    pub fn task_meta(&self, path: ExecutorPath<'_>, container: &ContainerId, task: &TaskId) -> PathBuf {
-        self.run_meta(path, container).join("tasks").join(&task.value)
-    }
-
-    /// The checkpointed `Task`.
-    pub fn task_info(&self, path: ExecutorPath<'_>, container: &ContainerId, task: &TaskId) -> PathBuf {
-        self.task_meta(path, container, task).join(TASK_INFO)
-    }
-
-    /// The append-only log of the task's updates and acknowledgements.
-    pub fn task_updates(&self, path: ExecutorPath<'_>, container: &ContainerId, task: &TaskId) -> PathBuf {
-        self.task_meta(path, container, task).join("task.updates")
     }
 }
 
@@ -346,12 +279,6 @@ mod tests {
         assert_eq!(layout.sandbox(path, &container), runs.join("c"));
         let nested = container.child("d").child("e");
         assert_eq!(layout.sandbox(path, &nested), runs.join("c/containers/d/containers/e"));
-        assert_eq!(
-            layout.task_updates(path, &container, &TaskId::from("t")),
-            Path::new(
-                "/var/lib/mesos/meta/slaves/S0/frameworks/F-0000/executors/e/runs/c/tasks/t/task.updates"
-            )
-        );
         assert_eq!(layout.agent_info(&agent), Path::new("/var/lib/mesos/meta/slaves/S0/slave.info"));
     }
 }

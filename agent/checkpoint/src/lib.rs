@@ -7,6 +7,7 @@ mod disk;
 mod files;
 pub mod journal;
 mod layout;
+mod log;
 mod mount;
 mod space;
 mod tree;
@@ -17,15 +18,12 @@ use std::{fs, io};
 use prost::Message;
 
 pub use self::disk::{Disk, FileSystem};
-use self::files::{append, fsync_ancestors, link, parent, remove, rename, replace};
-pub use self::layout::{CONTAINER_INFO, ExecutorPath, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
+use self::files::{append, fsync_ancestors, link, parent, remove, rename, replace, reserve};
+pub use self::layout::{ExecutorPath, LATEST, Layout, is_mount};
+pub use self::log::{Damage, Log};
 pub use self::mount::{DiskMatch, MountDisk};
 pub use self::space::{Capacity, DiskSpace};
 pub use self::tree::{allocated_bytes, for_each_entry, remove_tree};
-
-/// Maximum record size. Each record arrived in one message, and messages are smaller than this, so a larger
-/// length prefix indicates corruption.
-const RECORD_BYTES_MAX: u32 = 256 * 1024 * 1024;
 
 /// An error reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]
@@ -46,14 +44,6 @@ pub enum CheckpointError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// An append failed, so the log's key file was deleted. See [`Write::Append`].
-    #[error("could not write checkpoint `{path}`; its task is no longer checkpointed")]
-    LeftOut {
-        /// The record log.
-        path: PathBuf,
-        /// The underlying I/O error.
-        source: io::Error,
-    },
     /// A read failed.
     #[error("could not read checkpoint `{path}`")]
     Read {
@@ -62,15 +52,19 @@ pub enum CheckpointError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// A length prefix exceeds the maximum record size.
-    #[error(
-        "checkpoint `{path}` has a record of {length} bytes, more than the maximum of {RECORD_BYTES_MAX}"
-    )]
-    TooLong {
+    /// A record is longer than the rest of its file.
+    #[error("checkpoint `{path}` ends in the middle of a record")]
+    Truncated {
         /// The file.
         path: PathBuf,
-        /// The length prefix, in bytes.
-        length: u32,
+    },
+    /// A [`Log`] is damaged.
+    #[error("checkpoint `{path}` is damaged")]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: Damage,
     },
     /// A record does not decode as the expected message type.
     #[error("checkpoint `{path}` does not contain a valid {kind}")]
@@ -94,15 +88,25 @@ pub enum Write {
         /// The new content.
         bytes: Vec<u8>,
     },
-    /// Appends bytes to a file.
+    /// Adds bytes to a [`Log`], and then overwrites its header.
     Append {
-        /// The file. It is created if it does not exist, with its directories.
+        /// The file, which must exist.
         path: PathBuf,
-        /// The bytes to append.
+        /// Where the bytes go.
+        offset: u64,
+        /// The new records.
         bytes: Vec<u8>,
-        /// The file whose existence makes `path` valid. It is deleted if the append fails, so that stale
-        /// records are never read.
-        key: PathBuf,
+        /// The new start of the file.
+        header: Vec<u8>,
+    },
+    /// Allocates disk space to a file without changing its size, if the file system can. See fallocate(2).
+    Reserve {
+        /// The file, which must exist.
+        path: PathBuf,
+        /// The start of the range, in bytes.
+        offset: u64,
+        /// Its length.
+        length: u64,
     },
     /// Creates or replaces a symbolic link.
     Link {
@@ -166,11 +170,6 @@ impl Write {
         Write::Replace { path, bytes: messages.iter().flat_map(record).collect() }
     }
 
-    /// Appends a record to a file, which is read only if `key` exists.
-    pub fn record(path: PathBuf, key: PathBuf, message: &impl Message) -> Write {
-        Write::Append { path, bytes: record(message), key }
-    }
-
     /// Replaces a file with text.
     pub fn text(path: PathBuf, text: impl Into<String>) -> Write {
         Write::Replace { path, bytes: text.into().into_bytes() }
@@ -186,6 +185,7 @@ impl Write {
         match self {
             Write::Replace { path, .. }
             | Write::Append { path, .. }
+            | Write::Reserve { path, .. }
             | Write::Link { path, .. }
             | Write::Directory { path }
             | Write::Rename { path, .. }
@@ -199,8 +199,7 @@ impl Write {
     ///
     /// # Errors
     ///
-    /// Returns `CheckpointError::LeftOut` if an append failed and its key file was deleted, and
-    /// `CheckpointError::Write` for any other I/O error.
+    /// Returns `CheckpointError::Write` on an I/O error.
     pub fn perform(&self) -> Result<(), CheckpointError> {
         self.change(false)
     }
@@ -213,12 +212,8 @@ impl Write {
                 write.sync()
             }
             Write::Replace { bytes, .. } => replace(path, bytes, syncs),
-            Write::Append { bytes, key, .. } => match append(path, bytes) {
-                Err(source) if remove(key).is_ok() => {
-                    return Err(CheckpointError::LeftOut { path: path.to_owned(), source });
-                }
-                appended => appended,
-            },
+            Write::Append { offset, bytes, header, .. } => append(path, *offset, bytes, header),
+            Write::Reserve { offset, length, .. } => reserve(path, *offset, *length),
             Write::Link { target, .. } => link(path, target),
             Write::Directory { .. } => fs::create_dir_all(path),
             Write::Rename { to, .. } => rename(path, to),
@@ -252,27 +247,16 @@ fn record(message: &impl Message) -> Vec<u8> {
     bytes
 }
 
-/// The decoded content of a record log.
-#[derive(Debug)]
-pub struct Records<M> {
-    /// The complete records, in order.
-    pub records: Vec<M>,
-    /// Total size of the complete records. Any bytes after them are a torn write from a crash.
-    pub whole_bytes: u64,
-    /// Size of the trailing partial record.
-    pub partial_bytes: u64,
-}
-
-/// Reads all complete records from `path`. A missing file has no records.
+/// Reads all records from `path`. A missing file has no records.
 ///
 /// # Errors
 ///
-/// Returns `CheckpointError::Read` on an I/O error, and `CheckpointError::TooLong` or
+/// Returns `CheckpointError::Read` on an I/O error, and `CheckpointError::Truncated` or
 /// `CheckpointError::Decode` for a corrupt record.
 pub fn read_records<M: Message + Default>(
     path: &Path,
     kind: &'static str,
-) -> Result<Records<M>, CheckpointError> {
+) -> Result<Vec<M>, CheckpointError> {
     parse_records(path, &read(path)?.unwrap_or_default(), kind)
 }
 
@@ -285,50 +269,37 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, CheckpointError> {
     }
 }
 
-/// Decodes the complete records in `bytes`, the content of `path`. A partial last record is not an error,
-/// because an append may be interrupted. A record that is not a valid `kind` is an error.
+/// Decodes the records in `bytes`, the content of `path`.
+///
+/// # Errors
+///
+/// Returns `CheckpointError::Truncated` or `CheckpointError::Decode` if a record is not a whole and valid `kind`.
 pub fn parse_records<M: Message + Default>(
     path: &Path,
     bytes: &[u8],
     kind: &'static str,
-) -> Result<Records<M>, CheckpointError> {
-    let (mut records, mut at) = (Vec::new(), 0);
-    while let Some((prefix, rest)) = bytes[at..].split_first_chunk::<4>() {
-        let length = u32::from_ne_bytes(*prefix);
-        if length > RECORD_BYTES_MAX {
-            return Err(CheckpointError::TooLong { path: path.to_owned(), length });
-        }
-        let Some(body) = rest.get(..length as usize) else { break };
+) -> Result<Vec<M>, CheckpointError> {
+    let (mut records, mut rest) = (Vec::new(), bytes);
+    while !rest.is_empty() {
+        let split = rest
+            .split_first_chunk()
+            .and_then(|(length, rest)| rest.split_at_checked(u32::from_ne_bytes(*length) as usize));
+        let (body, after) = split.ok_or_else(|| CheckpointError::Truncated { path: path.to_owned() })?;
         let record = M::decode(body).map_err(|source| CheckpointError::Decode {
             path: path.to_owned(),
             kind,
             source,
         })?;
         records.push(record);
-        at += 4 + length as usize;
+        rest = after;
     }
-    Ok(Records { records, whole_bytes: at as u64, partial_bytes: (bytes.len() - at) as u64 })
-}
-
-/// Returns the size of the records before the first corrupt one. Power loss can leave zeros or garbage in a
-/// file that was not fsynced.
-pub fn intact_bytes<M: Message + Default>(bytes: &[u8]) -> usize {
-    let mut at = 0;
-    while let Some((prefix, rest)) = bytes[at..].split_first_chunk::<4>()
-        && let Some(body) = rest.get(..u32::from_ne_bytes(*prefix) as usize)
-        && !body.is_empty()
-        && M::decode(body).is_ok()
-    {
-        at += 4 + body.len();
-    }
-    at
+    Ok(records)
 }
 
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::MetadataExt;
 
-    use mesos_api::internal::{StatusUpdateRecord, status_update_record};
     use mesos_api::v1::FrameworkInfo;
 
     use super::*;
@@ -341,55 +312,9 @@ mod tests {
         Write::message(path.clone(), &info).perform().unwrap();
         let bytes = fs::read(&path).unwrap();
         assert_eq!(bytes[..4], (info.encoded_len() as u32).to_ne_bytes());
-        assert_eq!(read_records::<FrameworkInfo>(&path, "FrameworkInfo").unwrap().records, [info]);
+        assert_eq!(read_records::<FrameworkInfo>(&path, "FrameworkInfo").unwrap(), [info]);
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600, "others may not read it");
         assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1, "no temporary file stays");
-    }
-
-    #[test]
-    fn a_file_is_replaced_only_if_it_changes_or_has_to_be_synced() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("framework.pid");
-        let text = |text: &str| Write::text(path.clone(), text);
-        text("a").perform().unwrap();
-        for (write, replaces) in [(text("a"), false), (text("b"), true), (text("b").durable(), true)] {
-            let old = fs::File::open(&path).unwrap();
-            write.perform().unwrap();
-            assert_eq!(old.metadata().unwrap().nlink() == 0, replaces, "{write:?}");
-        }
-    }
-
-    #[test]
-    fn records_are_read_up_to_the_one_that_was_cut_off() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("task.updates");
-        let ack = |n: u8| StatusUpdateRecord {
-            r#type: status_update_record::Type::Ack as i32,
-            update: None,
-            uuid: Some(vec![n; 16]),
-        };
-        for n in 0..3 {
-            Write::record(path.clone(), "/none".into(), &ack(n)).perform().unwrap();
-        }
-        let whole = fs::metadata(&path).unwrap().len();
-        append(&path, &[40, 0, 0]).unwrap();
-        let read = read_records::<StatusUpdateRecord>(&path, "StatusUpdateRecord").unwrap();
-        assert_eq!(read.records, vec![ack(0), ack(1), ack(2)]);
-        assert_eq!((read.whole_bytes, read.partial_bytes), (whole, 3));
-    }
-
-    #[test]
-    fn if_an_append_fails_the_key_of_the_file_is_deleted() {
-        let directory = tempfile::tempdir().unwrap();
-        let (records, key) = (directory.path().join("task.updates"), directory.path().join("task.info"));
-        // A directory in place of the file makes the append fail even for root.
-        fs::create_dir(&records).unwrap();
-        Write::marker(key.clone()).perform().unwrap();
-        let write = Write::record(records, key.clone(), &FrameworkInfo::default());
-        assert!(matches!(write.perform(), Err(CheckpointError::LeftOut { .. })));
-        assert!(!key.exists());
-        fs::create_dir(&key).unwrap();
-        assert!(matches!(write.perform(), Err(CheckpointError::Write { .. })), "the key cannot be deleted");
     }
 
     #[test]
@@ -397,12 +322,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("x");
         let read = || read_records::<FrameworkInfo>(&path, "FrameworkInfo");
-        assert_eq!(read().unwrap().records, []);
+        assert_eq!(read().unwrap(), []);
         fs::write(&path, [3, 0, 0, 0, 0xff, 0xff, 0xff]).unwrap();
         let error = read().unwrap_err();
         assert!(error.to_string().ends_with("FrameworkInfo"), "{error}");
         fs::write(&path, [0xff; 8]).unwrap();
-        assert!(matches!(read(), Err(CheckpointError::TooLong { .. })));
+        assert!(matches!(read(), Err(CheckpointError::Truncated { .. })));
     }
 
     #[test]

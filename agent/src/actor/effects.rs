@@ -29,9 +29,10 @@ impl Agent {
         for effect in effects {
             match effect {
                 Effect::Write(write) => self.write(write),
-                Effect::Record(record) => {
+                Effect::Record(record) => self.record(record),
+                Effect::Admit(admission) => {
                     let write_failed = write_failed.get_or_insert_default().clone();
-                    self.record(*record, write_failed);
+                    self.admit(*admission, write_failed);
                 }
                 Effect::UnscheduleGc { paths } => self.unschedule_gc(paths),
                 Effect::Resize { container_id, resources, limits } => {
@@ -69,7 +70,11 @@ impl Agent {
         let Some(helpers) = &self.helpers else { return };
         match effect {
             // `perform` handles these.
-            Effect::Write(_) | Effect::Record(_) | Effect::UnscheduleGc { .. } | Effect::Resize { .. } => {}
+            Effect::Write(_)
+            | Effect::Record(_)
+            | Effect::Admit(_)
+            | Effect::UnscheduleGc { .. }
+            | Effect::Resize { .. } => {}
             Effect::Launch(config) => {
                 let report = ctx.defer(|agent, report: Report, ctx| agent.container_report(report, ctx));
                 helpers.containerizer.launch(*config, report);
@@ -93,7 +98,7 @@ impl Agent {
             Effect::Destroy { container_id } => helpers.containerizer.destroy(&container_id),
             Effect::AcknowledgeExit { container_id } => helpers.containerizer.acknowledge(&container_id),
             Effect::ExecutorNotification(tell) => self.notify_executor(*tell, ctx),
-            Effect::Store { update, file, then } => {
+            Effect::Store { update, checkpoint, then } => {
                 if let Some(counter) = metrics::terminal_counter(&update) {
                     ctx.metrics().counter(counter).inc();
                 }
@@ -101,7 +106,7 @@ impl Agent {
                     self.count("valid_status_updates", ctx);
                 }
                 let stored = ctx
-                    .dispatch(&helpers.updates, move |manager, ctx| manager.update(*update, file, ctx))
+                    .dispatch(&helpers.updates, move |manager, ctx| manager.update(*update, checkpoint, ctx))
                     .flatten();
                 ctx.then(stored, |agent, stored, ctx| match (stored, then) {
                     (Ok(Ok(())), Some(tell)) => agent.notify_executor(*tell, ctx),
@@ -150,7 +155,7 @@ impl Agent {
         if let (ExecutorEvent::Registered { container_id, .. }, Some(helpers)) = (&tell.event, &self.helpers)
         {
             helpers.containerizer.has_started(container_id);
-            self.health.launch_succeeded();
+            self.launch_ended(true);
         }
         match tell.address.clone() {
             ExecutorAddress::Process(to) => self.send_to_driver(to, tell, ctx),
@@ -205,7 +210,7 @@ impl Agent {
             ReportKind::Forked { pid, networks } => self.workload.forked(&container_id, pid, networks),
             ReportKind::Ready => self.act(ctx, |workload| workload.command_ready(&container_id)),
             ReportKind::Running(status) => {
-                self.health.launch_succeeded();
+                self.launch_ended(true);
                 self.act(ctx, |workload| workload.command_running(&container_id, *status));
             }
             ReportKind::Checked { status, must_be_killed } => {
@@ -229,7 +234,7 @@ impl Agent {
                 if is_staging && termination.program.is_none()
                     || self.workload.executor_of(&container_id).is_some_and(|executor| !executor.was_sent)
                 {
-                    self.health.launch_failed();
+                    self.launch_ended(false);
                 }
                 if termination.status.is_none() {
                     // No process ran, perhaps because the disk is full.

@@ -2,17 +2,18 @@
 //! writes all other checkpoints once the disk recovers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use libprocess::Context;
 use mesos_api::error::with_causes;
-use mesos_checkpoint::journal::{Journal, Journaled, RETRY_INTERVAL};
+use mesos_checkpoint::journal::{Journal, Journaled};
 use mesos_checkpoint::{CheckpointError, Write, journal};
 
 use super::Agent;
-use crate::workload::{Record, Workload};
+use crate::task_log::{RETRY_INTERVAL, Record, TaskLog};
+use crate::workload::Admission;
 
 /// Set when a write fails, so that the remaining effects of the same event are skipped.
 pub(super) type WriteFailed = Arc<AtomicBool>;
@@ -34,11 +35,6 @@ impl Checkpoints {
     /// Returns the disk error while checkpoints cannot be written.
     pub(crate) fn refusal(&self) -> Option<&str> {
         self.refusal.as_deref()
-    }
-
-    /// Drops the unwritten checkpoints in a directory that was removed.
-    pub(super) fn forget(&mut self, directory: &Path) {
-        self.unwritten.retain(|path, _| !path.starts_with(directory));
     }
 }
 
@@ -72,8 +68,9 @@ impl Agent {
             let mut unwritten = std::mem::take(&mut agent.checkpoints.unwritten);
             agent.checkpoints.replaced_meanwhile = Some(BTreeSet::new());
             let (disk, meta) = (agent.journal.disk(), agent.workload.settings.layout.meta());
+            let log = agent.task_log.clone();
             let tried = ctx.blocking(move || {
-                let mut refusal = disk.probe(&meta).err();
+                let mut refusal = disk.probe(&meta).and_then(|()| log.admit(Vec::new())).err();
                 while refusal.is_none()
                     && let Some(write) = unwritten.first_entry()
                 {
@@ -92,7 +89,7 @@ impl Agent {
                     agent.checkpoints.unwritten = unwritten;
                     match refusal {
                         Some(error) => agent.disk_failed(with_causes(&error), ctx),
-                        None => agent.disk_recovered(ctx),
+                        None => agent.disk_recovered(),
                     }
                 }
             })
@@ -100,29 +97,46 @@ impl Agent {
         journal::run(self, ctx);
     }
 
-    fn disk_recovered(&mut self, ctx: &mut Context<Self>) {
+    fn disk_recovered(&mut self) {
         if self.checkpoints.refusal.take().is_some() {
             tracing::info!("checkpoints can be written again");
-            // A failed update append deletes its task's `task.info`, so checkpoint all tasks again.
-            self.act(ctx, Workload::checkpoint_tasks);
         }
     }
 
-    /// Writes the checkpoints that a task needs before it may run.
-    pub(super) fn record(&mut self, record: Record, write_failed: WriteFailed) {
+    /// Appends a record to the task log. If that fails, it is written once the disk recovers.
+    pub(super) fn record(&mut self, record: Record) {
+        self.write_task_log(|log| log.commit_eventually(record), |_, _, _| {});
+    }
+
+    /// Writes the records that tasks need before they may run.
+    pub(super) fn admit(&mut self, admission: Admission, write_failed: WriteFailed) {
+        let Admission { records, container_id, tasks, starts } = admission;
+        self.write_task_log(
+            |log| log.admit(records),
+            move |agent, reason, ctx| {
+                write_failed.store(true, Ordering::Relaxed);
+                agent.act(ctx, |workload| workload.not_recorded(&container_id, &tasks, starts, reason));
+            },
+        );
+    }
+
+    /// Later items of the journal wait for the write.
+    fn write_task_log(
+        &mut self,
+        write: impl FnOnce(&TaskLog) -> Result<(), CheckpointError> + Send + 'static,
+        failed: impl FnOnce(&mut Self, &str, &mut Context<Self>) + Send + 'static,
+    ) {
         journal::wait(self, move |agent, ctx| {
-            let Record { writes, container_id, tasks, starts } = record;
-            let disk = agent.journal.disk();
-            let done = ctx.blocking(move || writes.iter().try_for_each(|write| disk.write(write)));
-            ctx.map(done.outcome(), move |agent, done, ctx| {
-                if let Ok(Err(error)) = done {
-                    write_failed.store(true, Ordering::Relaxed);
+            let log = agent.task_log.clone();
+            let done = ctx.blocking(move || write(&log));
+            ctx.map(done.outcome(), move |agent, done, ctx| match done {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => {
                     let reason = with_causes(&error);
-                    agent.act(ctx, |workload| {
-                        workload.not_recorded(&container_id, &tasks, starts, &reason);
-                    });
+                    failed(agent, &reason, ctx);
                     agent.disk_failed(reason, ctx);
                 }
+                Err(_) => agent.write_panicked(ctx),
             })
         });
     }
@@ -133,10 +147,9 @@ impl Journaled for Agent {
         &mut self.journal
     }
 
-    fn write_failed(&mut self, write: &Write, error: &CheckpointError, ctx: &mut Context<Self>) -> bool {
-        self.checkpoints.unwritten.insert(write.path().to_owned(), write.clone());
+    fn write_failed(&mut self, write: Write, error: &CheckpointError, ctx: &mut Context<Self>) {
+        self.checkpoints.unwritten.insert(write.path().to_owned(), write);
         self.disk_failed(with_causes(error), ctx);
-        false
     }
 
     fn write_panicked(&mut self, ctx: &mut Context<Self>) {

@@ -66,7 +66,7 @@ pub(super) fn install(ctx: &mut Context<Agent>) {
     ];
     for (name, kind) in conditions {
         ctx.pull_gauge(&format!("slave/conditions/{name}"), move |agent: &Agent| {
-            f64::from(agent.health.conditions().iter().any(|it| it.r#type() == kind))
+            f64::from(agent.conditions().iter().any(|it| it.r#type() == kind))
         });
     }
     ctx.pull_gauge("slave/frameworks_active", |agent: &Agent| {

@@ -9,7 +9,6 @@ mod from_master;
 mod full_disk;
 mod health;
 mod hung_disk;
-mod identity;
 mod leader;
 mod metrics;
 pub(crate) mod nested;
@@ -18,7 +17,7 @@ pub(crate) mod oversubscription;
 pub(crate) mod ownership;
 mod recovery;
 mod registration;
-pub(crate) mod routes;
+mod routes;
 pub(crate) mod session;
 mod to_executor;
 mod updates;
@@ -32,7 +31,7 @@ use std::time::Duration;
 
 use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Id, Limiter, Message, Peer, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
-use mesos_api::internal::{LastRegistration, StatusUpdate, WorkDirEpoch};
+use mesos_api::internal::{AgentHealthMessage, StatusUpdate};
 use mesos_api::v1::{AgentId, AgentInfo, ContainerId, Task};
 use mesos_auth::AuthPolicy;
 use mesos_checkpoint::journal::Journal;
@@ -53,13 +52,14 @@ use self::operations::Operations;
 use self::oversubscription::Oversubscription;
 use self::registration::Registration;
 pub(crate) use self::registration::capabilities;
-use self::routes::Routes;
 use crate::flags::{Flags, Security};
-use crate::health::Health;
-use crate::recovery::{Fingerprint, RecoveredState};
+use crate::health::{HealthMonitor, Links};
+use crate::identity::{Fingerprint, Identity};
+use crate::recovery::RecoveredState;
 use crate::resources::Machine;
-use crate::router::Router;
+use crate::router::{Router, Routes};
 use crate::status_updates::{StatusUpdateManager, TaskKey};
+use crate::task_log::TaskLog;
 use crate::workload::{RunTask, Settings, Workload};
 
 /// The agent's lifecycle state.
@@ -135,6 +135,7 @@ pub(crate) struct Setup {
     pub(crate) oversubscription: Oversubscription,
     /// State recovered from the previous agent's checkpoints.
     pub(crate) recovered: RecoveredState,
+    pub(crate) task_log: TaskLog,
     /// Set when the agent exits with an error.
     pub(crate) failure: Arc<OnceLock<String>>,
 }
@@ -144,6 +145,8 @@ struct Helpers {
     containerizer: Arc<dyn Containerizer>,
     updates: Pid<StatusUpdateManager>,
     collector: Pid<GarbageCollector>,
+    monitor: Pid<HealthMonitor>,
+    routes: Pid<Routes>,
 }
 
 /// The agent actor: registers with the master, launches executors and forwards their status updates.
@@ -164,13 +167,10 @@ pub struct Agent {
     /// Rate-limits statistics requests to two per second.
     pub(crate) statistics: Limiter,
     journal: Journal<Agent>,
+    task_log: TaskLog,
     pub(crate) checkpoints: Checkpoints,
-    pub(crate) health: Health,
-    /// Until this is set, the registration has told the master all there is to know about `health`.
-    was_ever_unhealthy: bool,
-    /// Describes each extension that keeps failing.
-    failing_extensions: BTreeMap<String, String>,
-    data_disks: crate::health::DataDisks,
+    /// `None` until the agent is first unhealthy. Until then, the registration has told the master all there is to know.
+    health: Option<AgentHealthMessage>,
     boot_id: String,
     failure: Arc<OnceLock<String>>,
     #[expect(dead_code, reason = "held open to keep the lock")]
@@ -185,19 +185,15 @@ pub struct Agent {
     /// Pending timers by container.
     timers: BTreeMap<ContainerId, Vec<Timer>>,
     pub(crate) nested: Nested,
-    pub(crate) routes: Routes,
+    /// `None` on a simulated host, and once the agent has started.
+    pub(crate) router: Option<Router>,
     /// `None` on a simulated host.
     pub(crate) features: Option<mesos_discovery::AgentFeatures>,
     pub(crate) operations: Operations,
     pub(crate) oversubscription: Oversubscription,
     /// State recovered from checkpoints. Consumed at startup.
     pub(crate) recovered: RecoveredState,
-    /// As checkpointed.
-    last_registration: Option<LastRegistration>,
-    /// The epoch of the work directory at the last registration.
-    last_epoch: Option<WorkDirEpoch>,
-    /// As checkpointed.
-    last_fingerprint: Fingerprint,
+    identity: Identity,
     /// Empty on a simulated host.
     pub(crate) fingerprint: Fingerprint,
     /// Applies in the state `Terminating`.
@@ -239,11 +235,9 @@ impl Agent {
             start_time: Time::EPOCH,
             statistics: Limiter::new(2, Duration::from_secs(1)),
             journal: Journal::new(setup.host.disk),
+            task_log: setup.task_log,
             checkpoints: Checkpoints::default(),
-            health: Health::default(),
-            was_ever_unhealthy: false,
-            failing_extensions: Default::default(),
-            data_disks: Default::default(),
+            health: None,
             boot_id: setup.host.boot_id,
             failure: setup.failure,
             lock: setup.host.lock,
@@ -253,14 +247,12 @@ impl Agent {
             undelivered: BTreeSet::new(),
             timers: BTreeMap::new(),
             nested: Nested::default(),
-            routes: Routes::new(Router::default()),
+            router: None,
             features: None,
             operations: Operations::default(),
             oversubscription: setup.oversubscription,
             recovered: setup.recovered,
-            last_registration: None,
-            last_epoch: None,
-            last_fingerprint: Fingerprint::default(),
+            identity: Identity::default(),
             fingerprint: Fingerprint::default(),
             pending_shutdown: None,
             exit_mode: ExitMode::DiscardId,
@@ -353,7 +345,7 @@ impl Agent {
                 // Nothing is left to recover, so the next agent starts with a new ID.
                 self.write(Write::Remove { path: self.workload.settings.layout.latest_agent() }.durable());
             }
-            // Flush pending writes, such as the last sentinel, first.
+            // Flush pending writes, such as the completion of the last executor, first.
             journal::then(self, |agent, ctx| {
                 agent.has_left_cluster.store(agent.exit_mode != ExitMode::KeepExecutors, Ordering::Release);
                 agent.has_shut_down.store(true, Ordering::Release);
@@ -371,10 +363,7 @@ impl Agent {
     fn spawn_helpers(&mut self, ctx: &mut Context<Self>) -> Result<Helpers, SpawnError> {
         let forward = ctx.defer(|agent, update: StatusUpdate, ctx| agent.forward(update, ctx));
         let on_write_error = ctx.defer(|agent, reason, ctx| agent.disk_failed(reason, ctx));
-        let removed = ctx.defer(|agent, path: PathBuf, _| {
-            agent.checkpoints.forget(&path);
-            agent.workload.collected(&path);
-        });
+        let removed = ctx.defer(|agent, path: PathBuf, _| agent.workload.collected(&path));
         let disk: Arc<dyn Disk> = self.journal.disk();
         let collector = GarbageCollector::new(
             disk.clone(),
@@ -385,13 +374,27 @@ impl Agent {
             removed,
         )
         .with_launcher(&self.flags.launcher);
-        let updates = StatusUpdateManager::new(forward, on_write_error, disk);
+        let updates = StatusUpdateManager::new(forward, on_write_error, self.task_log.clone());
         let containerizer = self.containerizer.take().ok_or(SpawnError::ShuttingDown)?;
-        Ok(Helpers {
-            containerizer: containerizer(ctx)?,
-            updates: ctx.spawn(Id::prefix("status-update-manager"), updates)?,
-            collector: ctx.spawn(Id::prefix("gc"), collector)?,
-        })
+        let containerizer = containerizer(ctx)?;
+        let updates = ctx.spawn(Id::prefix("status-update-manager"), updates)?;
+        let collector = ctx.spawn(Id::prefix("gc"), collector)?;
+        let monitor = HealthMonitor::new(Links {
+            agent: ctx.defer(Self::health_event),
+            disk,
+            layout: self.workload.settings.layout.clone(),
+            containerizer: containerizer.clone(),
+            collector: collector.clone(),
+        });
+        let info = AgentInfo {
+            id: self.recovered.info.as_ref().and_then(|it| it.id.clone()),
+            ..self.workload.info.clone()
+        };
+        let routes =
+            Routes::new(self.router.take().unwrap_or_default(), info, ctx.defer(Self::report_routes));
+        let (monitor, routes) =
+            (ctx.spawn(Id::prefix("health"), monitor)?, ctx.spawn(Id::prefix("routes"), routes)?);
+        Ok(Helpers { containerizer, updates, collector, monitor, routes })
     }
 }
 
@@ -453,8 +456,6 @@ impl Process for Agent {
         (self.install_api)(self.security.gate.clone(), ctx);
         metrics::install(ctx);
         self.recover(ctx);
-        self.run_router(ctx);
-        self.check_health(ctx);
     }
 
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
@@ -480,7 +481,13 @@ impl Process for Agent {
 }
 
 impl Helpers {
-    fn upids(&self) -> [&Upid; 3] {
-        [self.containerizer.upid(), self.updates.as_ref(), self.collector.as_ref()]
+    fn upids(&self) -> [&Upid; 5] {
+        [
+            self.containerizer.upid(),
+            self.updates.as_ref(),
+            self.collector.as_ref(),
+            self.monitor.as_ref(),
+            self.routes.as_ref(),
+        ]
     }
 }

@@ -28,12 +28,10 @@ impl Agent {
         }
         self.operations.recover(std::mem::take(&mut recovered.operations));
         self.recover_standalone(std::mem::take(&mut recovered.standalone), ctx);
-        let over = recovered.over.clone();
-        self.last_registration = recovered.last_registration.take();
-        self.last_epoch = recovered.epoch.take();
-        self.last_fingerprint = std::mem::take(&mut recovered.fingerprint);
+        let (over, write_error) = (recovered.over.clone(), recovered.write_error.take());
+        self.identity = std::mem::take(&mut recovered.identity);
         let updates = self.workload.recover(recovered);
-        if self.has_new_address() {
+        if self.identity.had_other_address(&self.workload.settings.ip) {
             self.workload.address_changed();
         }
         if let Some(helpers) = &self.helpers {
@@ -46,6 +44,9 @@ impl Agent {
             }
         });
         self.reconnect_later(ctx);
+        if let Some(reason) = write_error {
+            self.disk_failed(reason, ctx);
+        }
         // Execute the effects of the recovery.
         self.act(ctx, |_| ());
     }

@@ -10,13 +10,14 @@ use mesos_api::internal::{
     update_slave_message,
 };
 use mesos_api::v1::agent_info::{Capability, capability};
-use mesos_api::v1::{AgentId, Uuid};
+use mesos_api::v1::{AgentId, MachineId, Uuid};
 use mesos_auth::cram_md5::AuthenticationError;
 use mesos_auth::{Account, cram_md5};
 use mesos_checkpoint::journal;
 use mesos_detector::{Follower, Lineage, Masters};
 
 use super::{Agent, AgentState};
+use crate::identity::Current;
 use crate::workload::ExecutorState;
 
 /// The default ping timeout. The master may send a different one.
@@ -203,9 +204,9 @@ impl Agent {
                 checkpointed_resources: self.workload.checkpointed_resources.clone(),
                 version,
                 agent_capabilities: capabilities(),
-                last_registration: self.outdated_registration(),
-                epoch: self.epoch(),
-                conditions: self.health.conditions(),
+                last_registration: self.identity.outdated_registration(&self.current()),
+                epoch: self.identity.epoch(&self.current()),
+                conditions: self.conditions().to_vec(),
                 resource_version_uuid,
             };
             ctx.send(&master, message);
@@ -214,9 +215,9 @@ impl Agent {
             self.registration.unreported_exits.get_or_insert_default();
             let mut message = self.workload.reregistration();
             message.version = version;
-            message.conditions = self.health.conditions();
-            message.last_registration = self.outdated_registration();
-            message.epoch = self.epoch();
+            message.conditions = self.conditions().to_vec();
+            message.last_registration = self.identity.outdated_registration(&self.current());
+            message.epoch = self.identity.epoch(&self.current());
             message.agent_capabilities = capabilities();
             message.resource_version_uuid = resource_version_uuid;
             ctx.send(&master, message);
@@ -287,7 +288,7 @@ impl Agent {
             return;
         }
         let timeout = message.connection.and_then(|connection| connection.total_ping_timeout_seconds);
-        self.workload.rebooted = false;
+        self.workload.lost = None;
         self.checkpoint_agent_info();
         journal::run(self, ctx);
         self.connected(from, timeout, ctx);
@@ -313,7 +314,7 @@ impl Agent {
         for reconciliation in message.reconciliations {
             self.act(ctx, |workload| workload.reconcile(&reconciliation));
         }
-        self.workload.rebooted = false;
+        self.workload.lost = None;
     }
 
     /// Stores the agent ID assigned by the master. The agent fails if it already has a different ID.
@@ -366,11 +367,32 @@ impl Agent {
             }
         }
         self.report_health(ctx);
-        self.report_routes(master, ctx);
+        self.helpers.iter().for_each(|helpers| helpers.routes.call(|routes, _| routes.registered()));
         if let Some(features) = &self.features {
             ctx.send(master, features.clone());
         }
         self.retry_operations(ctx);
+    }
+
+    fn current(&self) -> Current<'_> {
+        let (hostname, ip) =
+            (Some(self.workload.info.hostname.clone()), Some(self.workload.settings.ip.clone()));
+        let mut disks = self.workload.checkpointed_resources.iter().filter_map(|it| it.disk.as_ref());
+        let has_volumes = disks.any(|disk| disk.persistence.is_some());
+        Current {
+            id: self.id(),
+            machine: MachineId { hostname, ip },
+            has_volumes,
+            fingerprint: &self.fingerprint,
+        }
+    }
+
+    /// Checkpoints the registration that the master has just confirmed.
+    fn checkpoint_registration(&mut self, ctx: &mut Context<Self>) {
+        let (identity, writes) = self.identity.confirmed(&self.current(), &self.workload.settings.layout);
+        self.identity = identity;
+        writes.into_iter().for_each(|write| self.write(write));
+        journal::run(self, ctx);
     }
 
     /// Reports an executor's exit, so that the master releases the executor's resources.

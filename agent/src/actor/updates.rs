@@ -59,10 +59,7 @@ impl Agent {
     pub(crate) fn after_updates(&mut self, f: impl FnOnce() + Send + 'static, ctx: &mut Context<Self>) {
         journal::then(self, |agent, _| {
             let Some(helpers) = &agent.helpers else { return };
-            helpers.updates.call(|manager, ctx| {
-                journal::then(manager, |_, _| f());
-                journal::run(manager, ctx);
-            });
+            helpers.updates.call(|manager, ctx| manager.after_updates(f, ctx));
         });
         journal::run(self, ctx);
     }

@@ -59,7 +59,7 @@ pub(crate) fn install(gate: AuthPolicy, ctx: &mut Context<Agent>) {
 }
 
 fn health(agent: &mut Agent, _request: Request, _ctx: &mut Context<Agent>) -> Response {
-    let conditions = agent.health.conditions();
+    let conditions = agent.conditions();
     let mut lines: Vec<_> =
         conditions.iter().map(|it| format!("The agent is unhealthy: {}", it.message)).collect();
     if let Some(error) = agent.checkpoints.refusal() {

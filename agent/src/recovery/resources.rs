@@ -6,7 +6,6 @@
 //!
 //! `--strict=false` does not apply here: an agent without its reservations would offer their disks to every role.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use mesos_api::error::with_causes;
@@ -75,7 +74,12 @@ pub(crate) fn read(
         }
     }
     let state = match records::<ResourceState>(disk, &state_path, "ResourceState")? {
-        Some(states) => Some(states.into_iter().next().ok_or_else(|| truncated(&state_path))?),
+        Some(states) => Some(
+            states
+                .into_iter()
+                .next()
+                .ok_or_else(|| CheckpointError::Truncated { path: state_path.clone() })?,
+        ),
         None => None,
     };
     let info = records::<Resource>(disk, &info_path, "Resource")?;
@@ -127,12 +131,7 @@ fn records<M: Message + Default>(
     kind: &'static str,
 ) -> Result<Option<Vec<M>>, CheckpointError> {
     let Some(bytes) = disk.read(path)? else { return Ok(None) };
-    let parsed = parse_records(path, &bytes, kind)?;
-    if parsed.partial_bytes > 0 { Err(truncated(path)) } else { Ok(Some(parsed.records)) }
-}
-
-fn truncated(path: &Path) -> CheckpointError {
-    CheckpointError::Read { path: path.to_owned(), source: ErrorKind::UnexpectedEof.into() }
+    Ok(Some(parse_records(path, &bytes, kind)?))
 }
 
 fn upgraded(resources: &[Resource], path: &Path) -> Result<Resources, ReservationsError> {
@@ -253,7 +252,7 @@ mod tests {
         assert_eq!(resources, [new_format("db"), refined.clone()]);
         write_for_rollback(&it.layout, resources).perform().unwrap();
         let written = read_records::<Resource>(&it.layout.resources_info(), "Resource").unwrap();
-        assert_eq!(written.records, [old_format("db"), refined]);
+        assert_eq!(written, [old_format("db"), refined]);
     }
 
     #[test]

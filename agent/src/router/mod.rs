@@ -1,5 +1,6 @@
-//! Serves the stable addresses of services on this machine. Everything here blocks. See [`mesos_discovery`].
+//! Serves the stable addresses of services on this machine. Everything but the actor blocks. See [`mesos_discovery`].
 
+mod actor;
 mod ports;
 mod proxy;
 
@@ -11,6 +12,7 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::AgentInfo;
 use mesos_discovery::{Backend, Protocol, RouteFailure, RouterStatus, TableUpdate, VersionedTable};
 
+pub(crate) use self::actor::Routes;
 pub use self::ports::PortHolder;
 use self::ports::{EphemeralPorts, HostListeners};
 use self::proxy::Proxy;

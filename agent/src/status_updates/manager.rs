@@ -1,30 +1,37 @@
 //! The actor that drives [`Streams`]: checkpoints status updates, forwards them to the master and retries
 //! them.
 //!
-//! **Invariant:** a task's checkpoint is never older than what the master or the executor has received. An
-//! update is written before it is sent. If the disk is full, `task.info` is deleted instead, so that a
-//! restarted agent ignores the task. If that also fails, nothing is sent until the disk recovers. `task.info`
-//! is then rewritten with the task's current state; the updates that could not be written stay missing.
+//! **Invariant:** a task's checkpoint is never older than what the master or the executor has received. While the task log
+//! cannot be written, the updates of checkpointed tasks wait.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::{Context, Deferred, Future, Process, Promise, Timer};
 use mesos_api::error::with_causes;
 use mesos_api::internal::StatusUpdate;
-use mesos_api::v1::FrameworkId;
-use mesos_checkpoint::journal::{Journal, Journaled};
-use mesos_checkpoint::{CheckpointError, Disk, TASK_INFO, Write, journal};
+use mesos_api::v1::{ContainerId, FrameworkId};
 
 use super::streams::{AcknowledgeError, Effect, Streams, TaskKey, UpdateError};
+use crate::task_log::{RETRY_INTERVAL, Record, TaskLog};
 use crate::workload::RecoveredUpdates;
+
+type Then = Box<dyn FnOnce(&mut StatusUpdateManager, &mut Context<StatusUpdateManager>) + Send>;
+
+/// Records that are written together, and what waits for them.
+#[derive(Default)]
+struct Batch {
+    records: Vec<Record>,
+    then: Vec<Then>,
+}
 
 /// All status updates that await acknowledgement.
 pub(crate) struct StatusUpdateManager {
     streams: Streams,
-    journal: Journal<StatusUpdateManager>,
+    log: TaskLog,
+    /// What is written next.
+    batch: Batch,
+    is_writing: bool,
     /// Sends an update to the master.
     forward: Deferred<StatusUpdate>,
     /// Called with the error when a record cannot be written.
@@ -39,11 +46,13 @@ impl StatusUpdateManager {
     pub(crate) fn new(
         forward: Deferred<StatusUpdate>,
         on_write_error: Deferred<String>,
-        disk: Arc<dyn Disk>,
+        log: TaskLog,
     ) -> StatusUpdateManager {
         StatusUpdateManager {
             streams: Streams::default(),
-            journal: Journal::new(disk),
+            log,
+            batch: Batch::default(),
+            is_writing: false,
             forward,
             on_write_error,
             timers: BTreeMap::new(),
@@ -59,18 +68,19 @@ impl StatusUpdateManager {
     pub(crate) fn update(
         &mut self,
         update: StatusUpdate,
-        file: Option<PathBuf>,
+        checkpoint: Option<ContainerId>,
         ctx: &mut Context<Self>,
     ) -> Future<Result<(), UpdateError>> {
         let key =
             TaskKey { framework_id: update.framework_id.clone(), task_id: update.status.task_id.clone() };
-        if let Err(error) = self.streams.update(update, file) {
+        if let Err(error) = self.streams.update(update, checkpoint) {
             return Future::ready(Err(error));
         }
         let (promise, stored) = Promise::new();
         let on_disk = self.streams.is_on_disk(&key);
         self.perform(ctx);
         self.after_writes(on_disk, |_, _| promise.set(Ok(())), ctx);
+        self.flush(ctx);
         stored
     }
 
@@ -92,7 +102,14 @@ impl StatusUpdateManager {
         let (promise, settled) = Promise::new();
         self.perform(ctx);
         self.after_writes(on_disk, move |_, _| promise.set(Ok(was_last)), ctx);
+        self.flush(ctx);
         settled
+    }
+
+    /// Calls `f` once all updates so far have been written.
+    pub(crate) fn after_updates(&mut self, f: impl FnOnce() + Send + 'static, ctx: &mut Context<Self>) {
+        self.batch.then.push(Box::new(|_, _| f()));
+        self.flush(ctx);
     }
 
     /// Stops forwarding while the agent is disconnected.
@@ -104,6 +121,7 @@ impl StatusUpdateManager {
     pub(crate) fn resume(&mut self, ctx: &mut Context<Self>) {
         self.streams.resume();
         self.perform(ctx);
+        self.flush(ctx);
     }
 
     /// Drops all updates of a removed framework.
@@ -121,10 +139,7 @@ impl StatusUpdateManager {
     fn perform(&mut self, ctx: &mut Context<Self>) {
         for effect in self.streams.take_effects() {
             match effect {
-                Effect::Append { file, record } => {
-                    let description = file.with_file_name(TASK_INFO);
-                    journal::write(self, Write::record(file, description, &*record));
-                }
+                Effect::Append(record) => self.batch.records.push(record),
                 Effect::Forward(update) => {
                     let key = TaskKey {
                         framework_id: update.framework_id.clone(),
@@ -150,7 +165,6 @@ impl StatusUpdateManager {
                 }
             }
         }
-        journal::run(self, ctx);
     }
 
     /// Calls `f` after all earlier writes, or immediately if the task is not checkpointed.
@@ -161,11 +175,44 @@ impl StatusUpdateManager {
         ctx: &mut Context<Self>,
     ) {
         if on_disk {
-            journal::then(self, f);
-            journal::run(self, ctx);
+            self.batch.then.push(Box::new(f));
         } else {
             f(self, ctx);
         }
+    }
+
+    /// Starts writing the batch, unless an earlier one is being written.
+    fn flush(&mut self, ctx: &mut Context<Self>) {
+        if self.is_writing {
+            return;
+        }
+        let batch = std::mem::take(&mut self.batch);
+        if batch.records.is_empty() {
+            batch.then.into_iter().for_each(|then| then(self, ctx));
+        } else {
+            self.is_writing = true;
+            self.write(batch, ctx);
+        }
+    }
+
+    fn write(&mut self, batch: Batch, ctx: &mut Context<Self>) {
+        let (log, records) = (self.log.clone(), batch.records.clone());
+        let written = ctx.blocking(move || log.commit(records));
+        ctx.then(written, |manager, written, ctx| match written {
+            Ok(Ok(())) => {
+                batch.then.into_iter().for_each(|then| then(manager, ctx));
+                manager.is_writing = false;
+                manager.flush(ctx);
+            }
+            Ok(Err(error)) => {
+                manager.on_write_error.call(with_causes(&error));
+                ctx.delay(RETRY_INTERVAL, |manager, ctx| manager.write(batch, ctx));
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot checkpoint status updates; terminating the agent");
+                ctx.terminate_self();
+            }
+        });
     }
 
     fn retry_after(&mut self, after: Duration, key: TaskKey, uuid: Vec<u8>, ctx: &mut Context<Self>) {
@@ -173,26 +220,11 @@ impl StatusUpdateManager {
         let timer = ctx.delay(after, move |manager, ctx| {
             manager.streams.timeout(&key, &uuid);
             manager.perform(ctx);
+            manager.flush(ctx);
         });
         if let Some(earlier) = self.timers.insert(at, timer) {
             earlier.cancel();
         }
-    }
-}
-
-impl Journaled for StatusUpdateManager {
-    fn journal(&mut self) -> &mut Journal<Self> {
-        &mut self.journal
-    }
-
-    fn write_failed(&mut self, _write: &Write, error: &CheckpointError, _ctx: &mut Context<Self>) -> bool {
-        self.on_write_error.call(with_causes(error));
-        !matches!(error, CheckpointError::LeftOut { .. })
-    }
-
-    fn write_panicked(&mut self, ctx: &mut Context<Self>) {
-        tracing::error!("panicked while checkpointing status updates; terminating the agent");
-        ctx.terminate_self();
     }
 }
 

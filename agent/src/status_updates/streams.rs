@@ -5,16 +5,17 @@
 //! [`Streams::take_effects`] and executes in order. An update is written before it is sent.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use libprocess::Backoff;
-use mesos_api::internal::{StatusUpdate, StatusUpdateRecord, status_update_record};
+use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::task_status::Source;
-use mesos_api::v1::{FrameworkId, TaskId, TaskStatus};
+use mesos_api::v1::{ContainerId, FrameworkId, TaskId, TaskStatus};
 use prost::Message as _;
 
-use crate::workload::{RecoveredUpdates, task_state};
+use crate::task_log::record::{Acknowledged, Record, Update};
+use crate::workload::RecoveredUpdates;
+use crate::workload::task_state::{self, ACKNOWLEDGED_UUIDS_MAX};
 
 /// The initial retry interval.
 pub(super) const RETRY_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -31,9 +32,6 @@ pub(super) const STREAMS_MAX: usize = 100_000;
 pub(super) const BYTES_MAX: usize = 64 << 20;
 /// Bytes of `message` kept in a truncated terminal update.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
-/// Acknowledged UUIDs kept per task for deduplication. An executor resends only updates that the agent has
-/// not acknowledged, so older duplicates do not occur.
-const ACKNOWLEDGED_UUIDS_MAX: usize = 1_000;
 
 /// Identifies a task. Task ids are unique only within a framework.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -45,13 +43,8 @@ pub(crate) struct TaskKey {
 /// An action for the actor to execute after a call.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Effect {
-    /// Append a record to the task's file. Later effects wait until it is written.
-    Append {
-        /// The task's `task.updates`.
-        file: PathBuf,
-        /// An update or an acknowledgement.
-        record: Box<StatusUpdateRecord>,
-    },
+    /// Append a record to the task log. Later effects wait until it is written.
+    Append(Record),
     /// Send the update to the master.
     Forward(Box<StatusUpdate>),
     /// Call [`Streams::timeout`] when this much time has passed.
@@ -97,8 +90,8 @@ pub(crate) enum AcknowledgeError {
 
 #[derive(Debug)]
 struct Stream {
-    /// The checkpoint file; `None` for frameworks without checkpointing.
-    file: Option<PathBuf>,
+    /// The container of the task's executor; `None` for frameworks without checkpointing.
+    checkpoint: Option<ContainerId>,
     /// The unacknowledged updates, oldest first. Only the first one is sent.
     pending: VecDeque<StatusUpdate>,
     acknowledged: VecDeque<Vec<u8>>,
@@ -107,7 +100,12 @@ struct Stream {
 
 impl Default for Stream {
     fn default() -> Stream {
-        Stream { file: None, pending: VecDeque::new(), acknowledged: VecDeque::new(), backoff: RETRY_BACKOFF }
+        Stream {
+            checkpoint: None,
+            pending: VecDeque::new(),
+            acknowledged: VecDeque::new(),
+            backoff: RETRY_BACKOFF,
+        }
     }
 }
 
@@ -161,7 +159,7 @@ impl Streams {
     pub(super) fn update(
         &mut self,
         mut update: StatusUpdate,
-        file: Option<PathBuf>,
+        checkpoint: Option<ContainerId>,
     ) -> Result<(), UpdateError> {
         let key =
             TaskKey { framework_id: update.framework_id.clone(), task_id: update.status.task_id.clone() };
@@ -201,16 +199,11 @@ impl Streams {
         amount.n_streams += usize::from(known.is_none());
         amount.bytes += update.encoded_len();
         let stream = self.streams.entry(key.clone()).or_default();
-        // An agent-generated update for a task with an unknown executor has no file, so keep the stream's
-        // existing file.
-        stream.file = stream.file.take().or(file);
-        if let Some(file) = &stream.file {
-            let record = StatusUpdateRecord {
-                r#type: status_update_record::Type::Update as i32,
-                update: Some(update.clone()),
-                uuid: None,
-            };
-            self.effects.push(Effect::Append { file: file.clone(), record: Box::new(record) });
+        // An agent-generated update for a task with an unknown executor has no container, so keep the stream's.
+        stream.checkpoint = stream.checkpoint.take().or(checkpoint);
+        if let Some(container_id) = stream.checkpoint.clone() {
+            let record = Update { container_id, update: update.clone() };
+            self.effects.push(Effect::Append(Record::Update(record.into())));
         }
         stream.pending.push_back(update);
         if stream.pending.len() == 1 && !self.paused {
@@ -226,7 +219,7 @@ impl Streams {
             amount.n_streams += 1;
             amount.bytes += recovered.pending.iter().map(StatusUpdate::encoded_len).sum::<usize>();
             let stream = Stream {
-                file: Some(recovered.file),
+                checkpoint: Some(recovered.container_id),
                 pending: recovered.pending.into(),
                 acknowledged: recovered.acknowledged.into(),
                 backoff: RETRY_BACKOFF,
@@ -254,13 +247,9 @@ impl Streams {
             None => return Err(unknown()),
         };
         let terminal = task_state::of(&head.status).is_terminal();
-        if let Some(file) = &stream.file {
-            let record = StatusUpdateRecord {
-                r#type: status_update_record::Type::Ack as i32,
-                update: None,
-                uuid: Some(uuid.to_vec()),
-            };
-            self.effects.push(Effect::Append { file: file.clone(), record: Box::new(record) });
+        if let Some(container_id) = stream.checkpoint.clone() {
+            let record = Acknowledged { container_id, task_id: key.task_id.clone(), uuid: uuid.to_vec() };
+            self.effects.push(Effect::Append(Record::Acknowledged(record)));
         }
         let amount = self.amounts.entry(key.framework_id.clone()).or_default();
         if terminal {
@@ -319,7 +308,7 @@ impl Streams {
 
     /// Whether the task's updates are written to disk before they are sent.
     pub(super) fn is_on_disk(&self, key: &TaskKey) -> bool {
-        self.streams.get(key).is_some_and(|stream| stream.file.is_some())
+        self.streams.get(key).is_some_and(|stream| stream.checkpoint.is_some())
     }
 
     /// Whether every update is acknowledged.

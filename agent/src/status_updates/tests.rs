@@ -1,11 +1,11 @@
-use std::path::PathBuf;
 use std::time::Duration;
 
-use mesos_api::internal::{StatusUpdate, status_update_record};
+use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::task_status::Source;
-use mesos_api::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
+use mesos_api::v1::{ContainerId, FrameworkId, TaskId, TaskState, TaskStatus};
 
 use super::streams::*;
+use crate::task_log::Record;
 
 /// Streams whose methods return their effects.
 #[derive(Default)]
@@ -17,8 +17,12 @@ struct Acknowledged {
 }
 
 impl Streams {
-    fn update(&mut self, update: StatusUpdate, file: Option<PathBuf>) -> Result<Vec<Effect>, UpdateError> {
-        self.0.update(update, file).map(|()| self.0.take_effects())
+    fn update(
+        &mut self,
+        update: StatusUpdate,
+        container: Option<ContainerId>,
+    ) -> Result<Vec<Effect>, UpdateError> {
+        self.0.update(update, container).map(|()| self.0.take_effects())
     }
 
     fn acknowledge(&mut self, key: &TaskKey, uuid: &[u8]) -> Result<Acknowledged, AcknowledgeError> {
@@ -67,12 +71,9 @@ fn update(task: &str, n: u8, state: TaskState) -> StatusUpdate {
 /// in seconds.
 fn shown(effects: &[Effect]) -> String {
     let word = |effect: &Effect| match effect {
-        Effect::Append { record, .. } if record.r#type == status_update_record::Type::Ack as i32 => {
-            format!("-{}", record.uuid.as_ref().unwrap()[0])
-        }
-        Effect::Append { record, .. } => {
-            format!("+{}", record.update.as_ref().unwrap().uuid.as_ref().unwrap()[0])
-        }
+        Effect::Append(Record::Acknowledged(it)) => format!("-{}", it.uuid[0]),
+        Effect::Append(Record::Update(it)) => format!("+{}", it.update.uuid.as_ref().unwrap()[0]),
+        Effect::Append(other) => panic!("{other:?}"),
         Effect::Forward(update) => format!(">{}", update.uuid.as_ref().unwrap()[0]),
         Effect::Retry { after, .. } => format!("@{}", after.as_secs()),
     };
@@ -85,15 +86,15 @@ fn running() -> Streams {
     streams
 }
 
-fn file() -> Option<PathBuf> {
-    Some("task.updates".into())
+fn container() -> Option<ContainerId> {
+    Some("c".into())
 }
 
 #[test]
 fn only_the_oldest_update_of_a_task_is_sent_after_it_was_stored() {
     let mut streams = running();
     let take =
-        |streams: &mut Streams, n, state| shown(&streams.update(update("t", n, state), file()).unwrap());
+        |streams: &mut Streams, n, state| shown(&streams.update(update("t", n, state), container()).unwrap());
     assert_eq!(take(&mut streams, 1, TaskState::TaskStarting), "+1 >1 @10");
     assert_eq!(take(&mut streams, 2, TaskState::TaskRunning), "+2");
     assert_eq!(take(&mut streams, 3, TaskState::TaskFinished), "+3");
@@ -130,10 +131,10 @@ fn the_wait_doubles_up_to_ten_minutes_and_the_next_update_starts_at_ten_seconds(
 #[test]
 fn a_duplicate_is_accepted_without_effect_before_and_after_its_acknowledgement() {
     let mut streams = running();
-    streams.update(update("t", 1, TaskState::TaskRunning), file()).unwrap();
-    assert_eq!(streams.update(update("t", 1, TaskState::TaskRunning), file()), Ok(vec![]));
+    streams.update(update("t", 1, TaskState::TaskRunning), container()).unwrap();
+    assert_eq!(streams.update(update("t", 1, TaskState::TaskRunning), container()), Ok(vec![]));
     streams.acknowledge(&key("t"), &[1; 16]).unwrap();
-    assert_eq!(streams.update(update("t", 1, TaskState::TaskRunning), file()), Ok(vec![]));
+    assert_eq!(streams.update(update("t", 1, TaskState::TaskRunning), container()), Ok(vec![]));
 }
 
 #[test]
@@ -164,8 +165,8 @@ fn while_paused_updates_are_only_stored_and_resuming_sends_the_oldest_ones_again
     streams.timeout(&key("a"), &[1; 16]);
     streams.pause();
     assert_eq!(streams.timeout(&key("a"), &[1; 16]), []);
-    assert_eq!(shown(&streams.update(update("b", 2, TaskState::TaskRunning), file()).unwrap()), "+2");
-    assert_eq!(shown(&streams.update(update("b", 3, TaskState::TaskFinished), file()).unwrap()), "+3");
+    assert_eq!(shown(&streams.update(update("b", 2, TaskState::TaskRunning), container()).unwrap()), "+2");
+    assert_eq!(shown(&streams.update(update("b", 3, TaskState::TaskFinished), container()).unwrap()), "+3");
     assert_eq!(shown(&streams.acknowledge(&key("b"), &[2; 16]).unwrap().effects), "-2");
     assert_eq!(shown(&streams.resume()), ">1 @10 >3 @10");
 }
@@ -295,53 +296,54 @@ mod histories {
     }
 
     proptest! {
-        /// Only the oldest unacknowledged update is ever sent, after it was stored. After the last resume, all updates
-        /// are sent in order.
-        #[test]
-        fn all_updates_are_sent_in_order(steps in prop::collection::vec(step(), 0..60)) {
-            let mut streams = Streams::default();
-            let (mut n, mut stored, mut acknowledged) = (0u8, Vec::new(), 0u8);
-            let mut check = |effects: &[Effect], acknowledged: u8| {
-                for effect in effects {
-                    match effect {
-                        Effect::Append { record, .. } => stored.extend(record.update.clone()),
-                        Effect::Forward(sent) => {
-                            prop_assert_eq!(sent.uuid.as_ref().unwrap()[0], acknowledged);
-                            prop_assert!(stored.contains(sent));
+            /// Only the oldest unacknowledged update is ever sent, after it was stored. After the last resume, all updates
+            /// are sent in order.
+            #[test]
+            fn all_updates_are_sent_in_order(steps in prop::collection::vec(step(), 0..60)) {
+                let mut streams = Streams::default();
+                let (mut n, mut stored, mut acknowledged) = (0u8, Vec::new(), 0u8);
+                let mut check = |effects: &[Effect], acknowledged: u8| {
+                    for effect in effects {
+                        match effect {
+                            Effect::Append(Record::Update(it)) => stored.push(it.update.clone()),
+    Effect::Append(_) => {}
+                            Effect::Forward(sent) => {
+                                prop_assert_eq!(sent.uuid.as_ref().unwrap()[0], acknowledged);
+                                prop_assert!(stored.contains(sent));
+                            }
+                            Effect::Retry { .. } => {}
                         }
-                        Effect::Retry { .. } => {}
                     }
-                }
-                Ok(())
-            };
-            for step in steps {
-                let effects = match step {
-                    Step::Update => {
-                        n += 1;
-                        streams.update(update("t", n - 1, TaskState::TaskRunning), file()).unwrap()
-                    }
-                    Step::Acknowledge(uuid) => match streams.acknowledge(&key("t"), &[uuid; 16]) {
-                        Ok(done) => {
-                            prop_assert_eq!(uuid, acknowledged);
-                            acknowledged += 1;
-                            done.effects
-                        }
-                        Err(_) => vec![],
-                    },
-                    Step::Timeout(uuid) => streams.timeout(&key("t"), &[uuid; 16]),
-                    Step::Pause => { streams.pause(); vec![] }
-                    Step::Resume => streams.resume(),
+                    Ok(())
                 };
+                for step in steps {
+                    let effects = match step {
+                        Step::Update => {
+                            n += 1;
+                            streams.update(update("t", n - 1, TaskState::TaskRunning), container()).unwrap()
+                        }
+                        Step::Acknowledge(uuid) => match streams.acknowledge(&key("t"), &[uuid; 16]) {
+                            Ok(done) => {
+                                prop_assert_eq!(uuid, acknowledged);
+                                acknowledged += 1;
+                                done.effects
+                            }
+                            Err(_) => vec![],
+                        },
+                        Step::Timeout(uuid) => streams.timeout(&key("t"), &[uuid; 16]),
+                        Step::Pause => { streams.pause(); vec![] }
+                        Step::Resume => streams.resume(),
+                    };
+                    check(&effects, acknowledged)?;
+                }
+                let effects = streams.resume();
                 check(&effects, acknowledged)?;
+                while acknowledged < n {
+                    let effects = streams.acknowledge(&key("t"), &[acknowledged; 16]).unwrap().effects;
+                    acknowledged += 1;
+                    check(&effects, acknowledged)?;
+                }
+                prop_assert!(streams.is_settled());
             }
-            let effects = streams.resume();
-            check(&effects, acknowledged)?;
-            while acknowledged < n {
-                let effects = streams.acknowledge(&key("t"), &[acknowledged; 16]).unwrap().effects;
-                acknowledged += 1;
-                check(&effects, acknowledged)?;
-            }
-            prop_assert!(streams.is_settled());
         }
-    }
 }

@@ -16,14 +16,16 @@ use std::time::Duration;
 
 use mesos_api::v1::task_status::{Reason, Source};
 use mesos_api::v1::{ContainerId, ContainerInfo, KillPolicy, Task, TaskInfo, TaskState, TaskStatus};
-use mesos_checkpoint::{ExecutorPath, Write};
 use mesos_containerizer::docker::is_for_docker;
 use mesos_containerizer::{Cause, ProgramEnd, TaskConfig, Termination};
 use mesos_executors::kill::{KillReason, SHUTDOWN_SLACK, grace, terminal_state};
 use mesos_executors::{reports_health_details, supports_killing};
 
-use super::{Effect, Executor, ExecutorAddress, ExecutorState, FrameworkState, Record, Workload, task_state};
+use super::{
+    Admission, Effect, Executor, ExecutorAddress, ExecutorState, FrameworkState, Workload, task_state,
+};
 use crate::flags::Flags;
+use crate::task_log::record::{Record, Registered};
 
 /// Returns whether a command task with this container runs without an executor process.
 pub(super) fn needs_no_executor(container: Option<&ContainerInfo>, flags: &Flags) -> bool {
@@ -52,7 +54,6 @@ impl Workload {
 
     /// Starts the task of a container that is ready for it, unless it has been killed.
     pub(crate) fn command_ready(&mut self, container_id: &ContainerId) {
-        let agent_id = self.agent_id();
         let Some(executor) =
             self.executor_mut(container_id).filter(|it| it.state == ExecutorState::Registering)
         else {
@@ -66,12 +67,16 @@ impl Workload {
         let (framework_id, info) = (executor.framework_id.clone(), executor.info.clone());
         if executor.checkpoint {
             let tasks = executor.queued.keys().cloned().collect();
-            // Without the marker, a restarted agent knows that the task has never run, even if the supervisor has died.
-            let path =
-                ExecutorPath { agent: &agent_id, framework: &framework_id, executor: &info.executor_id };
-            let writes = vec![Write::marker(self.settings.layout.http_marker(path, container_id))];
-            let record = Record { writes, container_id: container_id.clone(), tasks, starts: false };
-            self.effects.push(Effect::Record(Box::new(record)));
+            // Without this record, a restarted agent knows that the task has never run, even if the supervisor has died.
+            let container_id = container_id.clone();
+            let records =
+                vec![Record::Registered(Registered { container_id: container_id.clone(), address: None })];
+            self.effects.push(Effect::Admit(Box::new(Admission {
+                records,
+                container_id,
+                tasks,
+                starts: false,
+            })));
         }
         self.send_queued(&framework_id, &info);
     }

@@ -83,7 +83,7 @@ impl Executor {
     pub(super) fn is_built_in(&self) -> bool {
         self.for_command_task
             || self.info.r#type() == executor_info::Type::Default
-            || super::launch::is_batch_worker(&self.info)
+            || is_batch_worker(&self.info)
     }
 
     /// Returns whether the agent itself runs this executor's task, which has been sent. See `commands.rs`.
@@ -242,4 +242,11 @@ pub(super) fn limits<'a>(
         })
     };
     ResourceLimits { cpus: limit("cpus"), mem: limit("mem") }
+}
+
+/// Returns whether the executor is the batch queue's worker.
+pub(crate) fn is_batch_worker(info: &ExecutorInfo) -> bool {
+    info.command
+        .as_ref()
+        .is_some_and(|it| !it.shell() && it.value() == mesos_api::built_in::BATCH_WORKER_COMMAND)
 }

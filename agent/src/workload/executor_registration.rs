@@ -4,7 +4,6 @@ use libprocess::Upid;
 use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState};
-use mesos_checkpoint::{ExecutorPath, Layout, Write};
 use tracing::{info, warn};
 
 use super::framework::dropped;
@@ -12,6 +11,7 @@ use super::{
     Effect, Executor, ExecutorAddress, ExecutorEvent, ExecutorNotification, ExecutorState, FrameworkState,
     Workload,
 };
+use crate::task_log::record::{Record, Registered};
 
 /// The reason an executor API call is rejected. `http/executor.rs` maps it to a status code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,11 +74,7 @@ impl Workload {
                 event,
             })));
         }
-        let agent_id = self.agent_id();
-        let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: executor_id };
-        self.accept(path, address, |layout, container_id| {
-            Write::text(layout.libprocess_pid(path, container_id), from.to_string())
-        });
+        self.accept(framework_id, executor_id, address);
     }
 
     /// Verifies a driver's token if executor authentication is enabled. Apache's drivers do not send tokens,
@@ -249,9 +245,7 @@ impl Workload {
             }
         }
         self.drop_tasks_never_received(framework_id, executor_id, tasks, |_| true);
-        let agent_id = self.agent_id();
-        let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: executor_id };
-        self.accept(path, address, |layout, id| Write::marker(layout.http_marker(path, id)));
+        self.accept(framework_id, executor_id, address);
         Ok(Subscription::Accepted { container_id })
     }
 
@@ -284,28 +278,26 @@ impl Workload {
     }
 
     /// Records the executor's address, confirms the registration and sends the queued tasks.
-    fn accept(
-        &mut self,
-        path: ExecutorPath<'_>,
-        address: ExecutorAddress,
-        noted: impl FnOnce(&Layout, &ContainerId) -> Write,
-    ) {
+    fn accept(&mut self, framework_id: &FrameworkId, executor_id: &ExecutorId, address: ExecutorAddress) {
         let agent = Box::new(self.info.clone());
-        let Some(framework) = self.frameworks.get_mut(path.framework) else { return };
+        let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
         let framework_info = Box::new(framework.info.clone());
-        let Some(executor) = framework.executors.get_mut(path.executor) else { return };
+        let Some(executor) = framework.executors.get_mut(executor_id) else { return };
         let unneeded = executor.queued.is_empty() && !executor.was_sent;
         info!(
-            framework = path.framework.as_str(),
-            executor = path.executor.as_str(),
+            framework = framework_id.as_str(),
+            executor = executor_id.as_str(),
             ?address,
             "executor registered"
         );
+        let of_driver =
+            if let ExecutorAddress::Process(upid) = &address { Some(upid.to_string()) } else { None };
         executor.address = Some(address);
         executor.state = ExecutorState::Running;
         let container_id = executor.container_id.clone();
         if executor.checkpoint {
-            self.effects.push(Effect::Write(noted(&self.settings.layout, &container_id)));
+            let record = Registered { container_id: container_id.clone(), address: of_driver };
+            self.effects.push(Effect::Record(Record::Registered(record)));
         }
         if unneeded {
             // All its tasks were killed before it registered.
@@ -324,7 +316,7 @@ impl Workload {
             self.effects.push(executor.resize(self.settings.flags.cgroups_enable_cfs));
         }
         let info = executor.info.clone();
-        self.send_queued(path.framework, &info);
+        self.send_queued(framework_id, &info);
     }
 
     /// Marks an HTTP executor as disconnected. It may resubscribe.

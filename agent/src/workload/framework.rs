@@ -6,6 +6,7 @@ use mesos_api::v1::framework_info::capability;
 use mesos_api::v1::{ExecutorId, FrameworkId, FrameworkInfo, TaskId, TaskState};
 
 use super::Executor;
+use crate::task_log::record::{FrameworkCheckpoint, Record};
 
 /// A framework's lifecycle state on this agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +36,10 @@ impl Framework {
     /// Whether its executors can survive a restart of the agent.
     pub(crate) fn checkpoint(&self) -> bool {
         self.info.checkpoint.unwrap_or(false)
+    }
+
+    pub(super) fn record(&self) -> Record {
+        Record::Framework(FrameworkCheckpoint { info: self.info.clone(), pid: self.pid.clone() }.into())
     }
 
     /// The executor that has a task.

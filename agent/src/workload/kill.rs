@@ -33,7 +33,11 @@ impl Workload {
             let message = "the agent knows no such task";
             let reason = Some(Reason::ExecutorTerminated);
             let update = self.agent_update(framework_id, task_id, None, state, reason, message);
-            return self.effects.push(Effect::Store { update: Box::new(update), file: None, then: None });
+            return self.effects.push(Effect::Store {
+                update: Box::new(update),
+                checkpoint: None,
+                then: None,
+            });
         };
         let (container_id, state) = (executor.container_id.clone(), executor.state);
         // If the executor is terminating, its queued tasks terminate with it.

@@ -13,16 +13,17 @@ use mesos_api::v1::{
     TaskState, executor_info, resource,
 };
 use mesos_auth::admission::Needs;
-use mesos_checkpoint::{ExecutorPath, Write};
+use mesos_checkpoint::ExecutorPath;
 use mesos_containerizer::ContainerConfig;
 use tracing::{info, warn};
 
-use super::executor::limits;
+use super::executor::{is_batch_worker, limits};
 use super::framework::dropped;
 use super::{
-    Effect, Executor, ExecutorEvent, ExecutorState, Framework, FrameworkState, Record, Timeout, Workload,
+    Admission, Effect, Executor, ExecutorEvent, ExecutorState, Framework, FrameworkState, Timeout, Workload,
     command_task, commands, environment,
 };
+use crate::task_log::record::{ExecutorCheckpoint, NewTask, Record};
 
 /// The arguments of the `mesos` command that start the default executor, which runs task groups.
 pub(crate) const DEFAULT_EXECUTOR_ARGUMENTS: [&str; 2] = ["executor", "default"];
@@ -127,15 +128,13 @@ impl Workload {
         ) {
             return self.refuse(&run, dropped(&run.framework), reason, &message);
         }
-        let mut writes = Vec::new();
-        self.ensure_framework(&run, &mut writes);
-        let launch =
-            self.start_executor(&framework_id, &executor_info, &run.tasks, for_command_task, &mut writes);
+        self.ensure_framework(&run);
+        let launch = self.start_executor(&framework_id, &executor_info, &run.tasks, for_command_task);
         let executors = self.frameworks.get_mut(&framework_id).map(|it| &mut it.executors);
         if let Some(executor) = executors.and_then(|it| it.get_mut(&executor_info.executor_id)) {
             executor.trusts_image_users |= run.trusts_image_users;
         }
-        self.queue(&framework_id, &executor_info, run.tasks, run.is_group, writes, launch.is_some());
+        self.queue(&framework_id, &executor_info, run.tasks, run.is_group, launch.is_some());
         if let Some(mut launch) = launch {
             launch.trusts_image_users = run.trusts_image_users;
             let (container_id, delay) =
@@ -154,7 +153,7 @@ impl Workload {
             let executor_id = executor_id.clone();
             let update =
                 self.agent_update(framework_id, &task.task_id, executor_id, state, Some(reason), message);
-            self.effects.push(Effect::Store { update: Box::new(update), file: None, then: None });
+            self.effects.push(Effect::Store { update: Box::new(update), checkpoint: None, then: None });
         }
         if let (Some(executor_id), Some(true)) = (&executor_id, run.launch_executor) {
             self.executor_not_launched(framework_id, executor_id);
@@ -172,7 +171,7 @@ impl Workload {
         }
     }
 
-    fn ensure_framework(&mut self, run: &Launch, writes: &mut Vec<Write>) {
+    fn ensure_framework(&mut self, run: &Launch) {
         let Some(id) = &run.framework.id else { return };
         if self.frameworks.contains_key(id) {
             return;
@@ -187,20 +186,8 @@ impl Workload {
         };
         let agent_id = self.agent_id();
         let layout = &self.settings.layout;
-        self.unschedule_gc(vec![layout.framework(&agent_id, id), layout.framework_meta(&agent_id, id)]);
-        if framework.checkpoint() {
-            writes.extend(self.framework_checkpoint(&framework));
-        }
+        self.unschedule_gc(vec![layout.framework(&agent_id, id)]);
         self.frameworks.insert(id.clone(), framework);
-    }
-
-    pub(super) fn framework_checkpoint(&self, framework: &Framework) -> [Write; 2] {
-        let meta = self.settings.layout.framework_meta(&self.agent_id(), &framework.id);
-        let pid = framework.pid.as_deref().unwrap_or("@0.0.0.0:0");
-        [
-            Write::message(meta.join("framework.info"), &framework.info),
-            Write::text(meta.join("framework.pid"), pid),
-        ]
     }
 
     /// Adds the executor and returns the container to launch for it. Returns `None` if the executor already
@@ -211,7 +198,6 @@ impl Workload {
         info: &ExecutorInfo,
         first: &[TaskInfo],
         for_command_task: bool,
-        writes: &mut Vec<Write>,
     ) -> Option<ContainerConfig> {
         let agent_id = self.agent_id();
         let framework = self.frameworks.get_mut(framework_id)?;
@@ -255,19 +241,7 @@ impl Workload {
         // Only the container gets the values of the cluster's secrets. The executor's record is checkpointed, and
         // is sent to the next leader.
         let stored = unresolved(info.clone());
-        let directories = vec![layout.executor(path), layout.executor_meta(path)];
-        if checkpoint {
-            let meta = layout.executor_meta(path);
-            let generated = if for_command_task { "1" } else { "0" };
-            writes.extend([
-                Write::message(meta.join("executor.info"), &stored),
-                Write::text(meta.join("executor_generated_for_command_task"), generated),
-                Write::Link {
-                    path: meta.join("runs").join("latest"),
-                    target: container_id.value.clone().into(),
-                },
-            ]);
-        }
+        let directories = vec![layout.executor(path)];
         info!(
             framework = framework_id.as_str(),
             executor = info.executor_id.as_str(),
@@ -347,21 +321,18 @@ impl Workload {
     }
 
     /// Queues tasks for their executor, and sends them immediately if it is running. `starts` is set if the
-    /// executor is being launched for these tasks. `writes` must be on disk before they run.
+    /// executor is being launched for these tasks.
     fn queue(
         &mut self,
         framework_id: &FrameworkId,
         info: &ExecutorInfo,
         tasks: Vec<TaskInfo>,
         is_group: bool,
-        mut writes: Vec<Write>,
         starts: bool,
     ) {
         let agent_id = self.agent_id();
-        for task in &tasks {
-            self.reset_checkpoints(framework_id, info, &task.task_id, &mut writes);
-        }
         let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
+        let of_framework = framework.record();
         let Some(executor) = framework.executors.get_mut(&info.executor_id) else { return };
         if let Some(task) = tasks.iter().find(|task| executor.has(&task.task_id)) {
             warn!(task = task.task_id.as_str(), "dropping a task that its executor already has");
@@ -369,15 +340,26 @@ impl Workload {
         }
         let ids: Vec<_> = tasks.iter().map(|task| task.task_id.clone()).collect();
         if executor.checkpoint {
-            let path =
-                ExecutorPath { agent: &agent_id, framework: framework_id, executor: &info.executor_id };
-            for task in &tasks {
-                let file = self.settings.layout.task_info(path, &executor.container_id, &task.task_id);
-                let staging = staging_task(task.clone(), framework_id, executor.for_command_task);
-                writes.push(Write::message(file, &staging));
-            }
-            let (container_id, tasks) = (executor.container_id.clone(), ids.clone());
-            self.effects.push(Effect::Record(Box::new(Record { writes, container_id, tasks, starts })));
+            let container_id = executor.container_id.clone();
+            let of_executor = starts.then(|| ExecutorCheckpoint {
+                agent_id,
+                container_id: container_id.clone(),
+                info: executor.info.clone(),
+                for_command_task: executor.for_command_task,
+                ..ExecutorCheckpoint::default()
+            });
+            let mut records = vec![of_framework];
+            records.extend(of_executor.map(|it| Record::Executor(it.into())));
+            records.extend(tasks.iter().map(|task| {
+                let task = staging_task(task.clone(), framework_id, executor.for_command_task);
+                Record::Task(NewTask { container_id: container_id.clone(), task }.into())
+            }));
+            self.effects.push(Effect::Admit(Box::new(Admission {
+                records,
+                container_id,
+                tasks: ids.clone(),
+                starts,
+            })));
         }
         executor.privileges.extend(tasks.iter().flat_map(|task| Needs::of_task(task, None).privileges));
         executor.queued.extend(tasks.into_iter().map(|task| (task.task_id.clone(), task)));
@@ -390,31 +372,6 @@ impl Workload {
         // An executor whose stream is closed gets the task when it subscribes again.
         if executor.state == ExecutorState::Running && executor.address.is_some() {
             self.send_queued(framework_id, info);
-        }
-    }
-
-    /// Handles reuse of a task ID on the same executor: clears the old update log and unschedules the task's
-    /// directory from garbage collection.
-    fn reset_checkpoints(
-        &mut self,
-        framework_id: &FrameworkId,
-        info: &ExecutorInfo,
-        task_id: &mesos_api::v1::TaskId,
-        writes: &mut Vec<Write>,
-    ) {
-        let agent_id = self.agent_id();
-        let framework = self.frameworks.get(framework_id);
-        let Some(executor) = framework.and_then(|framework| framework.executors.get(&info.executor_id))
-        else {
-            return;
-        };
-        let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: &info.executor_id };
-        let layout = &self.settings.layout;
-        let meta = layout.task_meta(path, &executor.container_id, task_id);
-        let updates = layout.task_updates(path, &executor.container_id, task_id);
-        if self.to_remove.contains(meta.as_path()) {
-            self.unschedule_gc(vec![meta]);
-            writes.push(Write::marker(updates));
         }
     }
 
@@ -482,13 +439,6 @@ fn inject_allocation_info(run: &mut Launch) {
     for resource in run.tasks.iter_mut().flat_map(|task| &mut task.resources) {
         resource.allocation_info.get_or_insert_with(|| resource::AllocationInfo { role: Some(role.clone()) });
     }
-}
-
-/// Returns whether the executor is the batch queue's worker.
-pub(crate) fn is_batch_worker(info: &ExecutorInfo) -> bool {
-    info.command
-        .as_ref()
-        .is_some_and(|it| !it.shell() && it.value() == mesos_api::built_in::BATCH_WORKER_COMMAND)
 }
 
 /// Returns the command that starts an executor. The default executor and the batch worker are subcommands of `launcher`.

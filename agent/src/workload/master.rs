@@ -6,7 +6,6 @@ use mesos_api::v1::{ExecutorId, FrameworkId, FrameworkInfo, Task, TaskState};
 use tracing::warn;
 
 use super::framework::{dropped, state_or_lost};
-use super::recovery::REBOOTED;
 use super::{Effect, ExecutorEvent, ExecutorState, FrameworkState, Workload, archive, launch};
 
 impl Workload {
@@ -58,10 +57,10 @@ impl Workload {
         let info = framework.map(|framework| &framework.info).or(reconciliation.framework.as_ref());
         let unknown = FrameworkInfo::default();
         let info = info.unwrap_or(&unknown);
-        let (state, reason, message) = match self.rebooted {
+        let (state, reason, message) = match self.lost {
             // TASK_DROPPED would imply that the task never ran.
-            true => (state_or_lost(info, TaskState::TaskGone), Reason::AgentRestarted, REBOOTED),
-            false => (
+            Some(why) => (state_or_lost(info, TaskState::TaskGone), Reason::AgentRestarted, why),
+            None => (
                 dropped(info),
                 Reason::Reconciliation,
                 "the task is not running: the agent never received it, or no longer remembers its end",
@@ -76,7 +75,7 @@ impl Workload {
             let (executor_id, reason) = (status.executor_id.clone(), Some(reason));
             let update =
                 self.agent_update(framework_id, &status.task_id, executor_id, state, reason, message);
-            self.effects.push(Effect::Store { update: Box::new(update), file: None, then: None });
+            self.effects.push(Effect::Store { update: Box::new(update), checkpoint: None, then: None });
         }
     }
 
@@ -97,9 +96,7 @@ impl Workload {
         }
         framework.pid = pid.filter(|pid| !pid.is_empty());
         if framework.checkpoint() {
-            let framework = framework.clone();
-            let writes = self.framework_checkpoint(&framework);
-            self.effects.extend(writes.map(Effect::Write));
+            self.effects.push(Effect::Record(framework.record()));
         }
     }
 

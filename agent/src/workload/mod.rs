@@ -44,21 +44,19 @@ pub(crate) use self::admission::own_user;
 pub use self::admission::unenforced_limit;
 pub(crate) use self::command_task::EXECUTOR_ARGUMENTS;
 pub(crate) use self::environment::java_library;
-pub(crate) use self::executor::{Executor, ExecutorState};
+pub(crate) use self::executor::{Executor, ExecutorState, is_batch_worker};
 pub(crate) use self::executor_registration::{ExecutorCallError, Subscription};
 pub(crate) use self::framework::{Framework, FrameworkState};
-pub(crate) use self::launch::{
-    BATCH_WORKER_ARGUMENTS, DEFAULT_EXECUTOR_ARGUMENTS, RunTask, is_batch_worker, staging_task,
-};
-pub(crate) use self::record::Record;
+pub(crate) use self::launch::{BATCH_WORKER_ARGUMENTS, DEFAULT_EXECUTOR_ARGUMENTS, RunTask, staging_task};
+pub(crate) use self::record::Admission;
 pub(crate) use self::recovery::RecoveredUpdates;
+use self::task_state::COMPLETED_TASKS_MAX;
 pub(crate) use self::updates::describe;
 use crate::flags::Flags;
+use crate::task_log::Record;
 
 /// Maximum number of completed frameworks to keep.
 pub(crate) const COMPLETED_FRAMEWORKS_MAX: usize = 50;
-/// Maximum number of completed tasks to keep per executor.
-const COMPLETED_TASKS_MAX: usize = 200;
 
 /// Where to send an executor's events.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,9 +130,11 @@ pub(crate) enum Timeout {
 pub(crate) enum Effect {
     /// Change a file. Later effects wait for it. If the write fails, they continue, and the write is retried.
     Write(Write),
-    /// Write a task's checkpoints. If one fails, the later effects of this event are skipped, and
+    /// Append a record to the task log, in the same way.
+    Record(Record),
+    /// Append the records without which tasks must not run. If that fails, the later effects of this event are skipped, and
     /// [`Workload::not_recorded`] is called.
-    Record(Box<Record>),
+    Admit(Box<Admission>),
     /// Start a container.
     Launch(Box<ContainerConfig>),
     /// Recover a container launched before the agent restarted. Its termination is reported as usual.
@@ -162,8 +162,8 @@ pub(crate) enum Effect {
     /// Store an update and forward it to the master. If it came from an executor, acknowledge it afterwards.
     Store {
         update: Box<StatusUpdate>,
-        /// The task's update log, for checkpointing frameworks.
-        file: Option<PathBuf>,
+        /// The container of the task's executor, for checkpointing frameworks.
+        checkpoint: Option<ContainerId>,
         then: Option<Box<ExecutorNotification>>,
     },
     /// Acknowledge an update that is not stored, once the updates before it are on disk. It may be a duplicate of one of them.
@@ -238,9 +238,8 @@ pub(crate) struct Workload {
     pub drained_since: Option<f64>,
     /// The agent is shutting down, so it does not wait for acknowledgements.
     terminating: bool,
-    /// Whether the machine has rebooted and the agent has not yet reregistered. Task checkpoints may have
-    /// been lost.
-    pub rebooted: bool,
+    /// Why the task log may lack tasks that have run. Set until the agent has reregistered.
+    pub lost: Option<&'static str>,
 }
 
 impl Workload {
@@ -260,7 +259,7 @@ impl Workload {
             draining: None,
             drained_since: None,
             terminating: false,
-            rebooted: false,
+            lost: None,
         }
     }
 
@@ -294,13 +293,12 @@ impl Workload {
         self.frameworks.get(framework_id)?.executors.get(executor_id)
     }
 
-    /// Returns the sandbox and checkpoint directory of an executor's container or one of its nested
-    /// containers.
-    pub(crate) fn directories(&self, container_id: &ContainerId) -> Option<[PathBuf; 2]> {
+    /// Returns the sandbox of an executor's container or one of its nested containers.
+    pub(crate) fn sandbox(&self, container_id: &ContainerId) -> Option<PathBuf> {
         let (framework, executor) = self.containers.get(container_id.root())?;
         let (agent, layout) = (self.agent_id(), &self.settings.layout);
         let path = ExecutorPath { agent: &agent, framework, executor };
-        Some([layout.sandbox(path, container_id), layout.run_meta(path, container_id)])
+        Some(layout.sandbox(path, container_id))
     }
 
     /// The container that a task runs in.

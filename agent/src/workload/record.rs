@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, TaskId};
-use mesos_checkpoint::{ExecutorPath, Write};
 use mesos_containerizer::Termination;
 
 use super::framework::dropped;
 use super::{Effect, ExecutorEvent, FrameworkState, Workload};
 use crate::status_updates::TaskKey;
+use crate::task_log::Record;
 
-/// The checkpoints that must be on disk before a task may run.
+/// The records that must be on disk before a task may run.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Record {
-    pub writes: Vec<Write>,
+pub(crate) struct Admission {
+    pub records: Vec<Record>,
     /// The container of the task's executor.
     pub container_id: ContainerId,
     pub tasks: Vec<TaskId>,
@@ -88,19 +88,5 @@ impl Workload {
             self.shut_down(&container_id);
         }
         updates
-    }
-
-    /// Rewrites the checkpoints of all launched tasks.
-    pub(crate) fn checkpoint_tasks(&mut self) {
-        let agent_id = self.agent_id();
-        let mut writes = Vec::new();
-        for (framework, executor) in self.executors().filter(|(_, executor)| executor.checkpoint) {
-            let path = ExecutorPath { agent: &agent_id, framework: &framework.id, executor: executor.id() };
-            for (task_id, task) in &executor.launched {
-                let file = self.settings.layout.task_info(path, &executor.container_id, task_id);
-                writes.push(Effect::Write(Write::message(file, task)));
-            }
-        }
-        self.effects.extend(writes);
     }
 }

@@ -4,7 +4,6 @@
 //! resubscribe on their own. The agent does not register with a master until all have done so or the timeout
 //! expires, so that the master learns of all tasks at once.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use libprocess::{Time, Upid};
@@ -19,16 +18,16 @@ use super::framework::{dropped, state_or_lost};
 use super::{
     Effect, Executor, ExecutorAddress, ExecutorState, Framework, FrameworkState, Workload, task_state,
 };
-use crate::recovery::{RecoveredExecutor, RecoveredFramework, RecoveredState, RecoveredTask};
-
-pub(super) const REBOOTED: &str = "the machine of the agent was restarted";
+use crate::recovery::{RecoveredFramework, RecoveredState};
+use crate::task_log::record::ExecutorCheckpoint;
 
 /// The checkpointed status updates of one task.
 #[derive(Debug)]
 pub(crate) struct RecoveredUpdates {
     pub(crate) framework_id: FrameworkId,
     pub(crate) task_id: TaskId,
-    pub(crate) file: PathBuf,
+    /// The container of its executor.
+    pub(crate) container_id: ContainerId,
     /// Unacknowledged updates, oldest first.
     pub(crate) pending: Vec<StatusUpdate>,
     pub(crate) acknowledged: Vec<Vec<u8>>,
@@ -42,11 +41,11 @@ impl Workload {
         if let Some(id) = past.info.and_then(|info| info.id) {
             self.info.id = Some(id);
         }
-        self.rebooted = past.rebooted;
+        self.lost = past.lost;
         self.draining = past.drain;
         self.drained_since = past.drained_since.map(Time::as_secs_f64);
         for framework in past.completed.into_iter().chain(past.frameworks) {
-            self.recover_framework(framework, past.rebooted, &mut updates);
+            self.recover_framework(framework, &mut updates);
         }
         // The caller schedules the garbage collection, because the delay started before the restart.
         self.to_remove.extend(past.over.into_iter().map(|(path, _)| Arc::from(path)));
@@ -55,12 +54,7 @@ impl Workload {
         updates
     }
 
-    fn recover_framework(
-        &mut self,
-        past: RecoveredFramework,
-        rebooted: bool,
-        updates: &mut Vec<RecoveredUpdates>,
-    ) {
+    fn recover_framework(&mut self, past: RecoveredFramework, updates: &mut Vec<RecoveredUpdates>) {
         let Some(id) = past.info.id.clone() else { return };
         let mut framework = Framework {
             id: id.clone(),
@@ -79,16 +73,16 @@ impl Workload {
         }
         self.frameworks.insert(id.clone(), framework);
         for executor in past.executors {
-            self.recover_executor(&id, executor, rebooted, updates);
+            self.recover_executor(&id, executor, updates);
         }
     }
 
     /// Restores a completed executor.
-    fn completed_executor(&self, framework_id: &FrameworkId, past: RecoveredExecutor) -> Executor {
+    fn completed_executor(&self, framework_id: &FrameworkId, past: ExecutorCheckpoint) -> Executor {
         let mut executor = self.restore_executor(framework_id, &past);
         executor.state = ExecutorState::Terminated;
         executor.address = None;
-        for RecoveredTask { mut task, .. } in past.tasks {
+        for mut task in past.completed {
             // Tasks of a framework that was shut down have no terminal update.
             if !task_state::of_task(&task).is_terminal() {
                 task.state = TaskState::TaskKilled as i32;
@@ -99,7 +93,7 @@ impl Workload {
     }
 
     /// Restores an executor without its tasks.
-    fn restore_executor(&self, framework_id: &FrameworkId, past: &RecoveredExecutor) -> Executor {
+    fn restore_executor(&self, framework_id: &FrameworkId, past: &ExecutorCheckpoint) -> Executor {
         let agent_id = self.agent_id();
         let path =
             ExecutorPath { agent: &agent_id, framework: framework_id, executor: &past.info.executor_id };
@@ -132,8 +126,7 @@ impl Workload {
     fn recover_executor(
         &mut self,
         framework_id: &FrameworkId,
-        past: RecoveredExecutor,
-        rebooted: bool,
+        past: ExecutorCheckpoint,
         updates: &mut Vec<RecoveredUpdates>,
     ) {
         let agent_id = self.agent_id();
@@ -142,8 +135,6 @@ impl Workload {
         let (layout, container_id) = (&self.settings.layout, past.container_id.clone());
         let as_it_was = self.restore_executor(framework_id, &past);
         let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
-        // No task was sent to an executor that had not registered.
-        let had_registered = past.address.is_some() || past.http;
         let ended = |state, message: &str| Termination {
             state: Some(state),
             reason: Some(Reason::AgentRestarted),
@@ -152,20 +143,23 @@ impl Workload {
         };
         let gone = state_or_lost(&framework.info, TaskState::TaskGone);
         let user = Executor::user_of(&past.info, &framework.info, self.settings.flags.switch_user);
-        let pending_termination = match (had_registered, rebooted) {
-            (false, false) => {
-                let message = "the agent restarted before the task had reached its executor";
-                Some(ended(dropped(&framework.info), message))
-            }
-            // Power loss may have dropped the checkpoint of its registration.
-            (_, true) => Some(ended(gone, REBOOTED)),
-            (true, false) => None,
+        let is_lost = past.lost.is_some();
+        let pending_termination = match &past.lost {
+            // The record of its registration may be missing.
+            Some(why) => Some(ended(gone, why)),
+            None if past.has_registered => None,
+            // No task was sent to an executor that had not registered.
+            None => Some(ended(
+                dropped(&framework.info),
+                "the agent restarted before the task had reached its executor",
+            )),
         };
         let mut executor = Executor { user: user.clone(), pending_termination, ..as_it_was };
-        if past.for_command_task && past.http {
+        if past.for_command_task && past.has_registered && past.address.is_none() {
             executor.address = Some(ExecutorAddress::Container(container_id.clone()));
         }
-        for past in past.tasks {
+        executor.completed = past.completed.into();
+        for past in past.tasks.into_values() {
             let (task_id, mut task) = (past.task.task_id.clone(), past.task);
             // The master compares this with what it has acknowledged.
             if let Some(sent) = past.pending.first() {
@@ -173,21 +167,17 @@ impl Workload {
                 task.status_update_uuid = sent.uuid.clone();
             }
             let has_ended = task_state::of_task(&task).is_terminal();
-            if has_ended && past.pending.is_empty() {
-                executor.remember(task);
-                continue;
-            }
             let tasks = if has_ended { &mut executor.terminated } else { &mut executor.launched };
             tasks.insert(task_id.clone(), task);
             updates.push(RecoveredUpdates {
                 framework_id: framework_id.clone(),
                 task_id,
-                file: past.file,
+                container_id: container_id.clone(),
                 pending: past.pending,
                 acknowledged: past.acknowledged,
             });
         }
-        let reconnect = executor.address.clone().filter(|_| !rebooted);
+        let reconnect = executor.address.clone();
         let container = |id: &ContainerId, info: Option<ContainerInfo>| ContainerConfig {
             id: id.clone(),
             container: info,
@@ -208,12 +198,12 @@ impl Workload {
         };
         framework.executors.insert(executor.info.executor_id.clone(), executor);
         self.containers.insert(container_id.clone(), (framework_id.clone(), executor_id));
-        if rebooted {
+        if is_lost {
             return self.terminated(&container_id, Termination::default());
         }
         let containers = std::iter::once(container).chain(nested);
         self.effects.extend(containers.map(|container| Effect::Recover(Box::new(container))));
-        if !had_registered {
+        if !past.has_registered {
             self.destroy_recovering(&container_id);
         } else if let Some(ExecutorAddress::Process(to)) = reconnect {
             self.effects.push(Effect::Reconnect { to });

@@ -2,6 +2,12 @@
 
 use mesos_api::v1::{Task, TaskState, TaskStatus};
 
+/// Maximum number of completed tasks to keep per executor.
+pub(crate) const COMPLETED_TASKS_MAX: usize = 200;
+/// Acknowledged UUIDs kept per task for deduplication. An executor resends only updates that the agent has
+/// not acknowledged, so older duplicates do not occur.
+pub(crate) const ACKNOWLEDGED_UUIDS_MAX: usize = 1_000;
+
 /// Returns a status's state. Unrecognized values map to `TASK_UNKNOWN`.
 pub(crate) fn of(status: &TaskStatus) -> TaskState {
     TaskState::try_from(status.state).unwrap_or(TaskState::TaskUnknown)

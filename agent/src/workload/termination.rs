@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, FrameworkId, NetworkInfo, TaskResourceLimitation, TaskState};
-use mesos_checkpoint::{ExecutorPath, Write};
+use mesos_checkpoint::ExecutorPath;
 use mesos_containerizer::Termination;
 use tracing::info;
 
 use super::framework::{dropped, state_or_lost};
 use super::{COMPLETED_FRAMEWORKS_MAX, Effect, ExecutorState, FrameworkState, Workload, history, launch};
+use crate::task_log::record::{Completed, Record};
 
 impl Workload {
     /// Records the PID and networks of a launched container.
@@ -125,11 +126,11 @@ impl Workload {
         self.containers.remove(container_id);
         let layout = &self.settings.layout;
         let path = ExecutorPath { agent: &agent_id, framework: &framework_id, executor: &executor_id };
-        let mut paths = vec![sandbox, layout.executor(path)];
+        let paths = vec![sandbox, layout.executor(path)];
         if checkpoint {
-            self.effects.push(Effect::Write(Write::marker(layout.sentinel(path, container_id))));
+            let record = Completed { container_id: container_id.clone(), time: self.now };
+            self.effects.push(Effect::Record(Record::Completed(record)));
             self.effects.push(Effect::AcknowledgeExit { container_id: container_id.clone() });
-            paths.extend([layout.run_meta(path, container_id), layout.executor_meta(path)]);
         }
         self.schedule_removal(paths);
         self.remove_framework_if_idle(&framework_id);
@@ -142,10 +143,7 @@ impl Workload {
         }
         let Some(framework) = self.frameworks.remove(framework_id) else { return };
         let (agent_id, layout) = (self.agent_id(), &self.settings.layout);
-        let mut paths = vec![layout.framework(&agent_id, framework_id)];
-        if framework.checkpoint() {
-            paths.push(layout.framework_meta(&agent_id, framework_id));
-        }
+        let paths = vec![layout.framework(&agent_id, framework_id)];
         // If the framework was completed here before, merge both entries.
         let mut framework = framework;
         if let Some(at) = self.completed.iter().position(|known| known.id == *framework_id)
@@ -165,7 +163,7 @@ impl Workload {
         self.finish_drain();
     }
 
-    pub(super) fn schedule_removal(&mut self, paths: Vec<PathBuf>) {
+    fn schedule_removal(&mut self, paths: Vec<PathBuf>) {
         let paths: Vec<Arc<Path>> = paths.into_iter().map(Arc::from).collect();
         self.to_remove.extend(paths.iter().cloned());
         self.effects.push(Effect::ScheduleGc { paths });

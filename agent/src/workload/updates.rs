@@ -7,7 +7,6 @@ use mesos_api::v1::{
     ContainerId, ContainerStatus, ExecutorId, FrameworkId, NetworkInfo, TaskId, TaskState, TaskStatus,
     network_info,
 };
-use mesos_checkpoint::ExecutorPath;
 use tracing::debug;
 
 use super::{
@@ -162,10 +161,9 @@ impl Workload {
     /// Applies an update to its task, and records the effects that store it and send it to the master. `from` is the
     /// executor that sent it, if any.
     pub(super) fn store(&mut self, mut update: StatusUpdate, from: Option<ExecutorAddress>) {
-        let agent_id = self.agent_id();
         let (framework_id, task_id) = (update.framework_id.clone(), update.status.task_id.clone());
         let uuid = update.uuid.clone().unwrap_or_default();
-        let (layout, ip) = (&self.settings.layout, &self.settings.ip);
+        let ip = &self.settings.ip;
         let confirm = |executor_id: Option<ExecutorId>, address: Option<ExecutorAddress>| {
             let event = ExecutorEvent::Acknowledged { task_id: task_id.clone(), uuid: uuid.clone() };
             let executor_id = executor_id.unwrap_or_default();
@@ -185,7 +183,7 @@ impl Workload {
         let Some(executor) = by_task else {
             // The task is unknown or already completed. The framework gets the update anyway.
             let then = confirm(update.executor_id.clone(), from);
-            return self.effects.push(Effect::Store { update: Box::new(update), file: None, then });
+            return self.effects.push(Effect::Store { update: Box::new(update), checkpoint: None, then });
         };
         let executor_id = executor.id().clone();
         let of_command_executor = executor.for_command_task;
@@ -210,8 +208,7 @@ impl Workload {
             self.effects.extend(then.map(Effect::AcknowledgeIgnored));
             return;
         }
-        let path = ExecutorPath { agent: &agent_id, framework: &framework_id, executor: &executor_id };
-        let file = executor.checkpoint.then(|| layout.task_updates(path, &executor.container_id, &task_id));
+        let checkpoint = executor.checkpoint.then(|| executor.container_id.clone());
         update.latest_state = executor.task_state(&task_id).map(|state| state as i32);
         let ended = (state.is_terminal() && !self.settings.flags.own_isolators.is_empty()).then(|| {
             Effect::TaskEnded {
@@ -219,7 +216,7 @@ impl Workload {
                 status: Box::new(update.status.clone()),
             }
         });
-        self.effects.push(Effect::Store { update: Box::new(update), file, then });
+        self.effects.push(Effect::Store { update: Box::new(update), checkpoint, then });
         self.effects.extend(ended);
         // A command executor exits with its task, so it needs no resize.
         if state.is_terminal() && !of_command_executor && executor.state != ExecutorState::Terminated {
@@ -252,7 +249,6 @@ impl Workload {
 
     /// Completes a task whose terminal update the framework has acknowledged.
     pub(crate) fn terminal_update_acknowledged(&mut self, framework_id: &FrameworkId, task_id: &TaskId) {
-        let agent_id = self.agent_id();
         let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
         let Some(executor) =
             framework.find_executor_mut(task_id.as_str(), |it| it.terminated.contains_key(task_id))
@@ -262,12 +258,6 @@ impl Workload {
         executor.complete(task_id);
         let bytes = executor.completed.back().map_or(0, super::history::task_bytes);
         let container_id = executor.container_id.clone();
-        if executor.checkpoint {
-            let executor_id = executor.id().clone();
-            let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: &executor_id };
-            let meta = self.settings.layout.task_meta(path, &container_id, task_id);
-            self.schedule_removal(vec![meta]);
-        }
         self.history_grew(bytes);
         self.remove_executor_if_done(&container_id);
     }

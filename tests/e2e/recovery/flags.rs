@@ -1,12 +1,13 @@
 //! Recovery flags and corrupt checkpoints.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use libprocess::{Context, Node, Process};
 use mesos_api::internal::ReconnectExecutorMessage;
 use mesos_api::v1::task_status::Reason;
+use mesos_checkpoint::{FileSystem, Log};
 use mesos_testkit::framework::{Framework, task};
 use mesos_testkit::{SOON, eventually, post, processes_in, processes_with, unique_sleep};
 use serde_json::{Value, json};
@@ -35,14 +36,8 @@ impl Restarting {
         (framework, mesos_agent::Stat::of(executors[0]).expect("it runs").group)
     }
 
-    /// Returns the path of a checkpoint of the container of `t`.
-    fn checkpoint(&self, name: &str) -> PathBuf {
-        self.checkpoint_of("t", name)
-    }
-
-    fn checkpoint_of(&self, executor: &str, name: &str) -> PathBuf {
-        let work = self.cluster.dir.path().join("agent");
-        work.join("meta").join(self.sandbox(executor).strip_prefix(&work).expect("inside")).join(name)
+    fn task_log(&self) -> PathBuf {
+        self.cluster.dir.path().join("agent/meta/tasks.log")
     }
 }
 
@@ -77,14 +72,41 @@ fn a_damaged_checkpoint_is_named_and_stops_only_a_strict_agent() {
     framework.until("t", "TASK_KILLED");
 }
 
+/// Removes the log, empties it, or cuts off its end.
+fn damage(log: &Path, kept: Option<f64>) {
+    let bytes = fs::read(log).expect("it exists");
+    match kept {
+        Some(part) => fs::write(log, &bytes[..(bytes.len() as f64 * part) as usize]).expect("written"),
+        None => fs::remove_file(log).expect("removed"),
+    }
+}
+
+#[test]
+fn a_damaged_task_log_stops_the_agent_and_is_never_read_as_not_started() {
+    for kept in [None, Some(0.0), Some(0.5)] {
+        let (mut it, sleep) = (Restarting::start(), unique_sleep());
+        let framework = it.killed_under(&sleep);
+        damage(&it.task_log(), kept);
+        let refused = it.agent_command().output().expect("it runs");
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert!(!refused.status.success() && said.contains("tasks.log` is damaged"), "{said}");
+        assert!(!processes_with(&sleep).is_empty(), "a refusal changes nothing");
+        it.start_agent_with(&["--strict=false"]);
+        assert!(framework.until("t", "TASK_GONE").message().contains("task log was damaged"));
+        assert_eq!(processes_with(&sleep), [0; 0]);
+        it.stop_agent("-KILL");
+        it.start_agent();
+        it.until_registered();
+    }
+}
+
 #[test]
 fn after_a_reboot_a_task_with_torn_checkpoints_is_gone() {
-    for torn in ["tasks/t/task.updates", "tasks/t/task.info"] {
+    for kept in [Some(0.0), Some(0.5)] {
         let mut it = Restarting::start();
         let (before, _) = it.agents();
         let framework = it.killed_under(&unique_sleep());
-        fs::write(it.checkpoint(torn), [0xff; 8]).expect("written");
-        fs::remove_file(it.checkpoint("pids/http.marker")).expect("removed");
+        damage(&it.task_log(), kept);
         fs::write(it.cluster.dir.path().join("agent/meta/boot_id"), "earlier").expect("written");
         it.start_agent();
         assert_eq!(framework.until("t", "TASK_GONE").reason(), Reason::AgentRestarted);
@@ -93,7 +115,7 @@ fn after_a_reboot_a_task_with_torn_checkpoints_is_gone() {
 }
 
 #[test]
-fn a_container_keeps_the_directories_of_an_earlier_one_with_its_id() {
+fn a_container_keeps_the_sandbox_of_an_earlier_one_with_its_id() {
     let mut it = Restarting::start();
     let (port, id, command) = (it.agent_port, json!({ "value": "again" }), unique_sleep());
     let call = |call: Value| {
@@ -113,9 +135,7 @@ fn a_container_keeps_the_directories_of_an_earlier_one_with_its_id() {
     fs::write(it.cluster.dir.path().join("agent/meta/boot_id"), "earlier").expect("written");
     it.start_agent();
     it.until_registered();
-    eventually(SOON, "its directories are to be removed", || {
-        it.metric("gc/path_removals_pending") == Some(2.0)
-    });
+    eventually(SOON, "its sandbox is to be removed", || it.metric("gc/path_removals_pending") == Some(1.0));
     call(launch);
     assert_eq!(it.metric("gc/path_removals_pending"), Some(0.0));
     call(json!({ "type": "KILL_CONTAINER", "kill_container": { "container_id": id } }));
@@ -155,8 +175,14 @@ fn reconnect_is_retried_until_the_timeout() {
     // The real executor would reconnect by itself.
     signal(executor, "-STOP");
     let silent = node.spawn("silent", UnresponsiveExecutor(0)).expect("a process");
-    fs::write(it.checkpoint_of("executor of t", "pids/libprocess.pid"), silent.upid().to_string())
-        .expect("written");
+    // The record of a registration: field 4, with the container's ID and the address.
+    let field = |number: u8, bytes: &[u8]| [&[number << 3 | 2, bytes.len() as u8], bytes].concat();
+    let sandbox = it.sandbox("executor of t").canonicalize().expect("it exists");
+    let id = field(1, sandbox.file_name().expect("an ID").as_encoded_bytes());
+    let record = field(4, &[field(1, &id), field(2, silent.upid().to_string().as_bytes())].concat());
+    let disk = FileSystem { directory: "/".into() };
+    let (mut log, _) = Log::open(&disk, it.task_log(), |_| true).expect("readable");
+    log.append(&disk, &[record]).expect("written");
     it.start_agent_with(&[
         "--executor_reregistration_retry_interval=20ms",
         "--executor_reregistration_timeout=1secs",

@@ -247,8 +247,6 @@ fn a_container_without_an_executor_outlives_the_agent() {
     assert_eq!(ended["wait_container"]["exit_status"], 9, "{ended}");
     assert_eq!(call(show).1["get_containers"], json!({}));
     // The restarted agent removes the sandbox, although no checkpoint refers to it any more.
-    let checkpoints = machine.cluster.dir.path().join("agent/meta/containers/alone");
-    eventually(SOON, "its checkpoints are removed", || !checkpoints.exists());
     machine.stop_agent("-KILL");
     assert!(sandbox.exists());
     machine.start_agent_with(&["--gc_delay=10ms"]);

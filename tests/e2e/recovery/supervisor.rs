@@ -61,7 +61,7 @@ fn a_container_that_the_next_agent_does_not_know_is_killed_before_it_registers()
     framework.launch("t", &format!("env -i setsid {sleep} & exec env -i {sleep}"));
     eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
     it.stop_agent("-KILL");
-    fs::remove_dir_all(it.cluster.dir.path().join("agent/meta/slaves/latest/frameworks")).expect("removed");
+    fs::remove_file(it.cluster.dir.path().join("agent/meta/slaves/latest")).expect("removed");
     it.start_agent();
     it.until_registered();
     assert_eq!(processes_with(&sleep), [0; 0]);

@@ -13,7 +13,7 @@ use mesos_api::resources::{Entry, Range, Resources};
 use mesos_api::secrets::HideSecrets;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
 use mesos_auth::admission::{Needs, Nesting};
-use mesos_checkpoint::{CONTAINER_INFO, Write, journal};
+use mesos_checkpoint::journal;
 use mesos_containerizer::docker::is_for_docker;
 use mesos_containerizer::host::environment::{DEFAULT_PATH, variables};
 use mesos_containerizer::host::output_tail::OutputTail;
@@ -24,6 +24,7 @@ pub(crate) use self::session::{AttachTarget, Console, SessionLaunch, SessionTarg
 use super::Agent;
 use super::ownership::named_user;
 use crate::actor::session::Session;
+use crate::task_log::record::{ContainerCheckpoint, Record};
 use crate::workload::ExecutorState;
 
 /// Maximum number of terminated containers to remember per root container. An executor need not remove them.
@@ -111,11 +112,14 @@ impl Agent {
                 let (promise, launched) = Promise::new();
                 let user = config.user.clone();
                 if config.id.parent.is_none() {
-                    self.checkpoint_standalone(&config);
+                    // An earlier container may have had this ID.
+                    self.unschedule_gc(vec![config.sandbox.clone()]);
                 }
-                if let Some([_, meta]) = self.directories(&config.id).filter(|_| config.is_checkpointed) {
-                    let asked = config.container.clone().map(HideSecrets::without_secrets);
-                    self.write(Write::messages(meta.join(CONTAINER_INFO), asked.as_slice()));
+                if config.is_checkpointed {
+                    let info = config.container.clone().map(HideSecrets::without_secrets);
+                    self.record(Record::Container(
+                        ContainerCheckpoint { id: config.id.clone(), info, user: user.clone() }.into(),
+                    ));
                 }
                 let inner = NestedContainer { launched: Some(promise), user, ..NestedContainer::default() };
                 self.nested.0.insert(config.id.clone(), inner);
@@ -167,7 +171,7 @@ impl Agent {
                 return bad("A container without an executor cannot have the type DOCKER".to_owned());
             }
         }
-        let [sandbox, _] = self.directories(&id).ok_or_else(|| unknown(&id))?;
+        let sandbox = self.sandbox(&id).ok_or_else(|| unknown(&id))?;
         let command = launch.command.unwrap_or_default();
         let mut environment: BTreeMap<String, String> = BTreeMap::new();
         for name in ["MESOS_SANDBOX", "MESOS_DIRECTORY"] {
@@ -269,11 +273,11 @@ impl Agent {
         of_task().or(own).or_else(|| self.effective_user(parent))
     }
 
-    /// Returns the container's sandbox and checkpoint directory, which may not exist yet.
-    fn directories(&self, id: &ContainerId) -> Option<[PathBuf; 2]> {
+    /// Returns the container's sandbox, which may not exist yet.
+    fn sandbox(&self, id: &ContainerId) -> Option<PathBuf> {
         let is_alone = id.parent.is_none() || self.nested.0.contains_key(id.root());
         let alone = || is_alone.then(|| self.workload.settings.layout.standalone(id));
-        self.workload.directories(id).or_else(alone)
+        self.workload.sandbox(id).or_else(alone)
     }
 
     /// Recovers a container that was launched before the agent restarted.
@@ -303,7 +307,9 @@ impl Agent {
                 if let Some(launched) = inner.launched.take() {
                     launched.set(Err((StatusCode::BAD_REQUEST, termination.message.clone())));
                     self.nested.0.remove(&report.container_id);
-                    self.acknowledge_exit(&report.container_id);
+                    if report.container_id.parent.is_some() {
+                        self.remove_checkpoint(&report.container_id, ctx);
+                    }
                     return self.standalone_terminated(&report.container_id, ctx);
                 }
                 for waiting in inner.waiting.drain(..) {
@@ -311,7 +317,7 @@ impl Agent {
                 }
                 (inner.ended, inner.ended_at) = (Some(termination), Some(ctx.now()));
                 if let Some(evicted) = self.nested.evict_terminated(report.container_id.root()) {
-                    self.acknowledge_exit(&evicted);
+                    self.remove_checkpoint(&evicted, ctx);
                 }
                 self.collect_nested(&report.container_id);
                 self.standalone_terminated(&report.container_id, ctx);
@@ -319,16 +325,19 @@ impl Agent {
         }
     }
 
-    fn acknowledge_exit(&self, id: &ContainerId) {
+    /// No later agent needs to know the container or its exit status.
+    fn remove_checkpoint(&mut self, id: &ContainerId, ctx: &mut Context<Self>) {
         self.containerizer().inspect(|containerizer| containerizer.acknowledge(id));
+        self.record(Record::ContainerRemoved(id.clone()));
+        journal::run(self, ctx);
     }
 
-    /// Schedules a terminated nested container's sandbox for garbage collection. Its checkpoints are kept, so that a
+    /// Schedules a terminated nested container's sandbox for garbage collection. Its checkpoint is kept, so that a
     /// restarted agent still reports its exit status.
     fn collect_nested(&self, id: &ContainerId) {
         if self.flags.gc_non_executor_container_sandboxes
             && id.parent.is_some()
-            && let (Some([sandbox, _]), Some(helpers)) = (self.directories(id), &self.helpers)
+            && let (Some(sandbox), Some(helpers)) = (self.sandbox(id), &self.helpers)
         {
             helpers.collector.call(move |collector, ctx| collector.schedule(vec![sandbox], ctx));
         }
@@ -358,13 +367,13 @@ impl Agent {
         Ok(())
     }
 
-    /// Removes a terminated nested container along with its sandbox and checkpoints.
-    pub(crate) fn remove_nested(&mut self, id: &ContainerId) -> Result<(), Refused> {
+    /// Removes a terminated nested container along with its sandbox and checkpoint.
+    pub(crate) fn remove_nested(&mut self, id: &ContainerId, ctx: &mut Context<Self>) -> Result<(), Refused> {
         if id.parent.is_none() {
             let why = "Only nested containers can be removed; the agent removes this container automatically";
             return Err((StatusCode::BAD_REQUEST, why.to_owned()));
         }
-        let Some(paths) = self.directories(id) else {
+        let Some(sandbox) = self.sandbox(id) else {
             return Err((StatusCode::INTERNAL_SERVER_ERROR, unknown(id).1));
         };
         let has_ended = self.nested.0.get(id).is_none_or(|inner| inner.ended.is_some());
@@ -377,8 +386,8 @@ impl Agent {
         if self.nested.0.remove(id).is_some()
             && let Some(helpers) = &self.helpers
         {
-            helpers.containerizer.acknowledge(id);
-            helpers.collector.call(move |collector, ctx| collector.remove_now(paths.into(), ctx));
+            helpers.collector.call(move |collector, ctx| collector.remove_now(vec![sandbox], ctx));
+            self.remove_checkpoint(id, ctx);
         }
         Ok(())
     }

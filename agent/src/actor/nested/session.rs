@@ -95,8 +95,7 @@ impl Agent {
         {
             return Future::ready(Err(forbidden(&outer)));
         }
-        let (Some(containerizer), Some([sandbox, _])) = (self.containerizer(), self.directories(&outer))
-        else {
+        let (Some(containerizer), Some(sandbox)) = (self.containerizer(), self.sandbox(&outer)) else {
             return Future::ready(Err(unknown(&outer)));
         };
         let id = outer.child(launch.name);

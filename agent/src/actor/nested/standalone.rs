@@ -6,12 +6,11 @@ use libprocess::Context;
 use libprocess::http::StatusCode;
 use mesos_api::resources::Resources;
 use mesos_api::v1::{ContainerId, Resource};
-use mesos_checkpoint::Write;
 use mesos_containerizer::ContainerConfig;
 
 use super::Refused;
 use crate::actor::Agent;
-use crate::recovery::RecoveredContainer;
+use crate::task_log::record::ContainerCheckpoint;
 
 /// How long the exit status of a standalone container stays available.
 const EXIT_STATUS_RETENTION: Duration = Duration::from_secs(60);
@@ -29,26 +28,15 @@ pub(super) fn check(resources: &[Resource]) -> Result<(), Refused> {
 }
 
 impl Agent {
-    /// Checkpoints a standalone container so that a restarted agent finds it.
-    pub(super) fn checkpoint_standalone(&mut self, config: &ContainerConfig) {
-        // An earlier container may have had this id.
-        self.unschedule_gc(self.workload.settings.layout.standalone(&config.id).into());
-        let user = config.user.clone().unwrap_or_default();
-        self.write(Write::text(self.workload.settings.layout.user_of_standalone(&config.id), user));
-    }
-
     pub(super) fn standalone_terminated(&mut self, id: &ContainerId, ctx: &mut Context<Self>) {
         if id.parent.is_some() {
             return;
         }
-        let [sandbox, meta] = self.workload.settings.layout.standalone(id);
+        let sandbox = self.workload.settings.layout.standalone(id);
         if let Some(helpers) = &self.helpers {
-            helpers.containerizer.acknowledge(id);
-            helpers.collector.call(move |collector, ctx| {
-                collector.schedule(vec![sandbox], ctx);
-                collector.remove_now(vec![meta], ctx);
-            });
+            helpers.collector.call(move |collector, ctx| collector.schedule(vec![sandbox], ctx));
         }
+        self.remove_checkpoint(id, ctx);
         let id = id.clone();
         ctx.delay(EXIT_STATUS_RETENTION, move |agent, _| agent.forget_nested(&id));
     }
@@ -56,11 +44,11 @@ impl Agent {
     /// Recovers the standalone containers launched before the agent restarted.
     pub(in crate::actor) fn recover_standalone(
         &mut self,
-        recovered: Vec<(RecoveredContainer, Option<String>)>,
+        recovered: Vec<ContainerCheckpoint>,
         ctx: &mut Context<Self>,
     ) {
-        for (RecoveredContainer { id, info }, user) in recovered {
-            let [sandbox, _] = self.workload.settings.layout.standalone(&id);
+        for ContainerCheckpoint { id, info, user } in recovered {
+            let sandbox = self.workload.settings.layout.standalone(&id);
             let config = ContainerConfig {
                 id,
                 container: info,

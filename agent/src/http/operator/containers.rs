@@ -95,11 +95,11 @@ pub(super) fn operate(agent: &mut Agent, call: Call, ctx: &mut Context<Agent>) -
         },
         call::Type::RemoveContainer => match call.remove_container {
             None => missing(),
-            Some(it) => done(agent.remove_nested(&it.container_id)),
+            Some(it) => done(agent.remove_nested(&it.container_id, ctx)),
         },
         call::Type::RemoveNestedContainer => match call.remove_nested_container {
             None => missing(),
-            Some(it) => done(agent.remove_nested(&it.container_id)),
+            Some(it) => done(agent.remove_nested(&it.container_id, ctx)),
         },
         call::Type::PruneImages => {
             let excluded = call.prune_images.unwrap_or_default().excluded_images;

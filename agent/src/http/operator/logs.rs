@@ -21,7 +21,7 @@ pub(super) fn read(
     let (stdout, stderr) = match (asked.source(), &asked.container_id) {
         (Source::Agent, None) => (LOG.to_owned(), None),
         (Source::Container, Some(id)) if id.validate().is_ok() => {
-            let Some([sandbox, _]) = agent.workload.directories(id) else {
+            let Some(sandbox) = agent.workload.sandbox(id) else {
                 return Future::ready(Err((
                     StatusCode::NOT_FOUND,
                     format!("Container '{id}' cannot be found"),

@@ -181,28 +181,6 @@ fn tasks_of_one_executor_share_it_and_fail_with_it() {
 }
 
 #[test]
-fn a_task_with_a_reused_id_does_not_get_the_updates_of_the_earlier_one() {
-    let mut scenario = Scenario::new();
-    scenario.checkpoint = true;
-    scenario.run(executor_task("t", "e"), None);
-    scenario.register("e");
-    scenario.update("t", 1, TaskState::TaskFinished);
-    scenario.acknowledge_end("t");
-    scenario.log.clear();
-    scenario.run(executor_task("t", "e"), None);
-    let tasks = "/w/meta/slaves/S0/frameworks/F/executors/e/runs/c1/tasks";
-    let expected = format!(
-        "run t\n    keep 1 directories\n    write {tasks}/t/task.updates\n    write {tasks}/t/task.info\n    resize c1\n    tell e launch t\n"
-    );
-    assert_eq!(scenario.log.replace("00000000-0000-0000-0000-00000000000", "c"), expected);
-    // A task with a new id has no old checkpoints.
-    scenario.log.clear();
-    scenario.run(executor_task("u", "e"), None);
-    assert!(!scenario.log.contains("keep"), "{}", scenario.log);
-    assert!(!scenario.log.contains("task.updates"), "{}", scenario.log);
-}
-
-#[test]
 fn terminal_updates_from_the_agent_have_a_container_status() {
     let mut scenario = Scenario::new();
     scenario.run(executor_task("ran", "e"), None);

@@ -22,9 +22,8 @@ use mesos_containerizer::{Cause, ContainerConfig, ProgramEnd, Termination};
 use uuid::Uuid;
 
 use super::*;
-use crate::recovery::{
-    RecoveredContainer, RecoveredExecutor, RecoveredFramework, RecoveredState, RecoveredTask,
-};
+use crate::recovery::{RecoveredFramework, RecoveredState};
+use crate::task_log::record::{ContainerCheckpoint, ExecutorCheckpoint, TaskCheckpoint};
 
 struct Scenario {
     workload: Workload,
@@ -163,19 +162,29 @@ fn written(write: &Write) -> String {
     match write {
         Write::Durable(write) => format!("{} and sync", written(write)),
         Write::Replace { path, .. } => format!("write {}", path.display()),
-        Write::Append { path, .. } => format!("append {}", path.display()),
-        Write::Directory { path } => format!("make {}", path.display()),
-        Write::Empty { disk, into } => format!("empty {} into {}", disk.root.display(), into.display()),
-        Write::Rename { path, to } => format!("rename {} to {}", path.display(), to.display()),
         Write::Remove { path } => format!("remove {}", path.display()),
-        Write::Link { path, target } => format!("link {} -> {}", path.display(), target.display()),
+        other => format!("{other:?}"),
+    }
+}
+
+fn recorded(record: &Record) -> String {
+    match record {
+        Record::Framework(it) => format!("framework {}", it.info.name),
+        Record::Executor(it) => format!("executor {} in {}", it.info.executor_id, it.container_id),
+        Record::Task(it) => format!("task {}", it.task.task_id),
+        Record::Registered(it) => format!("registration of {}", it.container_id),
+        Record::Completed(it) => format!("completion of {}", it.container_id),
+        other => format!("{other:?}"),
     }
 }
 
 fn shown(effect: &Effect) -> String {
     match effect {
         Effect::Write(write) => written(write),
-        Effect::Record(record) => record.writes.iter().map(written).collect::<Vec<_>>().join("\n    "),
+        Effect::Record(record) => format!("record {}", recorded(record)),
+        Effect::Admit(it) => {
+            format!("admit {}", it.records.iter().map(recorded).collect::<Vec<_>>().join(", "))
+        }
         Effect::Launch(config) => format!("launch {} {}", config.id, config.environment["MESOS_EXECUTOR_ID"]),
         Effect::Recover(config) => format!("recover {}", config.id),
         Effect::Reconnect { to } => format!("reconnect {to}"),
@@ -187,7 +196,7 @@ fn shown(effect: &Effect) -> String {
         Effect::ExecutorNotification(tell) | Effect::AcknowledgeIgnored(tell) => {
             format!("tell {} {}", tell.executor_id, shown_event(&tell.event))
         }
-        Effect::Store { update, file, then } => {
+        Effect::Store { update, checkpoint, then } => {
             let status = &update.status;
             let reason = status.reason.and_then(|reason| Reason::try_from(reason).ok());
             let reason = reason.map(|reason| format!(" {}", reason.as_str_name())).unwrap_or_default();
@@ -198,7 +207,7 @@ fn shown(effect: &Effect) -> String {
                 task_state::of(status).as_str_name(),
                 status.message.as_ref().map(|message| format!(" \"{message}\"")).unwrap_or_default(),
                 if latest.is_some_and(|latest| latest != task_state::of(status)) { " (late)" } else { "" },
-                match (file, then) {
+                match (checkpoint, then) {
                     (Some(_), Some(_)) => ", to file, then confirm",
                     (Some(_), None) => ", to file",
                     (None, Some(_)) => ", then confirm",
@@ -258,14 +267,15 @@ fn a_recovered_executor_keeps_its_user_and_so_do_the_containers_inside_it() {
         flags.switch_user = true;
         scenario.workload.settings.flags = Arc::new(flags);
         let command = CommandInfo { user: of_command.map(str::to_owned), ..Default::default() };
-        let executor = RecoveredExecutor {
+        let executor = ExecutorCheckpoint {
             info: ExecutorInfo { executor_id: "e".into(), command: Some(command), ..Default::default() },
-            for_command_task: false,
             container_id: "c".into(),
-            address: None,
-            http: true,
-            nested: vec![RecoveredContainer { id: ContainerId::from("c").child("inner"), info: None }],
-            tasks: vec![],
+            has_registered: true,
+            nested: vec![ContainerCheckpoint {
+                id: ContainerId::from("c").child("inner"),
+                ..Default::default()
+            }],
+            ..Default::default()
         };
         let framework = RecoveredFramework {
             info: scenario.framework(),

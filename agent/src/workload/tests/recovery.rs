@@ -5,20 +5,18 @@ use super::*;
 /// A restarted agent whose executor `e` has task `t` and has not reregistered yet.
 fn restarted() -> Scenario {
     let mut scenario = Scenario { checkpoint: true, ..Scenario::new() };
-    let task = RecoveredTask {
+    let task = TaskCheckpoint {
         task: launch::staging_task(executor_task("t", "e"), &fw(), false),
-        file: "/w/task.updates".into(),
         pending: vec![],
         acknowledged: vec![],
     };
-    let executor = RecoveredExecutor {
+    let executor = ExecutorCheckpoint {
         info: ExecutorInfo { executor_id: "e".into(), ..Default::default() },
-        for_command_task: false,
         container_id: "c".into(),
         address: Some(pid().to_string()),
-        http: false,
-        nested: vec![],
-        tasks: vec![task],
+        has_registered: true,
+        tasks: [("t".to_owned(), task)].into(),
+        ..Default::default()
     };
     let framework = RecoveredFramework {
         info: scenario.framework(),

@@ -150,14 +150,6 @@ impl Health {
     }
 }
 
-/// The `PATH` and `MOUNT` disks that have volumes.
-#[derive(Debug, Default)]
-pub(crate) struct DataDisks {
-    /// One measurement runs at a time, so a hung disk blocks only one thread.
-    pub is_measuring: bool,
-    pub full: Vec<AgentCondition>,
-}
-
 /// Describes what the data disk at `root` lacks, or returns `None` if it is not full.
 pub(crate) fn shortage(root: &Path, space: DiskSpace) -> Option<AgentCondition> {
     let (kind, available, total, unit) = if is_low(space.bytes, BYTES_MIN, false) {

@@ -1,0 +1,107 @@
+//! Who the agent was when it last registered, so that the master can tell a moved work directory from a copy.
+//!
+//! The registry stores no IP addresses, so after a failover only the agent can tell the master which entry of the maintenance
+//! schedule refers to its machine. Does no I/O, apart from [`Fingerprint::detect`].
+
+mod fingerprint;
+
+use mesos_api::internal::{LastRegistration, WorkDirEpoch};
+use mesos_api::v1::{AgentId, MachineId};
+use mesos_checkpoint::{Layout, Write};
+
+pub(crate) use self::fingerprint::Fingerprint;
+
+/// The agent as it is now.
+pub(crate) struct Current<'a> {
+    pub id: Option<&'a AgentId>,
+    pub machine: MachineId,
+    pub has_volumes: bool,
+    /// Empty on a simulated host.
+    pub fingerprint: &'a Fingerprint,
+}
+
+impl Current<'_> {
+    fn registration(&self) -> LastRegistration {
+        LastRegistration {
+            agent_id: self.id.cloned().unwrap_or_default(),
+            machine: self.machine.clone(),
+            is_copy: None,
+        }
+    }
+}
+
+/// What is checkpointed about the last registration.
+#[derive(Debug, Default)]
+pub(crate) struct Identity {
+    /// `None` if no agent, or only that of Apache Mesos, has registered from the work directory.
+    registration: Option<LastRegistration>,
+    epoch: Option<WorkDirEpoch>,
+    fingerprint: Fingerprint,
+}
+
+impl Identity {
+    pub(crate) fn new(
+        registration: Option<LastRegistration>,
+        epoch: Option<WorkDirEpoch>,
+        fingerprint: Fingerprint,
+    ) -> Identity {
+        Identity { registration, epoch, fingerprint }
+    }
+
+    pub(crate) fn has_registered(&self) -> bool {
+        self.registration.is_some()
+    }
+
+    pub(crate) fn had_other_address(&self, ip: &str) -> bool {
+        self.registration.as_ref().is_some_and(|last| last.machine.ip() != ip)
+    }
+
+    /// Returns the last registration if the agent's ID, hostname or IP address has changed since.
+    pub(crate) fn outdated_registration(&self, now: &Current<'_>) -> Option<LastRegistration> {
+        let last = self.registration.clone().filter(|last| *last != now.registration())?;
+        // Under the same hostname and IP address, a new fingerprint means a new disk or mainboard.
+        let is_copy = last.machine != now.machine && now.fingerprint.contradicts(&self.fingerprint);
+        Some(LastRegistration { is_copy: is_copy.then_some(true), ..last })
+    }
+
+    /// Returns the epoch to register with: a new one if the work directory has moved since the last registration.
+    /// Returns `None` if the agent has kept neither its ID nor volumes, which makes it unrelated to any copy.
+    pub(crate) fn epoch(&self, now: &Current<'_>) -> Option<WorkDirEpoch> {
+        let last =
+            self.registration.as_ref().filter(|last| now.has_volumes || now.id == Some(&last.agent_id))?;
+        let first = || WorkDirEpoch { origin: last.agent_id.clone(), ..WorkDirEpoch::default() };
+        let mut epoch = self.epoch.clone().unwrap_or_else(first);
+        // An operator adopts a copy by deleting its fingerprint.
+        let is_forced = self.fingerprint.0.is_empty() && !now.fingerprint.0.is_empty();
+        if is_forced || now.fingerprint.contradicts(&self.fingerprint) {
+            epoch.number = epoch.number.saturating_add(1);
+            // Not random, so that an agent that crashes before its checkpoint claims the same epoch again.
+            epoch.holder = format!("{},{}", now.fingerprint.0, now.machine.hostname());
+            epoch.is_forced = is_forced.then_some(true);
+        }
+        Some(epoch)
+    }
+
+    /// Returns the identity once the master has confirmed a registration, and the writes that checkpoint it.
+    pub(crate) fn confirmed(&self, now: &Current<'_>, layout: &Layout) -> (Identity, Vec<Write>) {
+        let epoch = self.epoch(now).map(|epoch| WorkDirEpoch { is_forced: None, ..epoch });
+        let registration = now.registration();
+        let mut writes = Vec::new();
+        if self.epoch != epoch {
+            writes.push(match &epoch {
+                Some(epoch) => Write::message(layout.epoch(), epoch),
+                None => Write::Remove { path: layout.epoch() },
+            });
+        }
+        if self.registration.as_ref() != Some(&registration) {
+            writes.push(Write::message(layout.last_registration(), &registration));
+        }
+        if self.fingerprint != *now.fingerprint {
+            writes.push(Write::text(layout.fingerprint(), now.fingerprint.0.clone()));
+        }
+        (
+            Identity::new(Some(registration), epoch, now.fingerprint.clone()),
+            writes.into_iter().map(Write::durable).collect(),
+        )
+    }
+}

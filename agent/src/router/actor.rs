@@ -1,0 +1,105 @@
+//! The actor that drives the [`Router`]: applies the master's updates on a blocking thread, and reports the result.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use libprocess::{Context, Deferred, Message, Process, Timer};
+use mesos_api::v1::AgentInfo;
+use mesos_discovery::{RouterStatus, TableUpdate};
+
+use super::Router;
+
+/// How often the table is applied again, to retry failures and to notice new listeners on the host.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Keeps the machine's routes in line with the service table.
+pub(crate) struct Routes {
+    /// `None` while it works on a blocking thread.
+    router: Option<Box<Router>>,
+    agent: AgentInfo,
+    /// The latest encoded update that waits for the router. The master repeats what a replaced update had.
+    queued: Option<Bytes>,
+    status: RouterStatus,
+    has_services: bool,
+    recheck: Option<Timer>,
+    /// Sends a status to the master.
+    report: Deferred<RouterStatus>,
+}
+
+impl Routes {
+    pub(crate) fn new(router: Router, agent: AgentInfo, report: Deferred<RouterStatus>) -> Routes {
+        let (has_services, status) = (router.has_services(), RouterStatus::default());
+        Routes {
+            router: Some(Box::new(router)),
+            agent,
+            queued: None,
+            status,
+            has_services,
+            recheck: None,
+            report,
+        }
+    }
+
+    /// Applies an encoded [`TableUpdate`].
+    pub(crate) fn update(&mut self, agent: AgentInfo, update: Bytes, ctx: &mut Context<Self>) {
+        (self.agent, self.queued) = (agent, Some(update));
+        self.apply(ctx);
+    }
+
+    /// Tells a new master of the table, whose services may all have been removed meanwhile.
+    pub(crate) fn registered(&mut self) {
+        if self.has_services {
+            self.report.call(self.status.clone());
+        }
+    }
+
+    fn apply(&mut self, ctx: &mut Context<Self>) {
+        let is_asked = self.queued.is_some();
+        let Some(mut router) = self.router.take_if(|it| is_asked || it.has_services()) else { return };
+        if let Some(timer) = self.recheck.take() {
+            timer.cancel();
+        }
+        let (body, agent) = (self.queued.take(), self.agent.clone());
+        let done = ctx.blocking(move || {
+            let update = body.and_then(|body| {
+                TableUpdate::decode(&body)
+                    .inspect_err(|error| tracing::warn!(%error, "ignoring a service table"))
+                    .ok()
+            });
+            let needs_reply = update.is_some();
+            (router.apply(update, &agent), router, needs_reply)
+        });
+        ctx.then(done, |routes, done, ctx| match done {
+            Ok((status, router, needs_reply)) => routes.applied(status, router, needs_reply, ctx),
+            Err(error) => {
+                tracing::error!(%error, "the router has failed; terminating the agent");
+                ctx.terminate_self();
+            }
+        });
+    }
+
+    fn applied(
+        &mut self,
+        status: RouterStatus,
+        router: Box<Router>,
+        needs_reply: bool,
+        ctx: &mut Context<Self>,
+    ) {
+        for it in status.failures.iter().filter(|it| !self.status.failures.contains(it)) {
+            tracing::warn!(service = it.service, reason = it.reason, "an address of a service does not work");
+        }
+        if needs_reply || status != self.status {
+            self.report.call(status.clone());
+        }
+        self.has_services = router.has_services();
+        (self.router, self.status) = (Some(router), status);
+        let wait = if self.queued.is_some() { Duration::ZERO } else { RECHECK_INTERVAL };
+        self.recheck = Some(ctx.delay(wait, Self::apply));
+    }
+}
+
+impl Process for Routes {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        self.apply(ctx);
+    }
+}
