@@ -578,7 +578,7 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
         && let Some(id) = recovered.info.as_ref().and_then(|info| info.id.as_ref())
         && !mesos_auth::peers::owns_agent_id(&node.name, id.as_str())
     {
-        if recovered.lost.is_none() && !recovered.frameworks.is_empty() {
+        if recovered.has_survivors() {
             let work_dir = flags.work_dir.display().to_string();
             return Err(StartError::OtherNode { master: flags.master, work_dir });
         }
@@ -591,7 +591,7 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     {
         // Tasks do not survive a new IP address, and DHCP may change the hostname with it.
         let has_moved = recovered.identity.had_other_address(&address.ip().to_string());
-        if recovered.lost.is_none() && !has_moved && !recovered.frameworks.is_empty() {
+        if recovered.has_survivors() && !has_moved {
             let work_dir = flags.work_dir.display().to_string();
             return Err(StartError::Reconfigured { what, master: flags.master, work_dir });
         }

@@ -138,8 +138,9 @@ fn execute_prints_the_final_output_after_a_stall_of_the_agent() {
     command.args(["execute", "--command=seq 500000"]).env("MESOS_MASTER", cluster.address());
     let mut execute = Daemon::start(command.stdout(Stdio::piped()).stderr(File::create(&stderr).unwrap()));
     // The full pipe keeps the command from reading the rest of the output.
-    eventually(SOON, "the task has finished", || {
-        mesos_testkit::get_json(port, "/metrics/snapshot")["master/tasks_finished"] == 1.0
+    // `master/tasks_finished` would be too early: it follows the agent's latest state, which comes with any update.
+    eventually(SOON, "the terminal update has been forwarded", || {
+        mesos_testkit::get_json(port, "/metrics/snapshot")["master/valid_status_updates"] == 3.0
     });
     cluster.agents[0].signal("-STOP");
     let reader = std::thread::spawn(move || (execute.output(), execute.wait(SOON)));

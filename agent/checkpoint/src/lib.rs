@@ -140,7 +140,7 @@ pub enum Write {
         /// The file.
         path: PathBuf,
     },
-    /// A write that is fsynced and so survives power loss. Too slow for per-task files.
+    /// A write that is fsynced and so survives power loss. Too slow for each task.
     Durable(Box<Write>),
 }
 

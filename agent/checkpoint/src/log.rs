@@ -7,7 +7,7 @@
 //!
 //! Numbers are little-endian. An append writes its records, and then the new length into the header. Bytes beyond the length
 //! are ignored, so a killed writer leaves all of an append or nothing, and any other difference is [`Damage`], even a
-//! truncation between two records. Nothing is fsynced.
+//! truncation between two records. Appends are not fsynced.
 
 use std::path::PathBuf;
 
@@ -99,7 +99,7 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces the whole log, or creates it.
+    /// Replaces the whole log, or creates it, with an fsync.
     ///
     /// # Errors
     ///
@@ -107,9 +107,20 @@ impl Log {
     pub fn replace(&mut self, disk: &dyn Disk, records: &[Vec<u8>]) -> Result<(), CheckpointError> {
         let frames = frames(records);
         let length = (HEADER_BYTES + frames.len()) as u64;
-        disk.write(&Write::Replace { path: self.path.clone(), bytes: [header(length), frames].concat() })?;
+        disk.write(
+            &Write::Replace { path: self.path.clone(), bytes: [header(length), frames].concat() }.durable(),
+        )?;
         (self.length, self.reserved) = (length, 0);
         Ok(())
+    }
+
+    /// Deletes the log. Only [`replace`](Self::replace) can follow.
+    ///
+    /// # Errors
+    ///
+    /// Returns `CheckpointError::Write` on an I/O error.
+    pub fn remove(&mut self, disk: &dyn Disk) -> Result<(), CheckpointError> {
+        disk.write(&Write::Remove { path: self.path.clone() })
     }
 
     /// Ensures that another `bytes` can be appended even if the disk fills up.

@@ -105,7 +105,7 @@ impl Agent {
 
     /// Appends a record to the task log. If that fails, it is written once the disk recovers.
     pub(super) fn record(&mut self, record: Record) {
-        self.write_task_log(|log| log.commit_eventually(record), |_, _, _| {});
+        self.write_task_log(|log| log.commit(vec![record]).map_err(|it| it.error), |_, _, _| {});
     }
 
     /// Writes the records that tasks need before they may run.
@@ -121,7 +121,7 @@ impl Agent {
     }
 
     /// Later items of the journal wait for the write.
-    fn write_task_log(
+    pub(super) fn write_task_log(
         &mut self,
         write: impl FnOnce(&TaskLog) -> Result<(), CheckpointError> + Send + 'static,
         failed: impl FnOnce(&mut Self, &str, &mut Context<Self>) + Send + 'static,

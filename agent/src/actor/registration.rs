@@ -18,7 +18,7 @@ use mesos_detector::{Follower, Lineage, Masters};
 
 use super::{Agent, AgentState};
 use crate::identity::Current;
-use crate::workload::ExecutorState;
+use crate::workload::{ExecutorState, Workload};
 
 /// The default ping timeout. The master may send a different one.
 const PING_TIMEOUT: Duration = Duration::from_secs(75);
@@ -288,7 +288,7 @@ impl Agent {
             return;
         }
         let timeout = message.connection.and_then(|connection| connection.total_ping_timeout_seconds);
-        self.workload.lost = None;
+        self.act(ctx, Workload::reconciled);
         self.checkpoint_agent_info();
         journal::run(self, ctx);
         self.connected(from, timeout, ctx);
@@ -314,7 +314,7 @@ impl Agent {
         for reconciliation in message.reconciliations {
             self.act(ctx, |workload| workload.reconcile(&reconciliation));
         }
-        self.workload.lost = None;
+        self.act(ctx, Workload::reconciled);
     }
 
     /// Stores the agent ID assigned by the master. The agent fails if it already has a different ID.

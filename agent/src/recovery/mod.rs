@@ -22,8 +22,8 @@ pub(crate) struct RecoveredState {
     /// The checkpointed `AgentInfo`, including the ID. `None` if the agent never registered.
     pub(crate) info: Option<AgentInfo>,
     pub(crate) identity: Identity,
-    /// Why no container is taken over: the machine has rebooted, or the task log is damaged.
-    pub(crate) lost: Option<&'static str>,
+    /// Why the task log may lack tasks that have run: the machine has rebooted, or the log was damaged.
+    pub(crate) lost: Option<String>,
     /// The newest restored lineage that the agent has seen.
     pub(crate) lineage: Option<Lineage>,
     /// Set if the agent was being drained.
@@ -49,6 +49,11 @@ pub(crate) struct RecoveredState {
 }
 
 impl RecoveredState {
+    /// Returns whether an executor may still be running.
+    pub(crate) fn has_survivors(&self) -> bool {
+        self.frameworks.iter().flat_map(|it| &it.executors).any(|it| it.lost.is_none())
+    }
+
     /// Returns the containers that the agent takes over, whether or not they still run.
     pub(crate) fn containers(&self) -> impl Iterator<Item = &ContainerId> {
         let executors = self.frameworks.iter().flat_map(|it| &it.executors).filter(|it| it.lost.is_none());

@@ -8,7 +8,7 @@ use std::time::Duration;
 use libprocess::Time;
 use mesos_api::error::with_causes;
 use mesos_api::v1::{AgentId, AgentInfo};
-use mesos_checkpoint::{CheckpointError, Damage, Disk, LATEST, Layout, Write, parse_records};
+use mesos_checkpoint::{CheckpointError, Damage, Disk, ExecutorPath, LATEST, Layout, Write, parse_records};
 use mesos_detector::Lineage;
 use prost::Message;
 
@@ -31,8 +31,8 @@ pub(crate) fn read(
     strict: bool,
 ) -> Result<(RecoveredState, TaskLog), CheckpointError> {
     let mut reader = Reader { disk, layout, strict, recovered: RecoveredState::default() };
-    reader.read_agent(boot_id)?;
-    let log = reader.open_task_log()?;
+    reader.read_agent()?;
+    let log = reader.open_task_log(boot_id)?;
     reader.read_tasks(log.state());
     Ok((reader.recovered, log))
 }
@@ -45,10 +45,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn read_agent(&mut self, boot_id: &str) -> Result<(), CheckpointError> {
-        if self.text(&self.layout.boot_id())?.is_some_and(|then| then != boot_id) {
-            self.recovered.lost = Some("the machine of the agent was restarted");
-        }
+    fn read_agent(&mut self) -> Result<(), CheckpointError> {
         self.recovered.identity = Identity::new(
             self.message(&self.layout.last_registration(), "LastRegistration")?,
             self.message(&self.layout.epoch(), "WorkDirEpoch")?,
@@ -88,7 +85,7 @@ impl Reader<'_> {
         let drain = self.layout.drain_config(&id);
         self.recovered.drain = self.message(&drain, "DrainConfig")?;
         self.recovered.drained_since = self.disk.modified(&drain);
-        // Only the agent of Apache Mesos writes this directory.
+        // The task checkpoints of Apache Mesos are not read.
         let of_apache = self.layout.agent_meta(&id).join("frameworks");
         if !self.names(&of_apache)?.is_empty() {
             self.recovered.over.push((of_apache, None));
@@ -100,20 +97,25 @@ impl Reader<'_> {
         self.recovered.info.as_ref()?.id.clone()
     }
 
-    fn open_task_log(&mut self) -> Result<TaskLog, CheckpointError> {
+    fn open_task_log(&mut self, boot_id: &str) -> Result<TaskLog, CheckpointError> {
         let path = self.layout.task_log();
         let (log, damage) = TaskLog::open(self.disk.clone(), path.clone(), self.agent_id().as_ref())?;
-        // An agent creates the log before it first registers.
-        let is_explained = |damage: &Damage| match damage {
-            Damage::Version(_) => false,
-            _ => self.recovered.lost.is_some() || !self.recovered.identity.has_registered(),
+        let has_rebooted = self.text(&self.layout.boot_id())?.is_some_and(|then| then != boot_id);
+        let lost = match damage {
+            _ if has_rebooted => Some("the machine of the agent was restarted"),
+            // Without an ID, the agent has no tasks.
+            _ if self.recovered.info.is_none() => None,
+            None => None,
+            Some(Damage::Missing) if !self.recovered.identity.has_registered() => {
+                Some("the agent has replaced one of Apache Mesos")
+            }
+            Some(source) => {
+                self.tolerate(CheckpointError::Damaged { path, source })?;
+                Some("the agent's task log was damaged, so it has killed its tasks")
+            }
         };
-        if let Some(source) = damage.filter(|it| !is_explained(it)) {
-            self.tolerate(CheckpointError::Damaged { path, source })?;
-            self.recovered.lost = Some("the agent's task log was damaged, so it has killed its tasks");
-        }
-        let written = match self.recovered.lost {
-            Some(why) => log.commit_eventually(Record::Lost(why.to_owned())),
+        let written = match lost {
+            Some(why) => log.commit(vec![Record::Lost(why.to_owned())]).map_err(|it| it.error),
             None => log.admit(Vec::new()),
         };
         self.recovered.write_error = written.err().map(|error| with_causes(&error));
@@ -126,14 +128,26 @@ impl Reader<'_> {
         let completed: Vec<_> =
             state.completed().filter(|it| Some(&it.agent_id) == agent_id.as_ref()).collect();
         let time = |seconds| Some(Time::EPOCH + Duration::try_from_secs_f64(seconds?).ok()?);
-        let ends =
-            completed.iter().map(|it| (it.container_id.value.clone(), time(it.completed_at))).collect();
-        let all = state.executors.keys().chain(state.standalone.iter().map(|it| &it.id));
-        let sandboxes = Sandboxes { live: all.map(|id| id.root().value.clone()).collect(), ends };
-        self.collect(&sandboxes, &self.layout.work_dir().join("containers"), &[]);
+        let ends = completed
+            .iter()
+            .filter_map(|it| Some((it.container_id.value.clone(), time(it.completed_at)?)))
+            .collect();
+        self.collect(&ends, &self.layout.work_dir().join("containers"), &[]);
         if let Some(id) = &agent_id {
-            self.collect(&sandboxes, &self.layout.frameworks(id), &["executors", "runs"]);
+            self.collect(&ends, &self.layout.frameworks(id), &["executors", "runs"]);
         }
+        let of_executors = state.executors.values().filter_map(|it| {
+            let path = ExecutorPath {
+                agent: &it.agent_id,
+                framework: it.info.framework_id.as_ref()?,
+                executor: &it.info.executor_id,
+            };
+            Some(self.layout.sandbox(path, &it.container_id))
+        });
+        let live: Vec<_> =
+            of_executors.chain(state.standalone.iter().map(|it| self.layout.standalone(&it.id))).collect();
+        let in_use: BTreeSet<_> = live.iter().flat_map(|sandbox| sandbox.ancestors()).collect();
+        self.recovered.over.retain(|(path, _)| !in_use.contains(path.as_path()));
 
         let mut frameworks = BTreeMap::new();
         for executor in completed.into_iter().chain(state.executors.into_values()) {
@@ -160,28 +174,25 @@ impl Reader<'_> {
         idle.sort_by_key(|it| it.completed.last().and_then(|last| time(last.completed_at)));
         idle.drain(..idle.len().saturating_sub(COMPLETED_FRAMEWORKS_MAX));
         (self.recovered.completed, self.recovered.frameworks) = (idle, active);
-        self.recovered.standalone = state.standalone;
+        (self.recovered.standalone, self.recovered.lost) = (state.standalone, state.lost);
     }
 
-    /// Schedules the removal of each entry of `directory` that has no live sandbox. `levels` names the directories on the way
-    /// from an entry to the sandboxes. Each level is scheduled, because a new task unschedules its ancestors.
-    fn collect(&mut self, sandboxes: &Sandboxes, directory: &Path, levels: &[&str]) -> Use {
-        let mut latest = None;
+    /// Schedules the removal of each entry of `directory`, and returns when the last one became unused. `levels` names the
+    /// directories on the way from an entry to the sandboxes. Each level is scheduled, because a new task unschedules its
+    /// ancestors. A sandbox that is not in `ends` may have been in use until now, which is `None`.
+    fn collect(&mut self, ends: &BTreeMap<String, Time>, directory: &Path, levels: &[&str]) -> Option<Time> {
+        let mut all = Vec::new();
         // An unreadable directory is removed with its parent.
         for name in self.names(directory).unwrap_or_default() {
             let path = directory.join(&name);
-            let used = match levels.split_first() {
-                Some((level, below)) => self.collect(sandboxes, &path.join(level), below),
-                None => sandboxes.use_of(&name),
+            let end = match levels.split_first() {
+                Some((level, below)) => self.collect(ends, &path.join(level), below),
+                None => ends.get(&name).copied(),
             };
-            match used {
-                Use::Until(end) => self.recovered.over.push((path, Some(end))),
-                Use::UntilNow => self.recovered.over.push((path, None)),
-                Use::Live => {}
-            }
-            latest = latest.max(Some(used));
+            self.recovered.over.push((path, end));
+            all.push(end);
         }
-        latest.unwrap_or(Use::UntilNow)
+        all.into_iter().collect::<Option<Vec<_>>>()?.into_iter().max()
     }
 
     /// Fails if the agent is strict, and otherwise notes the error.
@@ -214,30 +225,5 @@ impl Reader<'_> {
         let mut names = self.disk.list(directory)?;
         names.retain(|name| name != LATEST);
         Ok(names)
-    }
-}
-
-/// How long a directory has been in use, shortest first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Use {
-    Until(Time),
-    /// Its container is not in the task log, so it may have terminated with the previous agent.
-    UntilNow,
-    Live,
-}
-
-/// What the task log says about sandboxes, by their names.
-struct Sandboxes {
-    live: BTreeSet<String>,
-    ends: BTreeMap<String, Option<Time>>,
-}
-
-impl Sandboxes {
-    fn use_of(&self, name: &str) -> Use {
-        match self.ends.get(name) {
-            _ if self.live.contains(name) => Use::Live,
-            Some(Some(end)) => Use::Until(*end),
-            _ => Use::UntilNow,
-        }
     }
 }

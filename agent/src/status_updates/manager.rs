@@ -2,7 +2,7 @@
 //! them.
 //!
 //! **Invariant:** a task's checkpoint is never older than what the master or the executor has received. While the task log
-//! cannot be written, the updates of checkpointed tasks wait.
+//! can be neither written nor deleted, the updates of checkpointed tasks wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::{ContainerId, FrameworkId};
 
 use super::streams::{AcknowledgeError, Effect, Streams, TaskKey, UpdateError};
-use crate::task_log::{RETRY_INTERVAL, Record, TaskLog};
+use crate::task_log::{RETRY_INTERVAL, Record, TaskLog, Unwritten};
 use crate::workload::RecoveredUpdates;
 
 type Then = Box<dyn FnOnce(&mut StatusUpdateManager, &mut Context<StatusUpdateManager>) + Send>;
@@ -191,22 +191,27 @@ impl StatusUpdateManager {
             batch.then.into_iter().for_each(|then| then(self, ctx));
         } else {
             self.is_writing = true;
-            self.write(batch, ctx);
+            let (Batch { records, then }, log) = (batch, self.log.clone());
+            Self::wait_for(ctx.blocking(move || log.commit(records)), then, ctx);
         }
     }
 
-    fn write(&mut self, batch: Batch, ctx: &mut Context<Self>) {
-        let (log, records) = (self.log.clone(), batch.records.clone());
-        let written = ctx.blocking(move || log.commit(records));
+    fn wait_for(written: Future<Result<(), Unwritten>>, then: Vec<Then>, ctx: &mut Context<Self>) {
         ctx.then(written, |manager, written, ctx| match written {
-            Ok(Ok(())) => {
-                batch.then.into_iter().for_each(|then| then(manager, ctx));
+            Ok(written) => {
+                if let Err(Unwritten { error, is_stale }) = written {
+                    manager.on_write_error.call(with_causes(&error));
+                    if is_stale {
+                        ctx.delay(RETRY_INTERVAL, |manager, ctx| {
+                            let log = manager.log.clone();
+                            Self::wait_for(ctx.blocking(move || log.catch_up()), then, ctx);
+                        });
+                        return;
+                    }
+                }
+                then.into_iter().for_each(|then| then(manager, ctx));
                 manager.is_writing = false;
                 manager.flush(ctx);
-            }
-            Ok(Err(error)) => {
-                manager.on_write_error.call(with_causes(&error));
-                ctx.delay(RETRY_INTERVAL, |manager, ctx| manager.write(batch, ctx));
             }
             Err(error) => {
                 tracing::error!(%error, "cannot checkpoint status updates; terminating the agent");

@@ -3,10 +3,11 @@
 //! # Rules
 //!
 //! 1. The [`State`] is the sum of the log's records. Compaction replaces the log with that state.
-//! 2. A record is written before anyone is told what it says.
+//! 2. The log is never older than what someone has been told. A record is written first, or else the log is deleted, and
+//!    written anew once the disk recovers.
 //! 3. The log has reserved disk space. A launch must leave that reserve intact, and other records may use it up. So on a full
 //!    disk new tasks are refused, while the others can still end and free their sandboxes.
-//! 4. The log is not fsynced, because no task survives a reboot. After one, its intact beginning is used.
+//! 4. Appends are not fsynced, because no task survives a reboot. After one, the log's intact beginning is used.
 //! 5. Any other damage is an error. If the agent continues nevertheless, it is as after a reboot: all containers are killed,
 //!    and their tasks are gone. A task is never said not to have started on the word of a damaged log.
 
@@ -33,6 +34,14 @@ const RESERVE_BYTES_PER_EXECUTOR: u64 = 4 << 10;
 /// The log is compacted when it has doubled, and grown by this much.
 const GROWTH_BYTES: u64 = 4 << 20;
 
+/// Records are only in memory.
+#[derive(Debug)]
+pub(crate) struct Unwritten {
+    pub error: CheckpointError,
+    /// Whether the outdated log could not even be deleted. Nobody may be told of the records then.
+    pub is_stale: bool,
+}
+
 /// A handle to the task log. Every method blocks.
 #[derive(Clone)]
 pub(crate) struct TaskLog(Arc<Mutex<Writer>>);
@@ -43,7 +52,7 @@ struct Writer {
     state: State,
     /// The length at which the log is compacted next.
     compact_at: u64,
-    /// Whether the state has changes that the log lacks.
+    /// Whether the log differs from the state.
     is_behind: bool,
 }
 
@@ -58,7 +67,7 @@ impl TaskLog {
         let replay = |bytes: &[u8]| Record::from_bytes(bytes).map(|record| state.apply(record)).is_some();
         let (log, damage) = Log::open(&*disk, path, replay)?;
         state.retain_agent(agent_id);
-        let writer = Writer { disk, log, state, compact_at: GROWTH_BYTES, is_behind: false };
+        let writer = Writer { disk, log, state, compact_at: GROWTH_BYTES, is_behind: damage.is_some() };
         Ok((TaskLog(Arc::new(Mutex::new(writer))), damage))
     }
 
@@ -66,29 +75,40 @@ impl TaskLog {
         self.lock().state.clone()
     }
 
-    /// Writes all of the records or none, and leaves the reserve intact. Without records, this tests whether a launch would
-    /// succeed, and creates or repairs the file.
-    pub(crate) fn admit(&self, records: Vec<Record>) -> Result<(), CheckpointError> {
+    /// Writes the records of a launch, and leaves the reserve intact. After an error, nothing has changed. Without records,
+    /// this tests whether a launch would succeed.
+    pub(crate) fn admit(&self, mut records: Vec<Record>) -> Result<(), CheckpointError> {
         let mut writer = self.lock();
-        if records.is_empty() {
-            writer.write(&[])?;
+        records.retain(|record| writer.state.is_changed_by(record));
+        if writer.is_behind {
+            writer.replace()?;
         }
-        writer.reserve(records.iter().map(Record::encoded_len).sum())?;
-        writer.commit(records)
+        let n_bytes = records.iter().map(Record::encoded_len).sum();
+        if writer.reserve(n_bytes).is_err() {
+            // The file may have been deleted, or compaction may free enough space.
+            writer.replace()?;
+            writer.reserve(n_bytes)?;
+        }
+        writer.append(&records)?;
+        writer.apply(records);
+        Ok(())
     }
 
-    /// Writes all of the records or none.
-    pub(crate) fn commit(&self, records: Vec<Record>) -> Result<(), CheckpointError> {
-        self.lock().commit(records)
-    }
-
-    /// Writes a record. After an error, it is part of the next write that succeeds.
-    pub(crate) fn commit_eventually(&self, record: Record) -> Result<(), CheckpointError> {
+    /// Writes records that cannot be refused. After an error, they are part of the next write that succeeds.
+    pub(crate) fn commit(&self, mut records: Vec<Record>) -> Result<(), Unwritten> {
         let mut writer = self.lock();
-        writer.commit(vec![record.clone()]).inspect_err(|_| {
-            writer.state.apply(record);
-            writer.is_behind = true;
-        })
+        records.retain(|record| writer.state.is_changed_by(record));
+        if records.is_empty() {
+            return Ok(());
+        }
+        writer.is_behind = writer.is_behind || writer.append(&records).is_err();
+        writer.apply(records);
+        writer.catch_up()
+    }
+
+    /// Retries what [`commit`](Self::commit) could not write.
+    pub(crate) fn catch_up(&self) -> Result<(), Unwritten> {
+        self.lock().catch_up()
     }
 
     fn lock(&self) -> MutexGuard<'_, Writer> {
@@ -97,34 +117,31 @@ impl TaskLog {
 }
 
 impl Writer {
-    fn commit(&mut self, mut records: Vec<Record>) -> Result<(), CheckpointError> {
-        records.retain(|record| self.state.is_changed_by(record));
-        if records.is_empty() {
-            return Ok(());
-        }
-        self.write(&records)?;
+    fn append(&mut self, records: &[Record]) -> Result<(), CheckpointError> {
+        self.log.append(&*self.disk, &records.iter().map(Record::to_bytes).collect::<Vec<_>>())
+    }
+
+    fn apply(&mut self, records: Vec<Record>) {
         records.into_iter().for_each(|record| self.state.apply(record));
+        // On a full disk, both fail, and the log grows into its reserve.
         if self.log.length() >= self.compact_at {
-            // On a full disk, the log keeps growing into its reserve.
-            let _ = self.replace(&[]);
+            let _ = self.replace();
         }
         let _ = self.reserve(0);
-        Ok(())
     }
 
-    fn write(&mut self, records: &[Record]) -> Result<(), CheckpointError> {
-        let records: Vec<_> = records.iter().map(Record::to_bytes).collect();
-        if !self.is_behind && self.log.append(&*self.disk, &records).is_ok() {
+    fn catch_up(&mut self) -> Result<(), Unwritten> {
+        if !self.is_behind || self.replace().is_ok() {
             return Ok(());
         }
-        self.replace(&records)
+        // This also frees space for the new log.
+        let is_stale = self.log.remove(&*self.disk).is_err();
+        self.replace().map_err(|error| Unwritten { error, is_stale })
     }
 
-    /// Replaces the log with the state, followed by `records`.
-    fn replace(&mut self, records: &[Vec<u8>]) -> Result<(), CheckpointError> {
-        let mut all = self.state.compact();
-        all.extend_from_slice(records);
-        let replaced = self.log.replace(&*self.disk, &all);
+    /// Replaces the log with the state.
+    fn replace(&mut self) -> Result<(), CheckpointError> {
+        let replaced = self.log.replace(&*self.disk, &self.state.compact());
         self.compact_at = 2 * self.log.length() + GROWTH_BYTES;
         self.is_behind &= replaced.is_err();
         replaced

@@ -34,11 +34,14 @@ pub(crate) enum Record {
     /// No container has survived, for this reason, and earlier records may be missing.
     #[prost(string, tag = "10")]
     Lost(String),
+    /// The master has learned what has become of the tasks whose records were lost.
+    #[prost(message, tag = "11")]
+    Reconciled(()),
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
-    #[prost(oneof = "Record", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Record", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     record: Option<Record>,
 }
 

@@ -18,6 +18,8 @@ pub(crate) struct State {
     pub executors: BTreeMap<ContainerId, ExecutorCheckpoint>,
     /// Standalone containers and those nested in them. Parents precede their children.
     pub standalone: Vec<ContainerCheckpoint>,
+    /// From [`Record::Lost`] until [`Record::Reconciled`].
+    pub lost: Option<String>,
     /// The records of completed executors, oldest first. They are only read after a restart, so they stay encoded.
     history: VecDeque<(FrameworkId, Vec<u8>)>,
     history_bytes: usize,
@@ -26,18 +28,26 @@ pub(crate) struct State {
 impl State {
     /// Returns false for a record about something that was never added, such as a launch that could not be written.
     pub(super) fn is_changed_by(&self, record: &Record) -> bool {
-        let container_id = match record {
-            Record::Update(it) => &it.container_id,
-            Record::Acknowledged(it) => &it.container_id,
-            Record::Completed(it) => &it.container_id,
+        let has_task = |container_id, task_id: &TaskId| {
+            self.executors
+                .get(container_id)
+                .is_some_and(|executor| executor.tasks.contains_key(task_id.as_str()))
+        };
+        match record {
+            Record::Update(it) => has_task(&it.container_id, &it.update.status.task_id),
+            Record::Acknowledged(it) => has_task(&it.container_id, &it.task_id),
+            Record::Completed(it) => self.executors.contains_key(&it.container_id),
+            Record::Container(it) if it.id.parent.is_some() => {
+                self.executors.contains_key(it.id.root())
+                    || self.standalone.iter().any(|root| root.id == *it.id.root())
+            }
             Record::ContainerRemoved(id) => {
                 let containers =
                     self.executors.get(id.root()).map_or(&self.standalone, |executor| &executor.nested);
-                return containers.iter().any(|it| it.id == *id);
+                containers.iter().any(|it| it.id == *id)
             }
-            _ => return true,
-        };
-        self.executors.contains_key(container_id)
+            _ => true,
+        }
     }
 
     pub(super) fn apply(&mut self, record: Record) {
@@ -80,7 +90,9 @@ impl State {
             Record::Lost(why) => {
                 self.standalone.clear();
                 self.executors.values_mut().for_each(|executor| executor.lost = Some(why.clone()));
+                self.lost = Some(why);
             }
+            Record::Reconciled(()) => self.lost = None,
         }
     }
 
@@ -93,7 +105,8 @@ impl State {
         let frameworks = self.frameworks.values().map(|it| Record::Framework(it.clone().into()));
         let executors = self.executors.values().map(|it| Record::Executor(it.clone().into()));
         let standalone = self.standalone.iter().map(|it| Record::Container(it.clone().into()));
-        let current = frameworks.chain(executors).chain(standalone).map(|it| it.to_bytes());
+        let lost = self.lost.iter().cloned().map(Record::Lost);
+        let current = lost.chain(frameworks).chain(executors).chain(standalone).map(|it| it.to_bytes());
         current.chain(self.history.iter().map(|(_, record)| record.clone())).collect()
     }
 
@@ -116,6 +129,9 @@ impl State {
         }
         let framework_id = executor.info.framework_id.clone().unwrap_or_default();
         let record = Record::Executor(executor.into()).to_bytes();
+        if record.len() > HISTORY_BYTES_MAX / 4 {
+            return;
+        }
         self.history_bytes += record.len();
         self.history.push_back((framework_id, record));
         while self.history_bytes > HISTORY_BYTES_MAX

@@ -11,9 +11,11 @@ use super::record::*;
 use super::*;
 
 const HEALTHY: u8 = 0;
-/// Only appends succeed, as they do into the reserve.
+/// Appends succeed, as they do into the reserve.
 const FULL: u8 = 1;
 const READ_ONLY: u8 = 2;
+/// The reserve is used up too.
+const EXHAUSTED: u8 = 3;
 
 struct FaultyDisk {
     real: FileSystem,
@@ -23,7 +25,9 @@ struct FaultyDisk {
 impl Disk for FaultyDisk {
     fn write(&self, write: &Write) -> Result<(), CheckpointError> {
         match (self.fault.load(Ordering::Relaxed), write) {
-            (HEALTHY, _) | (FULL, Write::Append { .. }) => self.real.write(write),
+            (HEALTHY, _) | (FULL, Write::Append { .. }) | (FULL | EXHAUSTED, Write::Remove { .. }) => {
+                self.real.write(write)
+            }
             _ => Err(CheckpointError::Write {
                 path: write.path().into(),
                 source: io::ErrorKind::StorageFull.into(),
@@ -158,26 +162,25 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
-    fn the_file_adds_up_to_the_state(steps in prop::collection::vec((0..11u8, 0..3u32), 0..60)) {
+    fn the_file_adds_up_to_the_state(steps in prop::collection::vec((0..11u8, 0..4u32), 0..60)) {
         let (it, log) = Fixture::start();
         for (step, n) in steps {
             let before = log.state().executors;
             let nested = ContainerCheckpoint { id: container(n).child("inner"), ..Default::default() };
-            let atomic = match step {
-                0 | 1 => log.admit(launch(n, 10)),
-                2 => log.commit(vec![update(n, TaskState::TaskRunning)]),
-                3 => log.commit(vec![acknowledge(n, TaskState::TaskRunning), update(n, TaskState::TaskFinished)]),
-                4 => log.commit(vec![acknowledge(n, TaskState::TaskFinished)]),
-                5 => log.lock().replace(&[]),
-                _ => Ok(()),
-            };
-            prop_assert!(atomic.is_ok() || log.state().executors == before);
+            let mut records = Vec::new();
             match step {
-                6 => drop(log.commit_eventually(completed(n))),
-                7 => drop(log.commit_eventually(Record::Container(nested.into()))),
-                8 => drop(log.commit_eventually(Record::Lost("rebooted".into()))),
-                9 | 10 => it.disk.fault.store([HEALTHY, FULL, READ_ONLY][n as usize], Ordering::Relaxed),
-                _ => {}
+                0 | 1 => prop_assert!(log.admit(launch(n, 10)).is_ok() || log.state().executors == before),
+                2 => records.push(update(n, TaskState::TaskRunning)),
+                3 => records.extend([acknowledge(n, TaskState::TaskRunning), update(n, TaskState::TaskFinished)]),
+                4 => records.push(acknowledge(n, TaskState::TaskFinished)),
+                5 => records.push(completed(n)),
+                6 => drop(log.admit(vec![Record::Container(nested.into())])),
+                7 => records.push(if n == 0 { Record::Reconciled(()) } else { Record::Lost("rebooted".into()) }),
+                8 => drop(log.lock().replace()),
+                _ => it.disk.fault.store([HEALTHY, FULL, READ_ONLY, EXHAUSTED][n as usize], Ordering::Relaxed),
+            }
+            if log.commit(records).is_err_and(|it| !it.is_stale) {
+                prop_assert_eq!(it.open().1, Some(Damage::Missing));
             }
             if !log.lock().is_behind {
                 prop_assert_eq!(it.on_disk().compact(), log.state().compact());

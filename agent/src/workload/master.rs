@@ -7,6 +7,7 @@ use tracing::warn;
 
 use super::framework::{dropped, state_or_lost};
 use super::{Effect, ExecutorEvent, ExecutorState, FrameworkState, Workload, archive, launch};
+use crate::task_log::Record;
 
 impl Workload {
     /// Builds the reregistration message with all executors and tasks. The caller adds the agent's
@@ -57,7 +58,8 @@ impl Workload {
         let info = framework.map(|framework| &framework.info).or(reconciliation.framework.as_ref());
         let unknown = FrameworkInfo::default();
         let info = info.unwrap_or(&unknown);
-        let (state, reason, message) = match self.lost {
+        let lost = self.lost.clone();
+        let (state, reason, message) = match lost.as_deref() {
             // TASK_DROPPED would imply that the task never ran.
             Some(why) => (state_or_lost(info, TaskState::TaskGone), Reason::AgentRestarted, why),
             None => (
@@ -76,6 +78,13 @@ impl Workload {
             let update =
                 self.agent_update(framework_id, &status.task_id, executor_id, state, reason, message);
             self.effects.push(Effect::Store { update: Box::new(update), checkpoint: None, then: None });
+        }
+    }
+
+    /// The master has confirmed a registration, and all tasks that it expected have been reconciled.
+    pub(crate) fn reconciled(&mut self) {
+        if self.lost.take().is_some() {
+            self.effects.push(Effect::Record(Record::Reconciled(())));
         }
     }
 

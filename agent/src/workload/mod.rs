@@ -239,7 +239,7 @@ pub(crate) struct Workload {
     /// The agent is shutting down, so it does not wait for acknowledgements.
     terminating: bool,
     /// Why the task log may lack tasks that have run. Set until the agent has reregistered.
-    pub lost: Option<&'static str>,
+    lost: Option<String>,
 }
 
 impl Workload {

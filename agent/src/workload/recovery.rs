@@ -186,7 +186,11 @@ impl Workload {
             is_checkpointed: true,
             ..ContainerConfig::default()
         };
-        let nested: Vec<_> = past.nested.into_iter().map(|it| container(&it.id, it.info)).collect();
+        let nested: Vec<_> = past
+            .nested
+            .into_iter()
+            .map(|it| ContainerConfig { user: it.user, ..container(&it.id, it.info) })
+            .collect();
         let last_status =
             executor.launched.values().find_map(|it| it.statuses.last().cloned()).unwrap_or_default();
         let task = || Arc::new(TaskConfig { last_status: Some(last_status), ..TaskConfig::default() });

@@ -11,7 +11,7 @@ use crate::{Capture, Failure, Stop};
 /// The version of these messages, and of the state that a supervisor passes to its successor. A release that changes it
 /// must first greet with the previous version, and read that version's state. [`Request::Hello`] and [`Event::Unsupported`]
 /// never change.
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {

@@ -65,7 +65,11 @@ fn root_in_an_image_cannot_escape() {
         ("work directory", format!("ls -d {directory}")),
         ("others' processes", "test $(ls -d /proc/[0-9]* | wc -l) -gt 12".into()),
     ]);
-    framework.launch_in(container("test:1"), "root", &format!("(: > /proc/1/exe) 2>&1\n{script}"));
+    framework.launch_with("root", &format!("(: > /proc/1/exe) 2>&1\n{script}"), |task| {
+        task.container = container("test:1");
+        // The init is the launcher's program.
+        super::process::set_init(task, true);
+    });
     let seen = until_end(&cluster, "root");
     assert!(!seen.contains("works"), "{seen}");
     assert!(seen.contains("exe: Read-only file system"), "the launcher's program is protected: {seen}");

@@ -14,7 +14,7 @@ use super::{Framework, TestImage, cluster, container, until_end};
 const ISOLATION: &str = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,namespaces/ipc";
 
 /// Prints everything that must be the same under Docker.
-const VIEW: &str = r#"id; pwd; umask; env | grep -vE '^(MESOS|LIBPROCESS)_' | sort
+const VIEW: &str = r#"echo process $$ >> /proc/1/fd/1; id; pwd; umask; env | grep -vE '^(MESOS|LIBPROCESS)_' | sort
 grep -E '^(Groups|Cap...|SigBlk|Seccomp):' /proc/self/status
 trap 'echo trapped' INT HUP; kill -INT $$; kill -HUP $$
 for it in /dev/*; do [ $it = /dev/core ] || stat -c '%N %F %t:%T' $it; done
@@ -70,6 +70,12 @@ fn run_image(task: &mut TaskInfo, image: &str) {
     task.container = container(image);
     let command = task.command.as_mut().expect("a command");
     (command.shell, command.value) = (Some(false), None);
+}
+
+pub(super) fn set_init(task: &mut TaskInfo, init: bool) {
+    let options = json!({ "name": "MESOS_PROCESS_OPTIONS", "value": json!({ "init": init }).to_string() });
+    let variables = mesos_api::json::from_value(&json!({ "variables": [options] })).expect("variables");
+    task.command.as_mut().expect("a command").environment = Some(variables);
 }
 
 fn run_in_docker(engine: &Engine, name: &str, mut config: Value, output: &Path) -> String {
@@ -221,4 +227,26 @@ fn the_children_of_a_shell_get_the_grace_period() {
     configure(&mut member);
     framework.launch_group(vec![member]);
     stop("member");
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_command_is_process_1_unless_it_asks_for_an_init() {
+    let images = tempfile::tempdir().expect("a directory");
+    save(images.path(), "app", &json!({ "Cmd": ["/missing"] }));
+    let registry = format!("--docker_registry={}", images.path().display());
+    let (cluster, _) = cluster("process_1", &[ISOLATION, &registry]);
+    let framework = Framework::start(cluster.port);
+    for (id, init, expected) in [("alone", false, "1\nend\n"), ("with-init", true, "2\nend\n")] {
+        framework.launch_with(id, "echo $$; echo end; sleep 1000; echo went on", |task| {
+            task.container = container("app");
+            set_init(task, init);
+        });
+        assert_eq!(until_end(&cluster, id), expected);
+        framework.kill(id);
+        framework.until(id, "TASK_KILLED");
+        assert_eq!(cluster.run(&["logs", id]).stdout, expected, "a script ends at its stop signal");
+    }
+    framework.launch_with("missing", "", |task| run_image(task, "app"));
+    assert!(framework.until("missing", "TASK_FAILED").message().contains("could not execute `/missing`"));
 }

@@ -8,9 +8,9 @@ use mesos_checkpoint::Layout;
 
 use crate::images::ImageSettings;
 use crate::images::fetcher::FetcherSettings;
-use crate::plan::Isolators;
+use crate::isolators::auto::LeftOut;
+use crate::plan::{ImageSemantics, Isolators};
 use crate::sandbox::rotation::Limits;
-use crate::{flags, isolators};
 
 /// The settings for all containers.
 pub struct ContainerizerSettings {
@@ -21,7 +21,7 @@ pub struct ContainerizerSettings {
     /// The isolators of the Mesos containerizer, in the order in which they are called.
     pub isolators: Isolators,
     /// The isolators that `--isolation=auto` left out.
-    pub left_out: isolators::auto::LeftOut,
+    pub left_out: LeftOut,
     /// The isolator for Docker containers. `None` if the Docker containerizer is disabled.
     pub docker: Option<Isolators>,
     /// Whether the Mesos containerizer is enabled.
@@ -38,7 +38,7 @@ pub struct ContainerizerSettings {
     /// How images are pulled, stored and garbage-collected.
     pub images: ImageSettings,
     /// `--image_semantics`
-    pub image_semantics: flags::ImageSemantics,
+    pub image_semantics: ImageSemantics,
     /// The paths below the agent's work directory.
     pub layout: Layout,
     /// The sandbox's path inside containers with an image.

@@ -11,7 +11,7 @@ use libprocess::http::StatusCode;
 use libprocess::{Context, Future, Pid, Promise, Time, quoted};
 use mesos_api::resources::{Entry, Range, Resources};
 use mesos_api::secrets::HideSecrets;
-use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
+use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource};
 use mesos_auth::admission::{Needs, Nesting};
 use mesos_checkpoint::journal;
 use mesos_containerizer::docker::is_for_docker;
@@ -117,15 +117,27 @@ impl Agent {
                 }
                 if config.is_checkpointed {
                     let info = config.container.clone().map(HideSecrets::without_secrets);
-                    self.record(Record::Container(
-                        ContainerCheckpoint { id: config.id.clone(), info, user: user.clone() }.into(),
-                    ));
+                    let id = config.id.clone();
+                    let record = Record::Container(
+                        ContainerCheckpoint { id: id.clone(), info, user: user.clone() }.into(),
+                    );
+                    self.write_task_log(
+                        |log| log.admit(vec![record]),
+                        |agent, reason, ctx| {
+                            let message = format!("the agent cannot checkpoint the container: {reason}");
+                            let kind =
+                                ReportKind::Terminated(Termination { message, ..Termination::default() });
+                            agent.nested_report(Report { container_id: id, kind }, ctx);
+                        },
+                    );
                 }
                 let inner = NestedContainer { launched: Some(promise), user, ..NestedContainer::default() };
                 self.nested.0.insert(config.id.clone(), inner);
                 // Checkpoint before launching, so that a restarted agent finds the container.
                 journal::then(self, move |agent, ctx| {
-                    if let Some(containerizer) = agent.containerizer() {
+                    if let Some(containerizer) =
+                        agent.containerizer().filter(|_| agent.nested.0.contains_key(&config.id))
+                    {
                         let report = ctx
                             .defer(|agent: &mut Self, report: Report, ctx| agent.nested_report(report, ctx));
                         containerizer.launch(config, report);
@@ -260,17 +272,9 @@ impl Agent {
     /// Returns the user that a container runs as, or `None` for the agent's user. Checks and shells in the
     /// container default to this user, because the executor's user may be more privileged.
     fn effective_user(&self, id: &ContainerId) -> Option<String> {
-        // A restarted agent knows the user of a nested container only from its task.
-        let of_task = || {
-            let executor = self.workload.executor_of(id.root()).filter(|_| self.flags.switch_user)?;
-            let is_in_it = |task: &TaskId| {
-                self.workload.container_of_task(&executor.framework_id, task).as_ref() == Some(id)
-            };
-            named_user(executor.launched.iter().find(|(task, _)| is_in_it(task))?.1.user.as_deref())
-        };
         let Some(parent) = &id.parent else { return self.root_user(id) };
         let own = self.nested.0.get(id).and_then(|inner| inner.user.clone());
-        of_task().or(own).or_else(|| self.effective_user(parent))
+        own.or_else(|| self.effective_user(parent))
     }
 
     /// Returns the container's sandbox, which may not exist yet.

@@ -45,16 +45,11 @@ fn checkpoints_are_written_before_an_executor_starts() {
     scenario.run(executor_task("u", "e"), None);
     scenario.check(expect![[r#"
         run t
-            write /w/meta/slaves/S0/frameworks/F/framework.info
-            write /w/meta/slaves/S0/frameworks/F/framework.pid
-            write /w/meta/slaves/S0/frameworks/F/executors/e/executor.info
-            write /w/meta/slaves/S0/frameworks/F/executors/e/executor_generated_for_command_task
-            link /w/meta/slaves/S0/frameworks/F/executors/e/runs/latest -> c1
-            write /w/meta/slaves/S0/frameworks/F/executors/e/runs/c1/tasks/t/task.info
+            admit framework story, executor e in c1, task t
             launch c1 e
             after 60s Registration
         register
-            write /w/meta/slaves/S0/frameworks/F/executors/e/runs/c1/pids/libprocess.pid
+            record registration of c1
             tell e registered
             tell e launch t
         update
@@ -63,20 +58,14 @@ fn checkpoints_are_written_before_an_executor_starts() {
         terminated
             exited e -1
         end acknowledged
-            collect /w/meta/slaves/S0/frameworks/F/executors/e/runs/c1/tasks/t
-            write /w/meta/slaves/S0/frameworks/F/executors/e/runs/c1/executor.sentinel
+            record completion of c1
             acknowledge the exit of c1
-            collect /w/slaves/S0/frameworks/F/executors/e/runs/c1 /w/slaves/S0/frameworks/F/executors/e /w/meta/slaves/S0/frameworks/F/executors/e/runs/c1 /w/meta/slaves/S0/frameworks/F/executors/e
-            collect /w/slaves/S0/frameworks/F /w/meta/slaves/S0/frameworks/F
+            collect /w/slaves/S0/frameworks/F/executors/e/runs/c1 /w/slaves/S0/frameworks/F/executors/e
+            collect /w/slaves/S0/frameworks/F
         run u
-            keep 2 directories
-            keep 2 directories
-            write /w/meta/slaves/S0/frameworks/F/framework.info
-            write /w/meta/slaves/S0/frameworks/F/framework.pid
-            write /w/meta/slaves/S0/frameworks/F/executors/e/executor.info
-            write /w/meta/slaves/S0/frameworks/F/executors/e/executor_generated_for_command_task
-            link /w/meta/slaves/S0/frameworks/F/executors/e/runs/latest -> c2
-            write /w/meta/slaves/S0/frameworks/F/executors/e/runs/c2/tasks/u/task.info
+            keep 1 directories
+            keep 1 directories
+            admit framework story, executor e in c2, task u
             launch c2 e
             after 60s Registration
     "#]]);

@@ -260,7 +260,7 @@ fn executor_task(id: &str, executor: &str) -> TaskInfo {
 }
 
 #[test]
-fn a_recovered_executor_keeps_its_user_and_so_do_the_containers_inside_it() {
+fn a_recovered_executor_keeps_its_user_and_so_do_its_containers() {
     let users = |of_command: Option<&str>| {
         let mut scenario = Scenario::new();
         let mut flags = Flags::clone(&scenario.workload.settings.flags);
@@ -273,7 +273,8 @@ fn a_recovered_executor_keeps_its_user_and_so_do_the_containers_inside_it() {
             has_registered: true,
             nested: vec![ContainerCheckpoint {
                 id: ContainerId::from("c").child("inner"),
-                ..Default::default()
+                info: None,
+                user: Some("inner".into()),
             }],
             ..Default::default()
         };
@@ -294,8 +295,8 @@ fn a_recovered_executor_keeps_its_user_and_so_do_the_containers_inside_it() {
         });
         std::iter::once(own).chain(recovered).map(Option::unwrap).collect::<Vec<_>>()
     };
-    assert_eq!(users(None), ["me"; 3]);
-    assert_eq!(users(Some("another")), ["another"; 3]);
+    assert_eq!(users(None), ["me", "me", "inner"]);
+    assert_eq!(users(Some("another")), ["another", "another", "inner"]);
 }
 
 #[test]

@@ -39,7 +39,7 @@ use crate::plan::{ContainerConfig, LaunchRecord, ResourceLimits};
 /// the last clone is dropped, no more processes are spawned for the container.
 pub(super) type AliveGuard = Arc<Promise<()>>;
 
-/// The lifecycle of a container, in order. A `forked` report waits until a nested container's program has been executed: its
+/// The lifecycle of a container, in order. A `forked` report waits until a nested task's program has been executed: its
 /// executor expects the URIs to be there, and a check must not enter it before its mounts are.
 pub(super) enum State {
     /// Waiting for the parent's launch record, then for these images.
