@@ -87,8 +87,8 @@ pub enum StartError {
     Isolator(#[from] IsolatorError),
     /// A checkpoint of the previous agent is corrupt or unreadable.
     #[error(
-        "cannot recover the previous agent's tasks. Restore the file, or start once with --strict=false, which kills the \
-         tasks that a damaged task log had"
+        "cannot recover the previous agent's tasks. To go on without the file, start once with --strict=false. Without \
+         its task log, the agent kills all its tasks"
     )]
     Damaged(#[from] CheckpointError),
     /// The reservations and persistent volumes cannot be recovered.
@@ -145,6 +145,12 @@ pub enum StartError {
         /// Why not.
         source: mesos_supervisor::Error,
     },
+    /// A container that no checkpoint names is still there after SIGKILL, and may still write to its volumes.
+    #[error(
+        "the container {0} of an earlier agent has not exited after SIGKILL. Look for a process in the state D with `ps ax`, \
+         and start the agent again when it is gone"
+    )]
+    Unkillable(String),
     /// The node could not spawn the agent actor.
     #[error(transparent)]
     Spawn(#[from] libprocess::SpawnError),
@@ -307,7 +313,8 @@ fn take_over(
     let state = |id: &ContainerId| states.get(&id.to_string());
     recovered.retain_nested(|id| state(id).is_some_and(State::was_started));
     let known: BTreeSet<_> = recovered.containers().map(ContainerId::to_string).collect();
-    let n_unknown = supervision::kill_unknown(supervisor, |name| known.contains(name));
+    let n_unknown =
+        supervision::kill_unknown(supervisor, |name| known.contains(name)).map_err(StartError::Unkillable)?;
     let running = recovered.containers().filter(|id| state(id).is_some_and(State::is_alive));
     Ok((running.cloned().collect(), n_strays + n_unknown))
 }

@@ -157,6 +157,12 @@ impl Workload {
                 }
             }
         };
+        let message = match termination.lost_bytes {
+            0 => message,
+            n => format!(
+                "{message}; {n} bytes of its output could not be written to the sandbox, and are lost"
+            ),
+        };
         self.report_starting(container_id, results.clone());
         let status = TaskStatus { reason: reason.map(Into::into), message: Some(message), ..results };
         self.report_command(container_id, state, status);

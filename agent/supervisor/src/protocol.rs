@@ -176,4 +176,6 @@ pub struct Exit {
     pub cause: Option<Cause>,
     /// Set if the status is not the program's.
     pub failure: Option<Failure>,
+    /// How much of its output could not be written, as on a full disk.
+    pub lost_bytes: u64,
 }

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
-    Cluster, Daemon, Role, SOON, agent_command, eventually, eventually_is, get, get_json, post, program,
-    sleepers, unique_sleep, wait_for_no_problems, wait_for_problem,
+    Cluster, Daemon, Role, SOON, agent_command, eventually, eventually_is, get, get_json, post,
+    processes_with, program, sleepers, unique_sleep, wait_for_no_problems, wait_for_problem,
 };
 use serde_json::{Value, json};
 
@@ -176,6 +176,36 @@ fn a_launch_on_a_hung_disk_is_dropped_and_never_runs() {
     });
     assert!(!ran.exists());
     assert_eq!(framework.states("first"), ["TASK_STARTING", "TASK_RUNNING"]);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_task_is_not_reported_as_killed_while_its_write_is_blocked_in_the_kernel() {
+    let (cluster, other) = (Cluster::open(), tempfile::tempdir().expect("a directory"));
+    shell(other.path(), &format!("mkdir agent; {EXT4}; fsfreeze --freeze agent"));
+    let volume = SmallDisk(other.path().join("agent"));
+    let (framework, file) = (Framework::start(cluster.port), volume.0.join("file").display().to_string());
+    framework.launch("writes", &format!("touch {file}"));
+    eventually(SOON, "the write blocks", || {
+        processes_with(&file).into_iter().filter_map(mesos_agent::Stat::of).any(|it| it.state == 'D')
+    });
+    framework.kill("writes");
+    // It outlasts the grace period, and any patience with a slow disk.
+    framework.launch("other", "sleep 10");
+    framework.until("other", "TASK_FINISHED");
+    assert!(framework.updates("writes").iter().all(|it| !it.state().is_terminal()));
+    shell(&volume.0, "fsfreeze --unfreeze .");
+    framework.until("writes", "TASK_KILLED");
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_task_says_how_much_output_a_full_disk_has_cost() {
+    let (cluster, _disk) = cluster_on(TMPFS);
+    let framework = Framework::start(cluster.port);
+    framework.launch("fills", "cat /dev/zero > file 2> /dev/null; head -c 100000 /dev/zero");
+    let ended = framework.until("fills", "TASK_FINISHED");
+    assert!(ended.message().contains("100000 bytes of its output could not be written"), "{ended:?}");
 }
 
 #[test]

@@ -250,3 +250,25 @@ fn a_command_is_process_1_unless_it_asks_for_an_init() {
     framework.launch_with("missing", "", |task| run_image(task, "app"));
     assert!(framework.until("missing", "TASK_FAILED").message().contains("could not execute `/missing`"));
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_check_that_times_out_leaves_no_zombie() {
+    let images = tempfile::tempdir().expect("a directory");
+    save(images.path(), "app", &json!({ "Cmd": ["sleep", "1000"] }));
+    let registry = format!("--docker_registry={}", images.path().display());
+    let (cluster, _) = cluster("no_zombie", &[ISOLATION, &registry]);
+    let framework = Framework::start(cluster.port);
+    let check = json!({
+        "type": "COMMAND", "command": { "value": "exec sleep 1000" }, "delay_seconds": 0, "grace_period_seconds": 0,
+        "timeout_seconds": 1, "interval_seconds": 600, "consecutive_failures": 100,
+    });
+    framework.launch_with("t", "", |task| {
+        run_image(task, "app");
+        task.health_check = Some(mesos_api::json::from_value(&check).expect("a check"));
+    });
+    framework.until_it("t", "is unhealthy", |it| it.healthy == Some(false));
+    let states =
+        cluster.run(&["exec", "-i=false", "t", "--", "sh", "-c", "grep State /proc/[0-9]*/status"]).stdout;
+    assert!(states.contains("sleeping") && !states.contains("zombie"), "{states}");
+}

@@ -57,6 +57,8 @@ pub struct Termination {
     pub message: String,
     /// The resources whose limits the container exceeded.
     pub limited_resources: Vec<Resource>,
+    /// How much of its output could not be written to the sandbox, in bytes.
+    pub lost_bytes: u64,
     /// Set if the container ended with its program. `None` if it could not be set up, or was destroyed.
     pub program: Option<ProgramEnd>,
 }

@@ -39,18 +39,22 @@ impl Events {
 
 /// Kills and acknowledges the supervisor's containers that `is_known` rejects by name. Blocks until they are gone, and
 /// returns the number of their processes.
-pub fn kill_unknown(supervisor: &Client, is_known: impl Fn(&str) -> bool) -> usize {
+///
+/// # Errors
+///
+/// Returns the name of a container whose processes are blocked in the kernel, and have not exited in time.
+pub fn kill_unknown(supervisor: &Client, is_known: impl Fn(&str) -> bool) -> Result<usize, String> {
     let mut unknown = supervisor.states();
     unknown.retain(|name, _| !is_known(name));
     let n_processes = unknown.keys().map(|name| supervisor.processes(name).len()).sum();
     unknown.keys().for_each(|name| supervisor.kill(name));
-    for name in unknown.keys() {
-        if !supervisor.kill_and_wait(name) {
-            tracing::error!(container = name, "a container of an earlier agent survived SIGKILL");
+    for name in unknown.into_keys() {
+        if !supervisor.kill_and_wait(&name) {
+            return Err(name);
         }
-        supervisor.acknowledge(name);
+        supervisor.acknowledge(&name);
     }
-    n_processes
+    Ok(n_processes)
 }
 
 /// Kills the processes whose `MESOS_DIRECTORY` is at or below one of `sandboxes`, with their descendants. Blocks until

@@ -76,7 +76,9 @@ impl LogFile {
         LogFile { name, limit, file, index: None, index_bytes: 0, marked: None, rotations: 0, counter: None }
     }
 
-    pub(super) fn write(&mut self, sandbox: BorrowedFd<'_>, mut bytes: &[u8], time: u64) {
+    /// Returns how many of the bytes could not be written.
+    pub(super) fn write(&mut self, sandbox: BorrowedFd<'_>, mut bytes: &[u8], time: u64) -> u64 {
+        let mut n_lost = 0;
         while !bytes.is_empty() {
             if self.file.is_none() {
                 self.file = create(sandbox, &self.name);
@@ -95,13 +97,14 @@ impl LogFile {
             let (now, later) = bytes.split_at(fits);
             if !now.is_empty() {
                 self.mark(sandbox, Mark { offset: size, time });
-                self.file.iter().for_each(|file| _ = write_all(file, now));
+                n_lost += self.file.as_ref().map_or(now.len(), |file| write_all(file, now)) as u64;
             }
             bytes = later;
             if !bytes.is_empty() {
                 self.rotate(sandbox);
             }
         }
+        n_lost
     }
 
     fn mark(&mut self, sandbox: BorrowedFd<'_>, mark: Mark) {
@@ -112,7 +115,7 @@ impl LogFile {
             self.index = create(sandbox, &index_file(&self.name));
         }
         match &self.index {
-            Some(index) if write_all(index, &mark.encode()) => self.index_bytes += Mark::BYTES as u64,
+            Some(index) if write_all(index, &mark.encode()) == 0 => self.index_bytes += Mark::BYTES as u64,
             // A partial mark would shift all later ones.
             Some(index) => _ = ftruncate(index, self.index_bytes),
             None => {}
@@ -148,11 +151,11 @@ fn create(sandbox: BorrowedFd<'_>, name: &str) -> Option<Inherited> {
     openat(sandbox, name, flags, Mode::from_raw_mode(0o644)).ok().map(Inherited)
 }
 
-/// Returns whether all bytes were written.
-fn write_all(file: &Inherited, mut bytes: &[u8]) -> bool {
+/// Returns how many bytes could not be written.
+fn write_all(file: &Inherited, mut bytes: &[u8]) -> usize {
     while !bytes.is_empty() {
-        let Ok(length @ 1..) = retry_on_intr(|| rustix::io::write(file, bytes)) else { return false };
+        let Ok(length @ 1..) = retry_on_intr(|| rustix::io::write(file, bytes)) else { break };
         bytes = &bytes[length..];
     }
-    true
+    bytes.len()
 }

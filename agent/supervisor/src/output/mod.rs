@@ -48,6 +48,9 @@ pub(crate) struct Sink {
     files: [LogFile; 2],
     /// The stream and the time of the latest mark.
     marked: Option<(usize, u64)>,
+    /// The bytes that could not be written, and how many of them `stderr` has mentioned.
+    lost_bytes: u64,
+    mentioned_bytes: u64,
 }
 
 impl Sink {
@@ -56,14 +59,31 @@ impl Sink {
             LogFile::new("stdout", stdout, capture.limits[0]),
             LogFile::new("stderr", stderr, capture.limits[1]),
         ];
-        Sink { sandbox: Inherited(sandbox), user: capture.user, files, marked: None }
+        Sink {
+            sandbox: Inherited(sandbox),
+            user: capture.user,
+            files,
+            marked: None,
+            lost_bytes: 0,
+            mentioned_bytes: 0,
+        }
     }
 
     /// `now` is in nanoseconds since the Unix epoch.
     fn write(&mut self, stream: usize, bytes: &[u8], now: u64) {
         let shared = self.marked.filter(|(last, at)| *last == stream && now.abs_diff(*at) < RESOLUTION_NANOS);
         let (_, time) = *self.marked.insert(shared.unwrap_or((stream, now)));
-        self.files[stream].write(self.sandbox.as_fd(), bytes, time);
+        let n_lost = self.files[stream].write(self.sandbox.as_fd(), bytes, time);
+        self.lost_bytes += n_lost;
+        if n_lost == 0 && self.lost_bytes > self.mentioned_bytes {
+            let n_bytes = self.lost_bytes - self.mentioned_bytes;
+            let notice = format!(
+                "mesos: {n_bytes} bytes of output could not be written to the sandbox, and are lost\n"
+            );
+            if self.files[1].write(self.sandbox.as_fd(), notice.as_bytes(), time) == 0 {
+                self.mentioned_bytes = self.lost_bytes;
+            }
+        }
     }
 }
 
@@ -93,6 +113,11 @@ impl Output {
 
     pub(crate) fn is_complete(&self) -> bool {
         self.is_complete.load(Ordering::Acquire)
+    }
+
+    /// Returns how many bytes could not be written, once the output is complete.
+    pub(crate) fn lost_bytes(&self) -> u64 {
+        if self.is_complete() { self.sink().lost_bytes } else { 0 }
     }
 
     /// Pauses the thread between two chunks. Returns `None` if it is still writing at `deadline`.
@@ -235,6 +260,23 @@ mod tests {
         (1..50).for_each(|n| sink.write(0, b"\n", n * RESOLUTION_NANOS));
         assert!((1..=64).contains(&fs::metadata(index).unwrap().len()));
         assert!(!victim.exists());
+    }
+
+    #[test]
+    fn lost_output_is_counted_and_mentioned() {
+        let sandbox = tempfile::tempdir().unwrap();
+        let limit = Limit { bytes: 4096, kept: 1 };
+        let mut sink = sink(sandbox.path(), limit);
+        let full = LogFile::new("full", File::create("/dev/full").unwrap().into(), limit);
+        let healthy = std::mem::replace(&mut sink.files[0], full);
+        sink.write(0, b"lost", 1);
+        sink.files[0] = healthy;
+        (2..4).for_each(|time| sink.write(0, b"kept", time));
+        let stderr = fs::read_to_string(sandbox.path().join("stderr")).unwrap();
+        assert!(
+            sink.lost_bytes == 4 && stderr.starts_with("mesos: 4 bytes") && stderr.lines().count() == 1,
+            "{stderr}"
+        );
     }
 
     #[test]

@@ -32,8 +32,7 @@ use crate::output::{Output, Sink};
 use crate::protocol::{Cause, Delivery, Event, Refusal, Request, Spec, State, Title, VERSION};
 use crate::table::{Effect, Table};
 
-/// How long an exit waits for killed processes and for unwritten output. A process that takes longer is blocked in the
-/// kernel, and runs no more of its program.
+/// How long an exit waits for output that a hung disk does not take.
 const LINGER: Duration = Duration::from_secs(5);
 /// How often the supervisor wakes up while an exit lingers, or the disk is full.
 const TICK: Duration = Duration::from_millis(250);
@@ -54,8 +53,8 @@ struct Server {
     socket: Option<(u64, u64)>,
     agent: Option<Agent>,
     fork_server: Option<ForkServer>,
-    /// The processes that containers have left behind, and when each was first killed.
-    orphans: BTreeMap<u32, Instant>,
+    /// The killed processes that containers have left behind, each with the containers that it may be from.
+    orphans: BTreeMap<u32, BTreeSet<String>>,
     /// The containers whose first process has been reaped, and when.
     exiting: BTreeMap<String, Instant>,
 }
@@ -85,10 +84,10 @@ fn run() -> io::Result<()> {
     let (socket, orphans) = (identity(directory.join(SOCKET)), BTreeMap::new());
     let mut server =
         Server { table, held, directory, listener, socket, agent: None, fork_server: None, orphans, exiting };
-    server.kill_orphans();
+    server.reap(Some(server.exiting.keys().cloned().collect()));
     loop {
         while wakeups.read_signal()?.is_some() {}
-        server.reap();
+        server.reap(None);
         server.serve();
         server.settle();
         if server.agent.is_none() && server.table.have_all_exited() && server.retire() {
@@ -236,59 +235,79 @@ impl Server {
         self.fork_server = forked.is_ok().then_some(server);
         if forked.is_err() {
             // A launcher whose pid was not reported would read the plan.
-            self.kill_orphans();
+            self.reap(Some(BTreeSet::new()));
         }
         forked
     }
 
-    fn reap(&mut self) {
-        let mut has_reaped = false;
-        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
-            let pid = pid.as_raw_nonzero().get().cast_unsigned();
-            has_reaped = true;
-            self.fork_server.take_if(|it| it.pid() == pid);
-            let name = self.table.first_processes().find(|(first, _)| *first == pid).map(|it| it.1.clone());
-            if let Some(name) = name {
-                let failure = match self.held.get(&name).map(Held::progress) {
-                    // An init ends with its program's signal, so the status alone does not say which of them was killed.
-                    Some(Progress::Reaped) => None,
-                    Some(Progress::Executed) if status.as_raw() != Signal::SIGKILL as i32 => None,
-                    Some(Progress::Failed(error)) => Some(error),
-                    _ => Some(Failure::Killed),
-                };
-                self.table.reaped(&name, status.as_raw(), failure);
-                self.exiting.insert(name, Instant::now());
-                // The pids in the effects are safe only until the next process is reaped.
-                self.perform();
+    /// Reaps the children that have exited, and kills the orphans that this process has adopted from them. With `suspects`,
+    /// looks for orphans of those containers even if no child has exited.
+    fn reap(&mut self, mut suspects: Option<BTreeSet<String>>) {
+        let mut adopted = BTreeSet::new();
+        self.reap_into(&mut suspects);
+        // A process is a zombie by the time its children are adopted, so a last empty round leaves no parent unknown.
+        while suspects.is_some() {
+            let first = self.table.first_processes().map(|(pid, _)| pid);
+            let known: BTreeSet<u32> = first.chain(self.fork_server.as_ref().map(ForkServer::pid)).collect();
+            for pid in own_children() {
+                if !known.contains(&pid) && !self.orphans.contains_key(&pid) {
+                    kill_tree(pid);
+                    self.orphans.insert(pid, BTreeSet::new());
+                    adopted.insert(pid);
+                }
+            }
+            if !self.reap_into(&mut suspects) {
+                break;
             }
         }
-        if has_reaped {
-            self.kill_orphans();
+        for (_, owners) in self.orphans.iter_mut().filter(|(pid, _)| adopted.contains(pid)) {
+            *owners = suspects.clone().unwrap_or_default();
         }
     }
 
-    fn kill_orphans(&mut self) {
-        let first = self.table.first_processes().map(|(pid, _)| pid);
-        let known: BTreeSet<u32> = first.chain(self.fork_server.as_ref().map(ForkServer::pid)).collect();
-        let before = std::mem::take(&mut self.orphans);
-        for pid in own_children().into_iter().filter(|pid| !known.contains(pid)) {
-            let killed = before.get(&pid).copied().unwrap_or_else(|| {
-                kill_tree(pid);
-                Instant::now()
-            });
-            self.orphans.insert(pid, killed);
+    /// Reaps children, and adds the containers that they were or may have been from. Returns whether there were any.
+    fn reap_into(&mut self, suspects: &mut Option<BTreeSet<String>>) -> bool {
+        let mut has_reaped = false;
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            let (pid, suspects) =
+                (pid.as_raw_nonzero().get().cast_unsigned(), suspects.get_or_insert_default());
+            has_reaped = true;
+            self.fork_server.take_if(|it| it.pid() == pid);
+            suspects.extend(self.orphans.remove(&pid).into_iter().flatten());
+            let name = self.table.first_processes().find(|(first, _)| *first == pid).map(|it| it.1.clone());
+            let Some(name) = name else { continue };
+            let failure = match self.held.get(&name).map(Held::progress) {
+                // An init ends with its program's signal, so the status alone does not say which of them was killed.
+                Some(Progress::Reaped) => None,
+                Some(Progress::Executed) if status.as_raw() != Signal::SIGKILL as i32 => None,
+                Some(Progress::Failed(error)) => Some(error),
+                _ => Some(Failure::Killed),
+            };
+            self.table.reaped(&name, status.as_raw(), failure);
+            self.exiting.insert(name.clone(), Instant::now());
+            suspects.insert(name);
+            // The pids in the effects are safe only until the next process is reaped.
+            self.perform();
         }
+        has_reaped
     }
 
-    /// Reports the containers of which nothing is left. Any orphan may be from any of them.
+    /// Reports the containers of which nothing is left. A killed process that is blocked in the kernel delays that for as long
+    /// as it takes, because it may still be writing to a volume.
     fn settle(&mut self) {
         if self.exiting.is_empty() {
             return;
         }
-        let has_orphans = self.orphans.values().any(|killed| killed.elapsed() < LINGER);
-        let is_written = |name: &str| self.held.get(name).is_none_or(Held::is_written);
-        let is_late = |name: &str| self.exiting.get(name).is_some_and(|since| since.elapsed() > LINGER);
-        for name in self.table.settle(|name| !has_orphans && is_written(name) || is_late(name)) {
+        let mut quiet = BTreeSet::new();
+        for (name, since) in &self.exiting {
+            let output = self.held.get(name).and_then(|it| it.output.as_ref());
+            let is_written = output.is_none_or(|it| it.is_complete()) || since.elapsed() > LINGER;
+            if is_written && !self.orphans.values().any(|owners| owners.contains(name)) {
+                self.table.set_lost_bytes(name, output.map_or(0, |it| it.lost_bytes()));
+                quiet.insert(name.clone());
+            }
+        }
+        for name in self.table.settle(|name| quiet.contains(name)) {
             self.held.remove(&name);
             self.exiting.remove(&name);
         }
@@ -317,9 +336,5 @@ fn now() -> Duration {
 impl Held {
     fn progress(&self) -> Progress {
         Progress::of(&self.control)
-    }
-
-    fn is_written(&self) -> bool {
-        self.output.as_ref().is_none_or(|it| it.is_complete())
     }
 }

@@ -193,9 +193,16 @@ impl Table {
             was_started: container.status.state.was_started(),
             cause: container.cause,
             failure,
+            lost_bytes: 0,
         };
         (container.status.state, container.status.record) = (State::Exiting(exit), String::new());
         self.nested(name).iter().for_each(|nested| self.kill(nested));
+    }
+
+    pub(crate) fn set_lost_bytes(&mut self, name: &str, n_bytes: u64) {
+        if let Some(State::Exiting(exit)) = self.containers.get_mut(name).map(|it| &mut it.status.state) {
+            exit.lost_bytes = n_bytes;
+        }
     }
 
     /// Reports the exit of each container that is quiet, and whose nested containers have exited. Returns their names.

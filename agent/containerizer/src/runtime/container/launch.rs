@@ -15,7 +15,7 @@ use crate::images::fetcher::EXIT_DISK_FULL;
 use crate::plan::{ContainerConfig, LaunchRecord, Limitation, image_of};
 use crate::runtime::fetch::{Confinement, fetch};
 use crate::runtime::fetcher_cache::items;
-use crate::runtime::report::ReportKind;
+use crate::runtime::report::{ReportKind, Termination};
 use crate::runtime::resolve::resolve;
 use crate::runtime::start::{LaunchFailure, Launcher, start};
 use crate::runtime::supervision::Events;
@@ -201,7 +201,10 @@ impl Container {
     pub(super) fn recover(&mut self, ctx: &mut Context<Self>) {
         let (watcher, events) = Events::new();
         let status = self.shared.settings.supervisor.watch(&self.name(), watcher);
-        let Some(status) = status else { return self.finish(None, None, ctx) };
+        let Some(status) = status else {
+            let message = "the agent's supervisor died, so the container's exit status is unknown".to_owned();
+            return self.finish(None, Some(Termination { message, ..Default::default() }), ctx);
+        };
         if !status.state.is_alive() {
             return ctx.then(events.exited, Self::exited);
         }

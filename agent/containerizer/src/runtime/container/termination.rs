@@ -1,10 +1,12 @@
 //! Ends a container, and describes how it has ended.
 
+use std::time::Duration;
+
 use libprocess::{Context, FutureError};
 use mesos_api::error::with_causes;
 use mesos_api::v1::TaskState;
 use mesos_api::v1::task_status::Reason;
-use mesos_supervisor::{Exit, Failure};
+use mesos_supervisor::{Delivery, Exit, Failure, Stop};
 use nix::sys::signal::Signal;
 
 use super::{Container, State};
@@ -15,6 +17,9 @@ use crate::runtime::report::{ProgramEnd, ReportKind, Termination};
 use crate::runtime::start::LaunchFailure;
 use crate::runtime::supervision::kill_strays;
 use crate::sandbox::SandboxError;
+
+/// How long the init of a killed session has to exit.
+const REAP_TIME: Duration = Duration::from_millis(500);
 
 impl Container {
     pub(super) fn limited(&mut self, limit: Limitation, ctx: &mut Context<Self>) {
@@ -47,11 +52,20 @@ impl Container {
     }
 
     pub(super) fn kill(&mut self, failure: Option<Termination>, ctx: &mut Context<Self>) {
-        self.enter(State::Killing(failure), ctx);
-        drop(self.spawn_blocking(ctx, |settings, config, isolation| {
-            isolation.kill();
-            settings.supervisor.kill(&config.id.to_string());
-        }));
+        let kill_all = |container: &mut Self, ctx: &mut Context<Self>| {
+            drop(container.spawn_blocking(ctx, |settings, config, isolation| {
+                isolation.kill();
+                settings.supervisor.kill(&config.id.to_string());
+            }));
+        };
+        let was_running = matches!(self.enter(State::Killing(failure), ctx), State::Running(_));
+        if !was_running || self.config.stdio.is_none() {
+            return kill_all(self, ctx);
+        }
+        // A session's init reaps its processes. If it died with them, they would become zombies of the task's process 1.
+        let all_but_init = Stop { signal: Signal::SIGKILL as i32, ..Stop::default() };
+        self.shared.settings.supervisor.signal(&self.name(), Delivery::Stop(all_but_init));
+        ctx.delay(REAP_TIME, kill_all);
     }
 
     pub(super) fn exited(&mut self, exit: Result<Exit, FutureError>, ctx: &mut Context<Self>) {
@@ -82,9 +96,11 @@ impl Container {
         };
         self.permit = None;
         let status = exit.as_ref().map(|it| it.status).or(was_killed.then_some(Signal::SIGKILL as i32));
+        let lost_bytes = exit.as_ref().map_or(0, |it| it.lost_bytes);
         // A program that has exited before its container was destroyed keeps its outcome.
         let exit = exit.filter(|exit| !was_killed || exit.status != Signal::SIGKILL as i32);
-        let ended = Termination { status, ..failure.unwrap_or_else(|| self.describe(exit, status)) };
+        let ended =
+            Termination { status, lost_bytes, ..failure.unwrap_or_else(|| self.describe(exit, status)) };
         if !was_running && matches!(ended.program, Some(ProgramEnd::Exited { .. })) {
             self.report_running();
         }
