@@ -1,4 +1,4 @@
-//! The execution parameters of an image. See `config.md` of the OCI Image Format Specification.
+//! Combines a command with the execution parameters of its image. See `config.md` of the OCI Image Format Specification.
 
 use mesos_api::process_options::ProcessOptions;
 use mesos_api::v1::CommandInfo;

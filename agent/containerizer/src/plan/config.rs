@@ -52,7 +52,7 @@ pub struct ContainerConfig {
     /// The images of the container's image volumes, in order.
     pub volume_images: Vec<Arc<Image>>,
     /// Whether the container survives agent restarts, and its exit status is kept until it is
-    /// [acknowledged](Containerizer::acknowledge).
+    /// acknowledged.
     pub is_checkpointed: bool,
     /// The first process of a container that a previous agent run launched. The containerizer sets it.
     pub recovered_pid: Option<u32>,
@@ -83,7 +83,7 @@ impl ContainerConfig {
 pub struct TaskConfig {
     /// For the task's checks and `max_completion_time`. Empty in a recovered container, whose launch record has the checks.
     pub info: TaskInfo,
-    /// See [`TaskChecks::new`](checks::TaskChecks::new).
+    /// Whether a failed health check is reported with its output, and also during the grace period.
     pub reports_details: bool,
     /// How long the task keeps running without an agent.
     pub lease: Duration,

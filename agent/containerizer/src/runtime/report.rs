@@ -27,7 +27,7 @@ pub enum ReportKind {
         /// The container's own networks. Empty on the host network.
         networks: Vec<NetworkInfo>,
     },
-    /// A command task's files are fetched, and it waits for [`Containerizer::start`].
+    /// A command task's files are fetched, and it waits for [`Containerizer::start`](super::Containerizer::start).
     Ready,
     /// A command task's program has been executed. Also sent after recovery, and before the termination of a program that
     /// has exited at once. The status has only labels and the results of checks.

@@ -85,7 +85,7 @@ fn read(lease: &Path) -> Vec<PathBuf> {
     serde_json::from_slice(&fs::read(lease).unwrap_or_default()).unwrap_or_default()
 }
 
-/// Runs [`super::owners::main`] in a new process, because a process with threads cannot enter a user namespace.
+/// Runs [`crate::host::owners::main`] in a new process, because a process with threads cannot enter a user namespace.
 ///
 /// # Errors
 ///
