@@ -38,10 +38,11 @@ impl SharedKey {
         Node::builder().tls(self.tls()).access(access)
     }
 
-    /// Returns the settings for mutual TLS that trust only this key. They are valid for as long as `self` exists.
+    /// Returns the settings for mutual TLS that trust only this key. The node must start while `self` exists.
     fn tls(&self) -> Tls {
         let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
-        Tls { require_client_certificate: true, ..Tls::new(&path, &path, &path) }
+        // A node can outlive `self`, and by then the path may name another file, such as a pipe of the program.
+        Tls { require_client_certificate: true, reload: false, ..Tls::new(&path, &path, &path) }
     }
 }
 

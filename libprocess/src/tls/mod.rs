@@ -22,7 +22,7 @@ pub(crate) use read_ahead::ReadAhead;
 pub(crate) use secure::TlsContext;
 pub(crate) use subject::CertificateSubject;
 
-/// A node's TLS settings. All files are PEM-encoded and are reloaded when they change.
+/// A node's TLS settings. All files are PEM-encoded.
 ///
 /// The same certificate is used as both server and client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +53,8 @@ pub struct Tls {
     pub tls_1_2: bool,
     /// Whether TLS 1.3 is enabled.
     pub tls_1_3: bool,
+    /// Reload the files when they change, which is the default. Otherwise a node reads them only as it starts.
+    pub reload: bool,
 }
 
 /// A certificate and its private key.
@@ -90,6 +92,7 @@ impl Tls {
             ciphers: None,
             tls_1_2: true,
             tls_1_3: true,
+            reload: true,
         }
     }
 

@@ -202,6 +202,9 @@ impl TlsContext {
     /// Reloads the files if they have changed. If the new files are invalid, the old certificates stay in
     /// use. If a CA was removed, connections to peers with certificates fail at their next read or write.
     fn reload_if_changed(&self) {
+        if !self.settings.reload {
+            return;
+        }
         let stamps = stamps(&self.settings);
         if *self.seen.lock() == stamps {
             return;
@@ -262,5 +265,30 @@ async fn watch_files(secure: Weak<TlsContext>) {
         });
         let _ = looked.await;
         tokio::time::sleep(RELOAD_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair};
+
+    use super::*;
+
+    #[test]
+    fn a_changed_file_is_read_only_with_reload() {
+        let (runtime, ca) = (Runtime::new(1).unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let pem = CertificateParams::default().self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
+        for reload in [true, false] {
+            std::fs::write(&ca, &pem).unwrap();
+            let settings = Tls { reload, ..Tls::anonymous(Some(ca.path().into())) };
+            let context = TlsContext::start(settings, true, &runtime).unwrap();
+            let first = context.loaded.read().clone();
+            std::fs::write(&ca, pem.repeat(2)).unwrap();
+            context.reload_if_changed();
+            // The watcher may have seen the change first, and still be loading the file.
+            mesos_testkit::eventually_is(mesos_testkit::SOON, "reloaded", reload, || {
+                !Arc::ptr_eq(&first, &context.loaded.read())
+            });
+        }
     }
 }

@@ -64,7 +64,6 @@ struct Instance {
     task_id: TaskId,
     node: Node,
     host: Pid<Host>,
-    _key: SharedKey,
 }
 
 type Calls<'a> = ExecutorCalls<'a, ActorExecutor>;
@@ -114,7 +113,7 @@ impl ActorExecutor {
         let agent = ExecutorEnvironment::from_env()?.agent;
         let node = bind_node_with(&agent.into(), key.node().runtime(runtime))?;
         let (host, exited) = Host::spawn(node.reference(), task.task_id.as_str(), self.types.clone(), proxy)?;
-        Ok((Instance { task_id: task.task_id.clone(), node, host, _key: key }, exited))
+        Ok((Instance { task_id: task.task_id.clone(), node, host }, exited))
     }
 
     fn kill(&mut self, calls: &mut Calls) {

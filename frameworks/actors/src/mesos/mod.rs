@@ -83,7 +83,6 @@ pub(crate) fn program_name() -> String {
 pub(crate) struct MesosLauncher {
     driver: SchedulerDriver<ActorScheduler>,
     driver_node: Node,
-    _key: SharedKey,
 }
 
 /// Registers the framework. Returns the node for actors, and the launcher.
@@ -112,7 +111,7 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), 
     let no_answer = format!("no answer from {masters} within {timeout:?}");
     let options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let driver = SchedulerDriver::start_with(&driver_node, scheduler, framework, masters, options)?;
-    let launcher = MesosLauncher { driver, driver_node, _key: key };
+    let launcher = MesosLauncher { driver, driver_node };
 
     let registered = registered.wait(timeout).unwrap_or_else(|_| {
         let why = launcher.driver.with(|scheduler, _| scheduler.why_no_master.take()).wait(timeout);
