@@ -33,7 +33,7 @@ impl Current<'_> {
 /// What is checkpointed about the last registration.
 #[derive(Debug, Default)]
 pub(crate) struct Identity {
-    /// `None` if no agent, or only that of Apache Mesos, has registered from the work directory.
+    /// `None` in a new work directory, or in one that only an Apache Mesos agent has used.
     registration: Option<LastRegistration>,
     epoch: Option<WorkDirEpoch>,
     fingerprint: Fingerprint,

@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use serde::{Deserialize, Serialize};
 
-/// Why a container's exit status is not that of its program.
+/// A failure of the launcher or supervisor, reported in place of the exit status of the program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
     /// The container could not be set up.

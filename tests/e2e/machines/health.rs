@@ -190,7 +190,7 @@ fn a_task_is_not_reported_as_killed_while_its_write_is_blocked_in_the_kernel() {
         processes_with(&file).into_iter().filter_map(mesos_agent::Stat::of).any(|it| it.state == 'D')
     });
     framework.kill("writes");
-    // It outlasts the grace period, and any patience with a slow disk.
+    // This task runs longer than the kill grace period.
     framework.launch("other", "sleep 10");
     framework.until("other", "TASK_FINISHED");
     assert!(framework.updates("writes").iter().all(|it| !it.state().is_terminal()));

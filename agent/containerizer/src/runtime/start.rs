@@ -27,7 +27,7 @@ use crate::sandbox::{SandboxError, failed, make_private, make_sandbox, open_sand
 pub(super) trait Runtime: Send + Sync {
     fn isolators(&self) -> &Isolators;
 
-    /// Returns the images that the agent must pull first: those of the volumes, then the container's own.
+    /// Returns the images to pull before the launch: volume images, then the root filesystem image.
     fn images(&self, config: &ContainerConfig) -> Vec<Image>;
 
     /// Turns what the isolators have prepared into a launch, and attaches the volumes. The sandbox exists, and belongs to
