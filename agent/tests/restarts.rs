@@ -34,6 +34,29 @@ fn kill(cluster: &AgentFixture, task: &str) {
 }
 
 #[test]
+fn updates_that_are_ready_together_are_sent_and_acknowledged_as_batches() {
+    let mut cluster = AgentFixture::start();
+    cluster.with(|master| (master.acknowledge, master.accepts_batches) = (false, true));
+    for task in ["a", "b", "c"] {
+        cluster.run(&FrameworkInfo { checkpoint: Some(true), ..framework() }, shell(task, "true"));
+        cluster.until_state(task, TaskState::TaskStarting);
+    }
+    cluster.restart();
+    cluster.until("all three are resent", |master| master.batches.iter().any(|it| it.messages.len() == 3));
+    let resent = cluster.with(|master| master.batches.remove(0).messages);
+    let messages = resent.iter().map(|it| acknowledgement(&it.update)).collect();
+    cluster.send(AcknowledgementBatchMessage { messages });
+    for task in ["a", "b", "c"] {
+        cluster.until("the next update is sent", move |master| {
+            let batched = master.batches.iter().flat_map(|it| &it.messages).map(|it| &it.update);
+            let mut statuses = batched.chain(&master.updates).map(|it| &it.status);
+            statuses.any(|it| it.task_id.value == task && it.state() != TaskState::TaskStarting)
+        });
+    }
+    cluster.stop();
+}
+
+#[test]
 fn the_tasks_of_a_group_live_and_die_together() {
     let cluster = AgentFixture::start();
     run_group(&cluster, &[("web", "echo hello; touch up; sleep 1000"), ("logs", "sleep 1001")]);

@@ -3,9 +3,9 @@
 use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Upid};
 use mesos_api::internal::{
-    DrainSlaveMessage, FrameworkToExecutorMessage, KillTaskMessage, RunTaskGroupMessage, RunTaskMessage,
-    ShutdownExecutorMessage, ShutdownFrameworkMessage, ShutdownMessage, StatusUpdateAcknowledgementMessage,
-    UpdateFrameworkMessage,
+    AcknowledgementBatchMessage, DrainSlaveMessage, FrameworkToExecutorMessage, KillTaskMessage,
+    RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage, ShutdownMessage,
+    StatusUpdateAcknowledgementMessage, UpdateFrameworkMessage,
 };
 use mesos_api::v1::FrameworkId;
 use mesos_checkpoint::journal;
@@ -152,6 +152,15 @@ impl Agent {
             let key = TaskKey { framework_id: message.framework_id, task_id: message.task_id };
             self.acknowledged(key, message.uuid, ctx);
         }
+    }
+
+    pub(super) fn acknowledge_all(
+        &mut self,
+        from: &Upid,
+        batch: AcknowledgementBatchMessage,
+        ctx: &mut Context<Self>,
+    ) {
+        batch.messages.into_iter().for_each(|message| self.acknowledge(from, message, ctx));
     }
 
     pub(super) fn drain(&mut self, from: &Upid, message: DrainSlaveMessage, ctx: &mut Context<Self>) {

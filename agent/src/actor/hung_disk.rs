@@ -16,7 +16,7 @@ impl Agent {
         let undelivered = std::mem::take(&mut self.undelivered);
         for update in self.act(ctx, |workload| workload.drop_pending_launches(&undelivered)) {
             tracing::warn!(task = update.status.task_id.as_str(), "dropping a task: the disk is hung");
-            self.forward(update, ctx);
+            self.forward(vec![update], ctx);
         }
     }
 }

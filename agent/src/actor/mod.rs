@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Id, Limiter, Message, Peer, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
-use mesos_api::internal::{AgentHealthMessage, StatusUpdate};
+use mesos_api::internal::AgentHealthMessage;
 use mesos_api::v1::{AgentId, AgentInfo, ContainerId, Task};
 use mesos_auth::AuthPolicy;
 use mesos_checkpoint::journal::Journal;
@@ -361,7 +361,7 @@ impl Agent {
     }
 
     fn spawn_helpers(&mut self, ctx: &mut Context<Self>) -> Result<Helpers, SpawnError> {
-        let forward = ctx.defer(|agent, update: StatusUpdate, ctx| agent.forward(update, ctx));
+        let forward = ctx.defer(Self::forward);
         let on_write_error = ctx.defer(|agent, reason, ctx| agent.disk_failed(reason, ctx));
         let removed = ctx.defer(|agent, path: PathBuf, _| agent.workload.collected(&path));
         let disk: Arc<dyn Disk> = self.journal.disk();
@@ -439,6 +439,7 @@ impl Process for Agent {
         ctx.install_from(Self::acknowledge_operation);
         ctx.install_from(Self::reconcile_operations);
         ctx.install_from(Self::acknowledge);
+        ctx.install_from(Self::acknowledge_all);
         ctx.install_from(Self::drain);
         ctx.install_from(Self::shutdown);
         ctx.install_raw(TableUpdate::name(), Self::table_update);

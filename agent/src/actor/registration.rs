@@ -5,9 +5,9 @@ use std::time::Duration;
 use libprocess::daemon::DaemonContext;
 use libprocess::{Backoff, Context, Limiter, Timer, Upid};
 use mesos_api::internal::{
-    ClockReadingMessage, ExitedExecutorMessage, PingSlaveMessage, PongSlaveMessage, ReadClockMessage,
-    RegisterSlaveMessage, SlaveRegisteredMessage, SlaveReregisteredMessage, UpdateSlaveMessage,
-    update_slave_message,
+    ClockReadingMessage, ExitedExecutorMessage, MasterSlaveConnection, PingSlaveMessage, PongSlaveMessage,
+    ReadClockMessage, RegisterSlaveMessage, SlaveRegisteredMessage, SlaveReregisteredMessage,
+    UpdateSlaveMessage, update_slave_message,
 };
 use mesos_api::v1::agent_info::{Capability, capability};
 use mesos_api::v1::{AgentId, MachineId, Uuid};
@@ -56,6 +56,8 @@ pub(crate) struct Registration {
     pub(super) spread: Duration,
     /// The master that this agent is registered with, under the address that the master advertises.
     pub(super) registered_with: Option<Upid>,
+    /// Whether that master accepts several status updates in one message. Apache's does not.
+    pub(super) accepts_batches: bool,
     /// The master that this agent has authenticated with.
     pub(super) authenticated_with: Option<Upid>,
     /// The executors that have exited since the agent sent a reregistration, which may list them. `None` unless a
@@ -81,6 +83,7 @@ impl Registration {
             lineage: None,
             spread: Duration::MAX,
             registered_with: None,
+            accepts_batches: false,
             authenticated_with: None,
             unreported_exits: None,
             n_authentications: 0,
@@ -287,11 +290,10 @@ impl Agent {
         {
             return;
         }
-        let timeout = message.connection.and_then(|connection| connection.total_ping_timeout_seconds);
         self.act(ctx, Workload::reconciled);
         self.checkpoint_agent_info();
         journal::run(self, ctx);
-        self.connected(from, timeout, ctx);
+        self.connected(from, message.connection.unwrap_or_default(), ctx);
     }
 
     pub(super) fn reregistered(
@@ -309,8 +311,7 @@ impl Agent {
         {
             return;
         }
-        let timeout = message.connection.and_then(|connection| connection.total_ping_timeout_seconds);
-        self.connected(from, timeout, ctx);
+        self.connected(from, message.connection.unwrap_or_default(), ctx);
         for reconciliation in message.reconciliations {
             self.act(ctx, |workload| workload.reconcile(&reconciliation));
         }
@@ -339,8 +340,9 @@ impl Agent {
         }
     }
 
-    fn connected(&mut self, master: &Upid, ping_timeout_secs: Option<f64>, ctx: &mut Context<Self>) {
-        let timeout = ping_timeout_secs.filter(|secs| secs.is_finite() && *secs > 0.0);
+    fn connected(&mut self, master: &Upid, connection: MasterSlaveConnection, ctx: &mut Context<Self>) {
+        self.registration.accepts_batches = connection.accepts_batches();
+        let timeout = connection.total_ping_timeout_seconds.filter(|secs| secs.is_finite() && *secs > 0.0);
         self.registration.ping_timeout =
             timeout.map_or(PING_TIMEOUT, |secs| Duration::from_secs_f64(secs.min(1e9)));
         self.expect_ping(ctx);

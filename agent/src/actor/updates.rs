@@ -2,7 +2,8 @@
 //! acknowledgements.
 
 use libprocess::Context;
-use mesos_api::internal::{StatusUpdate, StatusUpdateMessage};
+use mesos_api::batches;
+use mesos_api::internal::{StatusUpdate, StatusUpdateBatchMessage, StatusUpdateMessage};
 use mesos_api::v1::ContainerId;
 use mesos_checkpoint::journal;
 
@@ -10,17 +11,21 @@ use super::Agent;
 use crate::status_updates::TaskKey;
 
 impl Agent {
-    /// Forwards a checkpointed update to the master. The status update manager retries until the update is
-    /// acknowledged.
-    pub(super) fn forward(&mut self, mut update: StatusUpdate, ctx: &mut Context<Self>) {
-        self.workload.record_forwarded(&update);
-        let latest = self.workload.latest_state(&update);
-        if let Some(latest) = latest {
-            update.latest_state = Some(latest as i32);
+    /// Forwards checkpointed updates to the master. The status update manager retries each until it is acknowledged.
+    pub(super) fn forward(&mut self, mut updates: Vec<StatusUpdate>, ctx: &mut Context<Self>) {
+        for update in &mut updates {
+            self.workload.record_forwarded(update);
+            if let Some(latest) = self.workload.latest_state(update) {
+                update.latest_state = Some(latest as i32);
+            }
         }
-        if let Some(master) = self.registration.registered_with() {
-            let pid = Some(ctx.upid().to_string());
-            ctx.send(master, StatusUpdateMessage { update, pid });
+        let Some(master) = self.registration.registered_with() else { return };
+        let pid = Some(ctx.upid().to_string());
+        let messages = updates.into_iter().map(|update| StatusUpdateMessage { update, pid: pid.clone() });
+        if self.registration.accepts_batches {
+            batches::send(master, messages.collect(), |messages| StatusUpdateBatchMessage { messages }, ctx);
+        } else {
+            messages.for_each(|message| ctx.send(master, message));
         }
     }
 

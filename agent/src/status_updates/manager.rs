@@ -22,6 +22,13 @@ type Then = Box<dyn FnOnce(&mut StatusUpdateManager, &mut Context<StatusUpdateMa
 #[derive(Default)]
 struct Batch {
     records: Vec<Record>,
+    waiting: Waiting,
+}
+
+#[derive(Default)]
+struct Waiting {
+    /// Forwarded together, before the callbacks run.
+    updates: Vec<StatusUpdate>,
     then: Vec<Then>,
 }
 
@@ -32,8 +39,8 @@ pub(crate) struct StatusUpdateManager {
     /// What is written next.
     batch: Batch,
     is_writing: bool,
-    /// Sends an update to the master.
-    forward: Deferred<StatusUpdate>,
+    /// Sends updates to the master.
+    forward: Deferred<Vec<StatusUpdate>>,
     /// Called with the error when a record cannot be written.
     on_write_error: Deferred<String>,
     /// The retry timer for each task's oldest update.
@@ -41,10 +48,10 @@ pub(crate) struct StatusUpdateManager {
 }
 
 impl StatusUpdateManager {
-    /// Creates a manager without updates, paused until the agent is registered. It calls `forward` with each update to
+    /// Creates a manager without updates, paused until the agent is registered. It calls `forward` with the updates to
     /// send, and `on_write_error` with the error when a record cannot be written.
     pub(crate) fn new(
-        forward: Deferred<StatusUpdate>,
+        forward: Deferred<Vec<StatusUpdate>>,
         on_write_error: Deferred<String>,
         log: TaskLog,
     ) -> StatusUpdateManager {
@@ -108,7 +115,7 @@ impl StatusUpdateManager {
 
     /// Calls `f` once all updates so far have been written.
     pub(crate) fn after_updates(&mut self, f: impl FnOnce() + Send + 'static, ctx: &mut Context<Self>) {
-        self.batch.then.push(Box::new(|_, _| f()));
+        self.batch.waiting.then.push(Box::new(|_, _| f()));
         self.flush(ctx);
     }
 
@@ -137,6 +144,7 @@ impl StatusUpdateManager {
     }
 
     fn perform(&mut self, ctx: &mut Context<Self>) {
+        let mut due = Vec::new();
         for effect in self.streams.take_effects() {
             match effect {
                 Effect::Append(record) => self.batch.records.push(record),
@@ -146,14 +154,8 @@ impl StatusUpdateManager {
                         task_id: update.status.task_id.clone(),
                     };
                     let on_disk = self.streams.is_on_disk(&key);
-                    let forward = self.forward.clone();
-                    self.after_writes(
-                        on_disk,
-                        move |_, _| {
-                            forward.call(*update);
-                        },
-                        ctx,
-                    );
+                    let updates = if on_disk { &mut self.batch.waiting.updates } else { &mut due };
+                    updates.push(*update);
                 }
                 Effect::Retry { key, uuid, after } => {
                     let on_disk = self.streams.is_on_disk(&key);
@@ -165,6 +167,14 @@ impl StatusUpdateManager {
                 }
             }
         }
+        self.resume_waiting(Waiting { updates: due, then: Vec::new() }, ctx);
+    }
+
+    fn resume_waiting(&mut self, Waiting { updates, then }: Waiting, ctx: &mut Context<Self>) {
+        if !updates.is_empty() {
+            self.forward.call(updates);
+        }
+        then.into_iter().for_each(|then| then(self, ctx));
     }
 
     /// Calls `f` after all earlier writes, or immediately if the task is not checkpointed.
@@ -175,7 +185,7 @@ impl StatusUpdateManager {
         ctx: &mut Context<Self>,
     ) {
         if on_disk {
-            self.batch.then.push(Box::new(f));
+            self.batch.waiting.then.push(Box::new(f));
         } else {
             f(self, ctx);
         }
@@ -188,15 +198,15 @@ impl StatusUpdateManager {
         }
         let batch = std::mem::take(&mut self.batch);
         if batch.records.is_empty() {
-            batch.then.into_iter().for_each(|then| then(self, ctx));
+            self.resume_waiting(batch.waiting, ctx);
         } else {
             self.is_writing = true;
-            let (Batch { records, then }, log) = (batch, self.log.clone());
-            Self::wait_for(ctx.blocking(move || log.commit(records)), then, ctx);
+            let (Batch { records, waiting }, log) = (batch, self.log.clone());
+            Self::wait_for(ctx.blocking(move || log.commit(records)), waiting, ctx);
         }
     }
 
-    fn wait_for(written: Future<Result<(), Unwritten>>, then: Vec<Then>, ctx: &mut Context<Self>) {
+    fn wait_for(written: Future<Result<(), Unwritten>>, waiting: Waiting, ctx: &mut Context<Self>) {
         ctx.then(written, |manager, written, ctx| match written {
             Ok(written) => {
                 if let Err(Unwritten { error, is_stale }) = written {
@@ -204,12 +214,12 @@ impl StatusUpdateManager {
                     if is_stale {
                         ctx.delay(RETRY_INTERVAL, |manager, ctx| {
                             let log = manager.log.clone();
-                            Self::wait_for(ctx.blocking(move || log.catch_up()), then, ctx);
+                            Self::wait_for(ctx.blocking(move || log.catch_up()), waiting, ctx);
                         });
                         return;
                     }
                 }
-                then.into_iter().for_each(|then| then(manager, ctx));
+                manager.resume_waiting(waiting, ctx);
                 manager.is_writing = false;
                 manager.flush(ctx);
             }

@@ -28,6 +28,9 @@ pub struct FakeMaster {
     /// The operations that the agent reported at its last registration.
     pub known_operations: Vec<Operation>,
     pub pongs: usize,
+    /// Whether reregistered agents are told to send batches, and the batches that they have sent.
+    pub accepts_batches: bool,
+    pub batches: Vec<StatusUpdateBatchMessage>,
     pub acknowledge: bool,
     /// If set, registrations of new agents get no response.
     pub silent: bool,
@@ -50,7 +53,9 @@ impl Process for FakeMaster {
         ctx.install_from(|master, from, m: ReregisterSlaveMessage, ctx| {
             master.agent = Some(from.clone());
             master.reregistrations.push(m);
-            ctx.reply(SlaveReregisteredMessage { slave_id: "S0".into(), ..Default::default() });
+            let accepts_batches = master.accepts_batches.then_some(true);
+            let connection = Some(MasterSlaveConnection { accepts_batches, ..Default::default() });
+            ctx.reply(SlaveReregisteredMessage { slave_id: "S0".into(), connection, ..Default::default() });
         });
         ctx.install(|master, _: UnregisterSlaveMessage, _| {
             master.unregistered = true;
@@ -63,6 +68,7 @@ impl Process for FakeMaster {
             master.known_operations = m.operations.unwrap_or_default().operations;
         });
         ctx.install(|master, m: ExitedExecutorMessage, _| master.exited.push(m));
+        ctx.install(|master, m: StatusUpdateBatchMessage, _| master.batches.push(m));
         ctx.install(|master, m: StatusUpdateMessage, ctx| {
             if master.acknowledge {
                 ctx.reply(acknowledgement(&m.update));

@@ -19,6 +19,7 @@
 //! ```
 
 pub mod attributes;
+pub mod batches;
 pub mod built_in;
 pub mod byte_size;
 #[cfg(feature = "timestamp")]

@@ -5,7 +5,7 @@ use mesos_registry::Operation;
 use uuid::Uuid;
 
 use crate::actor::metrics::event_name;
-use crate::actor::send::{send_agent, send_to_driver};
+use crate::actor::send::send_to_driver;
 use crate::actor::streams::{heartbeat, v1_event};
 use crate::actor::{HEARTBEAT_INTERVAL, Master};
 use crate::cluster::effect::{Connection, Continuation, Effect, RequestId};
@@ -34,7 +34,7 @@ impl Master {
             }
             Effect::CloseStream(id) => self.streams.close(&id),
             Effect::Heartbeat(id) => self.heartbeat(id, ctx),
-            Effect::Send { to, message } => send_agent(&to, message, ctx),
+            Effect::Send { to, message } => self.send_in_order(to, message, ctx),
             Effect::Link(pid) => ctx.link(&pid),
             Effect::Observe { agent_id, pid } => {
                 if let Some(observer) = &self.observer {

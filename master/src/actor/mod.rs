@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 mod authentication;
+mod batches;
 mod capacity;
 mod credentials;
 mod effects;
@@ -45,6 +46,7 @@ use uuid::Uuid;
 use whitelist::Whitelist;
 
 use self::admission::{Admission, Bounds};
+use self::batches::Acknowledgements;
 use self::http::Reads;
 use self::metrics::{Gauges, PerFramework};
 use self::subscribers::Subscribed;
@@ -139,6 +141,7 @@ pub struct Master {
     allocator: Option<Pid<AllocatorProcess>>,
     /// Allocator calls batched during the current event.
     for_allocator: Vec<AllocatorCall>,
+    acknowledgements: Acknowledgements,
     /// Runs while this master leads.
     observer: Option<Pid<Observer>>,
     /// The actors beside this master that follow its events.
@@ -192,6 +195,7 @@ impl Process for Master {
             ctx.install_from(on(Cluster::agent_health));
             ctx.install_from(on(Cluster::agent_features));
             ctx.install_from(on(Cluster::status_update));
+            ctx.install_from(Self::status_updates);
             ctx.install_from(on(Cluster::operation_status));
             ctx.install_from(on(Cluster::executor_message));
             ctx.install_from(on(Cluster::executor_exited));
@@ -249,6 +253,7 @@ impl Process for Master {
             return self.start_subscribers(ctx);
         }
         self.peer_credentials.remove(pid);
+        self.acknowledgements.forget(pid);
         // Queue the exit behind any rate-limited messages from this sender.
         let gone = pid.clone();
         self.within_rate_limit(pid, None, ctx, move |master, ctx| {
@@ -316,6 +321,7 @@ impl Master {
             cluster,
             streams: EventStreams::default(),
             reads: Reads::default(),
+            acknowledgements: Acknowledgements::default(),
             version: 0,
             started: Time::EPOCH,
             start_time: Time::EPOCH,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mesos_api::internal::*;
-use mesos_api::v1::{FrameworkInfo, TaskStatus};
+use mesos_api::v1::{AgentId, FrameworkId, FrameworkInfo, TaskState, TaskStatus};
 use mesos_testkit::eventually;
 
 use crate::support::*;
@@ -48,6 +48,49 @@ fn a_driver_runs_a_task() {
 
     Driver::send(&driver, UnregisterFrameworkMessage { framework_id: id() });
     agent.expect(&format!("shutdown framework {framework_id}"));
+    node.shutdown().wait(TIMEOUT).unwrap();
+}
+
+#[test]
+fn acknowledgements_are_batched_for_an_agent_that_has_sent_a_batch_since_it_registered() {
+    let node = node();
+    let master = mesos_master::start(&node, in_memory()).unwrap();
+    let (sender, agent) = Agent::spawn(&node, "slave(1)", master.pid.upid(), None);
+    let (driver, scheduler) = Driver::spawn(&node, "scheduler", master.pid.upid(), framework());
+    let slave_id = AgentId::from(agent.expect("registered").as_str());
+    let framework_id = FrameworkId::from(scheduler.expect("registered").as_str());
+    agent.expect("acknowledged t1");
+
+    let id = framework_id.clone();
+    sender.call(move |it, ctx| {
+        let messages =
+            [TaskState::TaskRunning, TaskState::TaskKilling].map(|state| it.update(&id, "t1", state, ctx));
+        ctx.send(&it.master, StatusUpdateBatchMessage { messages: messages.into() });
+    });
+    scheduler.expect("status t1 TASK_KILLING");
+    let acknowledgement = StatusUpdateAcknowledgementMessage {
+        slave_id,
+        framework_id,
+        task_id: "t1".into(),
+        uuid: vec![7; 16],
+    };
+    // The master is busy until the driver has sent all three, so that they are in its mailbox together.
+    let acknowledge_three = || {
+        let (done, busy) = std::sync::mpsc::channel::<()>();
+        let (message, master) = (acknowledgement.clone(), master.pid.clone());
+        driver.call(move |_, ctx| {
+            master.call(move |_, _| _ = busy.recv());
+            (0..3).for_each(|_| ctx.send(master.upid(), message.clone()));
+            drop(done);
+        });
+    };
+    acknowledge_three();
+    agent.expect("batch of");
+
+    sender.call(Agent::hello);
+    agent.expect("reregistered");
+    acknowledge_three();
+    (0..3).for_each(|_| drop(agent.expect("acknowledged t1")));
     node.shutdown().wait(TIMEOUT).unwrap();
 }
 

@@ -123,6 +123,7 @@ impl Cluster {
     /// Builds the message that tells an agent how long to wait for a ping before reregistering.
     pub(crate) fn connection(&self) -> MasterSlaveConnection {
         MasterSlaveConnection {
+            accepts_batches: Some(true),
             total_ping_timeout_seconds: Some(self.config.total_ping_timeout.as_secs_f64()),
         }
     }

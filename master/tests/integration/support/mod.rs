@@ -94,7 +94,7 @@ impl Agent {
     }
 
     /// Registers, and retries until the master replies.
-    fn hello(&mut self, ctx: &mut Context<Self>) {
+    pub(crate) fn hello(&mut self, ctx: &mut Context<Self>) {
         use agent_info::capability::Type::*;
         let agent_capabilities: Vec<_> = [MultiRole, HierarchicalRole, ReservationRefinement]
             .map(|it| agent_info::Capability { r#type: Some(it.into()) })
@@ -149,6 +149,17 @@ impl Agent {
     }
 
     fn report(&mut self, framework_id: &FrameworkId, task: &str, state: TaskState, ctx: &mut Context<Self>) {
+        let message = self.update(framework_id, task, state, ctx);
+        ctx.send(&self.master, message);
+    }
+
+    pub(crate) fn update(
+        &self,
+        framework_id: &FrameworkId,
+        task: &str,
+        state: TaskState,
+        ctx: &mut Context<Self>,
+    ) -> StatusUpdateMessage {
         let uuid = Some(ctx.uuid().as_bytes().to_vec());
         let status = TaskStatus {
             task_id: task.into(),
@@ -165,8 +176,7 @@ impl Agent {
             timestamp: ctx.now().as_secs_f64(),
             ..Default::default()
         };
-        let pid = Some(ctx.upid().to_string());
-        ctx.send(&self.master, StatusUpdateMessage { update, pid });
+        StatusUpdateMessage { update, pid: Some(ctx.upid().to_string()) }
     }
 
     fn acknowledged(&mut self, message: StatusUpdateAcknowledgementMessage, _: &mut Context<Self>) {
@@ -191,6 +201,9 @@ impl Process for Agent {
         ctx.install(Self::run);
         ctx.install(Self::kill);
         ctx.install(Self::acknowledged);
+        ctx.install(|agent, batch: AcknowledgementBatchMessage, _| {
+            agent.say(format!("batch of {}", batch.messages.len()));
+        });
         ctx.install(Self::shutdown_framework);
         ctx.install(Self::echo);
         self.hello(ctx);
