@@ -85,6 +85,8 @@ impl HealthMonitor {
             let Ok(subject) = subject else { return };
             monitor.subject = subject;
             monitor.update(Health::tick);
+            let n_unanswered = monitor.links.containerizer.ping_supervisor();
+            monitor.update(|health| health.supervisor_pinged(n_unanswered));
             if monitor.health.should_drop_launches() {
                 monitor.links.agent.call(Event::DropLaunches);
             }

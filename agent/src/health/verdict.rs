@@ -12,7 +12,7 @@ use mesos_checkpoint::{Capacity, DiskSpace};
 
 /// The interval between disk probes.
 pub(crate) const TICK: Duration = Duration::from_secs(2);
-/// Ticks after which an unfinished probe means a hung disk. Unlike time, ticks do not pass while the agent is stalled.
+/// Ticks after which an unfinished probe or ping means a hang. Unlike time, ticks do not pass while the agent is stalled.
 const HUNG_TICKS: u32 = 4;
 /// Ticks after which an unfinished probe drops pending launches. A disk that is only busy should not cost a launch.
 const DROP_LAUNCHES_TICKS: u32 = 2 * HUNG_TICKS;
@@ -60,6 +60,7 @@ pub(crate) struct Health {
     n_failed_launches: u32,
     is_testing_launch: bool,
     test_launches: Debounced,
+    is_supervisor_hung: bool,
 }
 
 impl Health {
@@ -69,6 +70,11 @@ impl Health {
             *age += 1;
             self.is_hung |= *age >= HUNG_TICKS;
         }
+    }
+
+    /// Records how many pings in a row, one for each tick, the supervisor has not answered.
+    pub(crate) fn supervisor_pinged(&mut self, n_unanswered: u32) {
+        self.is_supervisor_hung = n_unanswered >= HUNG_TICKS;
     }
 
     /// Returns whether to probe the disk now. One probe runs at a time, so a hung disk blocks only one thread.
@@ -135,12 +141,15 @@ impl Health {
         let hung = || format!("its disk is hung (a write takes over {} s)", (TICK * HUNG_TICKS).as_secs());
         let unwritable = |error| format!("its disk is not writable: {error}");
         let launches = |error| format!("its launches fail: {error}");
+        let silent = || "its supervisor, `mesos containerizer supervisor`, is stopped or hung".to_owned();
+        let no_launches =
+            self.is_supervisor_hung.then(silent).or(self.test_launches.error.as_ref().map(launches));
         let all = [
             (Type::DiskHung, self.is_hung.then(hung)),
             (Type::DiskSpace, self.low_bytes.map(bytes)),
             (Type::DiskInodes, self.low_inodes.map(inodes)),
             (Type::DiskUnwritable, self.writes.error.as_ref().map(unwritable)),
-            (Type::LaunchesFailing, self.test_launches.error.as_ref().map(launches)),
+            (Type::LaunchesFailing, no_launches),
         ];
         all.into_iter()
             .filter_map(|(kind, message)| {

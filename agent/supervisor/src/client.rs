@@ -99,6 +99,8 @@ struct Mirror {
     creating: VecDeque<(String, Watcher, Reply)>,
     /// A container stays until its exit has been passed to a watcher, or acknowledged.
     containers: BTreeMap<String, Entry>,
+    /// The calls of [`Client::ping`] since the supervisor last answered one.
+    n_pings: u32,
 }
 
 #[derive(Default)]
@@ -230,6 +232,19 @@ impl Client {
             mirror.containers.remove(name);
         }
         mirror.send(&Request::Acknowledge(name.to_owned()));
+    }
+
+    /// Pings the supervisor, and returns how many earlier calls in a row it has not answered. Returns 0 if none runs.
+    pub fn ping(&self) -> u32 {
+        let mut mirror = self.shared.lock();
+        let n_unanswered = mirror.n_pings;
+        if mirror.requests.is_some() {
+            mirror.n_pings = n_unanswered.saturating_add(1);
+        }
+        if n_unanswered == 0 {
+            mirror.send(&Request::Ping);
+        }
+        n_unanswered
     }
 
     /// Returns the pids of a container's processes, parents before their children. Blocks on `/proc`.
@@ -382,6 +397,7 @@ impl Shared {
             Event::NotUpgraded(error) => {
                 tracing::warn!(error, "the supervisor keeps running its old binary until the agent restarts");
             }
+            Event::Pong => mirror.n_pings = 0,
             Event::Welcome(_) | Event::Unsupported(_) => {}
         }
     }

@@ -30,6 +30,8 @@ pub(crate) enum Request {
     Stop(String, Duration),
     Kill(String),
     Acknowledge(String),
+    /// Answered with [`Event::Pong`].
+    Ping,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,7 @@ pub(crate) enum Event {
     Created(Result<u32, Refusal>),
     Running(String),
     Exited(String, Exit),
+    Pong,
 }
 
 /// A container to create.

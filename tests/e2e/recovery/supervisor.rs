@@ -41,6 +41,21 @@ fn the_tasks_of_a_killed_supervisor_are_killed_and_the_next_task_gets_a_new_one(
 }
 
 #[test]
+fn a_stopped_supervisor_makes_its_agent_unhealthy_until_it_continues() {
+    let it = Restarting::start();
+    let framework = Framework::start(it.cluster.port);
+    framework.launch("t", &unique_sleep());
+    let supervisor = supervisor_of(&framework, "t");
+    let is_blamed = || it.cluster.run(&["status"]).stdout.contains("is stopped or hung");
+    signal(supervisor, "-STOP");
+    eventually(SOON, "the status names the supervisor", is_blamed);
+    signal(supervisor, "-CONT");
+    eventually(SOON, "the agent is healthy", || !is_blamed());
+    framework.launch("next", "true");
+    framework.until("next", "TASK_FINISHED");
+}
+
+#[test]
 fn a_task_that_resists_sigstop_is_killed_and_delays_no_other_task() {
     let (it, marker) = (Restarting::start(), unique_sleep());
     let framework = Framework::start(it.cluster.port);

@@ -101,6 +101,10 @@ impl Containerizer for MesosContainerizer {
         self.runs_processes
     }
 
+    fn ping_supervisor(&self) -> u32 {
+        self.supervisor.ping()
+    }
+
     fn recover(&self, config: ContainerConfig, report: Deferred<Report>) {
         self.actor.call(move |it, ctx| it.add(config, State::Recovering(Vec::new()), report, ctx));
     }

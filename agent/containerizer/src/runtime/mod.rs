@@ -53,6 +53,11 @@ pub trait Containerizer: Send + Sync + 'static {
         false
     }
 
+    /// Pings the supervisor, and returns how many earlier calls in a row it has not answered.
+    fn ping_supervisor(&self) -> u32 {
+        0
+    }
+
     /// Recovers a container that a previous agent run launched. `report` is called as for `launch`. If the
     /// first process is gone, the container is reported as terminated.
     fn recover(&self, config: ContainerConfig, report: Deferred<Report>);

@@ -193,6 +193,7 @@ impl Server {
             }
             Request::Kill(name) => self.table.kill(&name),
             Request::Acknowledge(name) => self.table.acknowledge(&name),
+            Request::Ping => agent.send(&Event::Pong),
         }
     }
 
