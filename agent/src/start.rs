@@ -146,11 +146,8 @@ pub enum StartError {
         source: mesos_supervisor::Error,
     },
     /// A container that no checkpoint names is still there after SIGKILL, and may still write to its volumes.
-    #[error(
-        "the container {0} of an earlier agent has not exited after SIGKILL. Look for a process in the state D with `ps ax`, \
-         and start the agent again when it is gone"
-    )]
-    Unkillable(String),
+    #[error(transparent)]
+    Unkillable(#[from] supervision::Unkillable),
     /// The node could not spawn the agent actor.
     #[error(transparent)]
     Spawn(#[from] libprocess::SpawnError),
@@ -295,7 +292,7 @@ fn supervisor(flags: &Flags) -> Client {
     })
 }
 
-/// Asks the supervisor what runs, and kills what `recovered` does not have. Returns the containers that are still running,
+/// Asks the supervisor what runs, and kills what `recovered` does not have. Returns the containers that still have processes,
 /// and the number of killed processes. Blocks until these are gone.
 fn take_over(
     supervisor: &Client,
@@ -313,9 +310,10 @@ fn take_over(
     let state = |id: &ContainerId| states.get(&id.to_string());
     recovered.retain_nested(|id| state(id).is_some_and(State::was_started));
     let known: BTreeSet<_> = recovered.containers().map(ContainerId::to_string).collect();
-    let n_unknown =
-        supervision::kill_unknown(supervisor, |name| known.contains(name)).map_err(StartError::Unkillable)?;
-    let running = recovered.containers().filter(|id| state(id).is_some_and(State::is_alive));
+    let n_unknown = supervision::kill_unknown(supervisor, |name| known.contains(name))?;
+    // A killed process that is blocked in the kernel keeps its cgroups and volumes too.
+    let is_left = |state: &State| !matches!(state, State::Exited(_));
+    let running = recovered.containers().filter(|id| state(id).is_some_and(is_left));
     Ok((running.cloned().collect(), n_strays + n_unknown))
 }
 

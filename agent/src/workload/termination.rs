@@ -52,6 +52,10 @@ impl Workload {
                 state => state,
             };
             let reason = termination.reason.or(pending.reason).unwrap_or(Reason::ExecutorTerminated);
+            if termination.reason.is_none() && reason == Reason::AgentRestarted {
+                // How the container was cleaned up says nothing about its tasks. It may never have been created.
+                termination.message.clear();
+            }
             let messages = [pending.message.as_str(), termination.message.as_str()];
             let messages: Vec<_> = messages.into_iter().filter(|message| !message.is_empty()).collect();
             let message =

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use mesos_testkit::{
-    Daemon, SOON, agent_command_at, eventually, eventually_is, mesos, processes_with, unique_sleep,
+    Daemon, SOON, agent_command_at, eventually, eventually_is, get, mesos, processes_with, unique_sleep,
 };
 use serde_json::json;
 
@@ -217,4 +217,53 @@ fn restarted_agent_kills_uncheckpointed_container_with_image() {
     cluster.agents[0].wait(SOON);
     cluster.agents[0] = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
     eventually(SOON, "the task has ended", || processes_with(&marker).is_empty());
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn restarted_agent_does_not_wait_for_the_cgroups_of_a_task_on_a_hung_disk() {
+    /// Thaws and unmounts a file system, even if the test fails.
+    struct Frozen(tempfile::TempDir);
+    impl Frozen {
+        fn shell(&self, script: &str) -> bool {
+            Command::new("sh").args(["-c", script]).current_dir(&self.0).status().is_ok_and(|it| it.success())
+        }
+    }
+    impl Drop for Frozen {
+        fn drop(&mut self) {
+            self.shell("fsfreeze -u disk; umount --lazy disk");
+        }
+    }
+    let (test, isolation) = ("restarted_agent_does_not_wait_for_the_cgroups", "--isolation=cgroups/mem");
+    let (mut cluster, port) = cluster(test, &[isolation]);
+    let frozen = Frozen(tempfile::tempdir().expect("a directory"));
+    assert!(frozen.shell(
+        "mkdir disk; truncate -s 32M image; mkfs.ext4 -q image; mount -o loop image disk && fsfreeze -f disk"
+    ));
+    let (framework, file) =
+        (Framework::start(cluster.port), format!("{}/disk/file", frozen.0.path().display()));
+    framework.launch("writes", &format!("touch {file}"));
+    let states = || processes_with(&file).into_iter().filter_map(mesos_agent::Stat::of);
+    eventually(SOON, "the write blocks", || states().any(|it| it.state == 'D'));
+    framework.kill("writes");
+    let is_orphan = |it: mesos_agent::Stat| {
+        let parent = fs::read_to_string(format!("/proc/{}/cmdline", it.parent));
+        parent.is_ok_and(|it| it.contains("supervisor"))
+    };
+    eventually(SOON, "only the blocked process is left", || states().any(is_orphan));
+
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
+    let log = cluster.dir.path().join("restarted.log");
+    let mut agent = agent_command_at(port, cluster.port, cluster.dir.path());
+    agent.args([isolation, &format!("--cgroups_root={}", root_of(test))]);
+    cluster.agents[0] = Daemon::start(agent.stderr(File::create(&log).expect("created")));
+    eventually(SOON, "the agent is registered", || matches!(get(port, "/health"), Some((200, _))));
+    let log = fs::read_to_string(log).expect("its log");
+    assert!(!log.contains("cannot remove a cgroup"), "{log}");
+    assert!(framework.updates("writes").iter().all(|it| !it.state().is_terminal()));
+    drop(frozen);
+    framework.until("writes", "TASK_KILLED");
+    eventually_is(SOON, "the cgroups are removed", Vec::<String>::new(), || groups(test));
+    remove_roots(test);
 }

@@ -37,20 +37,28 @@ impl Events {
     }
 }
 
+/// The name of a container whose processes are blocked in the kernel, and so outlast SIGKILL.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the container {0} of an earlier agent has not exited after SIGKILL. Look for a process in the state D with `ps ax`, \
+     and start the agent again when it is gone"
+)]
+pub struct Unkillable(String);
+
 /// Kills and acknowledges the supervisor's containers that `is_known` rejects by name. Blocks until they are gone, and
 /// returns the number of their processes.
 ///
 /// # Errors
 ///
-/// Returns the name of a container whose processes are blocked in the kernel, and have not exited in time.
-pub fn kill_unknown(supervisor: &Client, is_known: impl Fn(&str) -> bool) -> Result<usize, String> {
+/// Returns [`Unkillable`] for the first container that has not exited in time.
+pub fn kill_unknown(supervisor: &Client, is_known: impl Fn(&str) -> bool) -> Result<usize, Unkillable> {
     let mut unknown = supervisor.states();
     unknown.retain(|name, _| !is_known(name));
     let n_processes = unknown.keys().map(|name| supervisor.processes(name).len()).sum();
     unknown.keys().for_each(|name| supervisor.kill(name));
     for name in unknown.into_keys() {
         if !supervisor.kill_and_wait(&name) {
-            return Err(name);
+            return Err(Unkillable(name));
         }
         supervisor.acknowledge(&name);
     }
