@@ -123,7 +123,8 @@ fn the_exit_status_of_a_failed_command_is_reported() {
     assert_eq!(history["signal"][2], "TASK_FAILED: Command terminated with signal Killed");
     assert_eq!(history["argv"][2], "TASK_FAILED: Command exited with status 4");
     assert!(
-        history["absent"][1].starts_with("TASK_FAILED: could not execute `/no/such/program`"),
+        history["absent"][1]
+            .starts_with("TASK_FAILED: Command exited with status 127 (could not execute `/no/such/program`"),
         "{history:?}"
     );
     cluster.stop();

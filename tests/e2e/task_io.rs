@@ -20,6 +20,29 @@ fn run(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
+fn logs_begin_at_an_age_or_a_time_and_fail_without_a_sandbox() {
+    let cluster = Cluster::open();
+    let framework = Framework::start(cluster.port);
+    framework.launch("ends", "pwd");
+    framework.until("ends", "TASK_FINISHED");
+    let since = |when: &str| run(&cluster, &["logs", "--since", when, "ends"]);
+    let (_, sandbox, _) = since("10m");
+    assert_eq!(since("2020-01-01T00:00:00Z").1, sandbox);
+    assert_eq!(since("2200-01-01T00:00:00+01:00"), (Some(0), String::new(), String::new()));
+    assert_eq!(since("yesterday").0, Some(2));
+    std::fs::remove_dir_all(sandbox.trim()).expect("the task has printed its sandbox");
+    let (code, _, said) = run(&cluster, &["logs", "ends"]);
+    assert!(code == Some(3) && said.contains("the sandbox was deleted"), "{code:?} {said}");
+}
+
+#[test]
+fn a_program_that_cannot_be_executed_has_the_status_that_a_shell_gives_it() {
+    let cluster = Cluster::open();
+    let execute = |program| run(&cluster, &["execute", "--no-shell", "--command", program]).0;
+    assert_eq!(["/no/such/program", "/etc/passwd"].map(execute), [Some(127), Some(126)]);
+}
+
+#[test]
 fn the_output_and_files_of_tasks_are_read() {
     let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
@@ -174,7 +197,7 @@ fn exec_runs_a_command_in_a_task_container() {
     let script = "echo $COLOR; echo bad >&2; exit 7";
     let done = run(&cluster, &["exec", "-i=false", "web", "--", "sh", "-c", script]);
     assert_eq!(done, (Some(7), "green\n".to_owned(), "bad\n".to_owned()));
-    assert_eq!(run(&cluster, &["exec", "web", "--", "/no/such/program"]).0, Some(1));
+    assert_eq!(run(&cluster, &["exec", "web", "--", "/no/such/program"]).0, Some(127));
     // The Apache Mesos CLI syntax needs no `--`.
     let done = run(&cluster, &["task", "exec", "web", "echo", "y", "--tty", "-t", "--", "z"]);
     assert_eq!(done, (Some(0), "y --tty -t -- z\n".to_owned(), String::new()));
@@ -375,7 +398,32 @@ fn execute_follows_output_across_rotations_or_reports_the_gap() {
     let whole = execute(100);
     assert!(whole.stdout == expected, "{} of {} bytes: {}", whole.stdout.len(), expected.len(), whole.stderr);
     let part = execute(1);
-    assert!(part.stdout == expected || part.stderr.contains("log rotation deleted"), "{}", part.stderr);
+    let (code, stdout, stderr) = part.into_parts();
+    assert!(
+        stdout == expected || code == Some(9) && stderr.contains("log rotation deleted"),
+        "{code:?} {stderr}"
+    );
+}
+
+#[test]
+fn a_task_that_removes_its_stdout_file_loses_only_what_was_in_it_and_says_so() {
+    let cluster = Cluster::open();
+    let execute = |script: &str| run(&cluster, &["execute", "--command", script]);
+    let (code, stdout, stderr) = execute("rm stdout; echo result");
+    assert_eq!((code, stdout.as_str()), (Some(0), "result\n"), "{stderr}");
+    let (code, stdout, stderr) =
+        execute("echo a; until [ -s stdout ]; do sleep 0.01; done; rm stdout; echo result");
+    assert!(code == Some(9) && stdout.ends_with("result\n"), "{code:?} {stdout} {stderr}");
+}
+
+#[test]
+fn the_tail_of_a_log_may_be_megabytes_long() {
+    let cluster = Cluster::open();
+    let framework = Framework::start(cluster.port);
+    framework.launch("talks", "seq 500000");
+    framework.until("talks", "TASK_FINISHED");
+    let (_, tail, _) = run(&cluster, &["logs", "--tail=400000", "talks"]);
+    assert_eq!((tail.lines().next(), tail.lines().count()), (Some("100001"), 400_000));
 }
 
 #[test]

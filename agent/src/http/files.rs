@@ -114,6 +114,9 @@ fn resolve_path(layout: &Layout, path: &str) -> Option<ConfinedPath> {
 /// Resolves a path that enters a persistent volume through the agent's symlink or the container's mount point.
 fn volume(layout: &Layout, sandbox: &Path, path: &Path) -> Option<ConfinedPath> {
     let below: Vec<_> = path.strip_prefix(sandbox).ok()?.iter().collect();
+    if below.is_empty() {
+        return None;
+    }
     let sandbox = sandbox.canonicalize().ok()?;
     let mut at = sandbox.clone();
     for (n, part) in below.iter().enumerate() {

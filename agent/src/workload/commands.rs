@@ -137,7 +137,10 @@ impl Workload {
         let Some(results) = self.command_in(container_id).map(last_results) else { return };
         let (state, reason, message) = match termination.program.take() {
             None => return,
-            Some(ProgramEnd::NotExecuted(why)) => (TaskState::TaskFailed, None, why),
+            Some(ProgramEnd::NotExecuted(why)) => {
+                let (.., message) = terminal_state("Command", termination.status, None);
+                (TaskState::TaskFailed, None, format!("{message} ({why})"))
+            }
             Some(ProgramEnd::Exited { cause: Some(Cause::Lease), .. }) => {
                 (termination.state, termination.reason) =
                     (Some(TaskState::TaskGone), Some(Reason::AgentRestarted));
@@ -160,11 +163,12 @@ impl Workload {
         let message = match termination.lost_bytes {
             0 => message,
             n => format!(
-                "{message}; {n} bytes of its output could not be written to the sandbox, and are lost"
+                "{message}; {n} bytes of its output are lost: the disk was full, or the task has removed the file"
             ),
         };
         self.report_starting(container_id, results.clone());
-        let status = TaskStatus { reason: reason.map(Into::into), message: Some(message), ..results };
+        let labels = mesos_api::lost_output::labels(termination.lost_bytes);
+        let status = TaskStatus { reason: reason.map(Into::into), message: Some(message), labels, ..results };
         self.report_command(container_id, state, status);
     }
 

@@ -21,8 +21,8 @@ const SESSION_FAILED: u8 = 125;
   mesos exec web -- tar c . > web.tar  output is binary-safe
   mesos exec -i=false web -- cat       without stdin
 
-On a terminal, the command gets a pseudo-TTY. Exits with the command's exit code. If the program does not exist, that is 1, or 126 or
-127 in a Docker container. Exits with 125 if the session cannot be opened, its connection is lost or stdin cannot be read, and with
+On a terminal, the command gets a pseudo-TTY. Exits with the command's exit code: 127 if the program does not exist, and 126 if it
+cannot be executed. Exits with 125 if the session cannot be opened, its connection is lost or stdin cannot be read, and with
 141 if stdout is closed. Each of these kills the command. If the agent crashes, a command outside Docker sees the end of its input
 and runs until the agent is back, so have it verify an upload before it uses the upload.")]
 pub(crate) struct ExecFlags {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{ArgAction, Args};
+use mesos_api::duration::parse_abbreviated;
 
 use crate::client::{Client, ClusterFlags};
 use crate::error::CommandError;
@@ -21,7 +22,7 @@ const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
 #[command(after_help = "Examples:
   mesos logs web                   output of the tasks named web
   mesos logs -f --tail=20 web      print the last 20 lines, then follow
-  mesos logs -t --since=10mins web the last ten minutes, with the time of each line
+  mesos logs -t --since=10m web    the last ten minutes, with the time of each line
   mesos logs -f role:eng           all tasks of a role, as in `mesos tasks`
   mesos logs -f app:/shop/web      all instances of an app
   mesos logs web > out 2> err      separate stdout and stderr
@@ -30,7 +31,7 @@ const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
 An exact name or ID selects only those tasks. Otherwise a word matches the beginning or end of an ID, or a dot-separated part of a name.
 
 With several tasks, each line begins with the name of its task. `!` marks stderr. Daemon logs are available if daemons run with
---log_dir or --external_log_file. Exits with 3 if there is no such task or log.")]
+--log_dir or --external_log_file. Exits with 3 if there is no such task, sandbox or log.")]
 pub(crate) struct LogsFlags {
     /// Task names, IDs, or any `mesos tasks` filter.
     #[arg(value_name = "TASK", required_unless_present_any = ["agent", "leader"])]
@@ -38,12 +39,12 @@ pub(crate) struct LogsFlags {
     /// Follow the output until the tasks exit. Waits for tasks that do not exist yet, and picks up new ones.
     #[arg(short = 'f', long = "follow", default_value_t = false, action = ArgAction::Set)]
     follow: bool,
-    /// Show only this many lines from the end.
+    /// Show only this many lines from the end of each stream.
     #[arg(long = "tail", value_name = "LINES")]
     tail: Option<usize>,
-    /// Skip output older than this, e.g. 10mins.
-    #[arg(long = "since", value_name = "DURATION", conflicts_with = "tail")]
-    since: Option<mesos_api::flag::Duration>,
+    /// Skip output older than this: an age such as 10m or 2h, or a time such as 2027-01-31T12:00:00Z.
+    #[arg(long = "since", value_name = "WHEN", conflicts_with = "tail", value_parser = unix_time)]
+    since: Option<f64>,
     /// Begin each line with the time at which it was written, by the agent's clock, or with `-` if that is unknown.
     #[arg(short = 't', long = "timestamps", default_value_t = false, action = ArgAction::Set, conflicts_with_all = ["agent", "leader"])]
     timestamps: bool,
@@ -65,8 +66,16 @@ pub(crate) struct LogsFlags {
 
 impl LogsFlags {
     fn begin(&self) -> StartAt {
-        let since = self.since.map(|age| StartAt::Since(crate::output::now() - age.as_secs_f64()));
-        since.or(self.tail.map(StartAt::Tail)).unwrap_or(StartAt::Start)
+        self.since.map(StartAt::Since).or(self.tail.map(StartAt::Tail)).unwrap_or(StartAt::Start)
+    }
+}
+
+/// Parses an age, or a timestamp of RFC 3339, into seconds since the Unix epoch.
+fn unix_time(text: &str) -> Result<f64, &'static str> {
+    match (parse_abbreviated(text), text.parse::<jiff::Timestamp>()) {
+        (Ok(age), _) => Ok(crate::output::now() - age.as_secs_f64()),
+        (_, Ok(time)) => Ok(time.as_duration().as_secs_f64()),
+        _ => Err("expected an age such as 10m or 2h, or a time with its zone such as 2027-01-31T12:00:00Z"),
     }
 }
 
@@ -108,7 +117,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     let files: Vec<_> = TASK_OUTPUT_FILES.into_iter().filter(|name| !is_one || *name != left_out).collect();
     let mut known: BTreeSet<_> = found.iter().map(Task::key).collect();
     let mut all: Vec<_> = found.into_iter().map(|task| FollowedTask::new(task, flags.begin())).collect();
-    let mut is_first = true;
+    let (mut is_first, mut gone) = (true, Vec::new());
     while !all.is_empty() {
         if flags.follow && !is_first {
             let started =
@@ -148,18 +157,27 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             }
         }
         if is_quiet {
-            all.retain_mut(|it| {
+            let done = all.extract_if(.., |it| {
                 // Read once more: a custom executor may report the end before the last output is in the files.
-                let keep_following = flags.follow && !std::mem::replace(&mut it.is_last, it.ended);
-                if !keep_following {
-                    it.finish(flags.follow);
-                }
-                keep_following
+                !flags.follow || std::mem::replace(&mut it.is_last, it.ended)
             });
+            for mut it in done {
+                it.finish(flags.follow);
+                if it.output.as_ref().map_or(Ok(false), Output::is_gone)? {
+                    gone.push(it.task.id);
+                }
+            }
             if !all.is_empty() {
                 std::thread::sleep(POLL_INTERVAL);
             }
         }
+    }
+    if !gone.is_empty() {
+        let why = format!(
+            "no output of {}: the sandbox was deleted, or never created; see the agent's --gc_delay",
+            gone.join(", ")
+        );
+        return Err(CommandError::NotFound(why).into());
     }
     Ok(ExitCode::SUCCESS)
 }

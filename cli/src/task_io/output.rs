@@ -10,7 +10,7 @@ use crate::error::CLOSED_PIPE;
 use crate::framework::exit_after_teardown;
 use crate::terminal::TaskOutput;
 
-/// How many bytes at the end of a file `--tail` searches.
+/// How many bytes at the end of a file [`read_tail`] returns, and how many `--tail` searches at a time.
 const TAIL_BYTES: u64 = 1 << 20;
 
 /// The most reads of one task in a row, so that a busy task does not starve the others.
@@ -50,8 +50,12 @@ struct Stream {
     generation: u64,
     /// Whether to report output that was deleted before it was read. A reader that starts late expects such a gap.
     reports_gaps: bool,
+    /// Whether such a gap has been reported.
+    has_gap: bool,
     /// Whether nothing has been read yet.
     begins: bool,
+    /// Whether the latest read has not found the file.
+    is_missing: bool,
     /// A buffered partial line.
     rest: Vec<u8>,
     /// When its first byte was written.
@@ -80,7 +84,9 @@ impl Output {
             sequence: 0,
             generation: 0,
             reports_gaps: false,
+            has_gap: false,
             begins: true,
+            is_missing: false,
             rest: Vec::new(),
             rest_time: None,
             closed_pipe_code: 0,
@@ -132,6 +138,16 @@ impl Output {
             }
         }
         Ok(has_read)
+    }
+
+    /// Returns whether output was deleted before it was read.
+    pub(crate) fn has_gap(&self) -> bool {
+        self.streams.iter().any(|it| it.has_gap)
+    }
+
+    /// Returns whether the latest read has found nothing because the agent has no such sandbox.
+    pub(crate) fn is_gone(&self) -> anyhow::Result<bool> {
+        Ok(self.streams.iter().all(|it| it.is_missing) && self.sandbox.list("")?.is_none())
     }
 
     /// Prints one piece, if there is one. Streams without times take turns, by `round`.
@@ -203,15 +219,26 @@ fn rotated_files(sandbox: &Sandbox, name: &str) -> anyhow::Result<Vec<String>> {
 
 /// Returns the offset and contents of a file's last `TAIL_BYTES`.
 pub(crate) fn read_tail(sandbox: &Sandbox, file: &str) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
-    let Some((size, _)) = sandbox.read(file, u64::MAX >> 1)? else { return Ok(None) };
-    let begin = size.saturating_sub(TAIL_BYTES);
-    let mut text = Vec::new();
-    while let Some((_, piece)) = sandbox.read(file, begin + text.len() as u64)?
+    let Some(size) = size_of_file(sandbox, file)? else { return Ok(None) };
+    read_before(sandbox, file, size).map(Some)
+}
+
+fn size_of_file(sandbox: &Sandbox, file: &str) -> anyhow::Result<Option<u64>> {
+    Ok(sandbox.read(file, u64::MAX >> 1)?.map(|(size, _)| size))
+}
+
+/// Returns the offset and contents of the `TAIL_BYTES` that precede `end`.
+fn read_before(sandbox: &Sandbox, file: &str, end: u64) -> anyhow::Result<(u64, Vec<u8>)> {
+    let begin = end.saturating_sub(TAIL_BYTES);
+    let (mut text, length) = (Vec::new(), (end - begin) as usize);
+    while text.len() < length
+        && let Some((_, piece)) = sandbox.read(file, begin + text.len() as u64)?
         && !piece.is_empty()
     {
         text.extend(piece);
     }
-    Ok(Some((begin, text)))
+    text.truncate(length);
+    Ok((begin, text))
 }
 
 /// Returns how many leading bytes of a file are known to be older than `time`. Without an index, that is all of them if
@@ -268,26 +295,43 @@ fn rewind_lines(text: &[u8], mut ends: usize) -> Result<usize, usize> {
 /// Returns where the last `lines` lines of a file begin: the rotated files that have some of them, oldest first and each
 /// with an offset, and the offset in the file itself.
 fn find_tail(sandbox: &Sandbox, name: &str, lines: usize) -> anyhow::Result<(Vec<(String, u64)>, u64)> {
-    let Some((begin, text)) = read_tail(sandbox, name)? else { return Ok(Default::default()) };
-    // A trailing newline does not start another line.
-    let ends = lines + usize::from(text.ends_with(b"\n"));
-    let found = if lines == 0 { Ok(text.len()) } else { rewind_lines(&text, ends) };
-    let offset = begin + found.unwrap_or(0) as u64;
-    let Err(mut missing) = found else { return Ok((Vec::new(), offset)) };
+    let size = size_of_file(sandbox, name)?.unwrap_or(0);
+    if lines == 0 {
+        return Ok((Vec::new(), size));
+    }
+    // The last byte is not searched: a trailing newline does not start another line.
+    let mut missing = match rewind_file(sandbox, name, size.saturating_sub(1), lines)? {
+        Ok(offset) => return Ok((Vec::new(), offset)),
+        Err(missing) => missing,
+    };
     // A line may span two files.
-    let mut older = if begin == 0 { rotated_files(sandbox, name)? } else { Vec::new() };
     let mut parts = Vec::new();
-    while let Some(file) = older.pop()
-        && let Some((begin, text)) = read_tail(sandbox, &file)?
-    {
-        let found = rewind_lines(&text, missing);
-        parts.insert(0, (file, begin + found.unwrap_or(0) as u64));
-        match found {
-            Err(still) if begin == 0 => missing = still,
-            _ => break,
+    for file in rotated_files(sandbox, name)?.into_iter().rev() {
+        let is_last = size == 0 && parts.is_empty();
+        let end = size_of_file(sandbox, &file)?.unwrap_or(0).saturating_sub(is_last.into());
+        let found = rewind_file(sandbox, &file, end, missing)?;
+        parts.insert(0, (file, found.unwrap_or(0)));
+        let Err(still) = found else { break };
+        missing = still;
+    }
+    Ok((parts, 0))
+}
+
+/// Like [`rewind_lines`], for the bytes of a file that precede `end`.
+fn rewind_file(
+    sandbox: &Sandbox,
+    file: &str,
+    mut end: u64,
+    mut ends: usize,
+) -> anyhow::Result<Result<u64, usize>> {
+    while end > 0 {
+        let (begin, text) = read_before(sandbox, file, end)?;
+        match rewind_lines(&text, ends) {
+            Ok(offset) => return Ok(Ok(begin + offset as u64)),
+            Err(missing) => (end, ends) = (begin, missing),
         }
     }
-    Ok((parts, offset))
+    Ok(Err(ends))
 }
 
 /// Formats nanoseconds since the Unix epoch as in RFC 3339, or as `-` if the time is unknown, and adds a space.
@@ -308,7 +352,7 @@ impl Stream {
         // The supervisor may have been killed during a rotation.
         let deadline = Instant::now() + Duration::from_secs(5);
         loop {
-            let size = sandbox.read(&counter, u64::MAX >> 1)?.map_or(0, |(size, _)| size);
+            let size = size_of_file(sandbox, &counter)?.unwrap_or(0);
             if size.is_multiple_of(2) || size <= self.sequence || Instant::now() > deadline {
                 return Ok(size);
             }
@@ -361,6 +405,7 @@ impl Stream {
             (self.sequence, self.cursor) = (sequence, Cursor::at(self.cursor.offset));
             return Ok(true);
         }
+        self.is_missing = chunk.is_none();
         match chunk {
             Some((_, data)) if !data.is_empty() => {
                 self.reports_gaps = true;
@@ -371,6 +416,7 @@ impl Stream {
                 let oldest = rotations.saturating_sub(rotated_files(sandbox, self.name)?.len() as u64);
                 (self.generation, self.cursor) = (oldest.max(self.generation + 1), Cursor::default());
                 if std::mem::take(&mut self.reports_gaps) {
+                    self.has_gap = true;
                     eprintln!(
                         "mesos: warning: log rotation deleted part of `{}` before it was read",
                         self.name

@@ -1,6 +1,8 @@
 //! Access to task sandboxes and daemon logs. The master proxies the requests, so agents need not be reachable
 //! from the client.
 
+use std::collections::BTreeSet;
+
 use anyhow::Context;
 use mesos_api::v1::{agent, master};
 use mesos_client::{Body, Error};
@@ -280,12 +282,24 @@ impl Task {
     }
 
     pub(crate) fn sandbox(&self, client: &Client) -> anyhow::Result<Sandbox> {
+        self.sandbox_with(client, &mut BTreeSet::new())
+    }
+
+    /// Like [`sandbox`](Self::sandbox), but does not look up an agent in `relayed`, the IDs of those that the master
+    /// has been found to relay to.
+    pub(crate) fn sandbox_with(
+        &self,
+        client: &Client,
+        relayed: &mut BTreeSet<String>,
+    ) -> anyhow::Result<Sandbox> {
+        let is_relayed = relayed.contains(&self.agent_id);
+        let source = if is_relayed { Source::Agent(self.agent_id.clone()) } else { self.source(client)? };
+        if let Source::Agent(id) = &source {
+            relayed.insert(id.clone());
+        }
         let run = format!("/frameworks/{}/executors/{}/runs/latest", self.framework_id, self.executor_id);
-        let mut sandbox = Sandbox {
-            client: client.clone(),
-            source: self.source(client)?,
-            directory: format!("{run}/tasks/{}", self.id),
-        };
+        let mut sandbox =
+            Sandbox { client: client.clone(), source, directory: format!("{run}/tasks/{}", self.id) };
         // Only tasks in a task group have their own directories.
         if self.executor_id == self.id || sandbox.list("")?.is_none() {
             sandbox.directory = run;

@@ -58,9 +58,18 @@ impl Times {
     /// Reads one chunk of the index. Returns whether more follow.
     fn read(&mut self, sandbox: &Sandbox, file: &str) -> anyhow::Result<bool> {
         let Some((size, bytes)) = sandbox.read(&index_file(file), self.n_read)? else { return Ok(false) };
-        Mark::decode_all(&bytes).for_each(|mark| self.push(mark));
-        self.n_read += (bytes.len() - bytes.len() % Mark::BYTES) as u64;
-        Ok(bytes.len() >= Mark::BYTES && self.n_read < size)
+        Ok(self.extend(&bytes) && self.n_read < size)
+    }
+
+    /// Adds the marks in a chunk, and returns whether it had any. The index ends at a hole, which reads as zeros: a task can
+    /// make one of any size.
+    fn extend(&mut self, bytes: &[u8]) -> bool {
+        let before = self.n_read;
+        for mark in Mark::decode_all(bytes).take_while(|mark| mark.time > 0) {
+            self.push(mark);
+            self.n_read += Mark::BYTES as u64;
+        }
+        self.n_read > before
     }
 
     fn push(&mut self, mark: Mark) {
@@ -94,6 +103,14 @@ impl Times {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_index_ends_at_a_hole() {
+        let mut times = Times::default();
+        assert!(times.extend(&[[1; Mark::BYTES], [0; Mark::BYTES], [2; Mark::BYTES]].concat()));
+        assert!(!times.extend(&[0; 4 * Mark::BYTES]));
+        assert_eq!((times.n_read, times.ahead.len()), (Mark::BYTES as u64, 1));
+    }
 
     #[test]
     fn chunks_are_cut_at_the_marks_even_if_those_go_back() {

@@ -31,6 +31,7 @@ pub mod hooks;
 pub mod ids;
 pub mod inspection;
 pub mod json;
+pub mod lost_output;
 mod message;
 pub mod parts;
 #[cfg(feature = "pattern")]

@@ -116,7 +116,8 @@ fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
         }
         Err(error) => Err(FileError::Failed(shown(), error)),
     };
-    let (root, real) = (resolve(&place.root)?, resolve(&place.path)?);
+    let root = resolve(&place.root)?;
+    let real = if place.path == place.root { root.clone() } else { resolve(&place.path)? };
     if !real.starts_with(&root) {
         return Err(FileError::Outside(shown()));
     }

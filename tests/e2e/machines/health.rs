@@ -205,7 +205,17 @@ fn a_task_says_how_much_output_a_full_disk_has_cost() {
     let framework = Framework::start(cluster.port);
     framework.launch("fills", "cat /dev/zero > file 2> /dev/null; head -c 100000 /dev/zero");
     let ended = framework.until("fills", "TASK_FINISHED");
-    assert!(ended.message().contains("100000 bytes of its output could not be written"), "{ended:?}");
+    assert!(ended.message().contains("100000 bytes of its output are lost"), "{ended:?}");
+    assert!(mesos_api::lost_output::is_reported(&ended));
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn execute_fails_if_a_full_disk_has_cost_output() {
+    let (cluster, _disk) = cluster_on(TMPFS);
+    let script = "cat /dev/zero > file 2> /dev/null; head -c 100000 /dev/zero";
+    let (code, _, said) = cluster.run(&["execute", "--command", script]).into_parts();
+    assert_eq!(code, Some(9), "{said}");
 }
 
 #[test]

@@ -6,13 +6,16 @@
 use std::io::{self, IsTerminal, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::{CommandExt, parent_id};
-use std::process::{Child, Command, ExitCode};
+use std::process::{Command, ExitCode};
 
 use mesos_process_tree::{adopt_orphans, kill_descendants};
 use mesos_supervisor::{WAIT_FOR_ALL, confirm};
+use nix::errno::Errno;
+use nix::libc;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
+use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, Pid, getpid, setpgid, setsid, tcsetpgrp};
 use rustix::process::{WaitOptions, wait};
 
@@ -23,6 +26,9 @@ const IGNORED_SIGNALS: [Signal; 6] =
 
 /// What process 1 sends just before it executes the program, and again if that fails.
 const EXECUTING: &str = "x";
+
+/// The stack of a child until it executes its program, apart from the pointers to its arguments.
+const SPAWN_STACK_BYTES: usize = 64 << 10;
 
 /// The two sides of a fork into a PID namespace.
 pub(super) enum Forked {
@@ -115,15 +121,43 @@ pub(super) fn detach(task: &mut Command) {
     unsafe { task.pre_exec(detach) };
 }
 
+/// Starts the program as a child, as posix_spawn(3) does. [`Command::spawn`] falls back to fork(2) for a command with
+/// `pre_exec` closures, and copying this process's page tables only to free them costs as much as a short program.
+pub(super) fn spawn(command: &mut Command) -> io::Result<Pid> {
+    // `exec` would leave this process with the changed environment.
+    debug_assert_eq!(command.get_envs().len(), 0);
+    // For a script without `#!`, execvp(3) copies those pointers onto the stack.
+    let mut stack = Vec::<u128>::with_capacity(
+        (SPAWN_STACK_BYTES + command.get_args().len() * size_of::<usize>()) / size_of::<u128>(),
+    );
+    let (top, mut failure) = (stack.spare_capacity_mut().as_mut_ptr_range().end, None);
+    let mut exec = || failure = Some(command.exec());
+    let mut exec: &mut dyn FnMut() = &mut exec;
+    extern "C" fn call(exec: *mut libc::c_void) -> libc::c_int {
+        // SAFETY: the argument points to `exec`, which its suspended owner does not use meanwhile.
+        unsafe { (*exec.cast::<&mut dyn FnMut()>())() };
+        libc::EXIT_FAILURE
+    }
+    let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+    // SAFETY: this process is single-threaded, and suspended until the child has executed its program or exited, so the two
+    // never use their shared memory at once. The child has an aligned stack of its own. A successful
+    // `exec` leaves the environment's lock held for reading, and this process does not change the environment afterwards.
+    let child = unsafe { libc::clone(call, top.cast(), flags, (&raw mut exec).cast()) };
+    let child = Pid::from_raw(Errno::result(child)?);
+    failure.map_or(Ok(child), |error| {
+        let _ = waitpid(child, None);
+        Err(error)
+    })
+}
+
 /// Waits for the program, sends its wait status to `parent`, and exits with the same status. Confirms the launch on
 /// `control` once the container can receive signals.
-pub(super) fn run(program: Child, control: OwnedFd, mut parent: Parent) -> io::Result<ExitCode> {
-    let child = program.id();
+pub(super) fn run(program: Pid, control: OwnedFd, mut parent: Parent) -> io::Result<ExitCode> {
     handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
     SigSet::from(WAIT_FOR_ALL).thread_block()?;
     let reaper = Reaper::new()?;
     confirm(&control);
-    let ended = reaper.reap_until(Some(child.cast_signed()))?;
+    let ended = reaper.reap_until(Some(program.as_raw()))?;
     confirm(control);
     if !is_pending(WAIT_FOR_ALL) {
         kill_descendants();
@@ -170,8 +204,7 @@ fn is_pending(signal: Signal) -> bool {
     let mut pending = *SigSet::empty().as_ref();
     // SAFETY: both calls get a pointer to an initialized set.
     unsafe {
-        nix::libc::sigpending(&raw mut pending) == 0
-            && nix::libc::sigismember(&raw const pending, signal as i32) == 1
+        libc::sigpending(&raw mut pending) == 0 && libc::sigismember(&raw const pending, signal as i32) == 1
     }
 }
 
@@ -180,7 +213,7 @@ fn exit_with_status(ended: i32) -> ExitCode {
         _ if ended & 0x7f != 0 => exit_by_signal(ended & 0x7f),
         // The exit handlers of a forked process take longer than the exit itself: they fault in pages only to free them.
         // SAFETY: _exit(2) is always safe to call, and this process has no buffered output.
-        code => unsafe { nix::libc::_exit(code) },
+        code => unsafe { libc::_exit(code) },
     }
 }
 

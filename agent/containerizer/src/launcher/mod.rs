@@ -133,18 +133,29 @@ fn launch(
                 init::detach(&mut command);
             }
             filters.into_iter().for_each(|filters| filters.limit(&mut command));
-            let not_executed = |error| {
-                let error = step(format!("execute `{}`", program.path))(error);
-                Failure::Exec(with_causes(&error)).send(&control);
-                error
+            let error = if plan.has_init {
+                match init::spawn(&mut command) {
+                    Ok(child) => {
+                        return init::run(child, control, parent).map_err(step("wait for the program"));
+                    }
+                    Err(error) => error,
+                }
+            } else {
+                parent.around_exec(|| command.exec())
             };
-            if !plan.has_init {
-                return Err(not_executed(parent.around_exec(|| command.exec())));
-            }
-            let child = command.spawn().map_err(not_executed)?;
-            init::run(child, control, parent).map_err(step("wait for the program"))
+            Ok(not_executed(program, error, control))
         }
     }
+}
+
+/// Reports that the program could not be executed, and returns the status that a shell would. See "Exit Status for Commands"
+/// in POSIX's Shell Command Language.
+fn not_executed(program: &Program, error: io::Error, control: OwnedFd) -> ExitCode {
+    let status = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
+    let why = with_causes(&step(format!("execute `{}`", program.path))(error));
+    try_eprintln!("{why}");
+    Failure::Exec(why).send(control);
+    ExitCode::from(status)
 }
 
 /// Returns the next line of stdin, or nothing at its end.

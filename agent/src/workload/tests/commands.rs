@@ -75,7 +75,7 @@ fn the_terminal_update_says_how_the_container_ended() {
         exited(0, None),
         exited(15, Some(Cause::TimeLimit)),
         exited(15, Some(Cause::Lease)),
-        Termination { program: not_executed, ..Default::default() },
+        Termination { program: not_executed, status: Some(127 << 8), ..Default::default() },
         Termination { message: "the container did not start".into(), ..Default::default() },
     ] {
         let (mut scenario, container) = Scenario::starting();
@@ -93,7 +93,7 @@ fn the_terminal_update_says_how_the_container_ended() {
             store t TASK_LOST REASON_AGENT_RESTARTED "the task was stopped, because its agent was down for longer than --recovery_timeout"
         terminated
             store t TASK_STARTING
-            store t TASK_FAILED "could not execute `x`"
+            store t TASK_FAILED "Command exited with status 127 (could not execute `x`)"
         terminated
             store t TASK_FAILED REASON_EXECUTOR_TERMINATED "the container did not start"
     "#]]

@@ -2,8 +2,8 @@
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 
-use rustix::fs::{AtFlags, Mode, OFlags, fstat, ftruncate, openat, renameat, unlinkat};
-use rustix::io::retry_on_intr;
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, fstat, ftruncate, openat, renameat, statat, unlinkat};
+use rustix::io::{Errno, retry_on_intr};
 use serde::{Deserialize, Serialize};
 
 use crate::descriptors::Inherited;
@@ -76,9 +76,27 @@ impl LogFile {
         LogFile { name, limit, file, index: None, index_bytes: 0, marked: None, rotations: 0, counter: None }
     }
 
-    /// Returns how many of the bytes could not be written.
+    /// Returns the size of the open file if the container has deleted, renamed or replaced it.
+    pub(super) fn displaced_bytes(&self, sandbox: BorrowedFd<'_>) -> Option<u64> {
+        let own =
+            fstat(self.file.as_ref()?).ok().filter(|it| FileType::from_raw_mode(it.st_mode).is_file())?;
+        let is_displaced = match statat(sandbox, &self.name, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(named) => (named.st_dev, named.st_ino) != (own.st_dev, own.st_ino),
+            Err(error) => error == Errno::NOENT,
+        };
+        is_displaced.then_some(own.st_size as u64)
+    }
+
+    /// Returns how many bytes are lost: those that could not be written, and those in a displaced file.
     pub(super) fn write(&mut self, sandbox: BorrowedFd<'_>, mut bytes: &[u8], time: u64) -> u64 {
-        let mut n_lost = 0;
+        let displaced = self.displaced_bytes(sandbox);
+        match displaced {
+            None => {}
+            Some(0) if statat(sandbox, &self.name, AtFlags::SYMLINK_NOFOLLOW).is_err() => self.file = None,
+            // That keeps what the container has put there, and tells readers to begin again.
+            Some(_) => self.rotate(sandbox),
+        }
+        let mut n_lost = displaced.unwrap_or(0);
         while !bytes.is_empty() {
             if self.file.is_none() {
                 self.file = create(sandbox, &self.name);

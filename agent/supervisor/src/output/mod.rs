@@ -48,7 +48,7 @@ pub(crate) struct Sink {
     files: [LogFile; 2],
     /// The stream and the time of the latest mark.
     marked: Option<(usize, u64)>,
-    /// The bytes that could not be written, and how many of them `stderr` has mentioned.
+    /// The bytes that are not in the files, and how many of them `stderr` has mentioned.
     lost_bytes: u64,
     mentioned_bytes: u64,
 }
@@ -78,12 +78,18 @@ impl Sink {
         if n_lost == 0 && self.lost_bytes > self.mentioned_bytes {
             let n_bytes = self.lost_bytes - self.mentioned_bytes;
             let notice = format!(
-                "mesos: {n_bytes} bytes of output could not be written to the sandbox, and are lost\n"
+                "mesos: {n_bytes} bytes of output are lost: the disk was full, or the task has removed the file\n"
             );
             if self.files[1].write(self.sandbox.as_fd(), notice.as_bytes(), time) == 0 {
                 self.mentioned_bytes = self.lost_bytes;
             }
         }
+    }
+
+    /// Counts the files that the container has removed after their last write.
+    fn finish(&mut self) {
+        let displaced = self.files.iter().filter_map(|it| it.displaced_bytes(self.sandbox.as_fd()));
+        self.lost_bytes += displaced.sum::<u64>();
     }
 }
 
@@ -104,6 +110,7 @@ impl Output {
         let own = output.clone();
         std::thread::Builder::new().name("output".to_owned()).stack_size(STACK_BYTES).spawn(move || {
             own.copy_all();
+            own.sink().finish();
             own.is_complete.store(true, Ordering::Release);
             // Wakes the main thread.
             let _ = kill(getpid(), Signal::SIGCHLD);
@@ -115,9 +122,10 @@ impl Output {
         self.is_complete.load(Ordering::Acquire)
     }
 
-    /// Returns how many bytes could not be written, once the output is complete.
+    /// Returns how many bytes are not in the files. While a hung disk blocks the thread, those are the bytes in the pipes.
     pub(crate) fn lost_bytes(&self) -> u64 {
-        if self.is_complete() { self.sink().lost_bytes } else { 0 }
+        let unread = || self.pipes.iter().filter_map(|pipe| rustix::io::ioctl_fionread(pipe).ok()).sum();
+        if self.is_complete() { self.sink().lost_bytes } else { unread() }
     }
 
     /// Pauses the thread between two chunks. Returns `None` if it is still writing at `deadline`.
@@ -277,6 +285,21 @@ mod tests {
             sink.lost_bytes == 4 && stderr.starts_with("mesos: 4 bytes") && stderr.lines().count() == 1,
             "{stderr}"
         );
+    }
+
+    #[test]
+    fn a_file_that_the_container_removes_is_created_again_and_its_bytes_count_as_lost() {
+        let sandbox = tempfile::tempdir().unwrap();
+        let (mut sink, stdout) =
+            (sink(sandbox.path(), Limit { bytes: 4096, kept: 1 }), sandbox.path().join("stdout"));
+        for (text, n_lost) in [("one", 0), ("four", 3)] {
+            fs::remove_file(&stdout).unwrap();
+            sink.write(0, text.as_bytes(), 1);
+            assert_eq!((fs::read_to_string(&stdout).unwrap().as_str(), sink.lost_bytes), (text, n_lost));
+        }
+        fs::rename(&stdout, sandbox.path().join("moved")).unwrap();
+        sink.finish();
+        assert_eq!(sink.lost_bytes, 7);
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Prints the status updates and output of the tasks of `mesos execute`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use mesos_api::pull_progress;
 use mesos_api::v1::{TaskState, TaskStatus};
+use mesos_api::{lost_output, pull_progress};
 use mesos_batch::execute::Event;
 
 use crate::client::Client;
@@ -37,6 +37,10 @@ pub(super) struct EventPrinter {
     framework: String,
     launched: BTreeMap<String, Task>,
     running: BTreeMap<String, Output>,
+    /// The agents that the master relays to.
+    relayed: BTreeSet<String>,
+    /// A task that has lost part of its output.
+    incomplete: Option<String>,
     /// The error from reading a task's output, if any.
     problem: Option<String>,
     /// Why the agent did not attach this terminal, and the Unix time at which to say so if the task has not ended.
@@ -54,6 +58,8 @@ impl EventPrinter {
             framework: String::new(),
             launched: BTreeMap::new(),
             running: BTreeMap::new(),
+            relayed: BTreeSet::new(),
+            incomplete: None,
             problem: None,
             attach_refusal: None,
             pull_progress: String::new(),
@@ -77,7 +83,7 @@ impl EventPrinter {
                 Ok(None) | Err(RecvTimeoutError::Disconnected) => break,
             }
         }
-        self.problem
+        self.problem.or(self.incomplete.map(|id| format!("part of what {id} printed is lost")))
     }
 
     fn on_event(&mut self, event: Event) {
@@ -124,7 +130,7 @@ impl EventPrinter {
         if (runs || has_ended && status.state() != TaskState::TaskError)
             && let Some(task) = self.launched.remove(id)
         {
-            match retry_if(should_retry, || task.sandbox(&self.client)) {
+            match retry_if(should_retry, || task.sandbox_with(&self.client, &mut self.relayed)) {
                 Ok(sandbox) => {
                     let mut output = Output::new(sandbox, &TASK_OUTPUT_FILES).fail_on_closed_pipe();
                     output.label = (!self.is_one).then(|| id.to_owned());
@@ -139,10 +145,14 @@ impl EventPrinter {
             }
         }
         if has_ended {
-            if let Some(mut output) = self.running.remove(id)
-                && let Err(error) = retry_if(should_retry, || read_rest(&mut output))
+            let mut output = self.running.remove(id);
+            if let Some(output) = &mut output
+                && let Err(error) = retry_if(should_retry, || read_rest(output, status))
             {
                 self.problem = Some(format!("{error:#}"));
+            }
+            if lost_output::is_reported(status) || output.is_some_and(|it| it.has_gap()) {
+                self.incomplete = Some(id.to_owned());
             }
             eprintln!("{text}");
         }
@@ -172,8 +182,11 @@ fn retry_if<T>(condition: bool, mut request: impl FnMut() -> anyhow::Result<T>) 
 }
 
 /// Reads to the end of the files, which are complete before the agent reports that the task has terminated.
-fn read_rest(output: &mut Output) -> anyhow::Result<()> {
+fn read_rest(output: &mut Output, status: &TaskStatus) -> anyhow::Result<()> {
     while output.read(StartAt::Start)? {}
     output.finish();
+    // A task that has not finished may never have had a sandbox.
+    let is_gone = status.state() == TaskState::TaskFinished && output.is_gone()?;
+    anyhow::ensure!(!is_gone, "the sandbox of {} is gone", status.task_id);
     Ok(())
 }

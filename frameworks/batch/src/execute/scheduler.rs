@@ -180,6 +180,10 @@ impl ExecuteScheduler {
             }
             return;
         }
+        // Collecting the statuses after each update would take quadratic time.
+        if self.launched.len() > self.ended.len() {
+            return;
+        }
         let last = self.options.tasks.iter().map(|task| self.ended.get(&task.task_id).cloned());
         if let Some(last) = last.collect::<Option<Vec<_>>>() {
             self.complete(Ok(last));
