@@ -195,8 +195,6 @@ fn an_agent_that_is_killed_at_any_moment_runs_no_task_twice_and_loses_none() {
             match received.last().map(String::as_str) {
                 Some("TASK_FINISHED") => assert_eq!(n_ran, 1, "{id}: {received:?}"),
                 Some("TASK_DROPPED") => assert_eq!(n_ran, 0, "{id}: {received:?}"),
-                // The task was still starting.
-                Some("TASK_GONE") => {}
                 _ => panic!("{id}: {:?}", framework.updates(&id)),
             }
             let order = ["TASK_STARTING", "TASK_RUNNING", "TASK_FINISHED"];
