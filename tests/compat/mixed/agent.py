@@ -59,6 +59,8 @@ class Agent(Workload):
         # An old version knows neither the agent capabilities nor the status reasons that were added later.
         self.node = Node(Codec({"SlaveInfo.Capability.Type": n_capabilities}), port)
         self.upid = self.node.spawn("slave(1)", self)
+        # Every sandbox exists, and has no output.
+        self.node.documents["/files/browse"] = list
         self.master, self.disk, self.credential = "master@" + master, disk, credential
         self.capabilities, self.version = CAPABILITIES[:n_capabilities], VERSIONS[n_capabilities]
         self.resource_version, self.registered, self.draining, self.attempt = uuid.uuid4().bytes, False, None, 0
