@@ -70,12 +70,16 @@ impl LogsFlags {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("expected an age such as 10m or 2h, or a time with its zone such as 2027-01-31T12:00:00Z")]
+struct InvalidTime;
+
 /// Parses an age, or a timestamp of RFC 3339, into seconds since the Unix epoch.
-fn unix_time(text: &str) -> Result<f64, &'static str> {
+fn unix_time(text: &str) -> Result<f64, InvalidTime> {
     match (parse_abbreviated(text), text.parse::<jiff::Timestamp>()) {
         (Ok(age), _) => Ok(crate::output::now() - age.as_secs_f64()),
         (_, Ok(time)) => Ok(time.as_duration().as_secs_f64()),
-        _ => Err("expected an age such as 10m or 2h, or a time with its zone such as 2027-01-31T12:00:00Z"),
+        _ => Err(InvalidTime),
     }
 }
 
