@@ -87,6 +87,10 @@ impl ChangeFlags {
         self.cluster.client()
     }
 
+    pub(crate) fn cluster(&self) -> &ClusterFlags {
+        &self.cluster
+    }
+
     /// Resolves agent names or a filter to agents.
     pub(crate) fn agents(&self, words: &[String]) -> anyhow::Result<(Client, Vec<Agent>)> {
         let client = self.client()?;

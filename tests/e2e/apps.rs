@@ -105,9 +105,9 @@ fn app_is_run_upgraded_rolled_back_and_removed() {
     let upgrade =
         world.check(&["apps", "update", "web", "--env=A=1", "--", &two], 0, "/dev/web: 2 running at");
     assert!(upgrade.contains("~ /dev/web  replaces 2 instances"), "{upgrade}");
-    assert!(upgrade.contains("env.A: – → 1"), "{upgrade}");
+    assert!(upgrade.contains("env.A"), "{upgrade}");
     assert_eq!(world.served("dev/web"), ["two", "two"]);
-    world.check(&["apps", "rollback", "web"], 0, "env.A: 1 → –");
+    world.check(&["apps", "rollback", "web"], 0, "env.A");
     assert_eq!(world.served("dev/web"), ["one", "one"]);
     world.check(&["apps", "scale", "web", "1"], 0, "instances: 2 → 1");
     world.check(&["apps", "scale", "web", "1"], 0, "unchanged");
@@ -130,7 +130,7 @@ fn a_bad_version_is_rolled_back_and_a_good_canary_is_promoted() {
     let text = world.check(
         &["apps", "update", "web", "--min_healthy=1mins", "--", "echo no table >&2; exit 3"],
         1,
-        "rolled back to the last healthy version",
+        "rolled back to revision 1",
     );
     assert!(text.contains("stderr: no table"), "{text}");
     world.check(&["apps", "rollback", "web"], 0, "unchanged");
@@ -248,11 +248,7 @@ fn an_app_that_waits_says_why() {
     assert!(text.contains("1  too little cpus  it needs 1,000"), "{text}");
     assert!(text.contains("marathon"), "{text}");
     world.check(&["apps", "state:waiting"], 0, "/dev/greedy  waiting");
-    world.check(
-        &["apps", "scale", "greedy", "2"],
-        6,
-        "another deployment is in progress; --force overrides it",
-    );
+    world.check(&["apps", "scale", "greedy", "0"], 0, "instances: 1 → 0");
 
     let fails = ["run", "fails", SMALL[0], SMALL[1], "--", "exit 17"];
     let text = world.check(&fails, 1, "the last failure, on ");
@@ -385,167 +381,71 @@ fn a_compose_project_is_deployed_run_and_pruned() {
 }
 
 #[test]
-fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
+fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
     let directory = tempfile::tempdir().unwrap();
-    let after = |service: &str, condition: &str| json!({"command": "exec sleep 1000", "depends_on": {service: {"condition": condition}}});
-    let file = json!({"name": "s", "services": {"migrate": {"command": "exit 1"},
-        "server": after("migrate", "service_completed_successfully"), "web": after("server", "service_started")}});
-    std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
-    apps.check(&["deploy", directory.path().to_str().unwrap()], 1, "/s/migrate");
-    eventually(SOON, "both are blocked", || apps.run(&["apps"]).1.matches("blocked").count() >= 2);
-
-    apps.check(&["apps", "remove", "/s/migrate", "--yes"], 6, "/s/server waits for /s/migrate");
-    let (status, text) =
-        mesos_testkit::request(apps.cluster.port, "DELETE", "/services/v2/apps/s/migrate", &[], b"").unwrap();
-    assert!(status == 409 && text.contains("/s/server waits for /s/migrate"), "{status} {text}");
-    apps.check(&["apps", "scale", "/s/migrate", "0", "--yes"], 6, "/s/server waits for /s/migrate");
-    let pruned = json!({"name": "s", "services": {"server": {"command": "exec sleep 1000"}}});
-    std::fs::write(directory.path().join("compose.yaml"), pruned.to_string()).unwrap();
-    apps.check(
-        &["deploy", directory.path().to_str().unwrap(), "--prune=/s", "--yes"],
-        6,
-        "nothing was changed",
-    );
-    apps.check(&["apps", "remove", "/s/", "--yes"], 0, "/s/web: removed");
-    let tasks = apps.check(&["tasks"], 0, "migrate");
-    assert!(!tasks.contains("server") && !tasks.contains("web"), "{tasks}");
-
-    let deploy = |file: &Value, flags: &[&str], code, expected| {
-        std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
-        apps.check(
-            &[&["deploy", directory.path().to_str().unwrap(), "--yes"], flags].concat(),
-            code,
-            expected,
-        );
-    };
-    deploy(&file, &[], 1, "`mesos apps restart /s/migrate` runs it again");
-    deploy(&pruned, &["--prune=/s", "--force"], 0, "/s/server: 1 running");
-}
-
-#[test]
-fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
-    let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
-    let directory = tempfile::tempdir().unwrap();
-    let deploy = |migration: &str, server: &str, code| {
+    let deploy = |migration: &str, server: &str, code, said| {
         let needs = json!({"migrate": {"condition": "service_completed_successfully"}});
         let services =
             json!({"migrate": {"command": migration}, "server": {"command": server, "depends_on": needs}});
-        std::fs::write(
-            directory.path().join("compose.yaml"),
-            json!({"name": "s", "services": services}).to_string(),
-        )
-        .unwrap();
-        apps.check(&["deploy", directory.path().to_str().unwrap(), "--yes"], code, "/s/migrate");
+        let file = json!({"name": "s", "services": services});
+        std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
+        apps.check(&["deploy", directory.path().to_str().unwrap(), "--yes"], code, said);
     };
-    let get = |name: &str| {
-        mesos_testkit::get_json(apps.cluster.port, &format!("/services/v2/apps/s/{name}"))["app"].take()
-    };
-    deploy("true", "exec sleep 1001", 0);
-    let (version, before) = (get("migrate")["version"].take(), get("server"));
-    let version = version.as_str().unwrap();
-    let dropped = "/s/server: a change waits for /s/migrate, and is dropped";
-    let by_command = || _ = apps.check(&["apps", "rollback", "/s/migrate", version, "--yes"], 0, dropped);
-    let by_version = || apps.put("apps/s/migrate", json!({ "version": version }));
-    let by_list = || apps.put("apps", json!([{ "id": "/s/migrate", "version": version }]));
-    let by_definition = || {
-        let headers = [("Content-Type", "application/json"), ("Mesos-Extensions", "1")];
-        let ask = |method, path: &str, body: &str| {
-            mesos_testkit::request(
-                apps.cluster.port,
-                method,
-                &format!("/services/v2/{path}"),
-                &headers,
-                body.as_bytes(),
-            )
-            .unwrap()
-        };
-        let (_, earlier) = ask("GET", &format!("apps/s/migrate/versions/{version}"), "");
-        let path = "apps/s/migrate?force=true&rollback=true";
-        assert_eq!(apps.send("PUT", path, &earlier.parse().unwrap()).0, 422);
-        let (status, said) = ask("PUT", path, &earlier);
-        assert_eq!(status, 200, "{said}");
-    };
-    for roll_back in [&by_command as &dyn Fn(), &by_version, &by_list, &by_definition] {
-        deploy("exit 1", "exec sleep 1002", 1);
-        eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
-        roll_back();
-        eventually(SOON, "the rollback ends", || {
-            mesos_testkit::get_json(apps.cluster.port, "/services/v2/deployments") == json!([])
-        });
-        let after = get("server");
-        assert!(
-            after.to_string().contains("sleep 1001") && !after.to_string().contains("sleep 1002"),
-            "{after}"
-        );
-        assert_eq!(after["tasks"][0]["id"].as_str().unwrap(), before["tasks"][0]["id"]);
-    }
+    let tasks = || apps.check(&["tasks", "-o", "name"], 0, "server");
+    deploy("true", "exec sleep 1001", 0, "/s/server: 1 running");
+    deploy("exit 1", "exec sleep 1002", 1, "may have changed data");
+    let before = tasks();
+    apps.check(&["apps"], 0, "blocked");
+    assert!(apps.run(&["status"]).1.contains("mesos apps rollback /s"));
+    apps.check(&["apps", "remove", "/s/migrate", "--yes"], 2, "/s/server waits for /s/migrate");
+    apps.check(&["apps", "rollback", "/s", "--yes"], 0, "/s/server: 1 running");
+    assert_eq!(tasks(), before, "neither the migration nor the server has started again");
+    let history = apps.check(&["apps", "history", "/s"], 0, "rollback");
+    assert_eq!((history.matches("good").count(), history.matches("failed").count()), (2, 1), "{history}");
 
-    // A new service has no version to keep. Its removal waits too, and must survive the rollback.
-    let needs = json!({"migrate": {"condition": "service_completed_successfully"}});
-    let services =
-        json!({"migrate": {"command": "exit 1"}, "new": {"command": "exec sleep 1003", "depends_on": needs}});
-    std::fs::write(
-        directory.path().join("compose.yaml"),
-        json!({"name": "s", "services": services}).to_string(),
-    )
-    .unwrap();
-    apps.check(&["deploy", directory.path().to_str().unwrap(), "--yes"], 1, "/s/migrate");
-    apps.check(&["apps", "rollback", "/s/migrate", version, "--yes"], 6, "Remove /s/new first");
-    assert_eq!(apps.send("PUT", "apps/s/migrate", &json!({ "version": version })).0, 409);
-    assert_eq!(apps.send("DELETE", "apps/s/new", &Value::Null).0, 200);
-    by_version();
-    eventually(SOON, "the new service is removed", || apps.send("GET", "apps/s/new", &Value::Null).0 == 404);
+    apps.check(&["apps", "run", "/s/server", "--", "echo", "hello"], 0, "hello");
+    apps.check(&["apps", "run", "/s/server", "--", "sh", "-c", "exit 9"], 9, "");
+    assert_eq!(apps.check(&["apps", "-o", "name"], 0, ""), "/s/migrate\n/s/server");
 }
 
 #[test]
-fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
+fn a_change_is_refused_if_the_stack_has_another_revision_than_expected() {
+    let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
+    apps.check(&["run", "/web", "--instances=0", "--", "true"], 0, "/web");
+    let apply = |revision: u64| {
+        let body = json!({"change": {"restart": ["/web"]}, "if_revisions": {"/web": revision}}).to_string();
+        let json = [("Content-Type", "application/json")];
+        mesos_testkit::request(apps.cluster.port, "POST", "/services/v1/apply", &json, body.as_bytes())
+            .unwrap()
+            .0
+    };
+    assert_eq!([0, 1, 1, 2].map(apply), [409, 200, 409, 200]);
+}
+
+#[test]
+fn marathon_clients_roll_back_a_group_whose_history_is_kept() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
     let get = |path: &str| mesos_testkit::get_json(apps.cluster.port, &format!("/services/v2/{path}"));
-    let deploy = |migration: &str, server: &str| {
-        let once = json!({"lifecycle": {"restart": "no"}, "update": {}});
-        let waits = json!({"lifecycle": {"conditions": {"/db/migrate": "completed"}}, "update": {}});
-        let migration = json!({"id": "/db/migrate", "cmd": migration, "cpus": 0.1, "extensions": once});
-        let server = json!({
-            "id": "/web/server", "cmd": server, "cpus": 0.1, "dependencies": ["/db/migrate"], "extensions": waits,
-        });
-        apps.put("apps", json!([migration, server]));
+    let put = |path: &str, body: Value| {
+        apps.put(path, body);
+        eventually(SOON, "the deployments end", || get("deployments") == json!([]));
     };
-    let settle = || eventually(SOON, "the deployments end", || get("deployments") == json!([]));
     eventually(SOON, "the scheduler serves", || get("apps")["apps"] == json!([]));
-    deploy("true", "exec sleep 1001");
-    settle();
+    put("apps", json!([{"id": "/db/main", "cmd": "exec sleep 1001", "cpus": 0.1}]));
     let version = get("groups/db")["version"].take();
-    deploy("exit 1", "exec sleep 1002");
-    eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
-
-    let current = get("apps/db/migrate")["app"]["version"].take();
-    let to_current = ["apps", "rollback", "/db/migrate", current.as_str().unwrap(), "--yes"];
-    apps.check(&to_current, 6, "/db/migrate already has that definition");
-    for (path, no_rollback, status) in [
-        ("groups/db", json!({"version": "2999-01-01T00:00:00.000Z"}), 404),
-        ("groups/db", json!({"version": version, "dependencies": []}), 422),
-        ("apps/db/migrate", json!({"version": version, "instances": 1}), 422),
-        ("apps/db/migrate", json!({"version": version, "cmd": "true"}), 422),
-        (
-            "apps",
-            json!([{"id": "/db/migrate", "version": version}, {"id": "/web/server", "instances": 2}]),
-            409,
-        ),
-        ("apps", json!([{"id": "/db/migrate", "version": version, "instances": 1}]), 422),
-    ] {
-        assert_eq!(apps.send("PUT", path, &no_rollback).0, status, "{path} {no_rollback}");
-    }
-    apps.put("groups/db", json!({ "version": version }));
-    settle();
-    assert_eq!(get("apps/web/server")["app"]["cmd"], "exec sleep 1001");
+    put("apps/db/main", json!({"cmd": "exec sleep 1002"}));
+    assert_eq!(apps.send("PUT", "groups/db", &json!({"version": "2999-01-01T00:00:00.000Z"})).0, 404);
+    put("groups/db", json!({ "version": version }));
+    assert_eq!(get("apps/db/main")["app"]["cmd"], "exec sleep 1001");
 
     // One request deletes more services than the scheduler remembers.
-    let many = (0..101).map(|n| json!({"id": format!("/many/a{n}"), "cmd": "true", "instances": 0}));
-    apps.put("apps", many.collect());
-    settle();
+    put(
+        "apps",
+        (0..101).map(|n| json!({"id": format!("/many/a{n}"), "cmd": "true", "instances": 0})).collect(),
+    );
     assert_eq!(apps.send("DELETE", "groups/many", &Value::Null).0, 200);
-    settle();
+    eventually(SOON, "the deployments end", || get("deployments") == json!([]));
     let read = apps.send("GET", &format!("groups/db/versions/{}", version.as_str().unwrap()), &Value::Null);
     for (status, said) in [read, apps.send("PUT", "groups/db", &json!({ "version": version }))] {
         assert!(status == 404 && said.contains("Too many services have been deleted"), "{status} {said}");

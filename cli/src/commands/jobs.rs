@@ -129,7 +129,7 @@ fn start_runs(names: &[String], flags: &ChangeFlags) -> anyhow::Result<()> {
     let ids = names.iter().map(find).collect::<anyhow::Result<Vec<_>>>()?;
     flags.confirm(&format!("{}: a run will start", ids.join(", ")), false)?;
     for id in ids {
-        schedule::start_run(&services, &id)?;
+        services.start_run(&id)?;
         outln!("{id}: run started");
     }
     Ok(())
@@ -180,8 +180,8 @@ fn app_row(app: AppRow) -> Option<JobRow> {
         next: status.next_run_at.map(seconds),
         successes: status.n_successes,
         failures: status.n_failures,
-        last: status.last_run_at.map(seconds),
-        outcome: status.last_run_at.map(|_| if status.has_last_run_failed { "failed" } else { "finished" }),
+        last: status.runs.last().map(|it| seconds(it.ended_at)),
+        outcome: status.runs.last().map(|it| if it.has_failed { "failed" } else { "finished" }),
         queued: None,
     })
 }

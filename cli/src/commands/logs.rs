@@ -186,6 +186,24 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints the output of the tasks that match `filter`, until they have exited.
+pub(crate) fn follow(cluster: ClusterFlags, filter: String) -> anyhow::Result<ExitCode> {
+    let (tail, since, agent) = (None, None, None);
+    let [timestamps, stdout, stderr, leader] = [false; 4];
+    run(LogsFlags {
+        tasks: vec![filter],
+        follow: true,
+        tail,
+        since,
+        timestamps,
+        stdout,
+        stderr,
+        agent,
+        leader,
+        cluster,
+    })
+}
+
 /// Prints the log of an agent or of the leading master.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {

@@ -3,14 +3,12 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use mesos_services::apps_in;
+use mesos_services::stacks::Change;
 use serde_json::{Map, json};
 
 use crate::commands::apps::define::DefinitionFlags;
-use crate::commands::apps::follow::StartedChange;
-use crate::commands::apps::plan::Plan;
 use crate::commands::apps::policy::PolicyFlags;
-use crate::commands::apps::{DeploymentFlags, id};
+use crate::commands::apps::{DeploymentFlags, request};
 use crate::error::CommandError;
 use crate::tenancy;
 
@@ -52,29 +50,12 @@ pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
     {
         app.insert("id".to_owned(), json!(format!("/{team}/{}", flags.name)));
     }
-    let mut app = app.into();
-    flags.policy.apply(&mut app);
-    let wanted = apps_in(app).map_err(|why| CommandError::Usage(why.to_string()))?;
-    let plan = Plan::new(&Default::default(), wanted, &Default::default());
+    flags.policy.apply(&mut app)?;
+    let (services, create) = (flags.go.services()?, request(Change::Create(app)));
     if flags.go.change.dry_run {
-        flags.go.change.confirm(&plan.text(), false)?;
+        return flags.go.apply(&services, create);
     }
-    plan.warnings().for_each(|warning| eprintln!("{warning}"));
-    let services = flags.go.services()?;
-    let mut all = Vec::new();
-    for app in plan.wanted() {
-        let said = services.ask("POST", &flags.go.path("/apps"), Some(&app)).map_err(|error| match error
-            .downcast()
-        {
-            Ok(CommandError::AlreadyExists(_)) => {
-                let name = id(&app);
-                let why = format!("app {name} already exists; `mesos apps update {name}` changes it");
-                CommandError::AlreadyExists(why).into()
-            }
-            Ok(other) => other.into(),
-            Err(error) => error,
-        })?;
-        all.push(StartedChange::of_created(said)?);
-    }
-    flags.go.wait(&services, all)
+    let plan = services.apply(&create)?;
+    plan.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    flags.go.wait(&services, &plan)
 }

@@ -27,6 +27,8 @@ pub struct ProcessOptions {
     pub seeded_volumes: BTreeSet<String>,
     /// Whether shared persistent volumes are mounted only where the container's `volumes` map them.
     pub has_named_volumes: bool,
+    /// Whether the task only pulls its image. It then finishes with a [`ResolvedImage`] in JSON as its message.
+    pub resolves_image: bool,
 }
 
 impl ProcessOptions {
@@ -38,6 +40,33 @@ impl ProcessOptions {
         let found = command.environment.iter().flat_map(|it| &it.variables).find(|it| it.name == VARIABLE);
         found.map_or_else(|| Ok(ProcessOptions::default()), |it| serde_json::from_str(it.value()))
     }
+}
+
+/// What an agent has read from an image. See the OCI image specification's `config.md`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResolvedImage {
+    /// The digest of the manifest or index, such as `sha256:…`.
+    pub digest: String,
+    /// The image's `HEALTHCHECK`.
+    pub health_check: Option<ImageHealthCheck>,
+    /// The absolute paths of its `VOLUME`s.
+    pub volumes: BTreeSet<String>,
+}
+
+/// The `Healthcheck` of a Docker image's config. Durations are in nanoseconds, and 0 selects Docker's default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ImageHealthCheck {
+    /// `["CMD", PROGRAM, …]`, `["CMD-SHELL", COMMAND]` or `["NONE"]`.
+    pub test: Option<Vec<String>>,
+    /// The time between two checks.
+    pub interval: i64,
+    /// The time after which a check has failed.
+    pub timeout: i64,
+    /// The time after the start in which failures do not count.
+    pub start_period: i64,
+    /// The number of consecutive failures that make a container unhealthy.
+    pub retries: i64,
 }
 
 /// A file, or a directory with its contents.

@@ -4,9 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// The key of the labels in a task's first TASK_RUNNING that each name a `VOLUME` of its image that is deleted with the task.
-pub const EPHEMERAL_VOLUME_LABEL: &str = "mesos.ephemeral-volume";
-
 /// The key of a task's label. An agent that cannot enforce the task's limits then runs the task without them.
 pub const OPTIONAL_LIMITS_LABEL: &str = "mesos.optional-limits";
 

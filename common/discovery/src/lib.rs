@@ -21,8 +21,7 @@ mod versioned;
 
 pub use backend::{Backend, RouteFailure};
 pub use features::{
-    AgentFeatures, ClusterFeatures, EPHEMERAL_VOLUME_LABEL, Feature, OPTIONAL_LIMITS_LABEL,
-    PORTABLE_MOUNTS_VARIABLE,
+    AgentFeatures, ClusterFeatures, Feature, OPTIONAL_LIMITS_LABEL, PORTABLE_MOUNTS_VARIABLE,
 };
 pub use messages::{Refusal, RouterStatus, TableRequest, TableStatus};
 pub use subnet::{Subnet, SubnetError};

@@ -150,14 +150,6 @@ fn every_unread_key_is_named() {
 }
 
 #[test]
-fn a_database_that_is_taken_for_a_script_gets_a_warning() {
-    for (keys, expected) in [("command: db", 1), ("command: db, restart: on-failure", 0), ("", 0)] {
-        let stack = translate(&service(&format!("volumes: [/data], {keys}"))).unwrap();
-        assert_eq!(stack.warnings.len(), expected, "{keys}");
-    }
-}
-
-#[test]
 fn variables_are_interpolated() {
     let text = "$SET ${SET}x $$SET $1 ${EMPTY-a}|${EMPTY:-b} ${NO:-${SET:+{c}}} ${SET:-${NO?}} $";
     assert_eq!(app(&format!("environment: {{A: '{text}'}}"))["env"]["A"], "set setx $SET $1 |b {c} set $");
@@ -220,7 +212,7 @@ fn local_files_are_shipped_and_a_missing_directory_becomes_a_volume() {
     assert_eq!(app, elsewhere);
     assert_eq!(app["extensions"]["process"]["files"]["/conf"]["entries"]["d/f"]["data"], "eA==");
     // A release that derives another name would start every such service with an empty volume.
-    assert_eq!(app["extensions"]["volumes"]["/data"]["name"], "data-0e8703");
+    assert_eq!(app["extensions"]["volumes"]["/data"]["name"], "data-3a6eb0");
     assert_eq!(
         app["container"]["volumes"],
         json!([{"containerPath": "/srv", "hostPath": "/srv", "mode": "RO"}])
@@ -271,7 +263,7 @@ fn hostile_projects_are_bounded() {
     assert_refused(translate_in(&directory, include), "cycle");
     assert_refused(translate_in(&directory, &service("env_file: env")), "expands to more");
     assert_refused(translate_in(&directory, &service("volumes: ['./big:/b']")), "too large to ship");
-    assert_refused(translate_in(&directory, &service("volumes: ['./d:/d']")), "leads out of");
+    assert_refused(translate_in(&directory, &service("volumes: ['./d:/d']")), "a file that is not shipped");
 }
 
 #[test]
@@ -333,18 +325,10 @@ fn what_no_agent_can_run_is_named() {
 }
 
 #[test]
-fn a_command_without_a_restart_policy_finishes_only_as_a_short_script() {
-    // The default policy, `always`, is not serialized.
-    for (keys, expected) in [
-        ("command: postgres -c fsync=on", json!([null, null])),
-        ("command: -c fsync=on", json!([null, null])),
-        ("entrypoint: psql, command: -f seed.sql", json!(["on-failure", 60])),
-        ("command: psql, restart: on-failure", json!(["on-failure", null])),
-    ] {
-        let apps =
-            translate(&format!("services: {{a: {{image: 'hub:5000/postgres:17', {keys}}}}}")).unwrap().apps;
-        let lifecycle = &apps["/s/a"]["extensions"]["lifecycle"];
-        assert_eq!(json!([lifecycle["restart"], lifecycle["finishWithinSeconds"]]), expected, "{keys}");
+fn a_service_without_a_restart_policy_restarts_on_failure_whatever_its_image() {
+    for keys in ["command: postgres -c fsync=on", "entrypoint: psql, command: -f seed.sql", "user: root"] {
+        let apps = translate(&format!("services: {{a: {{image: 'postgres:17', {keys}}}}}")).unwrap().apps;
+        assert_eq!(apps["/s/a"]["extensions"]["lifecycle"]["restart"], "on-failure", "{keys}");
     }
 }
 
@@ -361,7 +345,7 @@ fn a_tag_before_a_comma_is_found_before_the_parser_panics() {
 }
 
 #[test]
-fn two_databases_never_share_a_volume() {
+fn two_writers_of_a_volume_get_a_warning_whatever_the_image() {
     for (deploy, remedy) in
         [("replicas: 2", "one replica"), ("update_config: {order: start-first}", "stop-first")]
     {
@@ -370,7 +354,39 @@ fn two_databases_never_share_a_volume() {
                 "services: {{a: {{image: {image}, volumes: ['d:/d'], deploy: {{{deploy}}}}}}}\nvolumes: {{d: {{}}}}"
             ))
         };
-        assert_refused(with("postgres"), remedy);
-        assert!(with("web").unwrap().warnings.iter().any(|it| it.to_string().contains(remedy)));
+        assert!(with("postgres").unwrap().warnings.iter().any(|it| it.to_string().contains(remedy)));
     }
+}
+
+#[test]
+fn what_a_service_writes_to_a_local_mount_is_kept_or_the_write_fails() {
+    let directory = directory(&[("data/f", "x"), ("conf", "x")]);
+    let apps = translate_in(&directory, &service("volumes: ['./data:/data', './conf:/conf']")).unwrap().apps;
+    let extensions = &apps["/s/a"]["extensions"];
+    assert!(
+        extensions["volumes"]["/data"].is_object() && extensions["process"]["files"]["/data"].is_object()
+    );
+    assert_eq!(extensions["process"]["files"]["/conf"]["readOnly"], true);
+    assert_refused(
+        translate_in(&directory, "services: {a: {command: x, volumes: ['./data:/d']}}"),
+        "would be lost",
+    );
+}
+
+#[test]
+fn credentials_are_not_shipped() {
+    let directory = directory(&[("site/index.html", "x"), ("site/.netrc", "x"), ("site/.ssh/id_rsa", "x")]);
+    let apps = translate_in(&directory, &service("volumes: ['./site:/site:ro']")).unwrap().apps;
+    let entries = apps["/s/a"]["extensions"]["process"]["files"]["/site"]["entries"].as_object().unwrap();
+    assert_eq!(Vec::from_iter(entries.keys()), ["", "index.html"]);
+}
+
+#[test]
+fn a_secret_can_be_a_variable() {
+    let text = service("x-mesos: {secret_env: {PASSWORD: db}}") + "secrets: {db: {external: true}}";
+    let app = &translate(&text).unwrap().apps["/s/a"];
+    assert_eq!(
+        (&app["env"]["PASSWORD"], &app["secrets"]["db"]["source"]),
+        (&json!({"secret": "db"}), &json!("eng/db"))
+    );
 }

@@ -29,12 +29,16 @@ pub(crate) fn check_run_app(permissions: &Permissions, app: &App) -> Result<(), 
 /// # Errors
 ///
 /// `Admission` if the team lacks a user or privilege, even if the client is a cluster admin. `Secret` if the
-/// definition refers to a secret that its team does not have.
-pub(crate) fn admit(permissions: &Permissions, service: &App) -> Result<(), Denied> {
+/// definition refers to a secret that its team does not have, and that is not among `planned_secrets`.
+pub(crate) fn admit(
+    permissions: &Permissions,
+    service: &App,
+    planned_secrets: &BTreeSet<String>,
+) -> Result<(), Denied> {
     let Some(directory) = permissions.directory() else { return Ok(()) };
     for secret in service.secrets.values() {
         let name = SecretName::for_role(&secret.source, service.role().unwrap_or("*"))?;
-        if !directory.secrets.contains_key(name.as_str()) {
+        if !directory.secrets.contains_key(name.as_str()) && !planned_secrets.contains(name.as_str()) {
             return Err(SecretError::NotFound(name).into());
         }
     }
@@ -78,6 +82,14 @@ impl Audience {
         let tasks: BTreeSet<_> =
             services.into_iter().map(|app| (app.role.clone(), app.user.clone())).collect();
         if tasks.is_empty() { Audience::Unrestricted } else { Audience::Tasks(tasks) }
+    }
+
+    /// Leaves only the clients that are also in `other`.
+    pub(crate) fn restrict(&mut self, other: Audience) {
+        match (&mut *self, other) {
+            (Audience::Tasks(tasks), Audience::Tasks(more)) => tasks.extend(more),
+            _ => *self = Audience::Unrestricted,
+        }
     }
 
     pub(crate) fn includes(&self, permissions: &Permissions) -> bool {

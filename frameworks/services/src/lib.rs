@@ -10,8 +10,8 @@
 //! | `table_sync` | sends the service table to the master |
 //! | `access` | who may see and run an app |
 //! | `recurrence` | cron expressions with a time zone |
-//! | `api` | Marathon's HTTP API |
-//! | `responses`, `rollout` | response bodies of that API, shared with the CLI |
+//! | `api` | the stacks API, and Marathon's HTTP API |
+//! | `stacks`, `responses` | the bodies of these APIs, shared with the CLI |
 //! | `files` | definition files, for the CLI |
 
 mod access;
@@ -24,8 +24,8 @@ mod files;
 mod health;
 pub mod recurrence;
 pub mod responses;
-pub mod rollout;
 mod scheduler;
+pub mod stacks;
 mod table_sync;
 
 pub use endpoints::{NameReplica, NameServer};

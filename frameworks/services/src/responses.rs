@@ -31,7 +31,9 @@ pub struct ServiceAddresses {
 pub struct AppRow {
     /// App ID, such as `/shop/web`.
     pub id: String,
-    /// `unknown`, `canary`, `paused`, `blocked`, `crashing`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
+    /// The ID of its stack.
+    pub stack: String,
+    /// `unknown`, `canary`, `failed`, `blocked`, `crashing`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
     pub state: String,
     /// The progress of one instance that waits for its image, such as `pulling nginx:1: 12.0 of 72.3 MB, 1 of 7 layers`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -55,7 +57,7 @@ pub struct AppRow {
     pub mem: f64,
     /// The app's image or command.
     pub runs: String,
-    /// In the state `blocked`, the ID of the failed service in an earlier step of the deployment.
+    /// In the state `blocked`, the ID of the failed service of its stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_by: Option<String>,
     /// Time of the latest version, in Unix seconds.
@@ -77,16 +79,27 @@ pub struct ScheduleStatus {
     pub planned_at: Timestamp,
     /// Whether a run has started and not ended.
     pub is_active: bool,
-    /// When the last run ended.
-    pub last_run_at: Option<Timestamp>,
-    /// Whether an instance of that run failed for good, or the run was stopped.
-    pub has_last_run_failed: bool,
+    /// The task of the active run that has exited last.
+    pub task_id: Option<String>,
+    /// The last runs that have ended, oldest first.
+    pub runs: Vec<Run>,
     /// The number of runs whose instances all exited with status 0.
     pub n_successes: u64,
     /// The number of failed runs.
     pub n_failures: u64,
     /// The number of runs that were due during the active run, and were skipped.
     pub n_skipped: u64,
+}
+
+/// A run of a scheduled service that has ended.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Run {
+    /// When its end was recorded.
+    pub ended_at: Timestamp,
+    /// Whether an instance failed for good, or the run was stopped.
+    pub has_failed: bool,
+    /// The task that exited last, whose logs `mesos logs` shows.
+    pub task_id: Option<String>,
 }
 
 /// The runtime state of an app. In `GET /v2/apps`, these fields share one JSON object with the [`App`] definition.

@@ -21,6 +21,7 @@ use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for
 use serde_json::{Value, json};
 
 use super::access::Audience;
+use super::api::DeploymentEvents;
 use super::core::{Effect, SEARCH_ROUND, Services, Timestamp};
 use super::endpoints::{EndpointDirectory, NameServer};
 use super::health;
@@ -56,6 +57,7 @@ pub struct Marathon {
     pub(super) framework: FrameworkInfo,
     pub(super) leader: Option<MasterInfo>,
     listeners: Vec<Listener>,
+    deployment_events: DeploymentEvents,
     clock: StepDetector,
     is_wake_scheduled: bool,
     is_search_scheduled: bool,
@@ -94,6 +96,7 @@ impl Hosted for Marathon {
         Type::SharedResources,
     ];
     const PATHS: &'static [(&'static str, &'static str)] = &[
+        ("/v1", "Stacks: apply a change, and follow its revision."),
         ("/v2", "Marathon's API: apps, groups, deployments."),
         ("/metrics", "Service metrics in Marathon's format."),
         ("/metrics/prometheus", "Service metrics in Prometheus's text format."),
@@ -112,6 +115,7 @@ impl Hosted for Marathon {
             default_user: None,
             directory: EndpointDirectory::new(&services),
             is_syncing: false,
+            deployment_events: DeploymentEvents::new(&services),
             services,
             pending_writes,
             framework: FrameworkInfo::default(),
@@ -176,7 +180,10 @@ impl Hosted for Marathon {
 
     /// Persists the changes, then runs their side effects.
     fn after_change(&mut self, calls: &mut Calls<'_>) {
-        let effects = self.services.take_effects();
+        let mut effects = self.services.take_effects();
+        let events =
+            self.deployment_events.follow(self.services.take_transitions(), Timestamp::of(calls.wall_time()));
+        effects.extend(events.into_iter().map(|(event, audience)| Effect::Event(event, audience)));
         self.pending_writes.add(self.services.take_dirty());
         effects.into_iter().for_each(|effect| self.pending_writes.defer(DeferredEffect::Custom(effect)));
         if self.directory.mark_changed(self.services.take_changed()) {
@@ -200,14 +207,6 @@ impl Hosted for Marathon {
                 calls.kill(task_id.as_str().into(), Some(agent_id.as_str().into()), policy);
             }
             Effect::Event(event, audience) => self.publish_event(&audience, &event),
-            Effect::DeploymentEvent { mut event, plan } => {
-                let (plan, audience) = &*plan;
-                let kind = event["eventType"].as_str().unwrap_or_default();
-                if self.listeners.iter().any(|listener| listener.wants(kind, audience)) {
-                    event["plan"] = plan.clone();
-                    self.publish_event(audience, &event);
-                }
-            }
         }
     }
 

@@ -4,7 +4,7 @@ import { useEffect, useState } from './vendor/hooks.mjs'
 import { messageOf, noResponse, usePermissions } from './actions/change.js'
 import { poll, useConnection, useDocument } from './live.js'
 
-const prefixOf = path => path.startsWith('/queue/') ? '/jobs' : '/services/v2'
+const prefixOf = path => path.startsWith('/queue/') ? '/jobs' : path.startsWith('/v1/') ? '/services' : '/services/v2'
 
 /** Sends a request to the scheduler that serves `path`. Throws the scheduler's error message. */
 export async function request(path, method = 'GET', body) {
@@ -15,8 +15,7 @@ export async function request(path, method = 'GET', body) {
   if (response.ok) return reply
   const details = (reply?.details ?? []).map(({ path, errors }) => `${path}: ${errors.join(', ')}`).join('; ')
   const none = !reply && response.status === 404 && 'Services are not enabled. Start the masters with --services.'
-  const locked = response.status === 409 && reply?.deployments?.length > 0 && 'Another deployment is in progress. Wait until it completes, or override it.'
-  throw Object.assign(new Error(none || locked || details || reply?.message || messageOf(response, text)), { status: response.status })
+  throw Object.assign(new Error(none || details || reply?.message || messageOf(response, text)), { status: response.status })
 }
 
 /** Polls `path`, and returns `{ reply, error }`. Both are undefined before the first response, or without a path. A `query` is POSTed. */

@@ -47,7 +47,7 @@ const at = (id, tab = '') => `#/apps/${encodeURIComponent(id)}${tab}`
 const heading = (page, name) => page.getByRole('heading', { level: 1, name, exact: true }).waitFor()
 
 const pages = {
-  apps: ['#/apps', 'Apps', '/shop/web'], app: [at('/shop/web'), '/shop/web', '3 of 3'], versions: [at('/shop/web', '/versions'), '/shop/web', 'current'],
+  apps: ['#/apps', 'Apps', '/shop/web'], app: [at('/shop/web'), '/shop/web', '3 of 3'], history: [at('/shop/web', '/history'), '/shop/web', 'current'],
   definition: [at('/shop/web', '/definition'), '/shop/web', '"instances": 3'], 'why-app': [at('/greedy', '/why'), '/greedy', 'Insufficient CPUs'], deployments: ['#/deployments', 'Deployments', '/greedy'],
   scheduled: [at('/backup'), '/backup', '1 succeeded'],
   'failed-run': [at('/report'), '/report', 'page 42 is missing'], 'app-problems': ['#/', '2 problems', 'needs 1000 CPUs; the largest agent has'],
@@ -133,9 +133,9 @@ test('an app is run, scaled, updated, rolled back and deleted', async () => {
   await until('it has changed', async () => (await services('/apps/page')).app.env.MODE === 'fast')
   await running('/page', 2)
 
-  await page.getByRole('link', { name: 'Versions' }).click()
+  await page.getByRole('link', { name: 'History' }).click()
   await page.getByRole('button', { name: 'Roll back…' }).first().click()
-  await dialog.getByText('env.MODE: fast → –').waitFor()
+  await dialog.getByText('env.MODE').waitFor()
   await dialog.getByRole('button', { name: 'Roll back' }).click()
   await until('it is as before', async () => (await services('/apps/page')).app.env.MODE === undefined)
   await running('/page', 2)
@@ -190,10 +190,10 @@ test('the app page reports a failed upgrade, and promotes a canary', async () =>
   const update = { canaries: 1, minHealthySeconds: 0, shutdownDelaySeconds: 0 }
   await services('/apps', { ...sleeps, id: '/canary' })
   await running('/canary', 1)
-  const page = await open(browser, cluster, at('/canary', '/versions'))
+  const page = await open(browser, cluster, at('/canary', '/history'))
   await services('/apps/canary', { cpus: 1000, extensions: { update: { ...update, deadlineSeconds: 1 } } }, 'PUT')
-  await page.getByText('The app was rolled back.').waitFor()
-  await page.getByText('cpus, extensions').waitFor()
+  await page.getByText('failed, and was rolled back.').waitFor()
+  await page.getByText('automatic rollback to 1').waitFor()
   await page.screenshot({ path: `${shots}/rolled-back.png` })
   await services('/apps/canary', { env: { MODE: 'new' }, extensions: { update } }, 'PUT')
   await page.getByRole('button', { name: 'Promote…' }).click()
@@ -253,7 +253,7 @@ test('an app links to its logs and past events, and its task page offers no tear
   await page.context().close()
 })
 
-test('an app that cannot start has a page, where a change overrides its deployment', async () => {
+test('an app that cannot start has a page, where a change supersedes its deployment', async () => {
   await services('/apps', { ...sleeps, id: '/pair', cpus: 1000 })
   const page = await open(browser, cluster, '#/deployments')
   const dialog = page.getByRole('dialog')
@@ -263,10 +263,7 @@ test('an app that cannot start has a page, where a change overrides its deployme
   await page.getByRole('button', { name: 'Scale…' }).click()
   await dialog.getByLabel('Instances').fill('0')
   await dialog.getByRole('button', { name: 'Scale' }).click()
-  await dialog.getByRole('alert').getByText('Another deployment is in progress').waitFor()
-  await dialog.getByLabel('Override').check()
-  await dialog.getByRole('button', { name: 'Scale' }).click()
   await until('it is scaled', async () => (await services('/apps/pair')).app.instances === 0)
-  assert.deepEqual(page.complaints.filter(it => !it.includes('409')), [])
+  assert.deepEqual(page.complaints, [])
   await page.context().close()
 })

@@ -83,9 +83,9 @@ impl History {
         self.observer.request(Method::PUT, &format!("apps{id}?force=true"), &change);
     }
 
-    fn cancel(&mut self, id: &str, deployment: &str) {
+    fn cancel(&mut self, deployment: &str) {
         let force = self.draw(0..2) == 0;
-        self.observer.apps.get_mut(id).unwrap().may_stay_bad |= force;
+
         self.observer.request(
             Method::DELETE,
             &format!("deployments/{deployment}?force={force}"),
@@ -180,13 +180,11 @@ impl History {
                 let n_failures = self.draw(1..6);
                 self.observer.fail_checks(task, n_failures);
             }
-            (7..11, _, Some(deployment)) => self.cancel(id, deployment),
+            (7..11, _, Some(deployment)) => self.cancel(deployment),
             (11, ..) => {
                 self.observer.request(Method::POST, &format!("apps{id}/restart?force=true"), &Value::Null)
             }
-            (12, _, Some(_)) => {
-                self.observer.request(Method::POST, &format!("rollouts{id}/promote"), &Value::Null)
-            }
+            (12, _, Some(_)) => self.observer.request(Method::POST, &format!("v1/promote{id}"), &Value::Null),
             (12, ..) if self.observer.lost.is_none() => self.recreate(id),
             (13..15, ..) if is_checked => self.upgrade(id, HANGS),
             (13..17, ..) => self.upgrade(id, CRASHES),
@@ -216,18 +214,18 @@ impl History {
 
     /// Does only what the app's policy leaves to its user, and returns whether the app is as defined.
     fn is_served(&mut self, id: &str) -> bool {
-        let (app, rollout) = (self.observer.app(id), self.observer.get(&format!("rollouts{id}")));
-        let known = &self.observer.apps[id];
-        let reverts = known.definition["extensions"]["update"].is_object() && !known.may_stay_bad;
+        let (app, stack) = (self.observer.app(id), self.observer.get(&format!("v1/stacks{id}")));
         let command = app["cmd"].as_str().unwrap();
         let wanted = if id == "/logs" { N_AGENTS } else { app["instances"].as_u64().unwrap() as usize };
-        if rollout["state"] == "awaiting-promotion" {
-            self.observer.request(Method::POST, &format!("rollouts{id}/promote"), &Value::Null);
-        } else if !is_good(command) && !reverts && rollout["state"] != "cancelled" {
+        let known = &self.observer.apps[id];
+        let fails_by_itself = known.definition["extensions"]["update"].is_object() && !known.may_stay_bad;
+        let has_failed = ["failed", "rollback_failed"].iter().any(|it| stack["outcome"][it].is_object());
+        if stack["outcome"] == "awaiting_promotion" {
+            self.observer.request(Method::POST, &format!("v1/promote{id}"), &Value::Null);
+        } else if has_failed || !is_good(command) && !fails_by_itself {
             self.upgrade(id, "serve");
             return false;
         }
-        let command = (rollout["state"] != "cancelled").then_some(command);
         app["deployments"] == json!([]) && self.observer.serves(id, wanted, command)
     }
 }

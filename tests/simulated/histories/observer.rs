@@ -35,7 +35,7 @@ pub fn is_good(command: &str) -> bool {
 pub struct App {
     /// As created.
     pub definition: Value,
-    /// Whether a bad version may stay: its deployment was cancelled without a rollback, or a partition hid its crash.
+    /// Whether a bad version may have become good, because a partition hid its crash.
     pub may_stay_bad: bool,
     /// The lowest instance count since the app last had no deployment.
     fewest: usize,
@@ -120,8 +120,8 @@ impl Observer {
     }
 
     pub fn dump(&mut self) -> String {
-        let rollouts: Vec<_> = self.apps.keys().map(|id| format!("rollouts{id}")).collect();
-        let paths = rollouts.iter().map(String::as_str).chain(["deployments", "queue", "tasks"]);
+        let stacks: Vec<_> = self.apps.keys().map(|id| format!("v1/stacks{id}")).collect();
+        let paths = stacks.iter().map(String::as_str).chain(["deployments", "queue", "tasks"]);
         paths.map(|path| format!("{path}: {}", self.get(path))).collect::<Vec<_>>().join("\n")
     }
 
@@ -141,14 +141,14 @@ impl Observer {
     }
 
     pub fn get(&mut self, path: &str) -> Value {
-        let (status, text) = self.ask(Method::GET, &format!("/services/v2/{path}"), &Value::Null);
+        let (status, text) = self.ask(Method::GET, &url_of(path), &Value::Null);
         assert_eq!(status, 200, "{path}: {text}");
         serde_json::from_str(&text).unwrap()
     }
 
     /// Sends a change. Its task or deployment may have ended in the meantime.
     pub fn request(&mut self, method: Method, path: &str, body: &Value) {
-        let (status, text) = self.ask(method.clone(), &format!("/services/v2/{path}"), body);
+        let (status, text) = self.ask(method.clone(), &url_of(path), body);
         self.changed_at = Some(self.world.sim.now());
         self.log(format!("{method} {path} {body}: {status}"));
         assert!(matches!(status, 200..300 | 404 | 409), "{text}");
@@ -191,8 +191,8 @@ impl Observer {
     }
 
     /// Returns whether exactly `n` tasks run, all of them working and published.
-    pub fn serves(&self, app: &str, n: usize, command: Option<&str>) -> bool {
-        let is_right = |it: &str| is_good(it) && command.is_none_or(|command| it == command);
+    pub fn serves(&self, app: &str, n: usize, command: &str) -> bool {
+        let is_right = |it: &str| is_good(it) && it == command;
         let running = self.running(app);
         running.len() == n
             && running.iter().all(|id| self.published.contains(id) && is_right(&self.tasks[id].command))
@@ -368,4 +368,9 @@ impl Observer {
         };
         assert!(n_serving >= needed, "{withdrawn} was withdrawn, which leaves {n_serving} of {needed}");
     }
+}
+
+/// Paths are relative to Marathon's API, unless they start with `v1/`.
+fn url_of(path: &str) -> String {
+    format!("/services/{}{path}", if path.starts_with("v1/") { "" } else { "v2/" })
 }

@@ -34,6 +34,8 @@ pub(crate) enum PullError {
     EmptyArchive { archive: PathBuf },
     #[error("the archive has no image `{image}`")]
     NotInArchive { image: String },
+    #[error("the archive of the image `{image}` now has the digest {found}")]
+    OtherDigest { image: String, found: String },
     #[error("the image `{image}` has more than {LAYERS_MAX} layers")]
     TooManyLayers { image: String },
     #[error(

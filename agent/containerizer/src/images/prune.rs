@@ -218,6 +218,7 @@ mod tests {
         let (place, store) = (settings.store.clone(), Store::new(settings.clone()));
         let add = |name: &str, layers: &[&str]| {
             let image = Image {
+                digest: String::new(),
                 layers: layers.iter().map(|it| (*it).to_owned()).collect(),
                 runtime: Default::default(),
             };

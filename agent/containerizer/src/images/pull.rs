@@ -1,5 +1,6 @@
 //! Pulls an image into the store: from an archive, or from a mirror or the registry.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 
@@ -7,7 +8,7 @@ use mesos_api::error::with_causes;
 use mesos_checkpoint::Write;
 
 use super::address;
-use super::digest::hash;
+use super::digest::{hash, hash_of};
 use super::error::PullError;
 use super::progress::Progress;
 use super::reference::Reference;
@@ -32,15 +33,21 @@ impl Store {
             make_private(&store.join(part)).map_err(failed)?;
         }
         let staging = tempfile::tempdir_in(store.join("staging")).map_err(failed)?;
-        let (layers, config) = if self.settings.registry.starts_with('/') {
+        let image = if self.settings.registry.starts_with('/') {
             let (blobs, config) = self.archive(reference, staging.path())?;
             let digests: io::Result<Vec<_>> =
                 blobs.iter().map(|blob| hash(blob).map(|hex| format!("sha256:{hex}"))).collect();
             let names = layer_names(reference, &digests.map_err(failed)?)?;
+            let runtime = config.config.unwrap_or_default();
+            let digest =
+                format!("sha256:{}", hash_of(serde_json::json!([names, runtime]).to_string().as_bytes()));
+            if reference.digest.as_ref().is_some_and(|wanted| *wanted != digest) {
+                return Err(PullError::OtherDigest { image: reference.to_string(), found: digest });
+            }
             self.add_layers(reference, &names, staging.path(), progress, |n| {
                 File::open(&blobs[n]).map_err(failed)
             })?;
-            (names, config)
+            Image { layers: names, runtime, digest }
         } else {
             let pull = |address: &str| {
                 // Use a fresh directory, because a failed attempt may leave a partial layer.
@@ -54,11 +61,14 @@ impl Store {
                 .find_map(|it| pull(it).inspect_err(|why| progress.log(&with_causes(why))).ok());
             mirrored.map_or_else(|| pull(&address::of(&self.settings, reference)), Ok)?
         };
-        let image = Image { layers, runtime: config.config.unwrap_or_default() };
         let record = ImageRecord { format: FORMAT, image };
         let text = serde_json::to_vec(&record).map_err(|error| failed(error.into()))?;
-        let index = Write::Replace { path: self.image(reference), bytes: text };
-        index.durable().perform().map_err(|error| failed(io::Error::other(error)))?;
+        // Under its digest, the image is found after the tag has moved, and while the registry is down.
+        let pinned = Reference { digest: Some(record.image.digest.clone()), ..reference.clone() };
+        for path in BTreeSet::from([self.image(reference), self.image(&pinned)]) {
+            let index = Write::Replace { path, bytes: text.clone() };
+            index.durable().perform().map_err(|error| failed(io::Error::other(error)))?;
+        }
         Ok(record.image)
     }
 }

@@ -12,6 +12,10 @@ pub(crate) struct Reference {
 }
 
 impl Reference {
+    pub(crate) fn without_digest(&self) -> Reference {
+        Reference { digest: None, ..self.clone() }
+    }
+
     /// Adds the tag `latest` if the reference has neither a tag nor a digest.
     pub(crate) fn or_latest(self) -> Reference {
         let names_none = self.tag.is_none() && self.digest.is_none();

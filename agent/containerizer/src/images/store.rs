@@ -18,7 +18,7 @@ use super::{ImageSettings, layer};
 use crate::plan::Image;
 
 /// The version of the store's contents. An image of another version is pulled again.
-pub(crate) const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 3;
 
 /// The content of `images/NAME`.
 #[derive(Serialize, Deserialize)]
@@ -138,7 +138,7 @@ impl Store {
         reference: &Reference,
         staging: &Path,
     ) -> Result<(Vec<PathBuf>, ImageConfig), PullError> {
-        let archive = Path::new(&self.settings.registry).join(format!("{reference}.tar"));
+        let archive = Path::new(&self.settings.registry).join(format!("{}.tar", reference.without_digest()));
         let failed = |error| PullError::ReadArchive { archive: archive.clone(), error };
         let empty = || PullError::EmptyArchive { archive: archive.clone() };
         let files = staging.join("archive");

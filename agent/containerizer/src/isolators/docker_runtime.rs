@@ -125,18 +125,12 @@ fn failed(what: &str) -> impl FnOnce(io::Error) -> IsolatorError {
     move |source| IsolatorError { isolator: "docker/runtime", what, source }
 }
 
-/// Returns the image's `Volumes` for which the container has no volume of its own.
-fn ephemeral_volumes(config: &ContainerConfig, image: &Image) -> impl Iterator<Item = PathBuf> {
-    image.runtime.volumes.keys().map(|path| Path::new("/").join(path)).filter(move |target| {
-        let mut own = config.container.iter().flat_map(|it| &it.volumes);
-        target.parent().is_some() && !own.any(|it| target.starts_with(&it.container_path))
-    })
-}
-
-/// Returns a mount for each of [`ephemeral_volumes`].
+/// Returns a mount for each of the image's `Volumes` for which the container has no volume of its own.
 fn anonymous_volumes(config: &ContainerConfig, image: &Image, place: &Path) -> io::Result<Vec<Mount>> {
+    let own = || config.container.iter().flat_map(|it| &it.volumes);
+    let unmounted = image.volumes().filter(|target| !own().any(|it| target.starts_with(&it.container_path)));
     let mut mounts = Vec::new();
-    for (n, target) in ephemeral_volumes(config, image).enumerate() {
+    for (n, target) in unmounted.enumerate() {
         let source = place.join(format!("anonymous/{n}"));
         fs::create_dir_all(&source)?;
         mounts.push(Mount { is_populated: true, ..Mount::bind(source, target) });
@@ -317,7 +311,6 @@ impl Isolator for DockerRuntime {
             stop: Some(command.stop(&config.command)),
             environment,
             failure_hint: failure_hint(config, image),
-            ephemeral_volumes: ephemeral_volumes(config, image).map(|it| it.display().to_string()).collect(),
             ..Preparation::default()
         })
     }

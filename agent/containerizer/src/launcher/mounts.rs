@@ -116,12 +116,14 @@ impl<'a> MountView<'a> {
         let plan = self.plan;
         let mut root = self.mount_root().map_err(step("mount the root file system"))?;
         // Before any mount, so that root copies only the image's own files, and no mount hides them.
-        for each in plan.mounts.iter().filter(|it| it.is_seeded && plan.root.is_some()) {
+        let seeded = || plan.mounts.iter().filter(|it| it.is_seeded && plan.root.is_some());
+        for each in seeded() {
             self.seed(each, &root)
-                .map_err(step(format!("copy the image's `{}` to its volume", each.target.display())))?;
+                .map_err(step(format!("fill the volume at `{}`", each.target.display())))?;
         }
+        let is_seed = |it: &Mount| it.is_tree && seeded().any(|volume| volume.target == it.target);
         let mut mirrors = Mirrors::default();
-        for each in &plan.mounts {
+        for each in plan.mounts.iter().filter(|it| !is_seed(it)) {
             let is_in = |it: &Mount| {
                 it.is_requested && it.target != each.target && each.target.starts_with(&it.target)
             };
@@ -193,7 +195,18 @@ impl<'a> MountView<'a> {
         Ok(root)
     }
 
+    /// Fills an empty volume with the task's files for the same target, or else with the image's.
     fn seed(&self, volume: &Mount, root: &OwnedFd) -> io::Result<()> {
+        let shipped = self.plan.mounts.iter().find(|it| it.is_tree && it.target == volume.target);
+        if let Some(bytes) = shipped.and_then(|it| it.secret.as_ref()) {
+            if !self.sees_host()? {
+                return Err(PathError::ForeignRoot.into());
+            }
+            let source = self.open_source(volume)?.0;
+            fchdir(&self.proc)?;
+            let files = SecretFile::of_tree(&FileTree::decode(&bytes.0[..])?, self.user.ids())?;
+            return seed::seed(&source, &open(&files.path())?, None);
+        }
         let files = match open_below(root, &volume.target, false) {
             Err(Errno::NOENT) => return Ok(()),
             opened => opened?,

@@ -1,8 +1,10 @@
 //! An image in the store, and the user that a container has in it.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
+use mesos_api::process_options::{ImageHealthCheck, ResolvedImage};
 use mesos_api::v1::ContainerInfo;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -12,6 +14,24 @@ pub struct Image {
     /// The names of the layers' directories in the store, the lowest one first.
     pub(crate) layers: Vec<String>,
     pub(crate) runtime: ExecutionParameters,
+    /// The digest of its manifest or index. An image from an archive has the digest of its layers and config.
+    pub(crate) digest: String,
+}
+
+impl Image {
+    /// Returns the absolute paths of the image's `Volumes`.
+    pub(crate) fn volumes(&self) -> impl Iterator<Item = PathBuf> {
+        let paths = self.runtime.volumes.keys().map(|path| Path::new("/").join(path).components().collect());
+        paths.filter(|path: &PathBuf| path.parent().is_some())
+    }
+
+    pub(crate) fn resolved(&self) -> ResolvedImage {
+        ResolvedImage {
+            digest: self.digest.clone(),
+            health_check: self.runtime.healthcheck.clone(),
+            volumes: self.volumes().map(|path| path.display().to_string()).collect(),
+        }
+    }
 }
 
 /// Returns the Docker image that a Mesos container requests.
@@ -40,6 +60,7 @@ pub struct ExecutionParameters {
     #[serde(deserialize_with = "null_is_empty")]
     pub(crate) volumes: BTreeMap<String, serde_json::Value>,
     pub(crate) labels: Option<BTreeMap<String, String>>,
+    pub(crate) healthcheck: Option<ImageHealthCheck>,
 }
 
 fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {

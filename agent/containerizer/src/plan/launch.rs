@@ -263,8 +263,6 @@ pub struct Preparation {
     pub(crate) stop: Option<Stop>,
     /// Explains a likely cause if the program fails.
     pub(crate) failure_hint: Option<String>,
-    /// The image's `Volumes` for which the container has no volume of its own.
-    pub(crate) ephemeral_volumes: Vec<String>,
     /// Environment variables for the container. The variables of its command override them.
     pub(crate) environment: BTreeMap<String, String>,
     /// Programs that run as the agent's user before the container's program starts. Each one must succeed.
@@ -322,7 +320,6 @@ impl Preparation {
         self.slirp = self.slirp.take().or(other.slirp);
         self.leased.extend(other.leased);
         self.failure_hint = self.failure_hint.take().or(other.failure_hint);
-        self.ephemeral_volumes.extend(other.ephemeral_volumes);
         self.joins |= other.joins;
         self.no_new_privileges |= other.no_new_privileges;
         self.grants.extend(other.grants);

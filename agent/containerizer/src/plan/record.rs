@@ -27,8 +27,6 @@ pub struct LaunchRecord {
     pub(crate) limits: Vec<super::ProcessLimit>,
     /// See [`Preparation`](super::Preparation).
     pub(crate) failure_hint: Option<String>,
-    /// See [`Preparation`](super::Preparation).
-    pub(crate) ephemeral_volumes: Vec<String>,
     /// The checks of a command task, as an encoded `TaskInfo`.
     pub(crate) checks: Vec<u8>,
     /// See [`TaskConfig::reports_details`](crate::plan::config::TaskConfig::reports_details).

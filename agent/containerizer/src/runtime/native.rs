@@ -100,7 +100,6 @@ impl Runtime for Native {
             sandbox_in_image: in_image,
             stop,
             failure_hint: preparation.failure_hint,
-            ephemeral_volumes: preparation.ephemeral_volumes,
             checks: config.task.as_ref().map(|task| checks_of(&task.info)).unwrap_or_default(),
             reports_details: config.task.as_ref().is_some_and(|it| it.reports_details),
             ..record(config, &plan)

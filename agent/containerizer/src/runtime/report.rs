@@ -30,7 +30,7 @@ pub enum ReportKind {
     /// A command task's files are fetched, and it waits for [`Containerizer::start`](super::Containerizer::start).
     Ready,
     /// A command task's program has been executed. Also sent after recovery, and before the termination of a program that
-    /// has exited at once. The status has only labels and the results of checks.
+    /// has exited at once. The status has only the results of checks.
     Running(Box<TaskStatus>),
     /// A check of a command task has a result to report.
     Checked {

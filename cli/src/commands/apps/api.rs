@@ -1,5 +1,6 @@
-//! Client for the service scheduler's Marathon-compatible API.
+//! Client for the service scheduler's APIs.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -8,9 +9,10 @@ use mesos_api::error::ErrorCode;
 use mesos_detector::HostPort;
 use mesos_services::definition;
 use mesos_services::responses::{AppStatus, Task};
+use mesos_services::stacks::{Apply, Plan, StackSpecs, StackStatus};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::client::{Client, known, percent_encode};
 use crate::commands::scheduler_error::SchedulerError;
@@ -43,7 +45,7 @@ pub(crate) struct Services {
 pub(crate) struct App {
     pub(crate) spec: definition::App,
     pub(crate) status: AppStatus,
-    /// The whole response, for `-o json` and for editing the definition.
+    /// The whole response, for `-o json`.
     pub(crate) json: Value,
 }
 
@@ -81,25 +83,64 @@ impl Services {
         self.ask("GET", path, None)
     }
 
-    /// Sends a request to a path under `/v2`. Returns null for an empty response. Retries while the scheduler
-    /// is starting, which is safe because it rejects requests without applying them.
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+    /// Sends a request to a path under `/v2`, which is Marathon's API.
     pub(crate) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
+        self.send(method, &format!("/v2{path}"), body)
+    }
+
+    /// Applies a change, or returns its plan.
+    pub(crate) fn apply(&self, request: &Apply) -> anyhow::Result<Plan> {
+        parse(self.send("POST", "/v1/apply", Some(&json!(request)))?)
+    }
+
+    /// Returns the stack `id`, or that of the service `id`, with the outcome of `revision` or else of the latest.
+    pub(crate) fn stack(&self, id: &str, revision: Option<u64>) -> anyhow::Result<StackStatus> {
+        parse(self.send("GET", &stack_path("stacks", id, revision), None)?)
+    }
+
+    pub(crate) fn specs(&self, id: &str, revision: Option<u64>) -> anyhow::Result<StackSpecs> {
+        parse(self.send("GET", &stack_path("specs", id, revision), None)?)
+    }
+
+    pub(crate) fn promote(&self, id: &str, force: bool) -> anyhow::Result<()> {
+        self.send("POST", &format!("{}?force={force}", stack_path("promote", id, None)), None).map(drop)
+    }
+
+    /// Starts a run of a scheduled service now.
+    pub(crate) fn start_run(&self, id: &str) -> anyhow::Result<()> {
+        self.send("POST", &stack_path("run", id, None), None).map(drop)
+    }
+
+    /// Finds the stack with this ID or name, or else the stack of the app with this ID or name.
+    pub(crate) fn find_stack(&self, name: &str) -> anyhow::Result<String> {
+        let rows = super::list::rows(self, "")?;
+        let stacks: BTreeSet<_> = rows.iter().map(|row| &row.stack).collect();
+        let stacks: Vec<_> = stacks.into_iter().map(|id| json!({ "id": id })).collect();
+        match Services::select(&stacks, name) {
+            Err(error) if is_missing(&error) => Ok(self.stack(self.find(name)?.id(), None)?.id),
+            stack => Ok(id(&stack?).to_owned()),
+        }
+    }
+
+    /// Returns null for an empty response. Retries while the scheduler is starting, which is safe because it rejects requests
+    /// without applying them.
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+    fn send(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
         for _ in 0..STARTUP_RETRIES {
-            match self.ask_once(method, path, body) {
+            match self.send_once(method, path, body) {
                 Err(error) if matches!(error.downcast_ref(), Some(CommandError::Starting(_))) => {
                     std::thread::sleep(STARTUP_RETRY_INTERVAL);
                 }
                 reply => return reply,
             }
         }
-        self.ask_once(method, path, body)
+        self.send_once(method, path, body)
     }
 
-    fn ask_once(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
+    fn send_once(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
         let (at, path) = match &self.own {
-            Some(own) => (own.clone(), format!("/v2{path}")),
-            None => (self.client.leader()?, format!("/services/v2{path}")),
+            Some(own) => (own.clone(), path.to_owned()),
+            None => (self.client.leader()?, format!("/services{path}")),
         };
         let body = body.map(Value::to_string).unwrap_or_default();
         let response = http::send(&at, method, &path, &body).map_err(|error| {
@@ -134,7 +175,7 @@ impl Services {
 
     /// Like [`Services::get`], and deserializes the response.
     pub(crate) fn get_json<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        serde_json::from_value(self.get(path)?).context(NOT_A_SCHEDULER)
+        parse(self.get(path)?)
     }
 
     pub(crate) fn apps(&self) -> anyhow::Result<Vec<Value>> {
@@ -190,13 +231,17 @@ pub(crate) fn id(app: &Value) -> &str {
 }
 
 /// Returns the API path of an app.
-pub(crate) fn path_of(id: &str) -> String {
+fn path_of(id: &str) -> String {
     format!("/apps/{}", percent_encode(id.trim_matches('/')))
 }
 
-/// Returns the API path of a subresource of an app, such as `versions`.
-pub(crate) fn subresource(definition: &Value, name: &str) -> String {
-    format!("{}/{name}", path_of(id(definition)))
+fn stack_path(resource: &str, id: &str, revision: Option<u64>) -> String {
+    let query = revision.map(|it| format!("?revision={it}")).unwrap_or_default();
+    format!("/v1/{resource}/{}{query}", percent_encode(id.trim_matches('/')))
+}
+
+fn parse<T: DeserializeOwned>(reply: Value) -> anyhow::Result<T> {
+    serde_json::from_value(reply).context(NOT_A_SCHEDULER)
 }
 
 pub(super) fn is_missing(error: &anyhow::Error) -> bool {
@@ -206,10 +251,6 @@ pub(super) fn is_missing(error: &anyhow::Error) -> bool {
 /// Formats an error response, including the invalid fields.
 fn text(reply: &Value) -> String {
     let error = SchedulerError::from_body(reply);
-    if !error.deployments.is_empty() {
-        return "another deployment is in progress; --force overrides it, and `mesos apps` shows it"
-            .to_owned();
-    }
     let problems: Vec<_> =
         error.details.iter().map(|it| format!("{}: {}", it.path, it.errors.join(", "))).collect();
     if problems.is_empty() { error.message.unwrap_or_default() } else { problems.join("; ") }

@@ -1,11 +1,12 @@
 //! Flags that define an app.
 
 use clap::{ArgAction, Args};
+use mesos_services::definition::App;
+use mesos_services::definition::extensions::image::{HealthTiming, ImageSettings};
 use mesos_services::definition::extensions::lifecycle::Restart;
 use serde_json::{Map, Value, json};
 
 use super::publish::{PublishFlag, publish, set_published};
-use super::{data, policy};
 use crate::error::CommandError;
 use crate::task_flags::{RateFlags, TaskFlags};
 
@@ -97,13 +98,18 @@ impl DefinitionFlags {
         self.apply(&mut app).is_ok() && app.values().all(|field| field.as_object().is_some_and(Map::is_empty))
     }
 
+    pub(crate) fn names_image(&self) -> bool {
+        self.image.is_some()
+    }
+
     pub(crate) fn has_command_or_image(&self) -> bool {
         !self.task.arguments.is_empty() || self.image.is_some()
     }
 
     /// Applies the given flags to an app definition, leaving other fields unchanged.
     pub(crate) fn apply(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
-        let has_image = self.image.is_some() || has_image(app);
+        let is_first_image = !has_image(app);
+        let has_image = self.image.is_some() || !is_first_image;
         self.task.apply(app, has_image)?;
         for (rate, limit) in self.rates.rates() {
             object(object(app, "resourceLimits")?, "rates")?.insert(rate.to_string(), limit.into());
@@ -118,6 +124,12 @@ impl DefinitionFlags {
             let kind = kind.or_else(|| container.get("type").cloned()).unwrap_or_else(|| "MESOS".into());
             container.insert("type".to_owned(), kind);
             object(container, "docker")?.insert("image".to_owned(), image.as_str().into());
+            if container["type"] != "MESOS" {
+                object(app, "extensions")?.remove("image");
+            } else if is_first_image {
+                let settings = ImageSettings { health_check: Some(HealthTiming::default()) };
+                object(app, "extensions")?.insert("image".to_owned(), json!(settings));
+            }
         }
         for volume in &self.task.volumes {
             volume.add_to_app(container(app)?)?;
@@ -135,7 +147,7 @@ impl DefinitionFlags {
             app.insert("healthChecks".to_owned(), json!([check]));
         }
         if !self.task.volumes.is_empty() {
-            stop_writer_first(app);
+            stop_writer_first(app)?;
         }
         if let Some(cron) = &self.cron {
             self.schedule(cron, object(object(app, "extensions")?, "lifecycle")?)?;
@@ -196,18 +208,19 @@ impl DefinitionFlags {
     }
 }
 
-/// Keeps two versions of a single instance from writing to one host path at the same time, as a Compose file does.
-fn stop_writer_first(app: &mut Map<String, Value>) {
-    let mut whole = Value::Object(app.clone());
-    if data::sole_writers_host_path(&whole).is_none() || data::persistent_volumes(&whole).is_some() {
-        return;
+/// Keeps two versions of a single instance from writing to one host path at the same time.
+fn stop_writer_first(app: &mut Map<String, Value>) -> anyhow::Result<()> {
+    let spec: App = serde_json::from_value(Value::Object(app.clone()))?;
+    if spec.sole_writers_host_path().is_some() && spec.persistent_volumes().next().is_none() {
+        app.insert(
+            "upgradeStrategy".to_owned(),
+            json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0}),
+        );
+        // If the app is scaled out later, an upgrade must not stop all its instances at once.
+        let parallelism = spec.extensions.update.map_or(0, |it| it.parallelism).max(1);
+        object(object(app, "extensions")?, "update")?.insert("parallelism".to_owned(), parallelism.into());
     }
-    app.insert("upgradeStrategy".to_owned(), json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0}));
-    // If the app is scaled out later, an upgrade must not stop all its instances at once.
-    policy::insert_default(&mut whole);
-    let parallelism = &mut whole["extensions"]["update"]["parallelism"];
-    *parallelism = json!(parallelism.as_u64().unwrap_or_default().max(1));
-    app.insert("extensions".to_owned(), whole["extensions"].take());
+    Ok(())
 }
 
 /// Returns an app's `container` object, creating one for the Mesos containerizer if it is missing.
@@ -263,6 +276,7 @@ mod tests {
             app,
             json!({
                 "id": "web", "env": {"A": "b=c"}, "labels": {}, "networks": [{"mode": "container/bridge"}],
+                "extensions": {"image": {"healthCheck": HealthTiming::default()}},
                 "container": {"type": "MESOS", "docker": {"image": "nginx"},
                     "portMappings": [{"containerPort": 80, "protocol": "tcp", "name": "http"}]},
             })

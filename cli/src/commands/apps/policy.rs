@@ -1,11 +1,11 @@
-//! Flags and defaults for an app's update policy.
+//! Flags for an app's update policy.
 
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use mesos_services::definition::extensions::update::UpdatePolicy;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
+use super::define::object;
 use crate::flags;
 
 #[derive(Args, Debug, Clone, Default, PartialEq)]
@@ -40,7 +40,7 @@ impl PolicyFlags {
     }
 
     /// Applies the given flags to the definition of an app, leaving the rest of its policy unchanged.
-    pub(crate) fn apply(&self, definition: &mut Value) {
+    pub(crate) fn apply(&self, definition: &mut Map<String, Value>) -> anyhow::Result<()> {
         let seconds = |duration: Option<Duration>| duration.map(|it| it.as_secs_f64());
         let fields = [
             ("minHealthySeconds", json!(seconds(self.min_healthy))),
@@ -52,38 +52,10 @@ impl PolicyFlags {
             ("shutdownDelaySeconds", json!(seconds(self.shutdown_delay))),
         ];
         for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
-            insert_default(definition);
-            definition["extensions"]["update"][name] = value;
+            object(object(definition, "extensions")?, "update")?.insert(name.to_owned(), value);
         }
+        Ok(())
     }
-}
-
-pub(super) fn is_set(definition: &Value) -> bool {
-    definition["extensions"]["update"].is_object()
-}
-
-/// Gives a definition the default policy, unless it has a policy. The deadline covers the health checks' grace period.
-pub(super) fn insert_default(definition: &mut Value) {
-    if is_set(definition) {
-        return;
-    }
-    let checks = definition["healthChecks"].as_array().into_iter().flatten();
-    let mut policy = UpdatePolicy::default();
-    let longest =
-        checks.filter_map(|it| it["gracePeriodSeconds"].as_f64()).fold(policy.deadline_seconds, f64::max);
-    policy.deadline_seconds = longest.min(UpdatePolicy::SECONDS_MAX);
-    definition["extensions"]["update"] = json!(policy);
-}
-
-/// Warns of an app whose upgrades send traffic to instances that may not listen yet.
-pub(crate) fn unchecked_port(app: &Value) -> Option<String> {
-    let has = |list: &Value| list.as_array().is_some_and(|it| !it.is_empty());
-    let default = UpdatePolicy::default().min_healthy_seconds;
-    let secs = app["extensions"]["update"]["minHealthySeconds"].as_f64().unwrap_or(default);
-    let is_checked = has(&app["healthChecks"]) || has(&app["readinessChecks"]);
-    (has(&app["extensions"]["network"]["ports"]) && !is_checked && secs <= default).then(|| {
-format!("no health check, so an upgrade loses requests if it takes over {secs} s to listen; add `healthcheck` or --check")
-})
 }
 
 #[cfg(test)]
@@ -91,11 +63,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_change_only_their_fields_and_the_deadline_covers_a_slow_start() {
-        let mut app = json!({"healthChecks": [{"gracePeriodSeconds": 900}]});
-        PolicyFlags { canaries: Some(1), auto_promote: Some(true), ..PolicyFlags::default() }.apply(&mut app);
-        PolicyFlags { canaries: Some(0), ..PolicyFlags::default() }.apply(&mut app);
-        let expected = UpdatePolicy { deadline_seconds: 900.0, ..UpdatePolicy::default() };
-        assert_eq!(app["extensions"]["update"], json!(expected));
+    fn flags_change_only_their_fields() {
+        let mut app = Map::new();
+        let first = PolicyFlags {
+            canaries: Some(1),
+            auto_promote: Some(true),
+            parallelism: Some(2),
+            ..PolicyFlags::default()
+        };
+        first.apply(&mut app).unwrap();
+        PolicyFlags { canaries: Some(0), ..PolicyFlags::default() }.apply(&mut app).unwrap();
+        assert_eq!(
+            app["extensions"]["update"],
+            json!({"canaries": 0, "autoPromote": false, "parallelism": 2})
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use mesos_services::responses::{AppRow, ScheduleStatus};
 
-use super::{Services, list, rollout};
+use super::{Services, list};
 use crate::client::Client;
 use crate::error::CommandError;
 use crate::output::{now, span};
@@ -23,9 +23,4 @@ pub(crate) fn apps(client: &Client) -> anyhow::Result<Vec<AppRow>> {
         Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(Vec::new()),
         Err(error) => Err(error),
     }
-}
-
-/// Starts a run of the app `id` now.
-pub(crate) fn start_run(services: &Services, id: &str) -> anyhow::Result<()> {
-    services.ask("POST", &format!("{}/run", rollout::path_of(id)), None).map(drop)
 }

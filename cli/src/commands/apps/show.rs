@@ -1,18 +1,18 @@
-//! `mesos apps show web`: an app with its instances and versions.
+//! `mesos apps show web`: an app with its instances, and its stack's revisions.
 
 use std::process::ExitCode;
 
-use mesos_services::responses::{AppRow, ServiceAddresses, Task, Versions};
-use mesos_services::rollout::{RolloutState, RolloutStatus};
+use mesos_services::responses::{AppRow, Run, Task};
 use mesos_services::seconds_of;
+use mesos_services::stacks::{Outcome, Phase, StackStatus};
 
-use super::api::{Services, id, subresource};
+use super::api::{Services, id};
 use super::list::{row, running};
-use super::rollout;
+use super::{history, report};
 use crate::output::{Rows, megabytes, now, number, print, span};
 
-/// Maximum number of versions shown.
-const VERSIONS: usize = 5;
+/// Maximum number of revisions shown.
+const REVISIONS: usize = 5;
 /// A time that is further in the future comes from a wrong clock, so its age is unknown.
 const SKEW_SECS: f64 = 60.0;
 
@@ -24,32 +24,27 @@ pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow
         print(&if form == "name" { format!("{id}\n") } else { format!("{}\n", app.json) });
         return Ok(ExitCode::SUCCESS);
     }
-    let (row, rollout) = (row(services, id)?, rollout::status(services, id)?.unwrap_or_default());
-    let versions = services.get_json::<Versions>(&subresource(&found, "versions"))?.versions;
+    let (row, stack) = (row(services, id)?, services.stack(id, None)?);
     let instances: Vec<_> = app.tasks().iter().map(|task| instance(task, &row)).collect();
     let failure = app.status.last_task_failure.as_ref();
     let last_failure = failure.map(|it| format!("{}, on {}: {}", ago(&it.timestamp), it.host, it.message));
-    let addresses = super::addresses::of(services, &[id].into())?.pop();
-    print(&facts(&row, &rollout, addresses, last_failure));
+    print(&facts(&row, &stack, last_failure));
     if !instances.is_empty() {
         let heads = ["STATE", "AGE", "ADDRESS", "VERSION", "ID"].map(|head| (head, false));
         print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&instances)));
     }
-    let shown: Vec<_> = versions.iter().take(VERSIONS).map(|it| version(it, &rollout)).collect();
-    let heads = ["VERSIONS", "", ""].map(|head| (head, false));
-    print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&shown)));
+    let runs: Vec<_> = row.schedule.iter().flat_map(|it| it.runs.iter().rev()).map(run_row).collect();
+    if !runs.is_empty() {
+        let heads = ["RUN ENDED", "RESULT", "LOGS OF"].map(|head| (head, false));
+        print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&runs)));
+    }
+    print(&format!("\n{}", history::table(&stack, REVISIONS)));
     Ok(ExitCode::SUCCESS)
 }
 
-fn version(version: &str, rollout: &RolloutStatus) -> Vec<String> {
-    let verdict = if rollout.healthy_versions.iter().any(|it| it.to_string() == version) {
-        "healthy"
-    } else if rollout.failure.as_ref().is_some_and(|it| it.version.to_string() == version) {
-        "failed"
-    } else {
-        ""
-    };
-    vec![version.to_owned(), ago(version), verdict.to_owned()]
+fn run_row(run: &Run) -> Vec<String> {
+    let result = if run.has_failed { "failed" } else { "finished" };
+    vec![ago(&run.ended_at.to_string()), result.to_owned(), run.task_id.clone().unwrap_or_default()]
 }
 
 fn ago(time: &str) -> String {
@@ -58,12 +53,8 @@ fn ago(time: &str) -> String {
         .map_or("–".to_owned(), |at| format!("{} ago", span(now() - at)))
 }
 
-fn facts(
-    row: &AppRow,
-    rollout: &RolloutStatus,
-    addresses: Option<ServiceAddresses>,
-    last_failure: Option<String>,
-) -> String {
+fn facts(row: &AppRow, stack: &StackStatus, last_failure: Option<String>) -> String {
+    let status = stack.services.get(&row.id);
     let mut facts = vec![
         ("app", row.id.clone()),
         ("state", row.state.clone()),
@@ -71,8 +62,10 @@ fn facts(
         ("runs", row.runs.clone()),
         ("per instance", format!("cpus {}, {}", number(row.cpus), megabytes(row.mem))),
     ];
-    if let Some(addresses) = addresses {
-        facts.extend(super::addresses::describe_ports(&addresses).map(|it| ("published", it)));
+    facts.extend((stack.id != row.id).then(|| ("stack", stack.id.clone())));
+    facts.extend(status.and_then(|it| it.digest.clone()).map(|it| ("digest", it)));
+    if let Some(addresses) = status.and_then(|it| it.addresses.clone()) {
+        facts.extend(report::published_ports(&addresses).map(|it| ("published", it)));
         facts.extend(
             addresses
                 .stack
@@ -82,11 +75,15 @@ fn facts(
     }
     facts.extend(row.schedule.as_ref().map(|it| ("schedule", super::schedule::describe(it))));
     facts.extend(row.pull_progress.clone().map(|it| ("progress", it)));
-    if rollout.state != RolloutState::Idle {
-        facts.push(("deployment", rollout::progress(rollout)));
+    if let Some(status) =
+        status.filter(|it| !matches!(it.phase, Phase::Ready | Phase::Completed | Phase::Scheduled(_)))
+    {
+        facts.push(("deployment", report::progress(status)));
+        facts.extend(report::advice(&row.id, &status.phase).map(|it| ("next", it)));
     }
-    facts.extend(rollout.failure.as_ref().map(|it| ("last change", format!("failed: {it}"))));
-    facts.extend(rollout::advice(&row.id, rollout.state).map(|it| ("next", it)));
+    if let Some(Outcome::Failed { failure, kept }) = &stack.outcome {
+        facts.push(("next", report::way_out(stack, failure, kept)));
+    }
     facts.extend(last_failure.map(|it| ("last failure", it)));
     let rows: Vec<_> = facts.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
     Rows::new(vec![("", false), ("", false)], false).lines(&rows)

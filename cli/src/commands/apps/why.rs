@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use mesos_api::views::Page;
 use mesos_api::views::why::WhyResponse;
-use mesos_services::responses::{Deployment, Info, Offer, Queue, QueueItem, TaskFailure};
+use mesos_services::responses::{Info, Offer, Queue, QueueItem, TaskFailure};
+use mesos_services::stacks::{Outcome, Phase};
 use mesos_services::{definition, seconds_of};
 use serde_json::{Value, json};
 
 use super::api::{App, Services};
 use super::list::row;
-use super::rollout;
+use super::report;
 use crate::client::with_query;
 use crate::commands::why::full_text;
 use crate::output::{Rows, counted, now, number, span, wrapped};
@@ -101,15 +102,22 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
     if row.is_held {
         return Ok(format!("{name} {HELD}"));
     }
-    if let Some(failed) = &row.blocked_by {
-        return Ok(format!(
-            "{name} is not changed, because {failed} has failed. The deployment continues once {failed} is corrected."
-        ));
-    }
-    if let Some(status) = rollout::status(services, name)?
-        && let Some(advice) = rollout::advice(name, status.state)
-    {
-        return Ok(format!("{name}: {}; {advice}.", rollout::progress(&status)));
+    let stack = services.stack(name, None)?;
+    if let Some(status) = stack.services.get(name) {
+        let progress = report::progress(status);
+        match (&status.phase, &stack.outcome) {
+            (Phase::Blocked(_) | Phase::Failed(_), Some(Outcome::Failed { failure, kept }))
+                if item.is_none() =>
+            {
+                return Ok(format!("{name}: {progress}. {}.", report::way_out(&stack, failure, kept)));
+            }
+            (Phase::Pulling | Phase::Waiting(_) | Phase::Canary, _) => {
+                let advice =
+                    report::advice(name, &status.phase).map(|it| format!("; {it}")).unwrap_or_default();
+                return Ok(format!("{name}: {progress}{advice}."));
+            }
+            _ => {}
+        }
     }
     let (wanted, running) = (row.instances as f64, app.status.tasks_running as f64);
     let failed =
@@ -118,7 +126,8 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
             format!("An instance failed {} ago on {host}: {message}", span(now() - at))
         });
     if let Some(status) = row.schedule.as_ref().filter(|it| !it.is_active) {
-        let last = if status.has_last_run_failed { " Its last run failed." } else { "" };
+        let last =
+            if status.runs.last().is_some_and(|it| it.has_failed) { " Its last run failed." } else { "" };
         let schedule = super::schedule::describe(status);
         return Ok(format!("{name} is scheduled {schedule}.{last} `mesos jobs run {name}` runs it now."));
     }
@@ -160,19 +169,11 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
     if running >= wanted && app.status.deployments.is_empty() {
         return Ok(format!("{name} is fully scaled: {} running.", number(running)));
     }
-    let deployments: Vec<Deployment> = services.get_json("/deployments")?;
-    let ahead = deployments.iter().find(|it| it.affected_apps.contains(&app.spec.id)).map(|deployment| {
-        let apps = deployment.current_actions.iter().map(|it| it.app.as_str());
-        apps.filter(|it| *it != name).collect::<Vec<_>>().join(", ")
-    });
-    Ok(match ahead.filter(|ahead| !ahead.is_empty()) {
-        Some(ahead) => format!("{name} is part of a deployment that waits for {ahead} to become ready."),
-        None if running >= wanted => {
-            format!(
-                "{name} is being deployed: waiting for new instances to become ready, or for old ones to stop."
-            )
-        }
-        None => {
+    Ok(match running >= wanted {
+        true => format!(
+            "{name} is being deployed: waiting for new instances to become ready, or for old ones to stop."
+        ),
+        false => {
             format!("{name}: {} of {} are running, the others are starting.", number(running), number(wanted))
         }
     })
@@ -200,7 +201,7 @@ fn describe_decline_reason(reason: &str, app: &definition::App, offers: &[&Offer
         "InsufficientCpus" => ("cpus", app.cpus),
         "InsufficientMemory" => ("mem", app.mem),
         "InsufficientDisk"
-            if !app.extensions.volumes.is_empty() || super::data::deleted_with(&json!(app)).is_some() =>
+            if !app.extensions.volumes.is_empty() || app.persistent_volumes().next().is_some() =>
         {
             let advice = "`mesos volumes` lists the volumes that occupy the disks";
             return ("no free disk fits its volumes".to_owned(), advice.to_owned());

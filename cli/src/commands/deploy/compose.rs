@@ -33,6 +33,10 @@ pub(super) struct ComposeFlags {
     /// Treat warnings about Compose files as errors.
     #[arg(long = "strict", default_value_t = false, action = ArgAction::Set)]
     strict: bool,
+    /// Resolve every tag again. By default, a service keeps its digest until its `image` changes, unless its tag is `latest` or it
+    /// has `pull_policy: always`.
+    #[arg(long = "pull", default_value_t = false, action = ArgAction::Set)]
+    pub(super) pull: bool,
 }
 
 /// Tells a Compose file from Marathon's JSON: by its extension, or else by its contents.

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
 use mesos_api::v1::Resource;
+use mesos_services::definition::App;
+use mesos_services::stacks::{Action, Plan};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::change::{reserved, volume_id};
 use crate::client::Client;
-use crate::commands::apps::data::persistent_volumes;
-use crate::commands::apps::plan::{Plan, StepKind};
 use crate::error::CommandError;
+use crate::output::megabytes;
 
 /// What to do with new apps whose data belongs to another scheduler.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,17 +63,28 @@ pub(super) fn hazards<'a>(
     new.filter_map(|(id, app)| Some((id.clone(), hazard(id, app)?))).collect()
 }
 
+/// Lists the definition's persistent volumes, such as `data (10 MB)`. `None` if it has none.
+pub(super) fn persistent_volumes(definition: &Value) -> Option<String> {
+    let app = App::deserialize(definition).ok()?;
+    let shown = app.persistent_volumes().map(|(path, it)| format!("{path} ({})", megabytes(it.size as f64)));
+    shown.reduce(|all, one| format!("{all}, {one}"))
+}
+
 fn external_volume(app: &Value) -> Option<&str> {
     app["container"]["volumes"].as_array()?.iter().find_map(|it| it["external"]["name"].as_str())
 }
 
 /// Returns a warning if an export changes existing apps with volumes. They may have been stopped to copy their data.
-pub(super) fn overwritten(plan: &Plan, exported: &BTreeSet<String>) -> Option<String> {
+pub(super) fn overwritten(
+    plan: &Plan,
+    running: &BTreeMap<String, Value>,
+    exported: &BTreeSet<String>,
+) -> Option<String> {
     let has_volumes = |app| persistent_volumes(app).is_some() || external_volume(app).is_some();
-    let changed = plan.steps.iter().filter(|step| {
-        exported.contains(&step.id) && matches!(&step.kind, StepKind::Change { old, .. } if has_volumes(old))
+    let changed = plan.services().into_iter().filter(|(id, it)| {
+        it.action != Action::Unchanged && exported.contains(*id) && running.get(*id).is_some_and(has_volumes)
     });
-    let ids = changed.map(|step| step.id.clone()).reduce(|all, one| format!("{all}, {one}"))?;
+    let ids = changed.map(|(id, _)| id.clone()).reduce(|all, one| format!("{all}, {one}"))?;
     Some(format!(
         "the export changes existing apps with volumes: {ids}. Do not continue while their data is being copied"
     ))

@@ -299,18 +299,6 @@ fn restore(
     )
 }
 
-/// Returns whether the leader reports a restore that the operator has not accepted.
-pub(crate) fn is_restore_pending(client: &Client) -> anyhow::Result<bool> {
-    #[derive(Deserialize)]
-    struct Leader {
-        #[serde(default)]
-        restore_pending: bool,
-    }
-    // A standby answers `/leader` itself.
-    let response = known(http::send(&client.leader()?, "GET", "/master/leader", "")?)?;
-    Ok(client.parse::<Leader>(&response.body)?.restore_pending)
-}
-
 fn import(
     from: &str,
     work_dir: &Path,

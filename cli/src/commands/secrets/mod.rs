@@ -10,12 +10,11 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{ArgAction, Args, Subcommand};
 use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRow, SetSecret, VALUE_MAX};
+use mesos_services::stacks::{Apply, Change};
 use serde_json::Value;
 
 pub(crate) use self::references::SecretReferenceFlags;
-use super::apps::api::subresource;
-use super::apps::follow::StartedChange;
-use super::apps::{DeploymentFlags, Services, id};
+use super::apps::{DeploymentFlags, Services, id, request};
 use crate::args::without_list;
 use crate::change::ChangeFlags;
 use crate::client::ClusterFlags;
@@ -179,15 +178,19 @@ fn ids(definitions: &[Value]) -> String {
 
 /// Restarts as many of `users` as possible, and fails if any of them keeps the old value.
 fn restart(users: &[Value], services: &Services, deployment: &DeploymentFlags) -> anyhow::Result<ExitCode> {
-    let (mut started, mut failures) = (Vec::new(), Vec::new());
-    for user in users {
-        match services.ask("POST", &deployment.path(&subresource(user, "restart")), None) {
-            Ok(reply) => started.push(StartedChange::of(reply, vec![id(user).to_owned()])?),
-            Err(error) => failures.push(format!("{} was not restarted: {error:#}", id(user))),
+    let restart = |ids| request(Change::Restart(ids));
+    let (mut accepted, mut failures) = (Vec::new(), Vec::new());
+    // A one-off service has no instance with the old value, and must not run again.
+    let runs = |it: &&Value| it["instances"] != 0 && it["extensions"]["lifecycle"]["once"] != true;
+    for user in users.iter().filter(runs).map(|it| id(it).to_owned()) {
+        match services.apply(&Apply { dry_run: true, ..restart(vec![user.clone()]) }) {
+            Ok(_) => accepted.push(user),
+            Err(error) => failures.push(format!("{user} was not restarted: {error:#}")),
         }
     }
+    let plan = services.apply(&restart(accepted))?;
     anyhow::ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    deployment.wait(services, started)
+    deployment.wait(services, &plan)
 }
 
 #[cfg(test)]

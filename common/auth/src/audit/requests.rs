@@ -20,10 +20,10 @@ use crate::{AccountToken, token};
 
 /// The fields and parameters that identify an object.
 const IDENTIFIERS: &str = "account action address admin agent_id container_id frameworkId framework_id hostname id ids instances \
-                           level master name node path privilege role slaveId task_id team user users";
+                           level master name node path privilege remove restart revision role service slaveId stack task_id team user users";
 /// The fields that are searched for more identifiers.
-const CONTAINERS: &str = "apps disk filter groups jobs machine_ids machines persistence quota_configs quota_request \
-                          reservations resources schedule spec volume volumes weight_infos windows";
+const CONTAINERS: &str = "apps change create deploy disk filter groups import jobs machine_ids machines persistence quota_configs quota_request \
+                          reservations resources rollback run_once scale schedule service spec update volume volumes weight_infos windows";
 /// Reads that hand out the whole registry, or that change something.
 const AUDITED_READS: [&str; 4] = ["/masters/backup", "/logging/toggle", "profiler/start", "profiler/stop"];
 /// Reads of the batch queue, which use `POST` for their filters, and the transfers of shipped files, which take one request per chunk.

@@ -63,7 +63,10 @@ pub(crate) const KEYS: &[(&str, &str)] = &[
     ("services.*.volumes[].bind", "create_host_path propagation recursive selinux"),
     ("services.*.volumes[].tmpfs", "mode size"),
     ("services.*.volumes[].volume", "labels nocopy subpath"),
-    ("services.*.x-mesos", "auto_promote canaries deadline pull_secret schedule shutdown_delay time_zone"),
+    (
+        "services.*.x-mesos",
+        "auto_promote canaries deadline pull_secret schedule secret_env shutdown_delay time_zone",
+    ),
 ];
 
 /// Reports all unknown keys of a document, and all values that should be mappings or lists of mappings.

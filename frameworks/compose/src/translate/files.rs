@@ -1,11 +1,13 @@
 //! Reads the local files that are shipped with an app.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use mesos_batch_shipping::{ShipError, Tree, is_credential};
 use mesos_services::definition::extensions::process::{
     SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount,
 };
@@ -14,54 +16,90 @@ use crate::diagnostic::Result;
 use crate::load::{read_at_most, unreadable};
 use crate::node::Node;
 
+/// Bounds the listing of a directory. Each entry takes up to 1 KiB of an archive besides its contents.
+const ARCHIVE_BYTES_MAX: u64 = (SHIPPED_BYTES_MAX + (SHIPPED_ENTRIES_MAX << 10)) as u64;
+
 /// Returns a read-only file, or without `data` an empty, writable directory.
 pub(super) fn single(data: Option<&[u8]>, mode: u32) -> ShippedMount {
     let entry = ShippedFile { data: data.map(|it| STANDARD.encode(it)), mode };
     ShippedMount { entries: [(String::new(), entry)].into(), read_only: data.is_some() }
 }
 
-/// Reads the file or directory at `path`, which `node` names.
-pub(super) fn read(node: &Node, path: &Path, read_only: bool) -> Result<ShippedMount> {
+/// Reads the file or directory at `path`, which `node` names. A directory passes the filter of `mesos submit`: no ignored files,
+/// and no credentials. The files in `secrets` are left out too.
+pub(super) fn read(
+    node: &Node,
+    path: &Path,
+    read_only: bool,
+    secrets: &[PathBuf],
+    warn: impl Fn(String),
+) -> Result<ShippedMount> {
     let root = path.canonicalize().map_err(|error| unreadable(node, path, &error))?;
-    let mut mount = ShippedMount { read_only, ..ShippedMount::default() };
-    let (mut pending, mut bytes_left) = (vec![root.clone()], SHIPPED_BYTES_MAX);
-    while let Some(path) = pending.pop() {
+    if root.ancestors().any(is_credential) || secrets.contains(&root) {
+        return Err(node.diagnostic(format!(
+            "`{}` holds credentials, which are not shipped; use `secrets`",
+            path.display()
+        )));
+    }
+    let too_large = || {
+        node.diagnostic(format!(
+            "`{}` is too large to ship: the limit is {} KiB in {SHIPPED_ENTRIES_MAX} files; put programs into the image, \
+             and data into a named volume",
+            root.display(),
+            SHIPPED_BYTES_MAX >> 10
+        ))
+    };
+    let mut paths = vec![root.clone()];
+    if root.is_dir() {
+        let tree = Tree::unignored(&root, Path::new(""), ARCHIVE_BYTES_MAX).map_err(|error| match error {
+            ShipError::TooLarge { .. } => too_large(),
+            error => node.diagnostic(error),
+        })?;
+        paths.extend(tree.paths().map(|it| root.join(it)).filter(|it| !secrets.contains(it)));
+        let left_out =
+            fs::read_dir(&root).into_iter().flatten().flatten().filter(|it| !paths.contains(&it.path()));
+        let names: BTreeSet<_> = left_out
+            .map(|it| it.file_name().to_string_lossy().into_owned())
+            .filter(|it| it != ".git")
+            .collect();
+        if !names.is_empty() {
+            warn(format!(
+                "not shipped, because they are ignored or hold secrets: {}",
+                Vec::from_iter(names).join(", ")
+            ));
+        }
+    }
+    if paths.len() > SHIPPED_ENTRIES_MAX {
+        return Err(too_large());
+    }
+    let (mut mount, mut bytes_left) =
+        (ShippedMount { read_only, ..ShippedMount::default() }, SHIPPED_BYTES_MAX);
+    for path in &paths {
         let mut add = || {
             // A link in a cloned repository must not upload the user's other files.
-            if !path.canonicalize()?.starts_with(&root) {
-                return Err(io::Error::other("it is a symlink that leads out of the mounted directory"));
+            if !paths.contains(&path.canonicalize()?) {
+                return Err(io::Error::other("it is a symlink to a file that is not shipped"));
             }
-            let metadata = fs::metadata(&path)?;
+            let metadata = fs::metadata(path)?;
             let mut entry = ShippedFile { data: None, mode: metadata.permissions().mode() & 0o777 };
-            if metadata.is_dir() {
-                for child in fs::read_dir(&path)?.take(SHIPPED_ENTRIES_MAX + 1) {
-                    pending.extend(Some(child?.path()).filter(|it| !it.ends_with(".git")));
-                }
-            } else if metadata.is_file() {
-                let data = read_at_most(&path, bytes_left)?;
+            if metadata.is_file() {
+                let data = read_at_most(path, bytes_left)?;
                 bytes_left -= data.len();
                 entry.data = Some(STANDARD.encode(data));
-            } else {
-                return Err(io::Error::other("only regular files and directories can be shipped"));
+            } else if !metadata.is_dir() || path.is_symlink() {
+                return Err(io::Error::other(
+                    "only regular files, links to them, and directories can be shipped",
+                ));
             }
             let name = path.strip_prefix(&root).ok().and_then(Path::to_str);
             mount
                 .entries
                 .insert(name.ok_or_else(|| io::Error::other("its name is not UTF-8"))?.to_owned(), entry);
-            if mount.entries.len() + pending.len() > SHIPPED_ENTRIES_MAX {
-                Err(io::ErrorKind::FileTooLarge.into())
-            } else {
-                Ok(())
-            }
+            Ok(())
         };
         add().map_err(|error| match error.kind() {
-            io::ErrorKind::FileTooLarge => node.diagnostic(format!(
-                "`{}` is too large to ship: the limit is {} KiB in {SHIPPED_ENTRIES_MAX} files; put programs into the image, \
-                 and data into a named volume",
-                root.display(),
-                SHIPPED_BYTES_MAX >> 10
-            )),
-            _ => unreadable(node, &path, &error),
+            io::ErrorKind::FileTooLarge => too_large(),
+            _ => unreadable(node, path, &error),
         })?;
     }
     Ok(mount)

@@ -1,36 +1,29 @@
 //! `healthcheck`.
 
+use mesos_services::definition::extensions::image::{HealthTiming, ImageSettings};
 use serde_json::json;
 
 use super::{Service, units};
 use crate::diagnostic::Result;
 use crate::node::Node;
 
-/// The shortest start period with a volume. A database that is killed while it creates its files may never start again.
-const START_SECONDS_WITH_DATA: u32 = 300;
-
 impl Service<'_> {
-    /// Returns how long a new instance may take to pass the check, in seconds.
-    pub(super) fn health_check(&mut self) -> Result<u32> {
-        let Some(check) = self.node.get("healthcheck") else { return Ok(0) };
-        // As under Docker, 0 selects the default.
-        let seconds = |key, default| {
-            check.optional(key, units::whole_seconds).map(|it| it.filter(|it| *it > 0).unwrap_or(default))
-        };
-        let (interval, timeout) = (seconds("interval", 30)?, seconds("timeout", 30)?);
-        // Docker's first check comes after one interval. The earlier check here must not count as a failure.
-        let start = seconds("start_period", 0)?.saturating_add(interval);
-        let retries = check.optional("retries", Node::count)?.filter(|it| *it > 0).unwrap_or(3);
+    /// Returns the timing that the file gives its check.
+    pub(super) fn health_check(&mut self) -> Result<HealthTiming> {
+        let mut timing = HealthTiming::default();
+        self.extensions.image = self.has_image().then_some(ImageSettings { health_check: None });
+        let Some(check) = self.node.get("healthcheck") else { return Ok(self.inherit_check(timing)) };
+        let seconds = |key| check.optional(key, units::whole_seconds).map(Option::unwrap_or_default);
+        (timing.interval, timing.timeout) = (seconds("interval")?, seconds("timeout")?);
+        timing.start_period = seconds("start_period")?;
+        timing.retries = check.optional("retries", Node::count)?.unwrap_or_default();
         let words = check.list("test").iter().map(Node::text).collect::<Result<Vec<_>>>()?;
         if check.flag("disable")? {
-            return Ok(0);
+            return Ok(HealthTiming::default());
         }
-        let Some(test) = check.get("test") else {
-            self.warn(check, "ignored: the image's HEALTHCHECK is not used; add `test`");
-            return Ok(0);
-        };
+        let Some(test) = check.get("test") else { return Ok(self.inherit_check(timing)) };
         let command = match (test.text(), &words[..]) {
-            (_, ["NONE", ..]) => return Ok(0),
+            (_, ["NONE", ..]) => return Ok(HealthTiming::default()),
             (Ok(line), _) | (_, &["CMD-SHELL", line]) => line.to_owned(),
             (_, ["CMD-SHELL", line, ..]) => {
                 self.warn(test, "only the first string after CMD-SHELL is run, as under Docker");
@@ -47,16 +40,12 @@ impl Service<'_> {
                 );
             }
         };
-        let grace = if self.writes_data() { start.max(START_SECONDS_WITH_DATA) } else { start };
-        self.app["healthChecks"] = json!([{
-            "protocol": "COMMAND",
-            "command": {"value": command},
-            "delaySeconds": 1,
-            "gracePeriodSeconds": grace,
-            "intervalSeconds": interval,
-            "timeoutSeconds": timeout,
-            "maxConsecutiveFailures": retries,
-        }]);
-        Ok(start.saturating_add(interval.saturating_mul(retries)))
+        self.app["healthChecks"] = json!([timing.check(command, self.writes_data())]);
+        Ok(timing)
+    }
+
+    fn inherit_check(&mut self, timing: HealthTiming) -> HealthTiming {
+        self.extensions.image.iter_mut().for_each(|it| it.health_check = Some(timing));
+        timing
     }
 }

@@ -1,5 +1,6 @@
 //! When the instances of a service start, restart and are replaced.
 
+use mesos_services::definition::extensions::image::HealthTiming;
 use mesos_services::definition::extensions::lifecycle::{DependencyCondition, Restart, Schedule};
 use mesos_services::definition::extensions::update::{FailureAction, UpdatePolicy};
 use serde_json::json;
@@ -7,17 +8,6 @@ use serde_json::json;
 use super::{Service, network, units};
 use crate::diagnostic::Result;
 use crate::node::Node;
-
-/// The longest default deadline of an upgrade.
-const DEADLINE_SECONDS_MAX: f64 = 86_400.0;
-
-/// A command without a restart policy counts as a server once it has run for this long.
-const SCRIPT_SECONDS_MAX: u32 = 60;
-/// Programs that count as servers from the start. Files often give them a `command` only to pass options.
-const SERVERS: [&str; 7] =
-    ["mariadbd", "memcached", "mongod", "mysqld", "postgres", "redis-server", "valkey-server"];
-/// Images that pass a `command` of options to one of [`SERVERS`].
-const SERVER_IMAGES: [&str; 7] = ["mariadb", "memcached", "mongo", "mysql", "postgres", "redis", "valkey"];
 
 impl Service<'_> {
     pub(super) fn dependencies(&mut self) -> Result<()> {
@@ -45,7 +35,9 @@ impl Service<'_> {
                     node.diagnostic(format!("`{name}` runs on a schedule, so no service can wait for it"))
                 );
             }
-            if condition == DependencyCondition::Healthy && other.get("healthcheck.test").is_none() {
+            if condition == DependencyCondition::Healthy
+                && other.get("healthcheck.test").or(other.peek("image")).is_none()
+            {
                 self.warn(
                     node,
                     format!("`{name}` has no `healthcheck.test`, so it counts as healthy once it runs"),
@@ -58,8 +50,15 @@ impl Service<'_> {
     }
 
     pub(super) fn restart(&mut self) -> Result<()> {
+        let is_awaited = self.is_awaited();
+        // Docker's default is `no`, and Swarm's is `any`. This default suits both setup scripts and servers.
+        let default = if is_awaited || self.node.get("x-mesos.schedule").is_some() {
+            Restart::No
+        } else {
+            Restart::OnFailure
+        };
         let (mut restart, mut attempts) =
-            self.node.optional("restart", parse_restart)?.unwrap_or((self.default_restart(), None));
+            self.node.optional("restart", parse_restart)?.unwrap_or((default, None));
         if let Some(policy) = self.node.get("deploy.restart_policy") {
             let conditions =
                 [("any", Restart::Always), ("on-failure", Restart::OnFailure), ("none", Restart::No)];
@@ -73,16 +72,18 @@ impl Service<'_> {
             }
             self.app["backoffSeconds"] = policy.optional("delay", units::whole_seconds)?.into();
         }
-        let is_guessed = ["restart", "deploy"].iter().all(|key| self.node.get(key).is_none());
-        if is_guessed && restart == Restart::OnFailure {
-            self.extensions.lifecycle.finish_within_seconds = Some(SCRIPT_SECONDS_MAX);
-            if self.has_image() && self.writes_data() {
-                let why = format!(
-                    "is restarted unless it exits with 0 within {SCRIPT_SECONDS_MAX} s; set `restart` to `always` for a server, or to `on-failure` for a script"
-                );
-                self.warn(self.node, why);
-            }
+        let is_job =
+            self.node.get("deploy.mode").is_some_and(|it| it.text().is_ok_and(|it| it.ends_with("-job")));
+        if is_awaited && restart == Restart::Always {
+            return Err(self
+                .node
+                .diagnostic("another service waits for its completion, so it cannot restart always"));
+        } else if is_job && restart == Restart::Always {
+            // As in Swarm, a job that has completed is not restarted.
+            restart = Restart::OnFailure;
         }
+        self.extensions.lifecycle.once =
+            (is_awaited || is_job) && self.node.get("x-mesos.schedule").is_none();
         self.extensions.lifecycle.restart = restart;
         self.extensions.lifecycle.max_restarts =
             attempts.filter(|it| *it > 0 && restart == Restart::OnFailure);
@@ -100,65 +101,36 @@ impl Service<'_> {
         Ok(())
     }
 
-    /// Docker's default is `no`, and Swarm's is `any`. Files rely on both: for setup scripts, and for servers.
-    fn default_restart(&self) -> Restart {
-        let has = |keys: &[&str]| keys.iter().any(|key| self.node.get(key).is_some());
+    /// Returns whether another service waits for this one to complete.
+    fn is_awaited(&self) -> bool {
         let mut dependents = self.active.iter().filter_map(|(_, it)| it.peek("depends_on")?.peek(self.name));
-        let is_job =
-            self.node.get("deploy.mode").is_some_and(|it| it.text().is_ok_and(|it| it.ends_with("-job")));
-        if has(&["x-mesos.schedule"])
-            || dependents.any(|it| condition(it) == Ok(DependencyCondition::Completed))
-        {
-            Restart::No
-        } else if is_job
-            || has(&["command", "entrypoint"])
-                && !has(&["ports", "expose", "healthcheck", "deploy"])
-                && !self.is_known_server()
-        {
-            Restart::OnFailure
-        } else {
-            Restart::Always
-        }
+        dependents.any(|it| condition(it) == Ok(DependencyCondition::Completed))
     }
 
-    fn is_known_server(&self) -> bool {
-        let is_in = |names: &[&str], path: &str| {
-            let name = path.rsplit('/').next().and_then(|it| it.split([':', '@']).next());
-            name.is_some_and(|it| names.contains(&it))
-        };
-        let Some(image) = self.app["container"]["docker"]["image"].as_str() else { return false };
-        let entrypoint = self.extensions.process.entrypoint.iter().flatten().next();
-        match entrypoint.map(String::as_str).or(self.app["args"][0].as_str()) {
-            Some(program) if !program.starts_with('-') => is_in(&SERVERS, program),
-            _ => is_in(&SERVER_IMAGES, image),
-        }
-    }
-
-    /// Checks whether several instances write to one volume at the same time. A database's lock file does not protect it,
+    /// Warns if several instances write to one volume at the same time. A database's lock file does not protect it,
     /// because each container has its own process IDs.
-    pub(super) fn check_writers(&self) -> Result<()> {
-        let Some(volume) = self.extensions.volumes.values().find(|it| !it.read_only) else { return Ok(()) };
+    pub(super) fn check_writers(&self) {
+        let Some(volume) = self.extensions.volumes.values().find(|it| !it.read_only) else { return };
         let remedy = if self.app["instances"].as_u64().is_some_and(|n| n > 1) {
             "one replica"
         } else if self.app["upgradeStrategy"]["maximumOverCapacity"] == 1 {
             "`order: stop-first`"
         } else {
-            return Ok(());
+            return;
         };
         let name = &volume.name;
-        let text = format!(
-            "several instances would write to the volume `{name}` at once; a database needs {remedy}"
+        self.warn(
+            self.node,
+            format!(
+                "several instances would write to the volume `{name}` at once; a database needs {remedy}"
+            ),
         );
-        if self.is_known_server() {
-            return Err(self.node.diagnostic(text));
-        }
-        self.warn(self.node, text);
-        Ok(())
     }
 
-    /// `startup_seconds` is how long the health check lets an instance start.
-    pub(super) fn update_policy(&mut self, startup_seconds: u32) -> Result<()> {
-        let (node, mut policy) = (self.node, UpdatePolicy::default());
+    /// By default, an update replaces one instance at a time, and stops it first.
+    pub(super) fn update_policy(&mut self, timing: HealthTiming) -> Result<()> {
+        let (node, mut policy) = (self.node, UpdatePolicy { parallelism: 1, ..UpdatePolicy::default() });
+        let mut capacity = 0;
         if let Some(config) = node.get("deploy.update_config") {
             let actions = [
                 ("rollback", FailureAction::Rollback),
@@ -172,26 +144,15 @@ impl Service<'_> {
             policy.min_healthy_seconds =
                 monitor.max(config.optional("delay", units::seconds)?.unwrap_or(0.0));
             config.accept("max_failure_ratio", &["0"]);
-            if let Some(capacity) =
-                config.optional("order", |it| it.one_of(&[("start-first", 1), ("stop-first", 0)]))?
-            {
-                self.app["upgradeStrategy"] =
-                    json!({"minimumHealthCapacity": capacity, "maximumOverCapacity": capacity});
-            }
+            let orders = [("start-first", 1), ("stop-first", 0)];
+            capacity = config.optional("order", |it| it.one_of(&orders))?.unwrap_or(capacity);
         }
-        let writes_on_host = self.volumes.iter().any(|it| it["mode"] == "RW");
-        if writes_on_host && self.app["instances"] == 1 && self.app["upgradeStrategy"].is_null() {
-            // Two versions of a database must not use one host directory at the same time.
-            self.app["upgradeStrategy"] = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0});
-            policy.parallelism = policy.parallelism.max(1);
-        }
-        let deadline = 2.0 * (policy.min_healthy_seconds + f64::from(startup_seconds));
+        self.app["upgradeStrategy"] =
+            json!({"minimumHealthCapacity": capacity, "maximumOverCapacity": capacity});
+        let deadline = timing.deadline(policy.min_healthy_seconds).max(policy.deadline_seconds);
         let seconds = |key, default| node.optional(key, units::seconds).map(|it| it.unwrap_or(default));
         self.extensions.update = Some(UpdatePolicy {
-            deadline_seconds: seconds(
-                "x-mesos.deadline",
-                deadline.clamp(policy.deadline_seconds, DEADLINE_SECONDS_MAX),
-            )?,
+            deadline_seconds: seconds("x-mesos.deadline", deadline)?,
             shutdown_delay_seconds: seconds("x-mesos.shutdown_delay", policy.shutdown_delay_seconds)?,
             canaries: node.optional("x-mesos.canaries", Node::count)?.unwrap_or(0) as usize,
             auto_promote: node.flag("x-mesos.auto_promote")?,

@@ -175,9 +175,9 @@ impl<'a> Service<'a> {
         self.dependencies()?;
         self.restart()?;
         self.schedule()?;
-        let startup_seconds = self.health_check()?;
-        self.update_policy(startup_seconds)?;
-        self.check_writers()?;
+        let timing = self.health_check()?;
+        self.update_policy(timing)?;
+        self.check_writers();
         self.warn_of_unread(self.node);
         self.app["container"]["volumes"] = self.volumes.into();
         self.app["extensions"] = json!(self.extensions);

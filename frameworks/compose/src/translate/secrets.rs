@@ -1,6 +1,6 @@
 //! `configs` and `secrets`. Configs are part of the app's definition, and secrets go to the cluster's secret store.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mesos_discovery::Feature;
 use mesos_services::definition::extensions::process::SHIPPED_BYTES_MAX;
@@ -58,17 +58,31 @@ impl Service<'_> {
                 }
             }
         }
-        if self.has_image()
-            && let Some(node) = self.node.get("x-mesos.pull_secret")
-        {
-            let name = node.text()?;
-            let Secret::Stored(source) = self.secret(name, node)? else {
-                return Err(node.diagnostic("needs an external secret, or a cluster from `mesos init`"));
-            };
-            self.app["secrets"][name] = json!({"source": source});
-            self.app["container"]["docker"]["pullConfig"] = json!({"secret": name});
+        for (variable, node) in self.node.entries("x-mesos.secret_env")? {
+            self.app["env"][variable] = json!({"secret": self.stored_secret(node)?});
+        }
+        if let Some(node) = self.node.get("x-mesos.pull_secret").filter(|_| self.has_image()) {
+            self.app["container"]["docker"]["pullConfig"] = json!({"secret": self.stored_secret(node)?});
         }
         Ok(())
+    }
+
+    /// Adds the secret that `node` names to the app's `secrets`, and returns its name.
+    fn stored_secret<'n>(&mut self, node: &'n Node) -> Result<&'n str> {
+        let name = node.text()?;
+        let Secret::Stored(source) = self.secret(name, node)? else {
+            return Err(
+                node.diagnostic("needs an external secret, or a value and a cluster from `mesos init`")
+            );
+        };
+        self.app["secrets"][name] = json!({"source": source});
+        Ok(name)
+    }
+
+    /// Returns the real paths of the files of all declared secrets.
+    pub(super) fn secret_files(&self) -> Vec<PathBuf> {
+        let declared = self.project.root.entries("secrets").unwrap_or_default();
+        declared.into_iter().filter_map(|(_, it)| it.peek("file")?.path().ok()?.canonicalize().ok()).collect()
     }
 
     /// A relative target is in `directory`, if the agents can mount it there. Without an image, it is also in the sandbox.

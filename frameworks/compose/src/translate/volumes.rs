@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mesos_services::definition::extensions::volumes::{DEFAULT_SIZE, VolumeMount, name_label};
+use mesos_services::definition::extensions::volumes::{
+    DEFAULT_SIZE, VolumeMount, anonymous_name, name_label,
+};
 use serde_json::json;
 
 use super::secrets::external_name;
-use super::{Service, digest, files, id_segment, units};
+use super::{Service, files, units};
 use crate::diagnostic::Result;
 use crate::node::{Node, normalize};
 
@@ -50,7 +52,7 @@ impl Service<'_> {
                             "replicas cannot each have an anonymous volume; name the volume to share it, or remove it",
                         ));
                     }
-                    let name = volume_name(&format!("{}{}", self.name, mount.target));
+                    let name = anonymous_name(&format!("{}{}", self.name, mount.target));
                     self.add_volume(mount, name, None)?;
                 }
                 Kind::Volume => self.named_volume(mount)?,
@@ -199,6 +201,8 @@ impl Service<'_> {
         let is_empty = files::is_missing_or_empty(&path);
         // `${PWD}/conf` is as local as `./conf`. But a data directory must not turn into a copy once it has files.
         let is_config = in_project.is_some() && !is_empty && (read_only || path.is_file());
+        // The name must not depend on where the project is checked out.
+        let name = anonymous_name(&normalize(in_project.unwrap_or(Path::new(source))).to_string_lossy());
         if source.starts_with('/') && !is_config {
             if source.ends_with("/docker.sock") {
                 self.warn(
@@ -213,8 +217,6 @@ impl Service<'_> {
                 json!({"containerPath": mount.target, "hostPath": path.to_string_lossy(), "mode": mode}),
             );
         } else if is_empty && (path.exists() || may_create && !looks_like_file(&path, &mount.target)) {
-            // The name must not depend on where the project is checked out.
-            let name = volume_name(&normalize(in_project.unwrap_or(Path::new(source))).to_string_lossy());
             self.warn(
                 node,
                 format!(
@@ -223,10 +225,21 @@ impl Service<'_> {
             );
             self.add_volume(Mount { no_copy: true, ..mount }, name, None)?;
         } else {
-            if !read_only {
-                self.warn(node, format!("each instance gets a copy of `{source}`, and changes to it are lost; add `:ro`, or use a named volume"));
+            // What a service writes is kept, or the write fails.
+            let is_kept = !read_only && path.is_dir();
+            let shipped =
+                files::read(node, &path, !is_kept, &self.secret_files(), |why| self.warn(node, why))?;
+            self.extensions.process.files.insert(mount.target.clone(), shipped);
+            if is_kept && (!self.has_image() || self.extensions.lifecycle.global) {
+                return Err(node.diagnostic(format!(
+                    "what the service writes to `{source}` would be lost; add `:ro`, or use a named volume"
+                )));
+            } else if is_kept {
+                self.warn(node, format!("`{source}` is writable, so it is copied once into the volume `{name}` on an agent; add `:ro` if each deploy should ship it"));
+                self.add_volume(mount, name, None)?;
+            } else if !read_only {
+                self.warn(node, format!("`{source}` is mounted read-only, because changes to it would be lost; add `:ro`, or use a volume"));
             }
-            self.extensions.process.files.insert(mount.target, files::read(node, &path, read_only)?);
         }
         Ok(())
     }
@@ -235,9 +248,4 @@ impl Service<'_> {
 /// Docker creates a directory for a missing `./nginx.conf`, which is never what the user wants.
 fn looks_like_file(source: &Path, target: &str) -> bool {
     [source, Path::new(target)].iter().all(|it| it.extension().is_some_and(|it| it != "d"))
-}
-
-/// Returns a readable name that is unique to `path`.
-fn volume_name(path: &str) -> String {
-    id_segment(&format!("{:.40}-{}", id_segment(path), digest(&[path.as_bytes()], 3)))
 }

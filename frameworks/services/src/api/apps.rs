@@ -9,11 +9,15 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use super::render::{self, Embedded};
-use super::{ApiError, ApiResult, Call, Dialect, created, created_by_change, deployed, id_in, labels, ok};
+use super::{
+    ApiError, ApiResult, Call, Dialect, StartedDeployment, created, created_by_change, deployed, id_in,
+    labels, ok,
+};
 use crate::access::Audience;
-use crate::core::{Group, ManagedService, Request, StartedDeployment, Timestamp};
+use crate::core::{Group, ManagedService, Request, Timestamp};
 use crate::definition;
 use crate::definition::{App, Invalid, PathId, RequestBudget, length_of};
+use crate::stacks::{Cause, RevisionState};
 use mesos_host::{FULL, Hosted as _};
 
 /// Serializes a sequence lazily. As `Value`s, 10,000 apps would take 100 MB.
@@ -33,19 +37,6 @@ pub(super) fn requested_version(definition: &Map<String, Value>) -> Option<&str>
         .filter(|_| definition.keys().all(|key| key == "version" || key == "id"))
 }
 
-/// Rejects a `version` that would have no effect. It is allowed in a complete definition, because clients send back the
-/// definitions that they have read.
-pub(super) fn check_version_is_used(
-    definition: &Map<String, Value>,
-    is_complete: bool,
-) -> Result<(), Invalid> {
-    if !is_complete && definition.get("version").is_some_and(|it| !definition::is_blank(it)) {
-        let why = "may only be combined with `id`. Roll back first, and send the other fields in a second request, or omit `version`";
-        return Err(Invalid::value("/version", why));
-    }
-    Ok(())
-}
-
 impl Call<'_, '_> {
     /// Routes by the trailing path segments, because an app ID can have any number of segments.
     pub(super) fn apps(&mut self, path: &[&str]) -> ApiResult {
@@ -57,7 +48,8 @@ impl Call<'_, '_> {
             }
             ([], &Method::PUT | &Method::PATCH) => self.change_several(),
             ([group @ .., "*"], &Method::GET) => {
-                let embedded = Embedded::read(&self.request).with(&["tasks", "lastTaskFailure"]);
+                let embedded =
+                    Embedded::read(&self.request, &self.permissions).with(&["tasks", "lastTaskFailure"]);
                 ok(&BTreeMap::from([("*", self.render_apps_in(&path_id(group)?, &embedded)?)]))
             }
             ([group @ .., "*", "tasks"], &Method::GET) => {
@@ -70,14 +62,16 @@ impl Call<'_, '_> {
             }
             ([id @ .., "restart"], &Method::POST) => self.restart(&path_id(id)?),
             ([id @ .., "versions"], &Method::GET) => {
+                let id = path_id(id)?;
+                self.app(&id)?;
                 let versions =
-                    self.app(&path_id(id)?)?.0.versions.keys().rev().map(ToString::to_string).collect();
+                    self.marathon.services.versions(&id).rev().map(|(it, _)| it.to_string()).collect();
                 ok(&crate::responses::Versions { versions })
             }
             ([id @ .., "versions", version], &Method::GET) => {
                 let id = path_id(id)?;
                 let app = self.version(&id, version)?;
-                ok(&self.dialect().render(&app))
+                ok(&self.dialect().render(&app, &self.permissions))
             }
             ([id @ .., "tasks"], _) if !id.is_empty() => self.tasks_of(&path_id(id)?, None),
             ([id @ .., "tasks", task], _) if !id.is_empty() => {
@@ -88,7 +82,8 @@ impl Call<'_, '_> {
             }
             (id, &Method::GET) => {
                 let id = path_id(id)?;
-                let embedded = Embedded::read(&self.request).with(&["tasks", "lastTaskFailure"]);
+                let embedded =
+                    Embedded::read(&self.request, &self.permissions).with(&["tasks", "lastTaskFailure"]);
                 let (managed, app) = self.app(&id)?;
                 ok(
                     &json!({"app": render::app(&self.marathon.services, &id, managed, app, &embedded, self.now)}),
@@ -100,8 +95,9 @@ impl Call<'_, '_> {
                 self.app(&id)?;
                 // In Marathon, `force` defaults to true for this request only.
                 let force = self.dialect() == Dialect::Marathon && !self.request.query.contains_key("force");
-                let started =
-                    self.update(Request { services: [(id, None)].into(), force, ..Request::default() })?;
+                let request =
+                    Request { services: [(id, None)].into(), cause: Cause::Remove, ..Request::default() };
+                let started = self.update_unless_locked(request, force)?;
                 deployed(&started)
             }
             _ => self.method_not_allowed(),
@@ -141,7 +137,7 @@ impl Call<'_, '_> {
     }
 
     pub(super) fn exists(&self, id: &PathId) -> bool {
-        self.marathon.services.all.get(id).is_some_and(|managed| !managed.is_being_deleted)
+        self.marathon.services.has_service(id)
     }
 
     pub(super) fn update_services(
@@ -154,12 +150,8 @@ impl Call<'_, '_> {
     /// Assigns roles and users. Then checks that the client is authorized for the change, and that the store has room.
     pub(super) fn check(&mut self, request: &mut Request) -> Result<(), ApiError> {
         self.assign_owners(request)?;
-        request.force |= self.marathon.services.corrects_failure(request);
-        // `force` cancels whole deployments, including their other services.
-        let deployments = self.marathon.services.deployments.iter();
-        let cancelled =
-            deployments.filter(|it| request.force && request.services.keys().any(|id| it.affects(id)));
-        for id in request.groups.keys().chain(cancelled.flat_map(|it| it.before.keys())) {
+        request.author = self.permissions.name().map(str::to_owned);
+        for id in request.groups.keys() {
             self.check_change(id)?;
         }
         // A group's settings determine the role and the start order of every service in it.
@@ -179,21 +171,12 @@ impl Call<'_, '_> {
             self.admit(id, service)?;
             self.check_users(service)?;
             let length = length_of(service);
-            // A large change is staged next to the old entries, and its deployment keeps the old definitions.
-            let old =
-                self.marathon.services.all.get(id).map_or(0, |it| length_of(it) + length_of(&**it.service()));
-            needed = Size { entries: needed.entries + 1, bytes: needed.bytes + (length + old) as u64 };
+            // A large change is staged next to the old entries. The stack and the service each store the spec.
+            let old = self.marathon.services.all.get(id).map_or(0, length_of);
+            needed = Size { entries: needed.entries + 2, bytes: needed.bytes + 2 * (length + old) as u64 };
         }
+        needed.bytes += request.source.as_ref().map_or(0, |it| it.len() as u64);
         self.check_isolation(request)?;
-        // Not `request.force`, which Marathon implies for the deletion of an app.
-        if let Some((blocked, failed)) =
-            self.marathon.services.released_by(request).filter(|_| !request.reverts && !self.has("force"))
-        {
-            let why = format!(
-                "{blocked} waits for {failed}, and would be deployed without it. Remove {blocked} first, or force this change"
-            );
-            return Err(ApiError::new(409, why));
-        }
         if needed.entries > 0 && !self.marathon.pending_writes().has_room_for(needed) {
             return Err(ApiError::new(507, FULL));
         }
@@ -239,38 +222,39 @@ impl Call<'_, '_> {
         Err(ApiError::new(409, why))
     }
 
-    /// Extends a rollback, so that it drops the upgrades and deletions that wait for its failed services.
-    pub(super) fn drop_blocked_changes(&self, rollback: &mut Request) -> Result<(), ApiError> {
-        rollback.services.keys().try_for_each(|id| self.check_change(id))?;
-        self.marathon.services.drop_blocked_changes(rollback).map_err(|(new, failed)| {
-            let why = format!(
-                "{new} waits for {failed}, and would start beside its old version. Remove {new} first"
-            );
-            ApiError::new(409, why)
-        })
+    /// Applies a request of Marathon's API.
+    pub(super) fn update(&mut self, request: Request) -> Result<StartedDeployment, ApiError> {
+        self.update_unless_locked(request, false)
     }
 
-    /// Starts a deployment that applies `request`.
-    pub(super) fn update(&mut self, request: Request) -> Result<StartedDeployment, ApiError> {
-        let mut request = Request { force: request.force || self.has("force"), ..request };
-        if self.has("rollback") {
-            self.drop_blocked_changes(&mut request)?;
-        }
+    pub(super) fn update_unless_locked(
+        &mut self,
+        mut request: Request,
+        force: bool,
+    ) -> Result<StartedDeployment, ApiError> {
         self.check(&mut request)?;
+        self.check_locks(&request, force)?;
+        self.submit(&request)
+    }
+
+    /// As in Marathon, a change of an app that is being deployed needs `force`. A failed revision locks nothing.
+    pub(super) fn check_locks(&self, request: &Request, force: bool) -> Result<(), ApiError> {
+        let revisions = request.services.keys().filter_map(|id| self.marathon.services.deployment_of(id));
+        let locking = revisions.filter(|it| !matches!(it.state, RevisionState::Failed(..)));
+        let ids: BTreeSet<_> = locking.map(|it| &it.request_id).collect();
+        if ids.is_empty() || force || self.has("force") { Ok(()) } else { Err(ApiError::locked(&ids)) }
+    }
+
+    /// Applies a request that has passed [`check`](Self::check).
+    pub(super) fn submit(&mut self, request: &Request) -> Result<StartedDeployment, ApiError> {
         let id = self.calls.uuid().to_string();
-        let event = match &request.services.values().collect::<Vec<_>>()[..] {
-            [Some(app)] => {
-                let mut event = self.event("api_post_event");
-                event["appDefinition"] = Dialect::Marathon.render(app);
-                Some((event, Audience::of([app])))
-            }
-            _ => None,
-        };
-        let started = self.marathon.services.update(request, id, self.now)?;
-        if let Some((event, audience)) = event {
-            self.marathon.publish_when_stored(event, audience);
+        let version = self.marathon.services.update(request, &id, self.now)?;
+        if let [Some(app)] = request.services.values().collect::<Vec<_>>()[..] {
+            let mut event = self.event("api_post_event");
+            event["appDefinition"] = json!(Dialect::Marathon.without_unknown_keys(app.redacted()));
+            self.marathon.publish_when_stored(event, Audience::of([app]));
         }
-        Ok(started)
+        Ok(StartedDeployment { id, version })
     }
 
     /// Builds an API event with the request's URI and client IP.
@@ -284,7 +268,7 @@ impl Call<'_, '_> {
 
     fn list_apps(&self) -> ApiResult {
         let query = &self.request.query;
-        let embedded = Embedded::read(&self.request);
+        let embedded = Embedded::read(&self.request, &self.permissions);
         let selector = query.get("label").map(|text| labels::Selector::parse(text)).transpose();
         let selector = selector.map_err(|error| ApiError::new(400, error.to_string()))?;
         let mut apps = Vec::new();
@@ -316,7 +300,7 @@ impl Call<'_, '_> {
         }
         let started = self.update_services([(id.clone(), Some(app))].into())?;
         let (managed, app) = self.app(&id)?;
-        let embedded = Embedded::read(&self.request).with(&["tasks"]);
+        let embedded = Embedded::read(&self.request, &self.permissions).with(&["tasks"]);
         let body = render::app(&self.marathon.services, &id, managed, app, &embedded, self.now);
         if self.request.method == Method::PUT {
             created_by_change(&started, body)
@@ -346,14 +330,14 @@ impl Call<'_, '_> {
             return self.create(definition, &PathId::root());
         }
         let mut budget = RequestBudget::default();
-        let is_rollback = requested_version(&definition).is_some();
+        let cause = if requested_version(&definition).is_some() { Cause::Rollback } else { Cause::Update };
         let app = self.changed(id, definition, &mut budget)?;
         self.check_ignored(budget)?;
-        let mut request = Request { services: [(id.clone(), Some(app))].into(), ..Request::default() };
-        if is_rollback {
-            self.drop_blocked_changes(&mut request)?;
-        }
-        deployed(&self.update(request)?)
+        deployed(&self.update(Request {
+            services: [(id.clone(), Some(app))].into(),
+            cause,
+            ..Request::default()
+        })?)
     }
 
     /// Returns the definition that results from an update.
@@ -368,22 +352,13 @@ impl Call<'_, '_> {
             budget.charge(&service)?;
             return Ok(service);
         }
-        self.check_rollback_dialect()?;
-        let is_partial = !self.has("rollback")
-            && self
-                .request
-                .query
-                .get("partialUpdate")
-                .is_none_or(|value| !value.eq_ignore_ascii_case("false"));
-        let current = self.app(id).ok().map(|(managed, _)| managed.latest());
-        if definition.get("version").and_then(Value::as_str).and_then(Timestamp::parse) != current {
-            let has = |field: &str| definition.contains_key(field);
-            let is_complete = ["cmd", "args", "container"].into_iter().any(has)
-                && (!is_partial || current.is_none() || has("cpus") && has("mem"));
-            check_version_is_used(&definition, is_complete)?;
-        }
-        if is_partial && let Ok((_, app)) = self.app(id) {
-            definition = definition::merged(app, definition);
+        let is_partial =
+            self.request.query.get("partialUpdate").is_none_or(|it| !it.eq_ignore_ascii_case("false"));
+        if is_partial && let Ok((_, latest)) = self.app(id) {
+            // The other fields apply to the version that the client names, if that is kept.
+            let named =
+                definition.get("version").and_then(Value::as_str).and_then(|it| self.version(id, it).ok());
+            definition = definition::merged(named.as_ref().unwrap_or(latest), definition);
         }
         self.dialect().keep_extensions(&self.marathon.services, id, &mut definition);
         Ok(definition::read_within(definition, &PathId::root(), budget)?.1)
@@ -391,53 +366,40 @@ impl Call<'_, '_> {
 
     fn change_several(&mut self) -> ApiResult {
         let (mut request, mut budget) = (Request::default(), RequestBudget::default());
-        // The entries that are not rollbacks.
-        let mut updates = BTreeMap::new();
         for (n, definition) in self.list()?.into_iter().enumerate() {
             let within = |invalid: Invalid| invalid.within(&format!("/{n}"));
             let id = id_in(&definition, &PathId::root()).map_err(within)?;
             self.check_change(&id)?;
-            if request.services.contains_key(&id) || updates.contains_key(&id) {
+            if request.services.contains_key(&id) {
                 return Err(within(Invalid::value("/id", format!("`{id}` is listed twice"))).into());
             }
             if self.request.method == Method::PATCH {
                 self.app(&id)?;
             }
-            let changes =
-                if requested_version(&definition).is_some() { &mut request.services } else { &mut updates };
+            if requested_version(&definition).is_some() {
+                request.cause = Cause::Rollback;
+            }
             let app = self
                 .changed(&id, definition, &mut budget)
                 .map_err(|failure| failure.within(&format!("/{n}")))?;
-            changes.insert(id, Some(app));
+            request.services.insert(id, Some(app));
         }
         self.check_ignored(budget)?;
-        if !request.services.is_empty() {
-            self.drop_blocked_changes(&mut request)?;
-        }
-        // An update builds on the latest definition, so it would bring back the change that the rollback drops.
-        if let Some(blocked) = updates.keys().find(|id| request.services.contains_key(*id)) {
-            let why = format!(
-                "The rollback drops the pending change of {blocked}. Roll back first, and change {blocked} in a second request"
-            );
-            return Err(ApiError::new(409, why));
-        }
-        request.services.extend(updates);
         deployed(&self.update(request)?)
     }
 
     fn restart(&mut self, id: &PathId) -> ApiResult {
         let service = App::clone(self.app(id)?.0.service());
         let services = [(id.clone(), Some(service))].into();
-        let started = self.update(Request { services, restarts: true, ..Request::default() })?;
+        let started = self.update(Request { services, cause: Cause::Restart, ..Request::default() })?;
         deployed(&started)
     }
 
     fn version(&self, id: &PathId, version: &str) -> Result<App, ApiError> {
-        let versions = &self.app(id)?.0.versions;
-        let service = Timestamp::parse(version).and_then(|version| versions.get(&version));
-        service
-            .filter(|service| self.may_view(service))
-            .map(|service| App::clone(service))
+        self.app(id)?;
+        let mut kept = self.marathon.services.versions(id);
+        kept.find(|(it, service)| Some(*it) == Timestamp::parse(version) && self.may_view(service))
+            .map(|(_, service)| service.clone())
             .ok_or_else(|| ApiError::new(404, format!("App '{id}' has no version {version}")))
     }
 }

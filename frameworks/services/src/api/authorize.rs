@@ -54,7 +54,7 @@ impl Call<'_, '_> {
         if old.is_some_and(|old| new.instances < old.instances && old.has_same_config(new)) {
             return Ok(());
         }
-        Ok(access::admit(&self.permissions, new)?)
+        Ok(access::admit(&self.permissions, new, &self.planned_secrets)?)
     }
 
     /// Checks that the client may change at least something. Runs before the body is parsed.

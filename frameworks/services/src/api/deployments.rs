@@ -1,82 +1,83 @@
 //! Handlers for `/v2/deployments` and `/v2/queue`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::http::{Method, Response, StatusCode};
 use mesos_auth::Permissions;
 use serde_json::{Value, json};
 
 use super::apps::path_id;
-use super::{ApiError, ApiResult, Call, Dialect, deployed, ok, render};
-use crate::access::Audience;
-use crate::core::{Action, Deployment, ManagedService, Mismatch, Request, Step};
-use crate::definition::App;
+use super::plans::{StepAction, steps};
+use super::{ApiError, ApiResult, Call, deployed, ok, render};
+use crate::core::{ManagedService, Mismatch, Request, Revision};
+use crate::definition::{App, PathId};
 use crate::responses::{
     self, DeploymentAction, LaunchDelay, Offer, OfferResource, Queue, QueueItem, UnusedOffer, fields,
 };
+use crate::stacks::Cause;
 
 impl Call<'_, '_> {
     pub(super) fn deployments(&mut self, path: &[&str]) -> ApiResult {
+        let all = self.marathon.services.deployments();
         match (path, &self.request.method) {
-            ([], &Method::GET) => ok(&self
-                .marathon
-                .services
-                .deployments
-                .iter()
-                .filter_map(|it| self.deployment(it))
-                .collect::<Vec<_>>()),
+            ([], &Method::GET) => {
+                ok(&all.iter().filter_map(|(id, it)| self.deployment(id, it)).collect::<Vec<_>>())
+            }
             ([id], &Method::DELETE) => {
-                let deployment = self.marathon.services.deployments.iter().find(|it| it.id == **id);
-                for id in deployment.iter().flat_map(|deployment| deployment.before.keys()) {
-                    self.check_change(id)?;
-                }
-                let deployment = deployment
+                let found = all
+                    .get(id)
                     .ok_or_else(|| ApiError::new(404, format!("DeploymentPlan {id} does not exist")))?;
+                let services = &self.marathon.services;
+                let mut before = BTreeMap::new();
+                for (stack, revision) in found {
+                    let stack = &services.stacks[*stack];
+                    let previous = stack.revision(revision.number - 1);
+                    services.actions_of(revision).try_for_each(|(id, _)| self.check_change(id))?;
+                    for id in revision.changes.keys() {
+                        let spec = previous.and_then(|it| stack.spec_in(it, id));
+                        before.insert(id.clone(), spec.map(|it| App::clone(&it.app)));
+                    }
+                }
                 if self.has("force") {
-                    self.marathon.services.stop_deployment(id, self.now);
+                    let stacks: Vec<_> = found.iter().map(|(id, _)| (*id).clone()).collect();
+                    stacks.iter().for_each(|id| self.marathon.services.cancel(id, self.now));
                     return Ok(Response::new(StatusCode::ACCEPTED));
                 }
-                // The rollback replaces the deployment.
-                let services = deployment.before.clone();
-                self.check_rollback(&services)?;
-                let started =
-                    self.update(Request { services, force: true, reverts: true, ..Request::default() })?;
-                deployed(&started)
+                self.check_rollback(&before)?;
+                let request = Request { services: before, cause: Cause::Rollback, ..Request::default() };
+                deployed(&self.update_unless_locked(request, true)?)
             }
             _ => self.method_not_allowed(),
         }
     }
 
     /// Renders the part of a deployment that the client may see, if there is any.
-    fn deployment(&self, deployment: &Deployment) -> Option<Value> {
-        let is_visible = |action: &&Action| {
-            let current = self.marathon.services.all.get(&action.id).map(|it| &**it.service());
-            let service = current.or_else(|| deployment.before.get(&action.id)?.as_ref());
-            Audience::of(service).includes(&self.permissions)
-        };
-        let visible =
-            |step: &Step| Step { actions: step.actions.iter().filter(is_visible).cloned().collect() };
-        let steps: Vec<_> = deployment.steps.iter().map(visible).collect();
-        if steps.iter().all(|step| step.actions.is_empty()) {
-            return None;
-        }
-        let current = |action: &Action| {
-            let managed = self.marathon.services.all.get(&action.id);
-            DeploymentAction {
-                action: action.name().to_owned(),
-                app: action.id.to_string(),
-                readiness_check_results: managed.map_or_else(|| json!([]), render::readiness),
-            }
+    fn deployment(&self, id: &str, revisions: &[(&PathId, &Revision)]) -> Option<Value> {
+        let services = &self.marathon.services;
+        let is_visible = |id: &PathId| services.audience(id).includes(&self.permissions);
+        let actions =
+            revisions.iter().flat_map(|(_, it)| services.actions_of(it)).filter(|(id, _)| is_visible(id));
+        let steps = steps(actions, |_| 0);
+        let is_current = |it: &StepAction| it.action != "StartApplication" && services.is_pending(&it.app);
+        let current =
+            steps.iter().position(|it| it.actions.iter().any(is_current)).or(steps.len().checked_sub(1))?;
+        let shown = |it: &StepAction| DeploymentAction {
+            action: it.action.to_owned(),
+            app: it.app.to_string(),
+            readiness_check_results: services.all.get(&it.app).map_or_else(|| json!([]), render::readiness),
         };
         let affected: BTreeSet<_> =
-            steps.iter().flat_map(|step| &step.actions).map(|it| it.id.to_string()).collect();
+            steps.iter().flat_map(|step| &step.actions).map(|it| it.app.to_string()).collect();
         Some(json!(responses::Deployment {
-            id: deployment.id.clone(),
+            id: id.to_owned(),
             affected_apps: affected.into_iter().collect(),
-            current_actions: deployment.actions().iter().filter(is_visible).map(current).collect(),
+            current_actions: steps[current].actions.iter().filter(|it| is_current(it)).map(shown).collect(),
             other: fields(json!({
-                "version": deployment.version, "steps": steps, "affectedPods": [],
-                "currentStep": deployment.current + 1, "totalSteps": deployment.steps.len(),
+                "version": revisions.first()?.1.version,
+                "steps": steps,
+                "affectedPods": [],
+                "currentStep": current + 1,
+                "totalSteps": steps.len(),
             })),
         }))
     }
@@ -131,12 +132,8 @@ impl Call<'_, '_> {
             reason: vec![why.name()],
             timestamp: at.to_string(),
         });
-        let mut app = App::clone(service);
-        if self.dialect() == Dialect::Marathon {
-            app.extensions = Default::default();
-        }
         QueueItem {
-            app,
+            app: self.dialect().shown(service, &self.permissions),
             count: managed.to_launch,
             delay: LaunchDelay { time_left_seconds: left, overdue: left == 0 },
             since: queue.since.map(|at| at.to_string()),

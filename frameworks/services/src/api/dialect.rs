@@ -2,12 +2,12 @@
 //! an effect to be accepted.
 
 use libprocess::http::{Request, Response};
-use serde::Serialize;
+use mesos_auth::{Action, Permissions};
 use serde_json::{Map, Value, json};
 
 use super::Call;
 use crate::core::Services;
-use crate::definition::{Invalid, PathId, RequestBudget, refuse_ignored};
+use crate::definition::{App, Invalid, PathId, RequestBudget, refuse_ignored};
 use mesos_host::EXTENSIONS_HEADER;
 
 const FIELD: &str = "extensions";
@@ -28,13 +28,18 @@ impl Dialect {
         if request.header(EXTENSIONS_HEADER) == Some("1") { Dialect::Extended } else { Dialect::Marathon }
     }
 
-    /// Renders an app definition.
-    pub(super) fn render(self, definition: &impl Serialize) -> Value {
-        let mut rendered = json!(definition);
-        if let (Dialect::Marathon, Some(fields)) = (self, rendered.as_object_mut()) {
-            fields.remove(FIELD);
-        }
-        rendered
+    /// Renders an app definition. Its variables and files are only for a client that may change it.
+    pub(super) fn render(self, app: &App, client: &Permissions) -> Value {
+        json!(self.shown(app, client))
+    }
+
+    pub(super) fn shown(self, app: &App, client: &Permissions) -> App {
+        let may_change = client.allow(Action::DeployService, Some(&app.id));
+        self.without_unknown_keys(if may_change { app.clone() } else { app.redacted() })
+    }
+
+    pub(super) fn without_unknown_keys(self, app: App) -> App {
+        if self == Dialect::Marathon { App { extensions: Default::default(), ..app } } else { app }
     }
 
     /// Adds the stored extensions of `id` to its new `definition`, if the client cannot have seen them.
@@ -53,15 +58,6 @@ impl Dialect {
 }
 
 impl Call<'_, '_> {
-    /// Rejects a rollback by definition from a client that cannot see the extensions, which would keep their current values.
-    pub(super) fn check_rollback_dialect(&self) -> Result<(), Invalid> {
-        if self.has("rollback") && self.dialect() == Dialect::Marathon {
-            let why = "would not be rolled back. Read and send the definition with the header `Mesos-Extensions: 1`";
-            return Err(Invalid::value("/extensions", why));
-        }
-        Ok(())
-    }
-
     /// Accepts the ignored fields of a request from Marathon's clients, and rejects them from ours.
     pub(super) fn check_ignored(&mut self, budget: RequestBudget) -> Result<(), Invalid> {
         if self.dialect() == Dialect::Extended {

@@ -9,15 +9,16 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-use super::apps::{LazySeq, check_version_is_used, path_id};
+use super::apps::{LazySeq, path_id};
 use super::render::{self, Embedded};
-use super::{ApiError, ApiResult, Call, Dialect, deployed, id_in, ok, response};
+use super::{ApiError, ApiResult, Call, StartedDeployment, deployed, id_in, ok, response};
 use crate::access::{Audience, may_view_group};
-use crate::core::{Group, HistoryError, Request, Services, StartedDeployment, Timestamp};
+use crate::core::{Group, HistoryError, Request, Services, Timestamp};
 use crate::definition;
 use crate::definition::{
     App, INSTANCES_MAX, Invalid, LONG_LIST_MAX, PathId, RequestBudget, check_count, refuse_other_fields,
 };
+use crate::stacks::Cause;
 
 /// The accepted fields of a group. `version` is included because clients round-trip responses.
 const FIELDS: [&str; 7] = ["id", "apps", "pods", "groups", "dependencies", "enforceRole", "version"];
@@ -44,7 +45,8 @@ impl Call<'_, '_> {
         let exists = self.marathon.services.has_visible_group(&group, &self.permissions);
         match self.request.method {
             Method::GET if !exists && path.last() == Some(&"apps") => {
-                ok(&self.render_apps_in(&group.parent(), &Embedded::read(&self.request))?)
+                ok(&self
+                    .render_apps_in(&group.parent(), &Embedded::read(&self.request, &self.permissions))?)
             }
             Method::POST => self.put_group(&group, true),
             Method::PUT => self.put_group(&group, false),
@@ -82,6 +84,7 @@ impl Call<'_, '_> {
         Request {
             services: services.within(group).map(|(id, _)| (id.clone(), None)).collect(),
             groups: services.settings_within(group).map(|(id, _)| (id.clone(), None)).collect(),
+            cause: Cause::Remove,
             ..Request::default()
         }
     }
@@ -106,7 +109,7 @@ impl Call<'_, '_> {
         Tree {
             services: &self.marathon.services,
             permissions: &self.permissions,
-            embedded: Embedded::read(&self.request),
+            embedded: Embedded::read(&self.request, &self.permissions),
             has_apps: wants("apps"),
             has_groups: wants("groups"),
             now: self.now,
@@ -150,13 +153,14 @@ impl Call<'_, '_> {
             }
             let changes = services.rollback_to(group, at).map_err(|error| not_kept(error, at))?;
             self.check_rollback(&changes)?;
-            let mut request = Request { services: changes, ..Request::default() };
-            self.drop_blocked_changes(&mut request)?;
+            let request = Request { services: changes, cause: Cause::Rollback, ..Request::default() };
             return self.put(group, request, false);
         }
-        if !is_new {
-            let has_members = ["apps", "groups"].iter().any(|it| definition.contains_key(*it));
-            check_version_is_used(&definition, has_members)?;
+        let lists_members = ["apps", "groups"].iter().any(|it| definition.contains_key(*it));
+        if !is_new && !lists_members && definition.get("version").is_some_and(|it| !definition::is_blank(it))
+        {
+            let why = "may only be combined with `id`. Roll back first, and send the other fields in a second request";
+            return Err(Invalid::value("/version", why).into());
         }
         let has_id = definition.get("id").is_some_and(|it| !it.is_null());
         let named = if has_id { id_in(&definition, group)? } else { group.clone() };
@@ -213,13 +217,18 @@ impl Call<'_, '_> {
         Ok(request)
     }
 
-    fn put(&mut self, group: &PathId, request: Request, is_new: bool) -> ApiResult {
+    fn put(&mut self, group: &PathId, mut request: Request, is_new: bool) -> ApiResult {
         if self.has("dryRun") {
-            // Marathon's dry run ignores running deployments.
-            let force = self.has("force") || self.dialect() == Dialect::Marathon;
-            let mut request = Request { force, ..request };
             self.check(&mut request)?;
-            return ok(&json!({"steps": self.marathon.services.dry_run(&request)?}));
+            let services = &self.marathon.services;
+            let edits = services.plan(&request)?;
+            let levels = services
+                .dependency_levels(request.services.keys(), &request.services, &request)
+                .unwrap_or_default();
+            let actions = edits.values().flatten().map(|(id, edit)| (id, edit.action));
+            return ok(
+                &json!({"steps": super::plans::steps(actions, |id| levels.get(id).copied().unwrap_or(0))}),
+            );
         }
         let started = self.update_group(group, request)?;
         if !is_new {
@@ -300,7 +309,7 @@ struct PastGroupView<'a> {
 
 impl Serialize for PastGroupView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (tree, at, dialect) = (self.tree, self.at, self.tree.embedded.dialect);
+        let (tree, at) = (self.tree, self.at);
         let depth = self.id.parts().count();
         let (mut own, mut groups) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for &(id, service) in &self.members {
@@ -322,7 +331,7 @@ impl Serialize for PastGroupView<'_> {
         map.serialize_entry("dependencies", &settings.dependencies)?;
         map.serialize_entry("enforceRole", &settings.enforce_role)?;
         map.serialize_entry("version", &at)?;
-        map.serialize_entry("apps", &LazySeq(apps.map(|app| dialect.render(app))))?;
+        map.serialize_entry("apps", &LazySeq(apps.map(|app| tree.embedded.definition(app))))?;
         map.serialize_entry("pods", &json!([]))?;
         map.serialize_entry("groups", &groups.collect::<Vec<_>>())?;
         map.end()

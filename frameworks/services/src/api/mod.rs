@@ -1,4 +1,4 @@
-//! Marathon's HTTP API.
+//! The HTTP APIs: `stacks` under `/v1`, and Marathon's under `/v2`.
 //!
 //! | module | paths under `/v2` |
 //! | --- | --- |
@@ -9,7 +9,7 @@
 //! | `info` | `info`, `leader`, `events`, `plugins`, the empty `pods`, and `endpoints` (not in Marathon) |
 //! | `monitoring` | none; serves the top-level `/metrics` and `/logging` |
 //! | `views` | `views/apps`: a summary list for display (not in Marathon) |
-//! | `rollouts` | `rollouts`: the progress of a change, and promotion (not in Marathon) |
+//! | `plans` | none; Marathon's deployments and their events, derived from revisions |
 //! | `authorize` | none; what the client may see and change |
 //! | `dialect` | none; whether the client knows the keys that Marathon lacks |
 //! | `parameters` | the query parameters of every path |
@@ -24,21 +24,25 @@ mod info;
 mod labels;
 mod monitoring;
 mod parameters;
+mod plans;
 mod render;
-mod rollouts;
+mod stacks;
 mod tasks;
 mod views;
 mod volumes;
+
+use std::collections::BTreeSet;
 
 use dialect::Dialect;
 pub(super) use groups::GroupReader;
 use libprocess::http::{Method, Request, Response, StatusCode};
 use mesos_api::error::ErrorCode;
 use mesos_auth::Permissions;
+pub(super) use plans::DeploymentEvents;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::core::{ChangeError, StartedDeployment, Timestamp};
+use super::core::{ChangeError, Timestamp};
 use super::definition::{IgnoredField, Invalid, PathId};
 use super::scheduler::{Calls, Marathon};
 use mesos_host::{BodyError, check_query, has_flag, parse_body, response};
@@ -65,6 +69,14 @@ pub(super) struct Call<'a, 'b> {
     now: Timestamp,
     /// Reported in the `Warning` header.
     ignored: Vec<IgnoredField>,
+    /// See [`Apply::planned_secrets`](crate::stacks::Apply::planned_secrets).
+    planned_secrets: BTreeSet<String>,
+}
+
+/// The ID and version of a request's revisions.
+struct StartedDeployment {
+    id: String,
+    version: Timestamp,
 }
 
 impl ApiError {
@@ -88,6 +100,15 @@ impl ApiError {
             return self.body["message"].as_str().unwrap_or_default().to_owned();
         }
         problems.join("; ")
+    }
+
+    fn locked(deployments: &BTreeSet<&String>) -> ApiError {
+        let message = format!(
+            "App is locked by one or more deployments. Override with the option '?force=true'. View details at '/v2/deployments/{}'.",
+            deployments.first().map_or("", |it| it.as_str())
+        );
+        let deployments: Vec<_> = deployments.iter().map(|id| json!({"id": id})).collect();
+        ApiError { status: 409, body: json!({"message": message, "deployments": deployments}), code: None }
     }
 
     fn no_app(id: &str) -> ApiError {
@@ -116,32 +137,8 @@ impl From<Invalid> for ApiError {
 impl From<ChangeError> for ApiError {
     fn from(refusal: ChangeError) -> ApiError {
         match refusal {
-            ChangeError::Locked(deployments) => {
-                let first = deployments.first().cloned().unwrap_or_default();
-                let message = format!(
-                    "App is locked by one or more deployments. Override with the option '?force=true'. View details at \
-                     '/v2/deployments/{first}'."
-                );
-                let deployments: Vec<_> = deployments.iter().map(|id| json!({"id": id})).collect();
-                ApiError {
-                    status: 409,
-                    body: json!({"message": message, "deployments": deployments}),
-                    code: None,
-                }
-            }
             ChangeError::Order(error) => Invalid::value("/dependencies", error.to_string()).into(),
-            ChangeError::TooManyDeployments => {
-                ApiError::new(403, "Max deployments are running; wait for one of them")
-            }
-            ChangeError::NoServicePort => {
-                ApiError::new(422, "No service port is free between 10000 and 20000")
-            }
-            ChangeError::DependencyDown(id) => ApiError::new(
-                409,
-                format!(
-                    "{id} is down, or its agent is disconnected; see `mesos why app:{id}`, and deploy again when it runs"
-                ),
-            ),
+            ChangeError::NoServicePort => ApiError::new(422, refusal.to_string()),
             ChangeError::Invalid(invalid) => invalid.into(),
         }
     }
@@ -155,7 +152,15 @@ pub(super) fn answer(
     permissions: Permissions,
 ) -> Response {
     let now = marathon.now(calls);
-    let mut call = Call { marathon, calls, request, permissions, now, ignored: Vec::new() };
+    let mut call = Call {
+        marathon,
+        calls,
+        request,
+        permissions,
+        now,
+        ignored: Vec::new(),
+        planned_secrets: BTreeSet::new(),
+    };
     call.route(route).map(|response| call.with_warnings(response)).unwrap_or_else(|failure| {
         let response =
             response(StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST), &failure.body);
@@ -210,19 +215,23 @@ impl Call<'_, '_> {
         let path = std::mem::take(&mut self.request.rest);
         let path: Vec<&str> = path.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
         let is_read = matches!(self.request.method, Method::GET | Method::HEAD);
-        if route == "/v2" && !is_read {
+        if matches!(route, "/v1" | "/v2") && !is_read {
             self.check_any_change()?;
         }
-        check_query(&self.request, parameters::of(&path, &self.request.method))
-            .map_err(|error| ApiError::new(400, error.to_string()))?;
+        let known = if route == "/v1" {
+            stacks::parameters(&path)
+        } else {
+            parameters::of(&path, &self.request.method)
+        };
+        check_query(&self.request, known).map_err(|error| ApiError::new(400, error.to_string()))?;
         match path[..] {
+            _ if route == "/v1" => self.stacks_api(&path),
             _ if route == "/logging" => self.logging(),
             _ if route.starts_with("/metrics") => self.metrics(route == "/metrics/prometheus"),
             ["apps", ref path @ ..] => self.apps(path),
             ["groups", ref path @ ..] => self.groups(path),
             ["tasks", ref path @ ..] => self.tasks(path),
             ["deployments", ref path @ ..] => self.deployments(path),
-            ["rollouts", ref path @ ..] => self.rollouts(path),
             ["volumes"] => self.volumes(),
             ["queue", ref path @ ..] => self.queue(path),
             ["info" | "events" | "endpoints" | "addresses" | "plugins"] if !is_read => {
@@ -237,8 +246,12 @@ impl Call<'_, '_> {
             ["plugins"] => ok(&json!({"plugins": []})),
             ["pods"] | ["pods", "::status"] if is_read => ok(&json!([])),
             ["pods", ..] => Err(ApiError::new(if is_read { 404 } else { 422 }, crate::definition::NO_PODS)),
-            _ => Err(ApiError::new(404, format!("`{}` is not a path of this API", self.request.path))),
+            _ => Err(self.no_such_path()),
         }
+    }
+
+    fn no_such_path(&self) -> ApiError {
+        ApiError::new(404, format!("`{}` is not a path of this API", self.request.path))
     }
 
     fn dialect(&self) -> Dialect {

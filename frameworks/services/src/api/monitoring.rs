@@ -36,7 +36,7 @@ impl Call<'_, '_> {
         let staged = instances().filter(|it| !it.is_waiting() && it.started_at().is_none());
         let counts = [
             ("marathon.apps.active", active().count()),
-            ("marathon.deployments.active", services.deployments.len()),
+            ("marathon.deployments.active", services.deployments().len()),
             ("marathon.instances.running", instances().filter(|it| it.is_running()).count()),
             ("marathon.instances.staged", staged.count()),
         ];

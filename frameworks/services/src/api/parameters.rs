@@ -23,8 +23,6 @@ const EMBED: Parameter = Word(
     ],
 );
 const STATES: &[&str] = &["running", "staging"];
-/// An extension to Marathon's API: the definition is an earlier one, so the changes that it blocks are dropped.
-const ROLLBACK: Parameter = Flag("rollback");
 const NETWORKS: Parameter = Text("containerNetworks");
 
 /// Returns the parameters that `path`, relative to `/v2`, supports.
@@ -36,7 +34,7 @@ pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
             &[Text("host"), Flag("scale"), Flag("wipe"), FORCE]
         }
         (["apps" | "groups", ..], &Method::GET) => &[EMBED],
-        (["apps", ..], &Method::PUT | &Method::PATCH) => &[Flag("partialUpdate"), FORCE, ROLLBACK],
+        (["apps", ..], &Method::PUT | &Method::PATCH) => &[Flag("partialUpdate"), FORCE],
         (["groups", ..], &Method::PUT | &Method::POST) => &[Flag("partialUpdate"), Flag("dryRun"), FORCE],
         (["tasks"], _) => &[Word("status", STATES), Word("status[]", STATES), NETWORKS],
         (["tasks", "delete"], _) => &[Flag("scale"), Flag("wipe"), FORCE],

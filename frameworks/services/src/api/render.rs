@@ -1,6 +1,7 @@
 //! Renders apps and tasks as JSON. Optional fields are omitted, because some clients fail on unknown fields.
 
 use libprocess::http::Request;
+use mesos_auth::Permissions;
 use serde_json::{Value, json};
 
 use super::Dialect;
@@ -12,21 +13,26 @@ use crate::responses::{AppStatus, DeploymentRef, HealthCheckResult, Task, TaskFa
 /// `taskStats`.
 pub(super) struct Embedded {
     parts: Vec<String>,
-    pub(super) dialect: Dialect,
+    dialect: Dialect,
+    client: Permissions,
 }
 
 impl Embedded {
     /// Parses `embed` parameters such as `apps.tasks`. Counts and deployments are always included.
-    pub(super) fn read(request: &Request) -> Embedded {
+    pub(super) fn read(request: &Request, client: &Permissions) -> Embedded {
         let values = request.query_string.split('&').filter_map(|pair| pair.strip_prefix("embed="));
         let parts = values.map(|it| it.rsplit('.').next().unwrap_or(it).to_owned()).collect();
-        let embedded = Embedded { parts, dialect: Dialect::of(request) };
+        let embedded = Embedded { parts, dialect: Dialect::of(request), client: client.clone() };
         if embedded.has("failures") { embedded.with(&["lastTaskFailure", "tasks"]) } else { embedded }
     }
 
     pub(super) fn with(mut self, parts: &[&str]) -> Embedded {
         self.parts.extend(parts.iter().map(|part| (*part).to_owned()));
         self
+    }
+
+    pub(super) fn definition(&self, app: &App) -> Value {
+        self.dialect.render(app, &self.client)
     }
 
     fn has(&self, part: &str) -> bool {
@@ -45,14 +51,14 @@ pub(super) fn app(
 ) -> Value {
     let instances = || managed.instances.values().filter(|it| !it.is_waiting());
     let counts = Counts::of(instances());
-    let deployments = services.deployments.iter().filter(|it| it.affects(id));
+    let deployments = services.deployment_of(id).into_iter();
     let failure = managed.last_failure.as_ref().filter(|_| embedded.has("lastTaskFailure"));
     let status = AppStatus {
         tasks_staged: counts.staged,
         tasks_running: counts.running,
         tasks_healthy: counts.healthy,
         tasks_unhealthy: counts.unhealthy,
-        deployments: deployments.map(|it| DeploymentRef { id: it.id.clone() }).collect(),
+        deployments: deployments.map(|it| DeploymentRef { id: it.request_id.clone() }).collect(),
         tasks: embedded.has("tasks").then(|| managed.instances.values().filter_map(|it| task_of(id, app, it)).collect()),
         last_task_failure: failure.map(|it| TaskFailure {
             host: it.host.clone(),
@@ -62,7 +68,7 @@ pub(super) fn app(
             other: fields(json!({"appId": it.app_id, "taskId": it.task_id, "slaveId": it.slave_id, "version": it.version})),
         }),
     };
-    let mut shown = fields(embedded.dialect.render(app));
+    let mut shown = fields(embedded.definition(app));
     shown.extend(fields(json!(status)));
     let mut shown = Value::Object(shown);
     if embedded.has("readiness") {

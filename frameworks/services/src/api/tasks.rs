@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::{ApiError, ApiResult, Call, deployed, ok, render};
 use crate::core::{Instance, ManagedService, Request, assigned_ports};
 use crate::definition::{Invalid, PathId, refuse_other_fields};
+use crate::stacks::Cause;
 
 impl Call<'_, '_> {
     pub(super) fn tasks(&mut self, path: &[&str]) -> ApiResult {
@@ -134,11 +135,12 @@ impl Call<'_, '_> {
         };
         let scales = self.has("scale");
         let changes: BTreeMap<_, _> = owners.iter().filter(|_| scales).filter_map(fewer).collect();
-        let mut request = Request { services: changes, force: self.has("force"), ..Request::default() };
+        let mut request = Request { services: changes, cause: Cause::Scale, ..Request::default() };
         // Validate first: nothing may be killed if the change is rejected.
         if scales {
             self.check(&mut request)?;
-            self.marathon.services.dry_run(&request)?;
+            self.check_locks(&request, false)?;
+            self.marathon.services.plan(&request)?;
         }
         for id in &ids {
             if self.has("wipe") {

@@ -12,8 +12,8 @@ use super::{ApiError, ApiResult, Call, ok};
 use crate::core::{ManagedService, Phase, Task, Timestamp};
 use crate::definition::{App, PathId};
 use crate::responses::AppRow;
-use crate::rollout::RolloutState;
 use crate::scheduler::Marathon;
+use crate::stacks;
 
 const ROWS: usize = 100;
 const ROWS_MAX: usize = 1000;
@@ -41,11 +41,10 @@ impl Call<'_, '_> {
             ));
         }
         let apps = self.visible().filter(|(_, managed)| !managed.is_being_deleted);
-        let (mut total, mut rows, blocked) = (0, Vec::new(), self.marathon.services.blocked());
+        let (mut total, mut rows) = (0, Vec::new());
         for (id, managed) in apps {
             total += 1;
-            let row =
-                serde_json::to_value(row(self.marathon, id, managed, blocked.get(id).copied(), self.now));
+            let row = serde_json::to_value(row(self.marathon, id, managed, self.now));
             let Ok(Value::Object(row)) = row else { continue };
             if matches(&row, &filter).map_err(|why| ApiError::new(400, why.to_string()))? {
                 rows.push(row);
@@ -76,27 +75,21 @@ impl Call<'_, '_> {
     }
 }
 
-fn row(
-    marathon: &Marathon,
-    id: &PathId,
-    managed: &ManagedService,
-    blocked_by: Option<&PathId>,
-    now: Timestamp,
-) -> AppRow {
+fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestamp) -> AppRow {
     let (services, is_held) = (&marathon.services, marathon.is_held());
     let running = || managed.instances.values().filter(|it| !is_held && services.is_up(it));
     let disconnected = managed.instances.values().filter(|it| services.is_disconnected(it));
     let disconnected_agents: BTreeSet<_> = disconnected.map(|it| it.agent_id.clone()).collect();
     let is_alive =
         |alive: bool| running().filter(|it| it.task.as_ref().and_then(Task::is_alive) == Some(alive)).count();
-    let (service, rollout) = (managed.service(), managed.rollout_state(false));
+    let (service, phase) = (managed.service(), services.phase(id));
+    let blocked_by = if let stacks::Phase::Blocked(failed) = &phase { Some(failed.clone()) } else { None };
     let state = if is_held {
         "unknown"
-    } else if rollout == RolloutState::AwaitingPromotion {
+    } else if phase == stacks::Phase::Canary {
         "canary"
-    } else if matches!(rollout, RolloutState::Paused | RolloutState::Cancelled) {
-        "paused"
-    } else if managed.has_given_up() {
+    } else if managed.has_given_up() || matches!(phase, stacks::Phase::Failed(_)) && managed.hold().is_some()
+    {
         "failed"
     } else if blocked_by.is_some() {
         "blocked"
@@ -108,7 +101,7 @@ fn row(
         "crashing"
     } else if managed.to_launch > 0 {
         "waiting"
-    } else if services.deployments.iter().any(|deployment| deployment.affects(id)) {
+    } else if !managed.is_done() {
         "deploying"
     } else if service.instances == 0 {
         "suspended"
@@ -126,11 +119,8 @@ fn row(
     AppRow {
         id: id.as_str().to_owned(),
         state: state.to_owned(),
-        pull_progress: managed
-            .instances
-            .values()
-            .flat_map(|it| &it.task)
-            .find_map(|it| it.pull_progress.clone()),
+        stack: managed.stack.to_string(),
+        pull_progress: services.pull_progress(id),
         instances: if managed.is_global() { managed.wanted } else { service.instances },
         running: running().count(),
         healthy: (!service.health_checks.is_empty()).then(|| is_alive(true)),
@@ -138,18 +128,20 @@ fn row(
         is_held,
         cpus: service.cpus,
         mem: service.mem,
-        // The latest version does not run until its deployment reaches the service.
+        // The latest version does not run until the service has moved to it.
         runs: runs(managed.enforced()),
-        blocked_by: blocked_by.map(PathId::to_string),
+        blocked_by,
         schedule: managed.schedule.clone(),
-        since: managed.changed_at().0 as f64 / 1000.0,
+        since: managed.changed_at.0 as f64 / 1000.0,
     }
 }
 
 fn runs(app: &App) -> String {
     let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
     let args = || app.args.as_ref().map(|args| args.join(" "));
-    docker.map(|it| it.image.clone()).or_else(|| app.cmd.clone()).or_else(args).unwrap_or_default()
+    // `mesos apps show` has the digest.
+    let name = |image: &str| image.split('@').next().unwrap_or_default().to_owned();
+    docker.map(|it| name(&it.image)).or_else(|| app.cmd.clone()).or_else(args).unwrap_or_default()
 }
 
 /// Why the `filter` of a list of apps is invalid.

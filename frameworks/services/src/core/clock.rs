@@ -1,6 +1,6 @@
 //! Keeps timeouts and backoff independent of the wall clock that they are stored in.
 //!
-//! The times of past events are left alone, because the new clock may be the wrong one. See also `versions`.
+//! The times of past events are left alone, because the new clock may be the wrong one.
 
 use mesos_api::clock::{ClockStep, resume_timeout};
 
@@ -42,6 +42,7 @@ impl Services {
                 }
             }
         }
+        self.pulls.values_mut().for_each(|it| step.apply(&mut it.since));
         self.unreserved_since.clear();
         for volumes in self.unneeded.values_mut() {
             step.apply(&mut volumes.since);

@@ -5,7 +5,7 @@ use mesos_api::vacate::VacateReason;
 
 use super::managed::OfferStats;
 use super::replace::{self, Counts, Limits};
-use super::rollout::Hold;
+use super::rollout::{Halt, Hold};
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
 use crate::definition::{PathId, UpgradeStrategy};
 
@@ -47,7 +47,7 @@ impl Instance {
 }
 
 impl ManagedService {
-    /// Counts the instances by their configuration. Drains and maintenance are ignored: no deployment waits for them.
+    /// Counts the instances by their configuration. Drains and maintenance are ignored: no revision waits for them.
     pub(crate) fn counts(&self) -> Counts {
         self.count(&|it| self.classify(it, it.config != self.config))
     }
@@ -61,7 +61,7 @@ impl ManagedService {
         counts.are_done(self.wanted)
             && counts.new == self.wanted
             && !self.has_given_up()
-            && (self.wanted == 0 || !self.exits.must_complete)
+            && (self.wanted == 0 || !self.is_once())
     }
 
     /// Returns the versions that have instances to launch and are not in backoff, the most urgent first.
@@ -128,10 +128,10 @@ impl ManagedService {
         Limits::new(wanted, self.strategy(), parallelism, service.stops_first())
     }
 
-    /// A service whose completion is awaited always stops first, because two runs of a migration must not overlap.
+    /// A one-off service always stops first, because two runs of a migration must not overlap.
     fn strategy(&self) -> UpgradeStrategy {
-        match self.exits.must_complete {
-            true => UpgradeStrategy { minimum_health_capacity: 0.0, maximum_over_capacity: 0.0 },
+        match self.is_once() {
+            true => UpgradeStrategy::STOP_FIRST,
             false => self.enforced().upgrade_strategy,
         }
     }
@@ -224,7 +224,15 @@ impl ManagedService {
                 let (old, new) = (self.maintain(n_old, |it| !is_current(it)), self.maintain(n, is_current));
                 Actions { restore: n_restores(&old), stop: [old.stop, new.stop].concat(), launch: new.launch }
             }
-            Some(Hold::Paused) => {
+            Some(Hold::Halted(Halt::Frozen)) => {
+                let serves = |it: &Instance| !is_current(it) && it.is_staying() && it.is_running();
+                let surplus = self.select(self.n_instances(serves).saturating_sub(self.wanted), serves);
+                let mut actions = self.upgrade();
+                actions.stop.retain(|id| !self.instances.get(id).is_some_and(serves));
+                actions.stop.extend(surplus);
+                actions
+            }
+            Some(Hold::Halted(Halt::Paused)) => {
                 let has_failed = |it: &Instance| {
                     is_current(it)
                         && !it.is_stable
@@ -291,10 +299,7 @@ impl Services {
             self.wakeups.insert(id.clone(), now);
             return;
         }
-        self.settle(id, now);
-        if self.deployments.iter().any(|it| self.is_step_done_by(it, id)) {
-            self.advance_deployments(now);
-        }
+        self.drive(id, now);
     }
 
     /// Moves a service one step toward its desired state.

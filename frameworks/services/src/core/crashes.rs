@@ -9,8 +9,6 @@ const SERIES_SECS: u64 = 60;
 pub(super) const LOOP_MIN: u32 = 3;
 /// Seconds that a replacement must stay up. In a crash loop, it must outlive its predecessor by this much.
 const STABLE_SECS: u64 = 5;
-/// A series of crashes that begins within this many seconds of a change is blamed on the change.
-const EARLY_SECS: u64 = 120;
 
 /// How a task has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,8 +24,6 @@ pub(super) enum CrashKind {
 #[derive(Debug, Clone)]
 pub(super) struct Crashes {
     pub(super) count: u32,
-    /// The part of `count` since the version was recorded as healthy.
-    pub(super) n_after_upgrade: u32,
     pub(super) task_id: String,
     pub(super) host: String,
     /// The message of the status update, or the answer to the health check.
@@ -38,7 +34,6 @@ pub(super) struct Crashes {
     uptime_secs: u64,
     pub(super) config: Timestamp,
     has_recovered: bool,
-    began_early: bool,
 }
 
 impl Crashes {
@@ -70,13 +65,8 @@ impl ManagedService {
         let check = instance.task.as_ref().and_then(|task| task.failing_checks.values().next_back());
         // Instances that crash together count once.
         let n_new = u32::from(series.is_none_or(|it| instance.staged_at >= it.at));
-        let is_upgrading = self.fallback_version().is_some();
-        let is_early = (is_upgrading && self.rollout.probation_since.is_some())
-            || now.secs_since(self.config) < EARLY_SECS
-            || self.was_upgraded_within(EARLY_SECS, now);
         self.crashes = Some(Crashes {
             count: series.map_or(0, |it| it.count) + n_new,
-            n_after_upgrade: if is_upgrading { 0 } else { series.map_or(0, |it| it.n_after_upgrade) + n_new },
             task_id: task_id.to_owned(),
             host: instance.host.clone(),
             cause: message.or(check.map(|it| it.cause.as_str())).unwrap_or_default().to_owned(),
@@ -85,19 +75,12 @@ impl ManagedService {
             uptime_secs,
             config: self.config,
             has_recovered: false,
-            began_early: series.map_or(is_early, |it| it.began_early),
         });
     }
 
     /// The crashes of the current definition, unless the service has recovered.
     pub(super) fn ongoing_crashes(&self) -> Option<&Crashes> {
         self.crashes.as_ref().filter(|it| !it.has_recovered && it.config == self.config)
-    }
-
-    /// Returns whether the current definition has been in a crash loop since its deployment. A later crash loop is
-    /// more likely caused by something else, such as a database that is down.
-    pub(super) fn has_never_worked(&self) -> bool {
-        self.ongoing_crashes().is_some_and(|it| it.is_loop() && it.began_early)
     }
 
     /// Marks the service as recovered once all wanted instances are healthy and have stayed up.

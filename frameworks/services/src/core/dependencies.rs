@@ -6,13 +6,10 @@ use crate::definition::PathId;
 
 /// The maximum number of dependency edges that one change may reach.
 const EDGES_MAX: usize = 500_000;
-/// The maximum number of start, scale and restart steps in a deployment. Each step's events repeat the whole
-/// plan.
-pub(super) const STEPS_MAX: usize = 200;
 /// The maximum number of services listed in an error.
 const NAMED_MAX: usize = 20;
 
-/// The reason a change cannot be ordered into steps.
+/// Why the dependencies of a change are refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OrderError {
     /// Lists some of the services that are in a cycle or depend on one.
@@ -20,10 +17,6 @@ pub(crate) enum OrderError {
     Cycle(Vec<PathId>),
     #[error("the change reaches more than {EDGES_MAX} dependencies; depend on groups instead of single apps")]
     TooManyEdges,
-    #[error(
-        "the deployment would have more than {STEPS_MAX} steps; deploy long chains of dependencies in parts"
-    )]
-    TooManySteps,
 }
 
 /// A graph node: either one service, or all services under a path.

@@ -110,8 +110,10 @@ impl Services {
 
     /// Returns every time at which something in the group changed that `client` may see.
     pub(crate) fn versions_of_group(&self, group: &PathId, client: &Permissions) -> BTreeSet<Timestamp> {
-        let services =
-            self.visible_within(group, client).flat_map(|(_, managed)| managed.versions.keys().copied());
+        let services = self
+            .visible_within(group, client)
+            .flat_map(|(id, _)| self.versions(id))
+            .map(|(version, _)| version);
         let groups = self.visible_settings(group, client).map(|(_, it)| it.version);
         let removed = self.removed.iter().filter(|it| it.id.is_within(group));
         let removed =
@@ -138,10 +140,10 @@ impl Services {
         let deleted_since = deleted().filter(|it| (it.since..it.until).contains(&time));
         let mut definitions: BTreeMap<_, _> = deleted_since.map(|it| (&it.id, &it.service)).collect();
         for (id, managed) in self.within(group).filter(|(_, it)| selects(it.service())) {
-            match managed.at(time) {
-                Some(service) => _ = definitions.insert(id, service),
+            match self.versions(id).rev().find(|(version, _)| *version <= time) {
+                Some((_, service)) => _ = definitions.insert(id, service),
                 // A service that was deleted and recreated since then keeps its deleted definition.
-                None if managed.is_younger_than(time) => {}
+                None if managed.created > time => {}
                 None => return Err(HistoryError::DefinitionEvicted(id.clone())),
             }
         }
@@ -154,7 +156,7 @@ impl Services {
         Ok(definitions)
     }
 
-    fn has_service(&self, id: &PathId) -> bool {
+    pub(crate) fn has_service(&self, id: &PathId) -> bool {
         self.all.get(id).is_some_and(|it| !it.is_being_deleted)
     }
 
@@ -206,8 +208,27 @@ impl Services {
         Ok(changes)
     }
 
-    pub(super) fn record_deletion(&mut self, id: &PathId, until: Timestamp) {
-        let Some(managed) = self.all.get(id).filter(|managed| !managed.is_being_deleted) else { return };
+    /// Returns the kept specs of a service by version, oldest first.
+    pub(crate) fn versions<'a>(
+        &'a self,
+        id: &'a PathId,
+    ) -> impl DoubleEndedIterator<Item = (Timestamp, &'a App)> {
+        let specs = self.stack_of(id).into_iter().flat_map(|stack| stack.versions(id));
+        specs.map(|(version, spec)| (*version, &*spec.app))
+    }
+
+    /// Returns whether `time` identifies a state of the group. A later time than that of all changes does not: a rollback to it
+    /// would restore nothing.
+    pub(crate) fn has_group_version(&self, group: &PathId, time: Timestamp) -> bool {
+        let everything = Permissions::default();
+        let first = self.versions_of_group(group, &everything).first().copied();
+        let last = self.versions_of_group(&PathId::root(), &everything).last().copied();
+        first.zip(last).is_some_and(|(first, last)| (first..=last).contains(&time))
+    }
+
+    pub(super) fn record_deletion(&mut self, id: &PathId) {
+        let (Some(managed), Some(stack)) = (self.all.get(id), self.stack_of(id)) else { return };
+        let until = stack.latest().version;
         let (since, service) = (managed.latest(), App::clone(managed.service()));
         let created = managed.created;
         self.removed.push(DeletedService { id: id.clone(), service, since, until, created });
@@ -240,10 +261,5 @@ impl Services {
         let of_groups = id.ancestors().filter_map(settings).flat_map(|group| &group.dependencies);
         let of_groups = of_groups.filter(|need| !id.is_within(need));
         own.chain(of_groups.cloned()).collect()
-    }
-
-    /// Returns whether the service `id` depends directly on the service `other`, or on one of its groups.
-    pub(super) fn depends_on(&self, id: &PathId, service: &App, other: &PathId, request: &Request) -> bool {
-        id != other && self.effective_dependencies(id, service, request).iter().any(|it| other.is_within(it))
     }
 }

@@ -101,7 +101,9 @@ impl Services {
             self.event(&id, "failed_health_check_event", now, with("healthCheck", policy.check));
         }
         let is_over = has_failed && policy.failures_max > 0 && failures >= policy.failures_max;
-        if is_over && !policy.is_on_agent {
+        // An upgrade that has stopped the old instance must not wait for the agent's kill to learn of its failure.
+        let is_rejected = is_new && service.extensions.update.is_some() && !service.writes_volumes();
+        if is_over && (!policy.is_on_agent || is_rejected) {
             let fields = with("reason", "it failed its health check too often".into());
             self.event(&id, "unhealthy_task_kill_event", now, fields.clone());
             self.event(&id, "unhealthy_instance_kill_event", now, fields);
@@ -111,7 +113,8 @@ impl Services {
                 managed.record_failure(instance_id, now);
                 managed.record_crash(task_id, CrashKind::Unhealthy, None, now);
             }
-            self.kill(instance_id, now);
+            // It has never had a request, and has no data to flush.
+            self.kill_within(instance_id, is_rejected.then_some(0), now);
         }
         self.emit_instance_events(&id, instance_id, condition, was_healthy, now);
         self.instance_changed(&id, now);

@@ -135,9 +135,6 @@ pub(crate) struct Task {
     pub(crate) addresses: Vec<Address>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) message: String,
-    /// The paths of the image's volumes that are deleted with the task.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) ephemeral_volumes: Vec<String>,
     /// The results of each health check, by index. A check is absent until its first result.
     #[serde(skip)]
     pub(crate) health: BTreeMap<usize, Health>,
@@ -218,7 +215,6 @@ impl Task {
             check: None,
             failing_checks: BTreeMap::new(),
             pull_progress: None,
-            ephemeral_volumes: Vec::new(),
         }
     }
 

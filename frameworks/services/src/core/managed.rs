@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::agents::Search;
 use super::crashes::Crashes;
@@ -11,25 +11,24 @@ use super::global::Coverage;
 use super::residency::DataLoss;
 use super::restart::Exits;
 use super::rollout::Rollout;
+use super::stacks::Spec;
 use super::{Instance, Timestamp};
-use crate::definition::App;
-use crate::definition::extensions::process::SHIPPED_BYTES_MAX;
+use crate::definition::{App, PathId};
 use crate::responses::ScheduleStatus;
 
-/// The number of definition versions retained.
-const VERSIONS: usize = 25;
-/// Fewer versions are retained if their shipped files exceed this size, because they are all in one store entry.
-const SHIPPED_HISTORY_BYTES: usize = 5 * SHIPPED_BYTES_MAX;
-
-/// An app: its persisted versions and its runtime state.
+/// A service: the versions that it runs, and its instances.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ManagedService {
-    /// Definitions by version time. The last one is the desired definition.
-    #[serde(serialize_with = "write_versions", deserialize_with = "read_versions")]
-    pub(crate) versions: Versions,
-    /// The version that instances currently converge to. It lags behind the latest until a deployment reaches
-    /// this service.
+    pub(crate) stack: PathId,
+    /// The versions that are in use, as instances are launched from them. The last is the latest spec. The history is in the stack.
+    pub(super) versions: BTreeMap<Timestamp, Arc<App>>,
+    /// The latest spec as the client wrote it, if its image has added to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unpinned: Option<Arc<App>>,
+    /// Whether the service has moved to any of its specs. Until then it wants no instances.
+    pub(super) is_started: bool,
+    /// The version that instances currently converge to. It lags behind the latest until the service may move.
     pub(crate) enforced: Timestamp,
     /// The current target instance count.
     pub(crate) wanted: usize,
@@ -38,11 +37,10 @@ pub(crate) struct ManagedService {
     pub(crate) config: Timestamp,
     /// The configuration of each version.
     pub(super) configs: BTreeMap<Timestamp, Timestamp>,
-    /// The first version, which may have been evicted from `versions`.
-    pub(super) created: Timestamp,
-    /// The wall-clock time of the latest change.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) changed_at: Option<Timestamp>,
+    /// The first version, which may no longer be kept.
+    pub(crate) created: Timestamp,
+    /// The wall-clock time of the latest change. Its version may be later.
+    pub(crate) changed_at: Timestamp,
     /// Set when the service is deleted, while its instances are being killed.
     #[serde(default)]
     pub(crate) is_being_deleted: bool,
@@ -56,7 +54,7 @@ pub(crate) struct ManagedService {
     /// Assigned when the service joins a stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) virtual_ip: Option<super::addresses::VirtualIp>,
-    /// The instance count that the latest deployment asked for, if `wanted` is derived from it: see `restart`.
+    /// The instance count that the enforced version asks for, if `wanted` is derived from it: see `restart`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) requested: Option<usize>,
     #[serde(default, skip_serializing_if = "Exits::is_empty")]
@@ -89,17 +87,6 @@ pub(crate) struct ManagedService {
     pub(super) restore_delay: LaunchBackoff,
     #[serde(skip)]
     pub(crate) queue: OfferStats,
-}
-
-type Versions = BTreeMap<Timestamp, Arc<App>>;
-
-fn write_versions<S: Serializer>(versions: &Versions, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_map(versions.iter().map(|(version, service)| (version, &**service)))
-}
-
-fn read_versions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Versions, D::Error> {
-    let versions: BTreeMap<Timestamp, App> = Deserialize::deserialize(deserializer)?;
-    Ok(versions.into_iter().map(|(version, service)| (version, Arc::new(service))).collect())
 }
 
 /// The launch backoff after failures.
@@ -141,15 +128,18 @@ pub(crate) struct OfferStats {
 }
 
 impl ManagedService {
-    pub(crate) fn new(service: App, version: Timestamp) -> ManagedService {
+    pub(super) fn new(stack: PathId, spec: &Spec, version: Timestamp) -> ManagedService {
         ManagedService {
-            versions: [(version, Arc::new(service))].into(),
+            stack,
+            versions: [(version, spec.effective())].into(),
+            unpinned: None,
+            is_started: false,
             enforced: version,
             wanted: 0,
-            config: version,
-            configs: [(version, version)].into(),
+            config: spec.config,
+            configs: [(version, spec.config)].into(),
             created: version,
-            changed_at: None,
+            changed_at: version,
             is_being_deleted: false,
             data_loss: None,
             virtual_ip: None,
@@ -176,14 +166,14 @@ impl ManagedService {
         self.versions.last_key_value().map_or(self.enforced, |(version, _)| *version)
     }
 
-    /// Returns when the definition last changed. The version may be later: see `Services::next_version`.
-    pub(crate) fn changed_at(&self) -> Timestamp {
-        self.changed_at.unwrap_or_else(|| self.latest())
+    /// Returns the latest spec, as the client wrote it.
+    pub(crate) fn service(&self) -> &Arc<App> {
+        self.unpinned.as_ref().or(self.versions.values().next_back()).expect("a service has a version")
     }
 
-    /// Returns the latest definition.
-    pub(crate) fn service(&self) -> &Arc<App> {
-        self.versions.last_key_value().map(|(_, service)| service).expect("a service has a version")
+    /// Returns whether the service runs to completion once for each template.
+    pub(crate) fn is_once(&self) -> bool {
+        self.enforced().extensions.lifecycle.once
     }
 
     /// Returns the latest definition, unless the app is being deleted.
@@ -206,41 +196,20 @@ impl ManagedService {
         !instance.volumes.is_empty() || self.of(instance).has_named_volumes()
     }
 
-    /// Returns the configuration of an earlier version that differs from `service` only in instance count.
-    /// Rolling back to it keeps its instances.
-    pub(crate) fn config_of(&self, service: &App) -> Option<Timestamp> {
-        let same = self.versions.iter().rev().find(|(_, other)| other.has_same_config(service));
-        same.and_then(|(version, _)| self.configs.get(version).copied())
-    }
-
     /// Returns the configuration of the latest version.
     pub(crate) fn latest_config(&self) -> Timestamp {
         self.configs.get(&self.latest()).copied().unwrap_or(self.config)
     }
 
-    pub(crate) fn add_version(&mut self, service: App, version: Timestamp, config: Timestamp) {
-        self.configs.insert(version, config);
-        self.versions.insert(version, Arc::new(service));
-        let shipped =
-            |all: &Versions| all.values().map(|it| it.extensions.process.shipped_bytes()).sum::<usize>();
-        while self.versions.len() > VERSIONS || shipped(&self.versions) > SHIPPED_HISTORY_BYTES {
-            let needed = [Some(self.enforced), self.last_healthy()];
-            let oldest = self.versions.keys().copied().find(|version| !needed.contains(&Some(*version)));
-            oldest.and_then(|version| self.versions.remove(&version));
-            self.configs.retain(|version, _| self.versions.contains_key(version));
-            self.rollout.healthy.retain(|version| self.versions.contains_key(version));
-        }
-    }
-
-    /// Returns whether the service was created after `time`.
-    pub(crate) fn is_younger_than(&self, time: Timestamp) -> bool {
-        self.created > time
-    }
-
-    /// Returns the version that was current at `time`, or `None` if the service is younger or that version
-    /// was evicted.
-    pub(crate) fn at(&self, time: Timestamp) -> Option<&Arc<App>> {
-        self.versions.range(..=time).next_back().map(|(_, service)| service)
+    /// Sets the latest spec, and forgets the versions that are no longer in use.
+    pub(super) fn add_version(&mut self, spec: &Spec, version: Timestamp) {
+        self.configs.insert(version, spec.config);
+        self.versions.insert(version, spec.effective());
+        self.unpinned = spec.image.as_ref().map(|_| spec.app.clone());
+        let launched = self.instances.values().map(|it| it.version);
+        let used: BTreeSet<_> = launched.chain([version, self.enforced]).chain(self.last_healthy()).collect();
+        self.versions.retain(|version, _| used.contains(version));
+        self.configs.retain(|version, _| used.contains(version));
     }
 
     /// Returns the [`Instance::sequence`] of the next launch.

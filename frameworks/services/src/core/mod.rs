@@ -3,12 +3,12 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `change`, `groups` | validating and applying new definitions |
-//! | `deployment`, `dependencies`, `conditions` | running a change as steps in dependency order |
+//! | `stacks` | revisions: planning and applying them, dependencies, image digests, rollbacks |
+//! | `admission`, `dependencies`, `groups` | the checks of a request that need the other services |
 //! | `managed`, `instance` | an app, and one running copy of it |
 //! | `replace`, `converge` | how many instances start and stop next, and which |
 //! | `publication` | when an instance is ready, stable, published and withdrawn |
-//! | `rollout` | canaries, deadlines and automatic rollbacks |
+//! | `rollout` | one service's move to its latest spec: canaries, the deadline, failure |
 //! | `tasks`, `health` | status updates, check results and timeouts |
 //! | `global`, `restart`, `schedule` | how many instances a global, finished or scheduled service wants |
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
@@ -19,20 +19,17 @@
 //! | `problems`, `crashes` | what `mesos status` reports |
 //! | `restore` | comparing restored state with what runs |
 //! | `clock` | steps of the wall clock |
-//! | `versions` | assigning versions, and renaming versions from the future |
 //! | `index` | services by role, and the service ports and addresses in use |
 //! | `stored` | persistence |
 
 mod addresses;
+mod admission;
 mod agents;
-mod change;
 mod clock;
-mod conditions;
 mod constraints;
 mod converge;
 mod crashes;
 mod dependencies;
-mod deployment;
 mod fixed_ports;
 mod global;
 mod groups;
@@ -48,7 +45,6 @@ mod offers;
 mod placement;
 mod pool;
 mod ports;
-mod probation;
 mod problems;
 mod publication;
 mod replace;
@@ -59,22 +55,18 @@ mod rollout;
 mod schedule;
 mod shares;
 mod spread;
+mod stacks;
 mod stored;
 mod tasks;
 #[cfg(test)]
 pub(super) mod tests;
-mod versions;
 mod volumes;
 
 pub(crate) use self::master_limits::MasterLimits;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 pub(super) use addresses::has_overlay;
 pub(super) use agents::SEARCH_ROUND;
-pub(super) use change::{ChangeError, Request, StartedDeployment};
-pub(super) use deployment::{Action, Deployment, Step};
 pub(super) use groups::{Group, HistoryError};
 pub(super) use health::CheckFailure;
 pub(super) use instance::{Instance, Phase, Task};
@@ -85,19 +77,26 @@ use offers::is_in_maintenance;
 pub(super) use pool::Mismatch;
 pub(super) use ports::{AssignedPort, assigned_ports, check_address, readiness_address};
 use serde_json::{Value, json};
+pub(super) use stacks::{ChangeError, Edit, Edits, Refresh, Request, Revision, Stack, Transition};
 pub(super) use tasks::addresses_of;
 
 use super::access::Audience;
 use super::definition::PathId;
 
-/// All apps, and the deployments in progress.
+/// All stacks and their services.
 #[derive(Default)]
 pub(super) struct Services {
     pub(super) settings: Settings,
     pub(super) all: BTreeMap<PathId, ManagedService>,
     /// Groups that have explicit settings. Other groups exist implicitly while they have members.
     pub(super) groups: BTreeMap<PathId, Group>,
-    pub(super) deployments: Vec<Deployment>,
+    pub(super) stacks: BTreeMap<PathId, Stack>,
+    /// The stacks whose latest revision is not good, or has services left to remove.
+    pub(super) unfinished: BTreeSet<PathId>,
+    /// The unfinished stacks in which something has happened.
+    to_reconcile: BTreeSet<PathId>,
+    /// The images that are being resolved, by service.
+    pulls: BTreeMap<PathId, stacks::Pull>,
     /// The agents that the master has no contact with. A lost connection is no reason to replace an instance.
     pub(super) absent_agents: BTreeSet<String>,
     /// The agents that are draining or due for maintenance.
@@ -124,15 +123,13 @@ pub(super) struct Services {
     unneeded: BTreeMap<String, volumes::UnneededVolumes>,
     /// Since when an agent's offers have lacked the reservation of a lost first launch, by instance ID.
     unreserved_since: BTreeMap<String, Timestamp>,
-    last_version: Timestamp,
     /// The virtual or overlay IP that was assigned last.
     last_address: Option<std::net::Ipv4Addr>,
-    /// The former names of renamed versions.
-    renamed_versions: Vec<RangeInclusive<Timestamp>>,
     effects: Vec<Effect>,
     dirty: stored::DirtyKeys,
     /// Services whose instances or definitions may have changed.
     changed: BTreeSet<PathId>,
+    transitions: Vec<Transition>,
 }
 
 /// Scheduler-wide settings.
@@ -173,8 +170,6 @@ pub enum Effect {
     },
     /// Publish an event to subscribers.
     Event(Value, Audience),
-    /// Publish an event with a `plan` field. The plan can be large, so all events of a deployment share it.
-    DeploymentEvent { event: Value, plan: Arc<(Value, Audience)> },
 }
 
 fn event(kind: &str, now: Timestamp, fields: Value) -> Value {
@@ -191,7 +186,8 @@ impl Services {
         for id in self.all.keys().cloned().collect::<Vec<_>>() {
             self.settle(&id, now);
         }
-        self.advance_deployments(now);
+        self.to_reconcile.clone_from(&self.unfinished);
+        self.reconcile(now);
     }
 
     /// Resumes one service after some of its instances were killed.
@@ -236,16 +232,22 @@ impl Services {
         self.effects.push(Effect::Event(event(kind, now, fields), self.audience(id)));
     }
 
-    /// Moves a service toward its desired state, and advances the deployments that wait for it.
-    fn drive(&mut self, id: &PathId, now: Timestamp) {
-        self.settle(id, now);
-        self.advance_deployments(now);
+    /// Returns the starts and ends of revisions since the last call.
+    pub(super) fn take_transitions(&mut self) -> Vec<Transition> {
+        std::mem::take(&mut self.transitions)
     }
 
-    fn advance_deployments(&mut self, now: Timestamp) {
-        while let Some(n) = self.deployments.iter().position(|it| self.is_step_done(it)) {
-            self.next_step(n, now);
-        }
+    /// Moves a service toward its desired state, and reconciles its stack.
+    fn drive(&mut self, id: &PathId, now: Timestamp) {
+        self.touch(id);
+        self.settle(id, now);
+        self.reconcile(now);
+    }
+
+    /// Notes that something has happened to a service that its stack may be waiting for.
+    fn touch(&mut self, id: &PathId) {
+        let stack = self.all.get(id).map(|it| &it.stack).filter(|it| self.unfinished.contains(*it));
+        self.to_reconcile.extend(stack.cloned());
     }
 
     /// Removes a deleted service once it has no instances left.
@@ -264,6 +266,11 @@ impl Services {
 
     /// Kills an instance's tasks.
     pub(super) fn kill(&mut self, id: &str, now: Timestamp) {
+        self.kill_within(id, None, now);
+    }
+
+    /// Like `kill`. `grace_secs` replaces the service's grace period.
+    fn kill_within(&mut self, id: &str, grace_secs: Option<u32>, now: Timestamp) {
         let Some(owner) = self.owners.get(id).cloned() else { return };
         let Some(managed) = self.all.get_mut(&owner) else { return };
         let Some(service) = managed.instances.get(id).map(|it| managed.of(it).clone()) else { return };
@@ -272,7 +279,7 @@ impl Services {
             self.effects.push(Effect::Kill {
                 task_id: instance.task_id(),
                 agent_id: instance.agent_id.clone(),
-                grace: service.task_kill_grace_period_seconds.map(f64::from),
+                grace: grace_secs.or(service.task_kill_grace_period_seconds).map(f64::from),
             });
         }
         let was_unreachable = matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_));

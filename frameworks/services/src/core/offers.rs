@@ -11,6 +11,7 @@ use super::host_ports::HostPorts;
 use super::instance::{LocalVolume, Task, new_id};
 use super::launch::InstanceResources;
 use super::pool::{Access, Mismatch};
+use super::rollout::{Halt, Hold};
 use super::{Instance, ManagedService, Services, Settings, Timestamp, constraints, volumes};
 use crate::definition::{App, PathId};
 
@@ -21,7 +22,8 @@ impl Services {
         let roles =
             self.index.queued.iter().filter(|(_, ids)| ids.iter().any(is_waiting)).map(|(role, _)| role);
         let watching = self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.enforced().role());
-        roles.chain(watching).chain(self.roles_to_free()).map(str::to_owned).collect()
+        let pulling = self.waiting_pulls().filter_map(|(.., app)| app.role());
+        roles.chain(watching).chain(pulling).chain(self.roles_to_free()).map(str::to_owned).collect()
     }
 
     /// Returns all roles that the framework subscribes to.
@@ -78,7 +80,7 @@ pub(super) fn fit(
         waiting.extend(managed.instances.values().filter(|it| it.is_waiting() && is_due(it)));
     }
     let n_waiting = waiting.len();
-    if is_restore && managed.hold().is_none() {
+    if is_restore && matches!(managed.hold(), None | Some(Hold::Halted(Halt::Frozen))) {
         waiting.retain(|it| it.config != managed.config);
     }
     // A failing version must not spread to the volumes of other instances.

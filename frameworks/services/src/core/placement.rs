@@ -126,7 +126,9 @@ impl Services {
             self.follow_volumes(offer, now);
             self.observe_named_volumes(offer, now);
             self.forget_unreserved(offer, now);
-            plans.push(OfferPlan::new(offer, self.clean(offer, now)));
+            let mut plan = OfferPlan::new(offer, self.clean(offer, now));
+            plan.tasks = self.place_pulls(offer, &mut plan.pool, now, &mut uuid);
+            plans.push(plan);
         }
         self.discover_agents(offers, now);
         // Global services go first, because no other agent will do for them.
@@ -139,7 +141,10 @@ impl Services {
             for version in managed.launchable_versions(now) {
                 self.place(&id, version, &mut plans, &mut room, now, &mut uuid);
             }
+            self.touch(&id);
         }
+        // A launch that may change data is stored together with that fact.
+        self.reconcile(now);
         plans.into_iter().map(OfferPlan::finish).collect()
     }
 

@@ -8,7 +8,7 @@ use super::crashes::CrashKind;
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
 use crate::definition::PathId;
 use crate::definition::extensions::volumes::DEFAULT_SIZE;
-use crate::rollout::RolloutState;
+use crate::stacks::{self, RevisionState};
 
 /// Seconds that an instance may wait for an offer or take to restart. Longer than the offer filter.
 const LAUNCH_GRACE_SECS: u64 = 8;
@@ -20,8 +20,6 @@ const RECONNECT_GRACE_SECS: u64 = 3;
 const DEPLOYMENT_GRACE_SECS: u64 = 120;
 /// Seconds for which lost data is listed.
 const DATA_LOSS_SECS: u64 = 24 * 60 * 60;
-/// Seconds for which the rollback of a finished upgrade is listed.
-const LATE_ROLLBACK_SECS: u64 = 24 * 60 * 60;
 
 impl Services {
     /// Returns whether the instance is running on an agent that the master has contact with.
@@ -49,9 +47,7 @@ impl Services {
 
     /// Returns how each service differs from its definition.
     pub(crate) fn problems(&self, now: Timestamp) -> Vec<WorkloadProblem> {
-        let deploying: BTreeSet<_> =
-            self.deployments.iter().flat_map(|it| it.actions()).map(|it| &it.id).collect();
-        let (blocked, mut problems) = (self.blocked(), Vec::new());
+        let mut problems = Vec::new();
         for (id, managed) in &self.all {
             let n_up = managed.instances.values().filter(|it| self.is_up(it)).count();
             let it = Diagnosis { services: self, id, managed, n_up, now };
@@ -59,16 +55,16 @@ impl Services {
                 Some(problem) => (Some(problem), None),
                 None => (it.waiting(), it.absent_agents()),
             };
-            let blocked = blocked.get(id).map(|failed| it.blocked_by(failed));
-            let causes = [it.crashes(), it.failing_check(), waiting, absent, blocked];
+            let causes = [it.crashes(), it.failing_check(), waiting, absent, it.failed_revision()];
             if causes.iter().all(Option::is_none) {
-                problems.extend(if deploying.contains(id) { it.deployment() } else { it.degraded() });
+                problems.extend(if managed.is_done() && !managed.is_being_deleted {
+                    it.degraded()
+                } else {
+                    it.deployment()
+                });
             }
             problems.extend(
-                causes
-                    .into_iter()
-                    .flatten()
-                    .chain([it.data_loss(), it.late_rollback(), it.skipped_runs()].into_iter().flatten()),
+                causes.into_iter().flatten().chain([it.data_loss(), it.skipped_runs()].into_iter().flatten()),
             );
         }
         problems
@@ -114,7 +110,7 @@ impl Diagnosis<'_> {
             let summary = if self.managed.schedule.is_some() {
                 "failed in its last run"
             } else {
-                "has failed, and is not restarted"
+                "has exited, and is not restarted"
             };
             return Some(WorkloadProblem {
                 task_id: Some(fault.task_id.clone()),
@@ -129,13 +125,10 @@ impl Diagnosis<'_> {
         } else if crashes.kind == CrashKind::Unhealthy {
             self.problem(Condition::CheckFailing, "fails its health check", &format!("killed {cause}"))
         } else if crashes.is_loop() {
-            let is_kept =
-                self.managed.has_failed_probation(self.now) && self.managed.enforced().writes_volumes();
-            let note = if is_kept { "not rolled back, because it writes volumes; " } else { "" };
             self.problem(
                 Condition::Crashing,
                 "is crash-looping",
-                &format!("{note}{} crashes, the last {cause}", crashes.count),
+                &format!("{} crashes, the last {cause}", crashes.count),
             )
         } else {
             self.problem(Condition::Crashing, "has crashed", &cause)
@@ -203,12 +196,6 @@ impl Diagnosis<'_> {
                 self.problem(Condition::Waiting, summary, &cause)
             })
         })
-    }
-
-    fn blocked_by(&self, failed: &PathId) -> WorkloadProblem {
-        let kept = if self.n_up > 0 { "it keeps its previous version" } else { "it is not changed" };
-        let cause = format!("{failed} has failed; {kept} until that is corrected");
-        self.problem(Condition::DeploymentStuck, "is blocked by an earlier step of its deployment", &cause)
     }
 
     fn waiting(&self) -> Option<WorkloadProblem> {
@@ -293,9 +280,11 @@ impl Diagnosis<'_> {
 
     /// What the service is waiting for, if nothing has failed.
     fn pending_step(&self) -> String {
-        match self.managed.rollout_state(true) {
-            RolloutState::AwaitingPromotion => return "its canaries await promotion".to_owned(),
-            RolloutState::Paused => return "its upgrade failed and is paused".to_owned(),
+        match self.services.phase(self.id) {
+            stacks::Phase::Canary => return "its canaries await promotion".to_owned(),
+            stacks::Phase::Pulling => return "the images of its stack are being pulled".to_owned(),
+            stacks::Phase::Waiting(need) => return format!("it waits for {need}"),
+            stacks::Phase::Blocked(failed) => return format!("it is blocked, because {failed} has failed"),
             _ => {}
         }
         let step = |what: &str, is_in: fn(&Instance) -> bool| {
@@ -311,15 +300,17 @@ impl Diagnosis<'_> {
 
     fn deployment(&self) -> Option<WorkloadProblem> {
         let is_down = self.n_up == 0 && self.managed.wanted > 0 && !self.managed.is_being_deleted;
-        (self.managed.is_being_deleted || !self.managed.is_settled()).then(|| WorkloadProblem {
-            grace_secs: if is_down { LAUNCH_GRACE_SECS } else { DEPLOYMENT_GRACE_SECS },
-            progress: self.managed.enforced.0 + self.managed.counts().new as u64,
-            ..self.problem(
-                Condition::DeploymentStuck,
-                "has not finished its deployment",
-                &self.pending_step(),
-            )
-        })
+        (self.managed.is_being_deleted || !self.managed.has_moved() || !self.managed.is_settled()).then(
+            || WorkloadProblem {
+                grace_secs: if is_down { LAUNCH_GRACE_SECS } else { DEPLOYMENT_GRACE_SECS },
+                progress: self.managed.enforced.0 + self.managed.counts().new as u64,
+                ..self.problem(
+                    Condition::DeploymentStuck,
+                    "has not finished its deployment",
+                    &self.pending_step(),
+                )
+            },
+        )
     }
 
     fn degraded(&self) -> Option<WorkloadProblem> {
@@ -329,19 +320,20 @@ impl Diagnosis<'_> {
         })
     }
 
-    /// Reports a rollback that came after the client was told of success. Current crashes take its place.
-    fn late_rollback(&self) -> Option<WorkloadProblem> {
-        let rollout = &self.managed.rollout;
-        let (at, failure) = (rollout.late_rollback_at?, rollout.failure.as_ref()?);
-        let fault = failure.fault.as_ref()?;
-        let is_recent = self.now.0.abs_diff(at.0) / 1000 < LATE_ROLLBACK_SECS;
+    /// Reports the failed revision of a stack at the service that has failed it, with the command that goes back.
+    fn failed_revision(&self) -> Option<WorkloadProblem> {
+        let stack = self.services.stack_of(self.id)?;
+        let RevisionState::Failed(failure, kept) = &stack.latest().state else { return None };
+        let id = &self.managed.stack;
+        let back =
+            stack.last_good().map(|it| format!("; `mesos apps rollback {id} {}` goes back", it.number));
+        let summary = format!("has failed revision {} of {id}", stack.latest().number);
         let cause =
-            format!("version {} kept failing, last on {}: {}", failure.version, fault.host, fault.message);
-        (is_recent && self.crashes().is_none()).then(|| WorkloadProblem {
-            happened_at: Some(at.0 as f64 / 1000.0),
-            task_id: Some(fault.task_id.clone()),
-            ..self.problem(Condition::Crashing, "was rolled back after its upgrade", &cause)
-        })
+            format!("{}; not rolled back, because {kept}{}", failure.reason, back.unwrap_or_default());
+        // Without a good revision, a crash is all there is to say.
+        let is_news = stack.last_good().is_some() || self.crashes().is_none() && self.waiting().is_none();
+        (failure.service == self.id.as_str() && is_news)
+            .then(|| self.problem(Condition::DeploymentStuck, &summary, &cause))
     }
 
     fn data_loss(&self) -> Option<WorkloadProblem> {

@@ -16,8 +16,6 @@ use crate::definition::PathId;
 const MARATHON_MIN_HEALTHY_SECS: f64 = 2.0;
 /// `shutdownDelaySeconds` of a service without an update policy.
 const MARATHON_SHUTDOWN_DELAY_SECS: f64 = 1.0;
-/// The limit on `minHealthySeconds` in a first deployment, which puts no running instance at risk.
-const FIRST_MIN_HEALTHY_SECS: f64 = 1.5;
 /// Seconds after which a withdrawal counts as confirmed, so that one stalled router cannot block all upgrades.
 const CONFIRMATION_SECS: u64 = 5;
 /// The consecutive reports, one per second, after which traffic avoids an absent agent. A restart takes fewer.
@@ -53,8 +51,7 @@ impl ManagedService {
         let is_first = self.last_healthy().is_none()
             && self.instances.values().all(|it| it.config == self.config && !it.is_evicted);
         match (self.enforced().extensions.update, is_first) {
-            (Some(policy), false) => policy.min_healthy_seconds,
-            (Some(policy), true) => policy.min_healthy_seconds.min(FIRST_MIN_HEALTHY_SECS),
+            (Some(policy), _) => policy.min_healthy_seconds,
             (None, false) => MARATHON_MIN_HEALTHY_SECS,
             (None, true) => 0.0,
         }
@@ -158,9 +155,7 @@ impl Services {
                 if has_volumes {
                     managed.drained_agents.insert(instance.agent_id.clone());
                 }
-                if instance.is_active()
-                    && (managed.exits.must_complete || !has_volumes && !managed.is_global())
-                {
+                if instance.is_active() && (managed.is_once() || !has_volumes && !managed.is_global()) {
                     busy.insert(instance.agent_id.clone());
                 }
             }
@@ -168,15 +163,14 @@ impl Services {
         let mut affected = Vec::new();
         for (id, managed) in &mut self.all {
             let mut has_changed = false;
-            let (is_pinned, must_complete) =
-                (managed.enforced().has_named_volumes(), managed.exits.must_complete);
+            let (is_pinned, is_once) = (managed.enforced().has_named_volumes(), managed.is_once());
             for instance in managed.instances.values_mut().filter(|it| !it.is_waiting()) {
                 let is_absent = self.absent_agents.contains(&instance.agent_id);
                 // An instance with volumes cannot move, so it serves for as long as possible.
                 let can_move = instance.volumes.is_empty() && !is_pinned;
                 let is_evicted = match self.vacating_agents.get(&instance.agent_id) {
                     // A migration would be interrupted halfway, and start over. The master bounds the wait for it.
-                    Some(_) if must_complete => false,
+                    Some(_) if is_once => false,
                     Some(VacateReason::Drain) => {
                         can_move || instance.is_evicted || !busy.contains(&instance.agent_id)
                     }

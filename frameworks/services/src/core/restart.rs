@@ -4,10 +4,10 @@ use mesos_api::v1::{TaskState, TaskStatus, task_status};
 use serde::{Deserialize, Serialize};
 
 use super::tasks::is_lost_with_agent;
-use super::{ManagedService, Services, Timestamp};
+use super::{ManagedService, Services};
 use crate::definition::PathId;
 use crate::definition::extensions::lifecycle::Restart;
-use crate::rollout::Fault;
+use crate::stacks::Fault;
 
 /// The exits of the current configuration. They are stored, so that a failover runs nothing twice.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -19,13 +19,8 @@ pub(super) struct Exits {
     failed: Vec<String>,
     /// The latest of these failures.
     pub(super) fault: Option<Fault>,
-    /// Whether a dependent waits for the completion. Running then proves nothing, so no rollback runs the version again.
-    pub(super) must_complete: bool,
     /// The restarts that count toward `maxRestarts`.
     n_restarts: u64,
-    /// Whether a client has changed this service since it gave up.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_retry_requested: bool,
 }
 
 impl Exits {
@@ -44,16 +39,7 @@ impl ManagedService {
         self.wanted == 0 && !self.exits.completed.is_empty() && !self.has_given_up()
     }
 
-    /// Returns whether the service should have instances, but no deployment has asked for any yet.
-    pub(super) fn awaits_start(&self) -> bool {
-        self.wanted == 0
-            && self.requested.is_none_or(|it| it == 0)
-            && self.schedule.is_none()
-            && self.instances.is_empty()
-            && self.enforced().instances > 0
-    }
-
-    /// Returns whether an instance has failed, and is not restarted until the next deployment.
+    /// Returns whether an instance has failed, and is not restarted until the next change.
     pub(crate) fn has_given_up(&self) -> bool {
         !self.exits.failed.is_empty()
     }
@@ -65,12 +51,17 @@ impl ManagedService {
                 || self.placed_instances().any(|it| it.config != self.config))
     }
 
-    /// Takes `wanted` as the number of instances that a deployment asks for. Failed instances get another try only if a
-    /// client has changed this service: the change of a dependent inherits the step, and must not rerun a migration.
+    /// Returns how a one-off service has ended with its current template.
+    pub(super) fn result(&self) -> Option<&Exits> {
+        (self.is_once() && self.wanted == 0 && !self.exits.is_empty()).then_some(&self.exits)
+    }
+
+    /// Takes `wanted` as the number of instances that the spec asks for. Failed instances get another try, unless they are the
+    /// result of a one-off service or of a scheduled run.
     pub(super) fn begin_lifecycle(&mut self, is_new_config: bool) {
         let is_derived = self.is_global() || self.enforced().extensions.lifecycle.restart != Restart::Always;
         self.requested = is_derived.then_some(self.wanted);
-        if self.has_given_up() && !is_new_config && !self.exits.is_retry_requested {
+        if !is_new_config && (self.is_once() || self.schedule.is_some()) {
             return;
         }
         let mut completed = std::mem::take(&mut self.exits).completed;
@@ -109,13 +100,7 @@ impl Services {
     /// Applies the restart policy to a terminated instance. Returns whether it has completed, which is no failure.
     ///
     /// Only an exit of the program counts. An instance that was killed, lost or never started is always replaced.
-    pub(super) fn record_exit(
-        &mut self,
-        id: &PathId,
-        instance_id: &str,
-        status: &TaskStatus,
-        now: Timestamp,
-    ) -> bool {
+    pub(super) fn record_exit(&mut self, id: &PathId, instance_id: &str, status: &TaskStatus) -> bool {
         let Some(managed) = self.all.get_mut(id) else { return false };
         let Some(instance) = managed.instances.get(instance_id) else { return false };
         let service = managed.enforced().clone();
@@ -126,22 +111,17 @@ impl Services {
         if lifecycle.restart == Restart::Always || !has_exited || instance.config != managed.config {
             return false;
         }
-        // A server whose new version exits at once with status 0 must not lose its old instances.
-        let replaces_server = !managed.exits.must_complete
-            && managed.placed_instances().any(|it| it.config != managed.config && it.is_stable);
-        let started_at = instance.task.as_ref().and_then(|it| it.started_at).unwrap_or(now);
-        let is_server = !managed.exits.must_complete
-            && lifecycle
-                .finish_within_seconds
-                .is_some_and(|most| now.secs_since(started_at) > u64::from(most));
         let n_instances =
             (managed.wanted + managed.exits.completed.len() + managed.exits.failed.len()) as u64;
         let exits = &mut managed.exits;
-        let has_completed = status.state() == TaskState::TaskFinished && !replaces_server && !is_server;
+        let is_finished = status.state() == TaskState::TaskFinished;
+        let has_completed = is_finished && !service.is_server();
         match (lifecycle.restart, lifecycle.max_restarts) {
             _ if has_completed => exits.completed.push(instance.agent_id.clone()),
-            (Restart::OnFailure, None) => return false,
-            (Restart::OnFailure, Some(most)) if exits.n_restarts < u64::from(most) * n_instances => {
+            (Restart::OnFailure, None) if !is_finished => return false,
+            (Restart::OnFailure, Some(most))
+                if !is_finished && exits.n_restarts < u64::from(most) * n_instances =>
+            {
                 exits.n_restarts += 1;
             }
             _ => {
@@ -152,6 +132,9 @@ impl Services {
                     message: status.message().to_owned(),
                 });
             }
+        }
+        if let Some(schedule) = &mut managed.schedule {
+            schedule.task_id = Some(status.task_id.to_string());
         }
         self.dirty.services.insert(id.clone());
         has_completed

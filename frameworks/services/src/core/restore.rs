@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_api::v1::master::response::get_agents::Agent;
 use mesos_api::v1::{self, Offer, Resource, TaskState};
 
-use super::deployment::ActionKind;
 use super::instance::{LocalVolume, instance_of};
 use super::named_volumes::{NamedVolume, NamedVolumes};
 use super::pool::owner_of;
@@ -87,7 +86,7 @@ impl Services {
                 && managed.fallback_version().is_some()
                 && !managed.instances.values().any(|it| is_current(it, inventory))
             {
-                managed.rollout.healthy.clear();
+                managed.rollout.healthy = None;
                 self.dirty.services.insert(id.clone());
             }
             differences.extend(compare_tasks(id, managed, &running, &self.named_volumes, inventory));
@@ -100,13 +99,9 @@ impl Services {
         differences
     }
 
-    /// Returns the services that remain when all deployments have finished.
+    /// Returns the services of the latest revisions.
     fn defined(&self) -> BTreeSet<PathId> {
-        let steps = self.deployments.iter().flat_map(|it| it.steps.iter().skip(it.current));
-        let stops = steps.flat_map(|step| &step.actions).filter(|it| it.kind == ActionKind::Stop);
-        let stopped: BTreeSet<_> = stops.map(|it| &it.id).collect();
-        let remaining = self.all.iter().filter(|(id, it)| !it.is_being_deleted && !stopped.contains(id));
-        remaining.map(|(id, _)| id.clone()).collect()
+        self.stacks.values().flat_map(|it| it.latest().services.keys()).cloned().collect()
     }
 
     /// Lists the volumes that the services need, and that their agents no longer have.
@@ -341,7 +336,7 @@ fn compare_tasks(
         (Some(Hold::Canaries(_)), Some(old)) => {
             format!("as defined at {old}, with its unpromoted canaries as defined at {version}")
         }
-        (Some(Hold::Paused), Some(old)) => format!("as defined at {old}, because its upgrade is paused"),
+        (Some(Hold::Halted(_)), Some(old)) => format!("as defined at {old}, because its upgrade is paused"),
         _ => format!("as defined at {version}"),
     };
     let mut differences = Vec::new();

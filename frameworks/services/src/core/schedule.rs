@@ -1,12 +1,14 @@
 //! Scheduled apps, which want instances only during a run. A run ends when `restart` has no instance left to replace.
 //!
-//! Runs and deployments are independent. A deployment changes the definition of later launches: it neither stops, skips nor
+//! Runs and revisions are independent. A revision changes the definition of later launches: it neither stops, skips nor
 //! awaits a run, and no run can fail it. Only a suspension or the removal of the schedule stops a run.
 
-use super::rollout::Rollout;
 use super::{ManagedService, Services, Timestamp};
 use crate::definition::PathId;
-use crate::responses::ScheduleStatus;
+use crate::responses::{Run, ScheduleStatus};
+
+/// The number of ended runs that are kept.
+const RUNS_MAX: usize = 10;
 
 /// The next run is planned again if the clock goes back by more seconds than this. A smaller step repeats no run.
 const STEP_BACK_SECS: u64 = 3600;
@@ -76,7 +78,9 @@ impl ManagedService {
         let Some(status) = self.schedule.as_mut().filter(|it| it.is_active) else { return false };
         status.n_skipped = 0;
         *if has_failed { &mut status.n_failures } else { &mut status.n_successes } += 1;
-        (status.is_active, status.last_run_at, status.has_last_run_failed) = (false, Some(now), has_failed);
+        status.is_active = false;
+        status.runs.push(Run { ended_at: now, has_failed, task_id: status.task_id.take() });
+        status.runs.drain(..status.runs.len().saturating_sub(RUNS_MAX));
         true
     }
 }
@@ -119,8 +123,7 @@ impl Services {
         managed.finish_run(now);
         managed.schedule.iter_mut().for_each(|it| it.is_active = true);
         managed.wanted = managed.enforced().instances;
-        // A failed run must not fall back to an earlier version.
-        (managed.rollout, managed.crashes) = (Rollout::default(), None);
+        managed.crashes = None;
         managed.begin_lifecycle(true);
         self.dirty.services.insert(id.clone());
         self.drive(id, now);

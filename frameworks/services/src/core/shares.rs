@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mesos_auth::share::{Share, ShareExceeded};
 
-use super::change::{GROUPS_MAX, SERVICE_PORTS};
+use super::admission::{GROUPS_MAX, SERVICE_PORTS};
 use super::index::service_ports;
 use super::{Group, Request, Services};
 use crate::definition::{App, PathId};

@@ -1,26 +1,27 @@
-//! Persistence: one store entry per service and per instance, plus one each for deployments and groups.
+//! Persistence: one store entry per stack, service and instance, plus one for groups and one for the volumes to destroy.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
 use super::named_volumes::NamedVolumes;
-use super::{Deployment, Group, Instance, ManagedService, Services, Timestamp, groups, volumes};
+use super::{Group, Instance, ManagedService, Services, Stack, Timestamp, groups};
 use crate::definition::PathId;
 use mesos_host::{Entry, LoadError};
 
 /// The keys of the two shared entries. Services are keyed by their path, instances by their ID.
-const DEPLOYMENTS: &str = "deployments";
+const UNNEEDED: &str = "unneeded";
 const GROUPS: &str = "groups";
+/// Follows the ID of a stack in its key.
+const STACK_SUFFIX: &str = "#stack";
 
 /// The keys that have changed since the last write.
 #[derive(Default)]
 pub(super) struct DirtyKeys {
     pub(super) services: BTreeSet<PathId>,
     pub(super) instances: BTreeSet<String>,
-    pub(super) deployments: bool,
+    pub(super) stacks: BTreeSet<PathId>,
+    pub(super) unneeded: bool,
     pub(super) groups: bool,
 }
 
@@ -28,15 +29,6 @@ pub(super) struct DirtyKeys {
 struct StoredInstance<T> {
     service: PathId,
     instance: T,
-}
-
-#[derive(Serialize, Deserialize)]
-struct StoredDeployments<'a> {
-    last_version: Timestamp,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    renamed_versions: Vec<RangeInclusive<Timestamp>>,
-    deployments: Cow<'a, [Deployment]>,
-    unneeded: BTreeMap<String, volumes::UnneededVolumes>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -60,12 +52,16 @@ impl Services {
         let mut instances = Vec::new();
         for (key, value) in entries {
             let wrong = |source| LoadError::Corrupt { key: key.clone(), source };
-            if key == DEPLOYMENTS {
-                let stored: StoredDeployments<'_> = serde_json::from_str(&value).map_err(wrong)?;
-                (services.last_version, services.deployments) =
-                    (stored.last_version, stored.deployments.into_owned());
-                services.unneeded = stored.unneeded;
-                services.renamed_versions = stored.renamed_versions;
+            if key == UNNEEDED {
+                services.unneeded = serde_json::from_str(&value).map_err(wrong)?;
+            } else if let Some(Ok(id)) =
+                key.strip_suffix(STACK_SUFFIX).map(|it| PathId::resolve(it, &PathId::root()))
+            {
+                let stack: Stack = serde_json::from_str(&value).map_err(wrong)?;
+                if !stack.is_complete() {
+                    return Err(LoadError::MissingDefinition { key });
+                }
+                services.stacks.insert(id, stack);
             } else if key == GROUPS {
                 let stored: StoredGroups = serde_json::from_str(&value).map_err(wrong)?;
                 (services.groups, services.removed) = (stored.groups, stored.removed);
@@ -93,6 +89,8 @@ impl Services {
                 managed.instances.insert(instance.id.clone(), instance);
             }
         }
+        let unfinished = services.stacks.iter().filter(|(_, it)| !services.is_at_rest(it));
+        services.unfinished = unfinished.map(|(id, _)| id.clone()).collect();
         Ok(services)
     }
 
@@ -113,14 +111,12 @@ impl Services {
             });
             entries.push((id, stored));
         }
-        if dirty.deployments {
-            let stored = StoredDeployments {
-                last_version: self.last_version,
-                renamed_versions: self.renamed_versions.clone(),
-                deployments: Cow::Borrowed(&self.deployments),
-                unneeded: self.unneeded.clone(),
-            };
-            entries.push((DEPLOYMENTS.to_owned(), serde_json::to_string(&stored).ok()));
+        for id in dirty.stacks {
+            let stored = self.stacks.get(&id).and_then(|it| serde_json::to_string(it).ok());
+            entries.push((format!("{id}{STACK_SUFFIX}"), stored));
+        }
+        if dirty.unneeded {
+            entries.push((UNNEEDED.to_owned(), serde_json::to_string(&self.unneeded).ok()));
         }
         if dirty.groups {
             let stored = StoredGroups {

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use mesos_api::pull_progress;
 use mesos_api::v1::{TaskState, TaskStatus, task_status};
-use mesos_discovery::EPHEMERAL_VOLUME_LABEL;
 use serde_json::{Value, json};
 
 use super::crashes::CrashKind;
@@ -18,14 +17,6 @@ use crate::definition::{PathId, Unreachable};
 pub(super) const LAUNCH_TIMEOUT: u64 = 5 * 60;
 /// The kill retry interval, in seconds.
 const KILL_RETRY_SECS: u64 = 30;
-/// The most volumes of an image that are stored with a task.
-const EPHEMERAL_VOLUMES_MAX: usize = 8;
-
-/// Returns the volumes of the image that `status` reports. The paths are shortened, because they are outside input.
-fn ephemeral_volumes(status: &TaskStatus) -> Vec<String> {
-    let labels = status.labels.iter().flat_map(|it| &it.labels).filter(|it| it.key == EPHEMERAL_VOLUME_LABEL);
-    labels.take(EPHEMERAL_VOLUMES_MAX).map(|it| it.value().chars().take(200).collect()).collect()
-}
 
 /// Returns whether a task terminated by itself or for failing its health check, and not because someone wanted it to.
 fn has_failed(status: &TaskStatus) -> bool {
@@ -36,7 +27,7 @@ fn has_failed(status: &TaskStatus) -> bool {
 impl Services {
     /// Handles a status update.
     pub(crate) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
-        if self.update_named_volumes(status, now) {
+        if self.update_pull(status, now) || self.update_named_volumes(status, now) {
             return;
         }
         self.update_task(status, now);
@@ -106,10 +97,6 @@ impl Services {
             && matches!(state, TaskState::TaskFailed | TaskState::TaskKilled);
         if matches!(state, TaskState::TaskRunning | TaskState::TaskFinished) || is_reconciled_end {
             task.started_at.get_or_insert(now);
-        }
-        if task.ephemeral_volumes.is_empty() {
-            task.ephemeral_volumes = ephemeral_volumes(status);
-            self.dirty.instances.extend((!task.ephemeral_volumes.is_empty()).then(|| instance_id.clone()));
         }
         task.message = status.message().to_owned();
         let networks = status.container_status.iter().flat_map(|it| &it.network_infos);
@@ -321,10 +308,7 @@ impl Services {
         // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
         instance.is_wiped |= !instance.has_run() && has_never_started(status);
         let fields = changed(id, instance);
-        if !instance.is_being_killed()
-            && has_failed(status)
-            && !self.record_exit(id, instance_id, status, now)
-        {
+        if !instance.is_being_killed() && has_failed(status) && !self.record_exit(id, instance_id, status) {
             self.record_failure(id, instance_id, state, status, now);
         }
         self.event(id, "instance_changed_event", now, fields);
@@ -395,8 +379,9 @@ impl Services {
         }
         self.expire_agents(now);
         self.run_schedules(now);
-        self.supervise_probations(now);
-        self.supervise_rollouts(now);
+        self.drop_obsolete_pulls();
+        self.to_reconcile.clone_from(&self.unfinished);
+        self.reconcile(now);
     }
 }
 

@@ -177,7 +177,7 @@ impl Services {
         let Instance { agent_id, role, .. } = instance.clone();
         let unneeded = UnneededVolumes { agent_id, role, since: now, missing_since: None };
         self.unneeded.insert(instance.id.clone(), unneeded);
-        self.dirty.deployments = true;
+        self.dirty.unneeded = true;
     }
 
     /// Returns the roles whose offers may contain volumes to destroy.
@@ -226,7 +226,7 @@ impl Services {
             });
             true
         });
-        self.dirty.deployments |= before != self.unneeded.len();
+        self.dirty.unneeded |= before != self.unneeded.len();
         operations
     }
 

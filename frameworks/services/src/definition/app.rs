@@ -287,7 +287,8 @@ pub(crate) fn merged(app: &App, changes: Map<String, Value>) -> Map<String, Valu
 }
 
 impl App {
-    pub(crate) fn persistent_volumes(&self) -> impl Iterator<Item = (&str, &Persistent)> {
+    /// Returns the volumes of each instance, by their path in the container.
+    pub fn persistent_volumes(&self) -> impl Iterator<Item = (&str, &Persistent)> {
         let volumes = self.container.iter().flat_map(|it| &it.volumes);
         volumes.filter_map(|it| Some((it.container_path.as_str(), it.persistent.as_ref()?)))
     }

@@ -126,7 +126,7 @@ pub struct Volume {
 #[serde(rename_all = "camelCase")]
 pub struct Persistent {
     /// In MB.
-    pub(crate) size: u64,
+    pub size: u64,
     /// `root`, `path` or `mount`.
     #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
     pub(crate) kind: Option<String>,

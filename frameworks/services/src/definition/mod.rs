@@ -36,6 +36,7 @@ pub use id::{PathId, PathIdError};
 pub(crate) use limits::{CHECK_TIMEOUT_MAX, SHORT_LIST_MAX, check_count, length_of};
 pub use limits::{LONG_LIST_MAX, RequestBudget};
 pub(crate) use normalize::normalize_scalars;
+pub(crate) use parts::Limit;
 pub use parts::{
     Constraint, Env, EnvValue, Fetch, Labels, Network, Port, Secrets, Unreachable, UpgradeStrategy, number,
 };

@@ -292,6 +292,9 @@ impl Default for UpgradeStrategy {
 }
 
 impl UpgradeStrategy {
+    /// Stops an instance before its replacement starts.
+    pub const STOP_FIRST: UpgradeStrategy =
+        UpgradeStrategy { minimum_health_capacity: 0.0, maximum_over_capacity: 0.0 };
     /// The default with persistent volumes, which can be reused only after their instance has stopped.
     pub(super) const WITH_VOLUMES: UpgradeStrategy =
         UpgradeStrategy { minimum_health_capacity: 0.5, maximum_over_capacity: 0.0 };

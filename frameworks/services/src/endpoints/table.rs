@@ -89,17 +89,18 @@ impl Publication {
 
     /// Returns the addresses of the routed services.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = (&PathId, ServiceAddresses)> {
-        self.routed.iter().filter_map(|(id, revision)| {
-            let entry = self.versioned.table().services.get(id.as_str())?;
-            let refusal = self.status.refusal.map(|it| it.to_string());
-            let addresses = ServiceAddresses {
-                id: id.to_string(),
-                ports: entry.published.clone(),
-                stack: entry.stack.clone(),
-                is_pending: !self.is_settled(*revision) || self.waiting_for_ports.contains(id),
-                failure: refusal.or_else(|| self.status.failures.get(id.as_str()).cloned()),
-            };
-            Some((id, addresses))
+        self.routed.keys().filter_map(|id| Some((id, self.addresses_of(id)?)))
+    }
+
+    pub(crate) fn addresses_of(&self, id: &PathId) -> Option<ServiceAddresses> {
+        let (revision, entry) = (self.routed.get(id)?, self.versioned.table().services.get(id.as_str())?);
+        let refusal = self.status.refusal.map(|it| it.to_string());
+        Some(ServiceAddresses {
+            id: id.to_string(),
+            ports: entry.published.clone(),
+            stack: entry.stack.clone(),
+            is_pending: !self.is_settled(*revision) || self.waiting_for_ports.contains(id),
+            failure: refusal.or_else(|| self.status.failures.get(id.as_str()).cloned()),
         })
     }
 }

@@ -2,14 +2,14 @@
 
 import { useDocument } from '../live.js'
 import { html, quoted } from '../parts.js'
-import { request, definition, differences, pathOf, useCanDeploy, useTeam, volumesOf } from '../services.js'
+import { request, definition, differences, useCanDeploy, useService, useTeam, volumesOf } from '../services.js'
 import { listed, plural } from '../words.js'
 import { Change } from './change.js'
 
 const shown = value => value === undefined ? '–' : typeof value === 'string' ? value : JSON.stringify(value)
 
 /** Lists the changed fields and their effect on the instances. */
-export function Differences({ old, now }) {
+function Differences({ old, now }) {
   const all = differences(old, now)
   const replaces = all.some(([path]) => path !== 'instances' && !path.startsWith('extensions.update'))
   const more = now.instances - old.instances
@@ -49,64 +49,60 @@ function read(text) {
   }
 }
 
-/** Replaces the definition of an app, and offers a rollback. */
-async function replace(id, old, now, force = false, isRollback = false) {
-  const path = `${pathOf(old)}?partialUpdate=false&`
-  await request(`${path}force=${force}&rollback=${isRollback}`, 'PUT', now)
+/** Applies a change, and offers to undo it. */
+async function apply(change, message) {
+  const { stacks } = await request('/v1/apply', 'POST', { change })
+  const [stack, { base, revision }] = Object.entries(stacks)[0]
   const run = async () => {
-    await request(`${path}force=true&rollback=true`, 'PUT', old)
-    return `Rolling back ${id}.`
+    await request('/v1/apply', 'POST', { change: { rollback: { stack, revision: base } }, if_revisions: { [stack]: revision } })
+    return `Rolling back ${stack}.`
   }
-  return [`Deploying ${id}.`, { name: 'Roll back', run }]
+  return change.remove || change.restart || base === revision ? message : [message, { name: 'Roll back', run }]
 }
 
-export function AppActions({ app, row, rollout, isDeploying }) {
+/** The server's plan for a change. */
+function Plan({ change }) {
+  const { reply, error } = useService('/v1/apply', { change, dry_run: true })
+  if (error) return html`<p class="bad">${error.message}</p>`
+  const services = Object.values(reply?.stacks ?? {}).flatMap(it => Object.entries(it.services)).filter(([, it]) => it.action !== 'unchanged')
+  return reply && html`<ul class="effects">
+    ${services.length === 0 && html`<li>No changes.</li>`}
+    ${services.map(([id, it]) => html`<li><b>${id}</b>: ${it.summary}<ul>${it.details.map(line => html`<li>${line}</li>`)}</ul></li>`)}
+  </ul>
+  ${reply.warnings.map(it => html`<p class="bad">${it}</p>`)}`
+}
+
+export function AppActions({ app, row, status }) {
   if (!useCanDeploy()) return
   const { id } = app
   const old = definition(app)
   const name = quoted(id)
-  // An app that cannot start never completes its deployment, so its correction must override that.
-  const override = isDeploying ? [{ name: 'force', label: 'Override the deployment in progress', type: 'checkbox', value: false }] : []
-  const forced = force => force ? ' --force' : ''
-  const restart = async ({ force = false }) => {
-    await request(`${pathOf(app, 'restart')}?force=${force}`, 'POST')
-    return `${id} is restarting.`
-  }
-  const promote = async () => {
-    await request(`/rollouts${id}/promote`, 'POST')
-    return `Promoted ${id}.`
-  }
-  const start = async () => {
-    await request(`/rollouts${id}/run`, 'POST')
-    return `A run of ${id} is starting.`
-  }
-  const remove = async ({ force = false }) => {
-    await request(`${pathOf(app)}?force=${force}`, 'DELETE')
-    return `Removing ${id}.`
+  const post = (action, message) => async () => {
+    await request(`/v1/${action}${id}`, 'POST')
+    return message
   }
   return html`<div class="actions end">
-    ${['awaiting-promotion', 'paused'].includes(rollout?.state) && html`<${Change} button="Promote" title="Promote ${id}?" run=${promote} command=${() => `mesos apps promote ${name}`}
-      describe=${() => `${plural(rollout.outdated, 'old instance')} will be replaced in a rolling update.`} />`}
-    ${row.schedule?.next_run_at && !row.schedule.is_active && html`<${Change} button="Run now" title="Run ${id} now?" run=${start} command=${() => `mesos jobs run ${name}`} describe=${() => 'Its schedule does not change.'} />`}
-    ${!row.blocked_by && html`<${Change} button="Scale" title="Scale ${id}" fields=${[{ name: 'instances', label: 'Instances', type: 'number', value: String(app.instances), required: true }, ...override]}
-      run=${({ instances, force }) => replace(id, old, { ...old, instances: Number(instances) }, force)} command=${({ instances, force }) => `mesos apps scale ${name} ${instances}${forced(force)}`}
-      preview=${({ instances }) => instances >= 0 && instances !== '' && html`<${Differences} old=${old} now=${{ ...old, instances: Number(instances) }} />`} />`}
-    <${Change} button="Change" does="Deploy" title="Change ${id}" fields=${[{ name: 'text', label: 'Definition', type: 'area', value: JSON.stringify(old, null, 2) }, ...override]}
-      run=${({ text, force }) => replace(id, old, read(text), force)} command=${({ force }) => `mesos deploy ${quoted(`${id.slice(1).replaceAll('/', '-')}.json`)}${forced(force)}`}
+    ${status?.phase === 'canary' && html`<${Change} button="Promote" title="Promote ${id}?" run=${post('promote', `Promoted ${id}.`)} command=${() => `mesos apps promote ${name}`}
+      describe=${() => `${plural(status.outdated, 'old instance')} will be replaced in a rolling update.`} />`}
+    ${row.schedule?.next_run_at && !row.schedule.is_active && html`<${Change} button="Run now" title="Run ${id} now?" run=${post('run', `A run of ${id} is starting.`)} command=${() => `mesos jobs run ${name}`} describe=${() => 'Its schedule does not change.'} />`}
+    <${Change} button="Scale" title="Scale ${id}" fields=${[{ name: 'instances', label: 'Instances', type: 'number', value: String(app.instances), required: true }]}
+      run=${({ instances }) => apply({ scale: { service: id, instances: Number(instances) } }, `Scaling ${id}.`)} command=${({ instances }) => `mesos apps scale ${name} ${instances}`}
+      preview=${({ instances }) => instances >= 0 && instances !== '' && html`<${Differences} old=${old} now=${{ ...old, instances: Number(instances) }} />`} />
+    <${Change} button="Change" does="Deploy" title="Change ${id}" fields=${[{ name: 'text', label: 'Definition', type: 'area', value: JSON.stringify(old, null, 2) }]}
+      run=${({ text }) => apply({ update: { service: { ...read(text), id } } }, `Deploying ${id}.`)} command=${() => `mesos deploy ${quoted(`${id.slice(1).replaceAll('/', '-')}.json`)}`}
       preview=${({ text }) => html`<${Preview} old=${old} text=${text} />`} />
-    ${app.instances > 0 && !row.blocked_by && html`<${Change} button="Restart" title="Restart ${id}?" fields=${override} run=${restart} command=${({ force }) => `mesos apps restart ${name}${forced(force)}`}
-      describe=${() => `${plural(app.instances, 'new instance')} will replace the current instances in a rolling restart.`} />`}
-    <${Change} isFinal button="Remove" title="Remove ${id}?" fields=${override} confirmText=${id} run=${remove} command=${({ force }) => `mesos apps remove ${name}${forced(force)}`}
-      describe=${() => `${plural(row.running, 'instance')} will be stopped, and the version history will be deleted.`} warning=${() => html`<${DataLoss} services=${[app]} />`} />
+    ${app.instances > 0 && html`<${Change} button="Restart" title="Restart ${id}?" run=${() => apply({ restart: [id] }, `${id} is restarting.`)} command=${() => `mesos apps restart ${name}`}
+      preview=${() => html`<${Plan} change=${{ restart: [id] }} />`} />`}
+    <${Change} isFinal button="Remove" title="Remove ${id}?" confirmText=${id} run=${() => apply({ remove: [id] }, `Removing ${id}.`)} command=${() => `mesos apps remove ${name}`}
+      describe=${() => `${plural(row.running, 'instance')} will be stopped.`} warning=${() => html`<${DataLoss} services=${[app]} />`} />
   </div>`
 }
 
-/** Rolls an app back to an earlier version. */
-export const Rollback = ({ app, version }) => {
-  const old = definition(app)
-  const now = definition(version)
-  return useCanDeploy() && html`<${Change} plain button="Roll back" title="Roll back ${app.id}?" run=${() => replace(app.id, old, now, true, true)}
-    command=${() => `mesos apps rollback ${quoted(app.id)} ${version.version}`} preview=${() => html`<${Differences} old=${old} now=${now} />`} />`
+/** Makes an earlier revision of a stack its next revision. */
+export const Rollback = ({ stack, revision }) => {
+  const change = { rollback: { stack, revision } }
+  return useCanDeploy() && html`<${Change} plain button="Roll back" title="Roll back ${stack} to revision ${revision}?" run=${() => apply(change, `Rolling back ${stack}.`)}
+    command=${() => `mesos apps rollback ${quoted(stack)} ${revision}`} preview=${() => html`<${Plan} change=${change} />`} />`
 }
 
 const example = { cmd: 'exec python3 -m http.server $PORT0', instances: 1, cpus: 0.1, mem: 64, extensions: { update: { onFailure: 'rollback' } } }

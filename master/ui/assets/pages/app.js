@@ -1,10 +1,10 @@
-// The page of an app: instances, versions, definition, and why instances are pending.
+// The page of an app: instances, history, definition, and why instances are pending.
 
 import { useDocument } from '../live.js'
 import { Age, Empty, Facts, LogLink, OwnerLinks, Page, State, Tabs, address, html, ownerFilter, quoted, useKey, useNow } from '../parts.js'
 import { AppActions, Rollback } from '../actions/app.js'
 import { Problems, useConditions } from '../problems.js'
-import { at, definition, differences, pathOf, useService } from '../services.js'
+import { at, definition, pathOf, useService } from '../services.js'
 import { day, number, plural, span } from '../words.js'
 import { openApp } from './apps.js'
 import { OwnerLog } from './log.js'
@@ -33,23 +33,20 @@ function Instances({ app, tasks, row, framework, filter }) {
   ${shown.length < tasks.length && html`<p><a href=${address('tasks', { filter })}>Show all ${plural(tasks.length, 'instance')} in the task list</a></p>`}`
 }
 
-/** One row of the version history. Fetches the version when it is first rendered. */
-function Version({ app, version, rollout }) {
-  const document = useDocument(`/services/v2${pathOf(app, `versions/${version}`)}`)
-  const isNow = version === app.version
-  const verdict = rollout?.healthyVersions.includes(version) ? 'healthy' : rollout?.failure?.version === version && 'failed'
-  const fields = document && differences(definition(document), definition(app)).map(([path]) => path)
-  return html`<tr><th scope="row">${day(at(version))}</th><td>${isNow ? 'current' : html`<${Age} at=${at(version)} /> ago`}</td><td class="wide">${verdict}</td>
-    <td class="n wide">${document && plural(document.instances, 'instance')}</td><td class="rest wide muted">${!isNow && fields && (fields.join(', ') || 'nothing')}</td>
-    <td class="n">${document && !isNow && html`<${Rollback} app=${app} version=${document} />`}</td></tr>`
+/** Splits a variant of one of the API's enums into its name and its contents. */
+const variant = value => typeof value === 'string' ? [value] : Object.entries(value)[0]
+
+function Revision({ stack, revision: { number, at: time, author, cause, state, changes } }) {
+  const [kind, restored] = variant(cause)
+  const changed = Object.keys(changes).map(id => id.split('/').at(-1)).join(', ')
+  return html`<tr><th scope="row" class="n">${number}</th><td title=${day(at(time))}><${Age} at=${at(time)} /> ago</td><td class="wide">${author}</td>
+    <td>${variant(state)[0].replace('_', ' ')}</td><td class="rest wide muted">${restored ? `automatic rollback to ${restored}` : kind}${changed && `: ${changed}`}</td>
+    <td class="n">${number === stack.history.at(-1).number ? 'current' : html`<${Rollback} stack=${stack.id} revision=${number} />`}</td></tr>`
 }
 
-function Versions({ app, rollout }) {
-  const { reply } = useService(pathOf(app, 'versions'))
-  return reply && html`<div class="scroll"><table>
-    <thead><tr><th scope="col">Version</th><td></td><th scope="col" class="wide">Result</th><th scope="col" class="n wide">Scale</th><th scope="col" class="wide">Changed since</th><td></td></tr></thead>
-    <tbody>${reply.versions.map(version => html`<${Version} key=${version} app=${app} version=${version} rollout=${rollout} />`)}</tbody></table></div>`
-}
+const History = ({ stack }) => stack && html`<div class="scroll"><table>
+  <thead><tr><th scope="col" class="n">Revision</th><th scope="col">Applied</th><th scope="col" class="wide">By</th><th scope="col">Result</th><th scope="col" class="wide">Change to ${stack.id}</th><td></td></tr></thead>
+  <tbody>${stack.history.toReversed().map(it => html`<${Revision} key=${it.number} stack=${stack} revision=${it} />`)}</tbody></table></div>`
 
 const reasons = {
   UnfulfilledRole: 'Reserved for other roles', UnfulfilledConstraint: 'Constraints not satisfied', NoCorrespondingReservationFound: 'Reserved for other roles',
@@ -76,20 +73,25 @@ function Why({ app, row, item, framework }) {
 }
 
 const failureReasons = {
-  exited: 'An instance exited, and its restart policy allows no restart.',
-  'crash-loop': 'New instances kept failing.', deadline: 'An instance did not become healthy before the deadline.',
-  unplaced: 'No agent had room for an instance before the deadline.', 'earlier-step': 'An earlier step of the deployment failed.',
-}
-const failureOutcomes = {
-  'rolled-back': 'The app was rolled back.', 'rollback-failed': 'The rollback failed too.', paused: 'The upgrade is paused.',
-  'rollback-refused': 'The upgrade is paused, because the last healthy version cannot be restored.', retrying: 'The scheduler keeps trying.',
+  pull: error => `its image cannot be pulled: ${error}`, image: error => `its image does not fit its spec: ${error}`,
+  crash_loop: () => 'its instances keep failing', unhealthy: () => 'an instance failed its health check', exited: () => 'an instance exited, and is not restarted',
+  deadline: () => 'an instance did not become healthy before the deadline', unplaced: () => 'no agent had room for an instance before the deadline',
+  dependency: id => `it waited for ${id} until the deadline`, cancelled: () => 'its deployment was cancelled',
 }
 
-/** Explains why the latest change failed, and links to the failed task's log. */
-const FailedChange = ({ failure: { reason, outcome, fault }, framework }) => html`<p class="bad">The last change failed. ${failureReasons[reason]} ${(reason !== 'exited' || outcome !== 'retrying') && failureOutcomes[outcome]}
-  ${' '}${fault && html`<a class="within" href=${address(`tasks/${framework}/${encodeURIComponent(fault.taskId)}/log`)}>On ${fault.host}: ${fault.message}</a>`}</p>`
+/** Explains why the last change of a stack failed, and links to the failed task's log. */
+function FailedChange({ stack: { history, id }, framework }) {
+  const latest = history.at(-1)
+  const { number, state } = latest.cause.automatic_rollback && !latest.state.failed ? history.at(-2) : latest
+  const failure = state.rolled_back ?? state.failed?.[0]
+  if (!failure) return
+  const { service, reason, fault } = failure
+  const [kind, detail] = variant(reason)
+  return html`<p class="bad">Revision ${number} of ${id} failed, and was ${state.failed && 'not '}rolled back. ${service}: ${failureReasons[kind](detail)}.
+    ${' '}${fault && html`<a class="within" href=${address(`tasks/${framework}/${encodeURIComponent(fault.task_id)}/log`)}>On ${fault.host}: ${fault.message}</a>`}</p>`
+}
 
-const tabs = { instances: 'Instances', logs: 'Logs', versions: 'Versions', definition: 'Definition', why: 'Why pending' }
+const tabs = { instances: 'Instances', logs: 'Logs', history: 'History', definition: 'Definition', why: 'Why pending' }
 
 export default function App({ path: [, id, tab = 'instances'] }) {
   // Unlike Marathon's fields, the row does not count instances on disconnected agents as running.
@@ -97,7 +99,7 @@ export default function App({ path: [, id, tab = 'instances'] }) {
   const row = view?.rows[0]
   const { reply, error = viewError } = useService(row && pathOf({ id }))
   const conditions = useConditions(`workload:"=app:${id}"`)
-  const { reply: rollout } = useService(reply && `/rollouts${id}`)
+  const { reply: stack } = useService(reply && `/v1/stacks${id}`)
   const { reply: queue } = useService('/queue')
   const framework = useDocument('/services/v2/info')?.frameworkId
   useKey('l', () => { location.hash = openApp({ id }, 'logs') })
@@ -109,12 +111,12 @@ export default function App({ path: [, id, tab = 'instances'] }) {
   const isDeploying = app.deployments.length > 0
   const ports = (app.portDefinitions ?? app.container?.portMappings ?? []).map(it => `${it.name ? `${it.name}: ` : ''}${it.servicePort ?? it.port}`)
   const filter = ownerFilter(id)
-  const shown = { instances: Instances, logs: OwnerLog, versions: Versions, why: Why }[tab]
-  const commands = { why: `mesos why ${filter}`, logs: `mesos logs -f ${filter}`, instances: `mesos apps show ${quoted(id)}` }
-  return html`<${Page} title=${id} note=${html`<${State} of=${row.state} />`} keys=${[['l', 'logs'], ['w', 'why pending']]} actions=${html`<${AppActions} app=${app} row=${row} rollout=${rollout} isDeploying=${isDeploying} />`} command=${commands[tab] ?? commands.instances}>
+  const shown = { instances: Instances, logs: OwnerLog, history: History, why: Why }[tab]
+  const commands = { history: `mesos apps history ${quoted(id)}`, why: `mesos why ${filter}`, logs: `mesos logs -f ${filter}`, instances: `mesos apps show ${quoted(id)}` }
+  return html`<${Page} title=${id} note=${html`<${State} of=${row.state} />`} keys=${[['l', 'logs'], ['w', 'why pending']]} actions=${html`<${AppActions} app=${app} row=${row} status=${stack?.services[id]} />`} command=${commands[tab] ?? commands.instances}>
     <${Problems} rows=${conditions} isOwnPage />
 
-    ${rollout?.failure && html`<${FailedChange} failure=${rollout.failure} framework=${framework} />`}
+    ${stack && html`<${FailedChange} stack=${stack} framework=${framework} />`}
     <${Tabs} label="App tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([to, name]) => [name, openApp({ id }, to !== 'instances' && to)])} />
     ${tab === 'instances' && html`<${Facts} of=${[
       ['Running', `${number(row.running)} of ${number(row.instances)}`], ['Healthy', row.healthy !== undefined && number(row.healthy)], ['Deployment', isDeploying && html`<a href="#/deployments">in progress</a>`],
@@ -125,6 +127,6 @@ export default function App({ path: [, id, tab = 'instances'] }) {
       ['Changed', html`<${Age} at=${row.since} /> ago`], ...Object.entries(app.labels ?? {}),
       ['See', html`<${OwnerLinks} filter=${filter} />`],
     ]} />`}
-    ${tab === 'definition' ? html`<pre class="text">${JSON.stringify(definition(app), null, 2)}</pre>` : shown && html`<${shown} app=${app} tasks=${app.tasks} rollout=${rollout} row=${row} item=${item} framework=${framework} filter=${filter} />`}
+    ${tab === 'definition' ? html`<pre class="text">${JSON.stringify(definition(app), null, 2)}</pre>` : shown && html`<${shown} app=${app} tasks=${app.tasks} stack=${stack} row=${row} item=${item} framework=${framework} filter=${filter} />`}
   <//>`
 }

@@ -258,7 +258,7 @@ struct Runs {
 }
 
 impl Runs {
-    const START: &str = "/services/v2/rollouts/report/run";
+    const START: &str = "/services/v1/run/report";
 
     fn new(dir: &Path) -> Runs {
         let starts = dir.join("runs");

@@ -25,6 +25,7 @@ use super::manifest::{DOCUMENT_MAX, Descriptor, ImageConfig, Manifest};
 use super::progress::Progress;
 use super::reference::Reference;
 use super::store::{Store, layer_names};
+use crate::plan::Image;
 
 const MANIFESTS: &str = "application/vnd.docker.distribution.manifest.v2+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
@@ -65,20 +66,22 @@ impl<'a> ImageRegistry<'a> {
         ImageRegistry { reference, progress, session, is_done: AtomicBool::new(false) }
     }
 
-    /// Pulls the missing layers into the store. Returns the names of all layers, and the image config.
-    pub(super) fn pull(self, store: &Store, staging: &Path) -> Result<(Vec<String>, ImageConfig), PullError> {
-        let (blobs, config) = self.describe().map_err(|error| self.failed(error))?;
-        Ok((self.layers(&blobs, store, staging)?, config))
+    /// Pulls the missing layers into the store.
+    pub(super) fn pull(self, store: &Store, staging: &Path) -> Result<Image, PullError> {
+        let (digest, blobs, config) = self.describe().map_err(|error| self.failed(error))?;
+        let layers = self.layers(&blobs, store, staging)?;
+        Ok(Image { layers, runtime: config.config.unwrap_or_default(), digest })
     }
 
-    fn describe(&self) -> Result<(Vec<Descriptor>, ImageConfig), RegistryError> {
+    /// Returns the digest of the first manifest, the layers and the config.
+    fn describe(&self) -> Result<(String, Vec<Descriptor>, ImageConfig), RegistryError> {
         let version = self.reference.digest.as_deref().or(self.reference.tag.as_deref());
-        let mut manifest: Manifest = self.document("manifests", version.unwrap_or("latest"))?;
+        let (mut manifest, digest) = self.document::<Manifest>("manifests", version.unwrap_or("latest"))?;
         while let Some(inner) = manifest.for_host_platform() {
-            manifest = self.document("manifests", digest_of(inner)?)?;
+            manifest = self.document("manifests", digest_of(inner)?)?.0;
         }
         let config = manifest.config.as_ref().ok_or(RegistryError::NoMatchingPlatform)?;
-        Ok((manifest.layers, self.document("blobs", digest_of(config)?)?))
+        Ok((digest, manifest.layers, self.document("blobs", digest_of(config)?)?.0))
     }
 
     /// Downloads the layers concurrently, while this thread unpacks them in order.
@@ -158,15 +161,16 @@ impl<'a> ImageRegistry<'a> {
         size.map_or(Ok(()), |_| Err(RegistryError::Download(io::ErrorKind::UnexpectedEof.into())))
     }
 
-    /// Fetches a manifest or config blob by tag or digest, and verifies the digest.
-    fn document<T: DeserializeOwned>(&self, kind: &str, name: &str) -> Result<T, RegistryError> {
+    /// Fetches a manifest or config blob by tag or digest, and verifies the digest. Also returns the digest.
+    fn document<T: DeserializeOwned>(&self, kind: &str, name: &str) -> Result<(T, String), RegistryError> {
         let path = format!("{kind}/{name}");
         let text = self.with_retries(|| read_document(self.session.get(&path, &[("Accept", MANIFESTS)])?))?;
         // Only digests contain a colon.
         if name.contains(':') {
             verify(name, hash_of(&text))?;
         }
-        serde_json::from_slice(&text).map_err(RegistryError::Json)
+        let document = serde_json::from_slice(&text).map_err(RegistryError::Json)?;
+        Ok((document, format!("sha256:{}", hash_of(&text))))
     }
 
     /// Retries with backoff after transient errors.

@@ -144,7 +144,7 @@ fn containers_with_an_image_see_the_devices_and_what_the_image_needs_of_the_driv
                 mesos: Some(MesosInfo { image: Some(Default::default()) }),
                 ..Default::default()
             }),
-            image: Some(Arc::new(Image { layers: vec![], runtime })),
+            image: Some(Arc::new(Image { layers: vec![], runtime, digest: String::new() })),
             ..config(&n.to_string(), 0.0)
         };
         let mounts = isolator.prepare(&config).unwrap().mounts;

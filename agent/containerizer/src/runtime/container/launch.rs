@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use libprocess::{Context, Future, FutureError, Promise};
 use mesos_api::error::with_causes;
-use mesos_api::v1::NetworkInfo;
+use mesos_api::v1::{NetworkInfo, TaskState};
 use mesos_supervisor::Exit;
+use serde_json::json;
 
 use super::{Container, Request, State, launch_failed};
 use crate::host::wait_status;
@@ -110,6 +111,11 @@ impl Container {
                 let config = Arc::make_mut(&mut self.config);
                 config.image = image_of(config.container.as_ref()).and_then(|_| volume_images.pop());
                 config.volume_images = volume_images;
+                if let Some(image) = config.image.as_ref().filter(|_| config.options().resolves_image) {
+                    let (state, message) =
+                        (Some(TaskState::TaskFinished), json!(image.resolved()).to_string());
+                    return self.abort(Some(Termination { state, message, ..Default::default() }), ctx);
+                }
                 self.queue(ctx);
             }
             Ok(Err(error)) => self.abort(Some(launch_failed(with_causes(&*error))), ctx),

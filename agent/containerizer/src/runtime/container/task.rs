@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use libprocess::{Context, Timer};
-use mesos_api::v1::{ContainerId, Label, Labels, TaskInfo, TaskStatus};
-use mesos_discovery::EPHEMERAL_VOLUME_LABEL;
+use mesos_api::v1::{ContainerId, TaskInfo, TaskStatus};
 use nix::sys::signal::Signal;
 use prost::Message as _;
 
@@ -58,11 +57,7 @@ impl Container {
         let info = TaskInfo::decode(&*record.checks).unwrap_or_default();
         let mut checks = TaskChecks::new(&info, record.reports_details);
         config.last_status.iter().for_each(|last| checks.resume(last));
-        let label =
-            |path: &String| Label { key: EPHEMERAL_VOLUME_LABEL.to_owned(), value: Some(path.clone()) };
-        let labels: Vec<_> = record.ephemeral_volumes.iter().map(label).collect();
-        let mut status =
-            TaskStatus { labels: (!labels.is_empty()).then_some(Labels { labels }), ..Default::default() };
+        let mut status = TaskStatus::default();
         checks.describe(&mut status);
         self.send_report(ReportKind::Running(Box::new(status)));
         Some(Box::new(CommandTask { info, checks, probes: BTreeMap::new() }))

@@ -6,14 +6,17 @@ mod needs;
 mod process;
 
 pub(super) use app::task;
+use mesos_api::process_options::{self, ProcessOptions};
 use mesos_api::v1::{
     CheckInfo, CommandInfo, DiscoveryInfo, DurationInfo, Image, KillPolicy, Label, Labels, LinuxInfo,
     NetworkInfo, Port, Ports, Resource, SeccompInfo, Secret, Volume, check_info, command_info,
     discovery_info, image, linux_info, network_info, secret, volume,
 };
+use mesos_api::v1::{ContainerInfo, TaskInfo, container_info};
 pub(crate) use needs::needs_of;
 
 use super::ports::AssignedPort;
+use crate::definition::App;
 use crate::definition::{
     Check, CheckTarget, Command, Exec, Fetch, LinuxInfo as Linux, Network, PathId, PullConfig, Secrets,
 };
@@ -24,6 +27,31 @@ pub(super) struct InstanceResources {
     pub(super) task: Vec<Resource>,
     pub(super) executor: Vec<Resource>,
     pub(super) volumes: Vec<Resource>,
+}
+
+/// Builds the task that resolves the image `name` for a service, without its ID, agent and resources.
+pub(super) fn pull_task(id: &PathId, app: &App, name: &str) -> TaskInfo {
+    let options = ProcessOptions { resolves_image: true, ..ProcessOptions::default() };
+    let mut variables = environment::Variables::default();
+    variables.set(process_options::VARIABLE, serde_json::json!(options));
+    let account = app.docker().and_then(|it| it.pull_config.as_ref());
+    let mesos = container_info::MesosInfo { image: Some(image(name, true, account, &app.secrets)) };
+    TaskInfo {
+        name: format!("pull.{}", self::name(id)),
+        // An agent that ignores the option must not start the image's program.
+        command: Some(CommandInfo {
+            value: Some("exit 0".to_owned()),
+            environment: variables.build(),
+            user: app.user.clone(),
+            ..CommandInfo::default()
+        }),
+        container: Some(ContainerInfo {
+            r#type: container_info::Type::Mesos as i32,
+            mesos: Some(mesos),
+            ..ContainerInfo::default()
+        }),
+        ..TaskInfo::default()
+    }
 }
 
 /// Returns the task name: the reversed ID, so that `/50/cluster` resolves as `cluster-50.marathon.mesos`.

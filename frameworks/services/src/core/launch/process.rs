@@ -26,6 +26,7 @@ pub(super) fn apply(extensions: &Extensions, mut task: TaskInfo) -> TaskInfo {
         file_trees: process.files.keys().cloned().collect(),
         seeded_volumes: volumes.iter().filter(|(_, it)| !it.no_copy).map(|(path, _)| path.clone()).collect(),
         has_named_volumes: !volumes.is_empty(),
+        resolves_image: false,
     };
     if options != ProcessOptions::default() {
         let (name, value) =

@@ -117,10 +117,10 @@ impl Services {
         for (id, service) in services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
             let mut first = None;
             for (target, mount) in &service.extensions.volumes {
-                if mount.anonymous && service.instances > 1 {
+                let is_alone = service.instances <= 1 && !service.extensions.lifecycle.global;
+                if mount.anonymous && (!is_alone || service.has_persistent_volumes()) {
                     return refuse(format!(
-                        "the instances of {id} would share the anonymous volume at {target}; keep one instance, or name the volume `{}` to share it",
-                        mount.name
+                        "{id} has an anonymous volume at {target}, which only a single instance without other persistent volumes can have; mount a volume or a tmpfs there"
                     ));
                 }
                 let path = path_of(&id.parent(), &mount.name);
@@ -293,7 +293,7 @@ impl Services {
         }
         if let Some(NamedVolume { id, agent_id, role, .. }) = self.named_volumes.0.remove(&path) {
             self.unneeded.insert(id, UnneededVolumes { agent_id, role, since: now, missing_since: None });
-            (self.dirty.groups, self.dirty.deployments) = (true, true);
+            (self.dirty.groups, self.dirty.unneeded) = (true, true);
         }
         Ok(())
     }

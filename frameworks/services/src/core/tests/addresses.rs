@@ -13,7 +13,7 @@ fn member(id: &str, cmd: &str, port: u16) -> Value {
 
 fn shop() -> ServicesFixture {
     let mut world = ServicesFixture::new(&["a", "b"]);
-    world.update(json!([member("/shop/web", "one", 80), member("/shop/db", "one", 81)]), false).unwrap();
+    world.update(json!([member("/shop/web", "one", 80), member("/shop/db", "one", 81)])).unwrap();
     world.settle();
     world
 }
@@ -42,7 +42,7 @@ fn addresses_survive_a_failover_and_are_not_reused() {
     assert_eq!(world.services.subnet(), before.subnet, "a subnet that is in use stays");
     let mut seen = addresses(&before);
     for cmd in ["two", "three"] {
-        world.update(json!([member("/shop/web", cmd, 80)]), false).unwrap();
+        world.update(json!([member("/shop/web", cmd, 80)])).unwrap();
         world.settle();
         seen.extend(addresses(publication(&world).versioned.table()));
     }
@@ -52,17 +52,14 @@ fn addresses_survive_a_failover_and_are_not_reused() {
 #[test]
 fn a_port_has_one_owner_even_while_it_moves() {
     let mut world = shop();
-    assert!(matches!(
-        world.update(json!([member("/blog/web", "one", 80)]), false),
-        Err(ChangeError::Invalid(_))
-    ));
+    assert!(matches!(world.update(json!([member("/blog/web", "one", 80)])), Err(ChangeError::Invalid(_))));
     let mut publication = publication(&world);
     let mut ports = |world: &mut ServicesFixture| -> Vec<u16> {
         let changed = world.services.take_changed();
         publication.update(&world.services, &changed);
         publication.addresses().flat_map(|(_, it)| it.ports).map(|it| it.port).collect()
     };
-    world.update(json!([member("/shop/web", "one", 81), member("/shop/db", "one", 80)]), false).unwrap();
+    world.update(json!([member("/shop/web", "one", 81), member("/shop/db", "one", 80)])).unwrap();
     assert_eq!(ports(&mut world), [81, 80]);
     world.settle();
     assert_eq!(ports(&mut world), [80, 81]);
@@ -75,7 +72,7 @@ fn a_withdrawal_waits_for_the_revision_that_unpublishes_it() {
     publication.status.confirmed = publication.versioned.revision();
     let mut smaller = member("/shop/web", "one", 80);
     smaller["instances"] = 1.into();
-    world.update(json!([smaller]), false).unwrap();
+    world.update(json!([smaller])).unwrap();
     publication.update(&world.services, &[id("/shop/web")].into());
     assert_eq!(publication.versioned.table().services["/shop/web"].published_instances().count(), 1);
     assert!(publication.take_withdrawals().is_empty());
@@ -87,7 +84,7 @@ fn a_withdrawal_waits_for_the_revision_that_unpublishes_it() {
 fn the_host_port_behind_a_loopback_port_is_private() {
     let (mut world, mut db) = (shop(), member("/shop/db", "one", 81));
     db["extensions"]["network"]["ports"][0]["loopbackOnly"] = true.into();
-    world.update(json!([db]), false).unwrap();
+    world.update(json!([db])).unwrap();
     world.settle();
     let publication = publication(&world);
     let instances = publication.versioned.table().services.values().flat_map(|it| it.instances.values());
@@ -100,7 +97,7 @@ fn a_stack_that_exceeds_the_subnet_is_refused() {
     world.services.settings.subnet = "10.9.0.0/24".parse().unwrap();
     let mut large = member("/shop/web", "one", 80);
     large["instances"] = 200.into();
-    assert!(matches!(world.update(json!([large]), false), Err(ChangeError::Invalid(_))));
+    assert!(matches!(world.update(json!([large])), Err(ChangeError::Invalid(_))));
 }
 
 #[test]
@@ -126,7 +123,7 @@ fn service_ports_and_roles_are_in_use_until_their_last_app_is_removed() {
     let mut world = ServicesFixture::new(&["a"]);
     let deploy = |world: &mut ServicesFixture, name: &str, role: &str, port: u16| {
         let app = json!({"id": name, "cmd": "x", "role": role, "portDefinitions": [{"port": port}]});
-        world.update(json!([app]), false).unwrap();
+        world.update(json!([app])).unwrap();
         world.settle();
         index::service_ports(world.services.all[&id(name)].service())[0]
     };

@@ -6,9 +6,7 @@ use super::*;
 fn a_new_instance_is_healthy_once_the_agent_and_the_scheduler_agree() {
     let mut cluster = ServicesFixture::new(&["a"]);
     let command = json!({"protocol": "COMMAND", "command": {"value": "true"}});
-    cluster
-        .update(json!([{"id": "web", "cmd": "x", "healthChecks": [{}, command, command]}]), false)
-        .unwrap();
+    cluster.update(json!([{"id": "web", "cmd": "x", "healthChecks": [{}, command, command]}])).unwrap();
     let task = cluster.offer().remove(0);
     cluster.send_status(&task, TaskState::TaskRunning);
     for (check, is_healthy) in [(2, false), (0, true)] {

@@ -16,7 +16,7 @@ fn check_timeout(
         let mut world = ServicesFixture::new(&["a"]);
         world.now = Timestamp(1_800_000_000_000);
         let strategy = json!({"inactiveAfterSeconds": 100, "expungeAfterSeconds": 200});
-        world.update(json!([{"id": "web", "cmd": "a", "unreachableStrategy": strategy}]), false).unwrap();
+        world.update(json!([{"id": "web", "cmd": "a", "unreachableStrategy": strategy}])).unwrap();
         let task = world.offer().remove(0);
         prepare(&mut world, &task);
         ClockStep(step).apply(&mut world.now);
@@ -38,7 +38,7 @@ fn check_timeout(
 #[test]
 fn a_pull_postpones_the_launch_timeout() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([{"id": "web", "cmd": "a"}]), false).unwrap();
+    world.update(json!([{"id": "web", "cmd": "a"}])).unwrap();
     let report = mesos_api::v1::TaskStatus {
         task_id: world.offer().remove(0).into(),
         state: TaskState::TaskStaging.into(),
@@ -72,49 +72,31 @@ fn the_unreachable_timeout_keeps_its_length() {
 fn the_time_of_a_change_does_not_follow_a_version_from_the_future() {
     let mut world = ServicesFixture::new(&["a"]);
     ClockStep(YEAR_MS).apply(&mut world.now);
-    world.update(json!([{"id": "old", "cmd": "a"}]), false).unwrap();
+    world.update(json!([{"id": "old", "cmd": "a"}])).unwrap();
     ClockStep(-YEAR_MS).apply(&mut world.now);
-    world.update(json!([{"id": "old", "cmd": "b"}, {"id": "new", "cmd": "b"}]), true).unwrap();
+    world.update(json!([{"id": "old", "cmd": "b"}, {"id": "new", "cmd": "b"}])).unwrap();
     world.restart();
-    assert_eq!(["/old", "/new"].map(|it| world.services.all[&id(it)].changed_at()), [world.now; 2]);
+    assert_eq!(["/old", "/new"].map(|it| world.services.all[&id(it)].changed_at), [world.now; 2]);
 }
 
 /// Steps the clock, deploys an app, and fails over. Returns the version and the time of the request.
 fn deploy_after(world: &mut ServicesFixture, step: i64, app: Value) -> (Timestamp, Timestamp) {
     ClockStep(step).apply(&mut world.now);
-    let times = (world.update(json!([app]), false).unwrap().version, world.now);
+    let times = (world.update(json!([app])).unwrap(), world.now);
     world.restart();
     world.settle();
     times
 }
 
 #[test]
-fn versions_from_the_future_are_renamed_in_order_without_a_restart() {
-    let (mut world, root) = (ServicesFixture::new(&["a"]), PathId::root());
-    let (first, _) = deploy_after(&mut world, 60 * YEAR_MS, json!({"id": "web", "cmd": "a"}));
-    let (future, _) = deploy_after(&mut world, YEAR_MS, json!({"id": "web", "cmd": "b"}));
-    let task = world.tasks.keys().next().unwrap().clone();
-    let (version, now) = deploy_after(&mut world, -YEAR_MS, json!({"id": "new", "cmd": "c"}));
-    let renamed = Timestamp(now.0 - 1);
-    assert_eq!(
-        (version, world.services.versions_of_group(&root, &Default::default())),
-        (now, [first, renamed, now].into())
-    );
-    assert!(world.is_serving(&task));
-    assert!(!world.stored["/web"].contains(&future.to_string()));
-    assert!(!world.services.has_group_version(&root, future));
-    let rollback = world.services.rollback_to(&root, renamed).unwrap();
-    assert!(rollback[&id("/new")].is_none() && rollback[&id("/web")].is_some());
-}
-
-#[test]
-fn a_clock_that_is_evidently_behind_renames_no_version() {
+fn versions_keep_their_order_when_the_clock_steps_back() {
     for step in [-3 * YEAR_MS, -50 * YEAR_MS] {
         let mut world = ServicesFixture::new(&["a"]);
         let (first, _) = deploy_after(&mut world, 60 * YEAR_MS, json!({"id": "web", "cmd": "a"}));
         let (second, _) = deploy_after(&mut world, 2 * YEAR_MS, json!({"id": "web", "cmd": "b"}));
         let (third, _) = deploy_after(&mut world, step, json!({"id": "web", "cmd": "c"}));
-        assert!(world.services.all[&id("/web")].versions.keys().eq(&[first, second, third]));
+        assert!(first < second && second < third);
+        assert_eq!(world.commands(), ["c"]);
     }
 }
 

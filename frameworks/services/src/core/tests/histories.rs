@@ -134,12 +134,12 @@ proptest! {
             json!([app])
         };
         let mut world = ServicesFixture::new(&["a", "b", "c"]);
-        world.update(definition("a"), false).unwrap();
+        world.update(definition("a")).unwrap();
         world.settle();
         let keep = (n as f64 * minimum - 1e-9).ceil() as usize;
         // With volumes, the first step may have to go one instance below the minimum.
         world.keep = if has_volumes { keep.min(n - 1) } else { keep };
-        world.update(definition("b"), false).unwrap();
+        world.update(definition("b")).unwrap();
         let most = n + (n as f64 * strategy["maximumOverCapacity"].as_f64().unwrap() + 1e-9).floor() as usize;
         // One extra instance is allowed only if the strategy permits neither a kill nor a launch.
         let most = most + usize::from(keep == most && !has_volumes);
@@ -154,6 +154,6 @@ proptest! {
         }
         world.settle();
         prop_assert_eq!(world.commands(), vec!["b"; n]);
-        prop_assert!(world.services.deployments.is_empty());
+        prop_assert!(world.services.unfinished.is_empty());
     }
 }

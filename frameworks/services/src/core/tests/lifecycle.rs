@@ -7,14 +7,14 @@ use super::*;
 #[test]
 fn an_app_is_started_scaled_replaced_and_deleted() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([{"id": "web", "cmd": "a", "instances": 2}]), false).unwrap();
-    assert_eq!(world.services.deployments.len(), 1);
+    world.update(json!([{"id": "web", "cmd": "a", "instances": 2}])).unwrap();
+    assert_eq!(world.services.unfinished.len(), 1);
     world.settle();
-    assert_eq!((world.commands(), world.services.deployments.len()), (vec!["a", "a"], 0));
-    world.update(json!([{"id": "web", "cmd": "a", "instances": 1}]), false).unwrap();
+    assert_eq!((world.commands(), world.services.unfinished.len()), (vec!["a", "a"], 0));
+    world.update(json!([{"id": "web", "cmd": "a", "instances": 1}])).unwrap();
     world.settle();
     assert_eq!(world.commands(), ["a"]);
-    world.update(json!([{"id": "web", "cmd": "b", "instances": 3}]), false).unwrap();
+    world.update(json!([{"id": "web", "cmd": "b", "instances": 3}])).unwrap();
     assert_eq!(world.commands(), ["a"], "the old one stays until a new one runs");
     world.settle();
     assert_eq!(world.commands(), ["b", "b", "b"]);
@@ -22,42 +22,34 @@ fn an_app_is_started_scaled_replaced_and_deleted() {
     world.settle();
     assert_eq!(world.tasks.len(), 0);
     assert_eq!(world.services.all.len(), 0);
-    let kinds = world.kinds_of_events();
-    assert_eq!(kinds.iter().filter(|kind| **kind == "deployment_success").count(), 4);
+    let transitions = world.services.take_transitions();
+    assert_eq!(
+        transitions.iter().filter(|it| matches!(it, Transition::Ended { is_good: true, .. })).count(),
+        4
+    );
 }
 
 #[test]
-fn a_second_change_waits_or_is_forced() {
-    let mut world = ServicesFixture::new(&["a"]);
-    let first = world.update(json!([{"id": "web", "cmd": "a"}]), false).unwrap();
-    let second = json!([{"id": "web", "cmd": "b"}]);
-    assert_eq!(world.update(second.clone(), false), Err(ChangeError::Locked(vec![first.id])));
-    world.update(second, true).unwrap();
-    world.settle();
-    assert_eq!(world.commands(), ["b"]);
-}
-
-#[test]
-fn a_forced_change_takes_over_what_the_cancelled_one_has_left() {
+fn a_service_waits_for_a_dependency_in_another_stack() {
     let mut world = ServicesFixture::new(&["a"]);
     let web = json!({"id": "web", "cmd": "web", "dependencies": ["/db"]});
     let other = |cmd: &str| json!({"id": "other", "cmd": cmd, "instances": 0, "dependencies": ["/db"]});
-    world.update(json!([{"id": "db", "cmd": "db", "cpus": 1000}, web, other("a")]), false).unwrap();
+    world.update(json!([{"id": "db", "cmd": "db", "cpus": 1000}, web, other("a")])).unwrap();
     world.settle();
-    world.update(json!([other("b")]), true).unwrap();
+    world.update(json!([other("b")])).unwrap();
     world.settle();
     assert!(world.tasks.is_empty(), "no agent has room for the database");
-    world.update(json!([{"id": "db", "cmd": "db"}]), true).unwrap();
+    world.update(json!([{"id": "db", "cmd": "db"}])).unwrap();
     world.settle();
     assert_eq!(world.commands(), ["db", "web"]);
-    assert!(world.services.deployments.is_empty());
+    assert!(world.services.unfinished.is_empty());
 }
 
 #[test]
 fn dependencies_stop_after_their_dependents() {
     let mut world = ServicesFixture::new(&["a"]);
     let web = json!({"id": "web", "cmd": "web", "dependencies": ["/db"]});
-    world.update(json!([{"id": "db", "cmd": "db"}, web]), false).unwrap();
+    world.update(json!([{"id": "db", "cmd": "db"}, web])).unwrap();
     world.settle();
     let services = [(id("db"), None), (id("web"), None)].into();
     world.request(Request { services, ..Request::default() }).unwrap();
@@ -69,23 +61,23 @@ fn dependencies_stop_after_their_dependents() {
 #[test]
 fn a_rollback_keeps_the_remaining_instances() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([{"id": "web", "cmd": "a", "instances": 3}]), false).unwrap();
+    world.update(json!([{"id": "web", "cmd": "a", "instances": 3}])).unwrap();
     world.settle();
     let before: Vec<_> = world.tasks.keys().cloned().collect();
-    world.update(json!([{"id": "web", "cmd": "b", "instances": 3}]), false).unwrap();
+    world.update(json!([{"id": "web", "cmd": "b", "instances": 3}])).unwrap();
     for task in world.offer() {
         world.send_status(&task, TaskState::TaskStaging);
     }
-    world.update(json!([{"id": "web", "cmd": "a", "instances": 3}]), true).unwrap();
+    world.update(json!([{"id": "web", "cmd": "a", "instances": 3}])).unwrap();
     world.settle();
     assert_eq!(world.tasks.keys().cloned().collect::<Vec<_>>(), before);
-    assert!(world.services.deployments.is_empty());
+    assert!(world.services.unfinished.is_empty());
 }
 
 #[test]
 fn failures_back_off_exponentially() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([{"id": "web", "cmd": "a", "backoffFactor": 2}]), false).unwrap();
+    world.update(json!([{"id": "web", "cmd": "a", "backoffFactor": 2}])).unwrap();
     let mut lengths = Vec::new();
     for _ in 0..4 {
         let task = world.offer().remove(0);
@@ -106,9 +98,9 @@ fn failures_back_off_exponentially() {
 fn a_deployment_resumes_after_a_restart() {
     let mut world = ServicesFixture::new(&["a"]);
     let web = json!({"id": "/a/web", "cmd": "b", "dependencies": ["db"]});
-    world.update(json!([{"id": "/a/db", "cmd": "a"}, web]), false).unwrap();
+    world.update(json!([{"id": "/a/db", "cmd": "a"}, web])).unwrap();
     let mut n_steps = 0;
-    while !world.services.deployments.is_empty() {
+    while !world.services.unfinished.is_empty() {
         n_steps += 1;
         assert!(n_steps < 20);
         // The scheduler crashes after each step.
@@ -130,10 +122,10 @@ fn instances_with_unknown_health_after_a_restart_are_kept() {
         }
         world.act();
     };
-    world.update(definition("a"), false).unwrap();
+    world.update(definition("a")).unwrap();
     world.settle();
     check(&mut world);
-    world.update(definition("b"), false).unwrap();
+    world.update(definition("b")).unwrap();
     world.restart();
     world.settle();
     assert_eq!(world.commands(), ["a", "a", "b", "b"]);
@@ -148,7 +140,6 @@ fn an_unreachable_instance_follows_its_strategy() {
     world
         .update(
             json!([{"id": "web", "cmd": "a"}, {"id": "db", "cmd": "b", "unreachableStrategy": "disabled"}]),
-            false,
         )
         .unwrap();
     world.settle();
@@ -170,7 +161,7 @@ fn an_unreachable_instance_follows_its_strategy() {
 fn a_restart_does_not_forget_that_an_instance_was_replaced() {
     let mut world = ServicesFixture::new(&["a", "b"]);
     let strategy = json!({"inactiveAfterSeconds": 0, "expungeAfterSeconds": 1_000_000});
-    world.update(json!([{"id": "web", "cmd": "a", "unreachableStrategy": strategy}]), false).unwrap();
+    world.update(json!([{"id": "web", "cmd": "a", "unreachableStrategy": strategy}])).unwrap();
     world.settle();
     let first = world.tasks.keys().next().unwrap().clone();
     world.unreachable_agents.insert("a".to_owned());
@@ -185,7 +176,7 @@ fn a_restart_does_not_forget_that_an_instance_was_replaced() {
 #[test]
 fn an_unreachable_task_is_reconciled_until_its_fate_is_known() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([{"id": "web", "cmd": "a", "unreachableStrategy": "disabled"}]), false).unwrap();
+    world.update(json!([{"id": "web", "cmd": "a", "unreachableStrategy": "disabled"}])).unwrap();
     world.settle();
     let task = world.tasks.keys().next().unwrap().clone();
     world.send_status(&task, TaskState::TaskUnreachable);
@@ -197,12 +188,12 @@ fn an_unreachable_task_is_reconciled_until_its_fate_is_known() {
 #[test]
 fn a_group_rollback_restores_deleted_apps() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([{"id": "/shop/web", "cmd": "a"}, {"id": "/shop/db", "cmd": "b"}]), false).unwrap();
+    world.update(json!([{"id": "/shop/web", "cmd": "a"}, {"id": "/shop/db", "cmd": "b"}])).unwrap();
     world.settle();
     let before = world.services.all[&id("/shop/web")].latest();
     world.remove("/shop/db");
     world.settle();
-    world.update(json!([{"id": "/shop/web", "cmd": "c"}, {"id": "/shop/new", "cmd": "d"}]), false).unwrap();
+    world.update(json!([{"id": "/shop/web", "cmd": "c"}, {"id": "/shop/new", "cmd": "d"}])).unwrap();
     world.settle();
     let services = world.services.rollback_to(&id("/shop"), before).unwrap();
     world.request(Request { services, ..Request::default() }).unwrap();
@@ -215,7 +206,7 @@ fn a_group_rollback_is_refused_if_it_cannot_restore_a_deleted_app() {
     let mut world = ServicesFixture::new(&["a"]);
     let (shop, db) = (id("/shop"), id("/shop/db"));
     let put = |world: &mut ServicesFixture, name: &str, command: &str| {
-        world.update(json!([{"id": name, "cmd": command}]), false).unwrap();
+        world.update(json!([{"id": name, "cmd": command}])).unwrap();
         world.settle();
         world.services.all[&id(name)].latest()
     };
@@ -249,14 +240,14 @@ fn a_service_has_the_role_of_its_group_or_of_the_scheduler() {
     let mut world = ServicesFixture::new(&["a"]);
     let group = Group { enforce_role: true, ..Group::default() };
     world.request(Request { groups: [(id("/shop"), Some(group))].into(), ..Request::default() }).unwrap();
-    world.update(json!([{"id": "/shop/web", "cmd": "a"}, {"id": "/web", "cmd": "a"}]), false).unwrap();
+    world.update(json!([{"id": "/shop/web", "cmd": "a"}, {"id": "/web", "cmd": "a"}])).unwrap();
     assert_eq!(world.services.all[&id("/shop/web")].service().role(), Some("shop"));
     assert_eq!(world.services.all[&id("/web")].service().role(), Some("*"));
     for definition in [
         json!({"id": "/other", "cmd": "a", "role": "shop"}),
         json!({"id": "/other", "cmd": "a", "acceptedResourceRoles": ["shop"]}),
     ] {
-        let refused = world.update(json!([definition]), false);
+        let refused = world.update(json!([definition]));
         assert!(matches!(refused, Err(ChangeError::Invalid(_))), "{refused:?}");
     }
     assert!(!world.services.all.contains_key(&id("/other")));
@@ -265,7 +256,7 @@ fn a_service_has_the_role_of_its_group_or_of_the_scheduler() {
 #[test]
 fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([{"id": "/web", "cmd": "a"}]), false).unwrap();
+    world.update(json!([{"id": "/web", "cmd": "a"}])).unwrap();
     world.settle();
     world.remove("/web");
     let task = world.killed().remove(0);
@@ -287,7 +278,7 @@ fn an_upgrade_kills_old_instances_only_after_max_consecutive_failures() {
         let checks = json!([{"gracePeriodSeconds": 0, "maxConsecutiveFailures": 3}]);
         let definition =
             |cmd: &str| json!([{"id": "web", "cmd": cmd, "instances": 2, "healthChecks": checks}]);
-        world.update(definition("a"), false).unwrap();
+        world.update(definition("a")).unwrap();
         world.settle();
         let old: Vec<_> = world.tasks.keys().cloned().collect();
         let check = |world: &mut ServicesFixture, failure: Option<&str>| {
@@ -298,7 +289,7 @@ fn an_upgrade_kills_old_instances_only_after_max_consecutive_failures() {
             world.killed().len()
         };
         check(&mut world, None);
-        world.update(definition("b"), false).unwrap();
+        world.update(definition("b")).unwrap();
         world.settle();
         if fails_over {
             world.restart();
@@ -316,27 +307,16 @@ fn offers_are_declined_only_during_a_maintenance_window() {
     let offer = Offer { unavailability: Some(window), ..offer("a", "", "cpus:1;mem:128;ports:[1-9]") };
     for (secs, is_used) in [(99, true), (100, false), (109, false), (110, true)] {
         let mut world = ServicesFixture::new(&[]);
-        world.update(json!([{"id": "web", "cmd": "a"}]), false).unwrap();
+        world.update(json!([{"id": "web", "cmd": "a"}])).unwrap();
         let operations = world.services.offer(&offer, Timestamp(secs * 1000), Uuid::nil);
         assert_eq!(!operations.is_empty(), is_used, "at {secs} s");
     }
 }
 
 #[test]
-fn stuck_deployments_of_one_group_block_no_other_group_and_no_deletion() {
-    let mut world = ServicesFixture::new(&[]);
-    let app = |id: &str, instances: usize| json!([{"id": id, "cmd": "a", "instances": instances}]);
-    world.update(app("/shop/idle", 0), false).unwrap();
-    (0..100).for_each(|n| _ = world.update(app(&format!("/shop/{n}"), 1), false).unwrap());
-    assert_eq!(world.update(app("/shop/more", 1), false), Err(ChangeError::TooManyDeployments));
-    world.update(app("/bank/web", 1), false).unwrap();
-    world.remove("/shop/idle");
-}
-
-#[test]
 fn instances_restart_without_backoff_after_a_reboot() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([{"id": "/web", "cmd": "a", "instances": 8}]), false).unwrap();
+    world.update(json!([{"id": "/web", "cmd": "a", "instances": 8}])).unwrap();
     world.settle();
     for task in std::mem::take(&mut world.tasks).into_keys() {
         let status = TaskStatus {

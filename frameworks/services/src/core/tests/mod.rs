@@ -13,10 +13,13 @@ mod replacement;
 mod restore;
 mod rollout;
 mod schedule;
+mod stack_histories;
+mod stacks;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_api::process_options::ResolvedImage;
 use mesos_api::resources::Resources;
 use mesos_api::v1::offer::Operation;
 use mesos_api::v1::{Offer, Resource, TaskInfo, TaskState, TaskStatus};
@@ -26,6 +29,7 @@ use uuid::Uuid;
 use super::*;
 use crate::definition;
 use crate::definition::App;
+use crate::stacks::Cause;
 
 pub(crate) fn offer(host: &str, attributes: &str, resources: &str) -> Offer {
     Offer {
@@ -53,6 +57,20 @@ pub(crate) fn instance(id: &str) -> Instance {
 
 pub(super) fn id(text: &str) -> PathId {
     PathId::resolve(text, &PathId::root()).unwrap()
+}
+
+fn specs(definitions: Value) -> BTreeMap<PathId, Option<App>> {
+    let Value::Array(definitions) = definitions else { panic!("a list") };
+    let read = |definition| {
+        let Value::Object(object) = definition else { panic!("an object") };
+        let (id, app) = definition::read(object, &PathId::root()).unwrap();
+        (id, Some(app))
+    };
+    definitions.into_iter().map(read).collect()
+}
+
+fn command_of(task: &TaskInfo) -> &str {
+    task.command.as_ref().unwrap().value()
 }
 
 impl Services {
@@ -87,7 +105,10 @@ struct ServicesFixture {
     agents: BTreeMap<String, Vec<Resource>>,
     unreachable_agents: BTreeSet<String>,
     tasks: BTreeMap<String, Running>,
-    events: Vec<Value>,
+    /// Every task that has been launched, in order.
+    launched: Vec<TaskInfo>,
+    /// What the registry resolves any tag to. `None` while it is down.
+    digest: Option<u8>,
     /// The minimum number of healthy instances that every withdrawal or kill must leave.
     keep: usize,
 }
@@ -103,7 +124,8 @@ impl ServicesFixture {
             agents: agents.iter().map(|name| ((*name).to_owned(), resources())).collect(),
             unreachable_agents: BTreeSet::new(),
             tasks: BTreeMap::new(),
-            events: Vec::new(),
+            launched: Vec::new(),
+            digest: Some(0),
             keep: 0,
         }
     }
@@ -113,26 +135,88 @@ impl ServicesFixture {
         Uuid::from_u128(self.n_ids)
     }
 
-    fn request(&mut self, request: Request) -> Result<StartedDeployment, ChangeError> {
+    fn request(&mut self, request: Request) -> Result<Timestamp, ChangeError> {
         let id = self.uuid().to_string();
-        let started = self.services.update(request, id, self.now);
+        let version = self.services.update(&request, &id, self.now);
         self.act();
-        started
+        version
     }
 
-    fn update(&mut self, definitions: Value, force: bool) -> Result<StartedDeployment, ChangeError> {
-        let Value::Array(definitions) = definitions else { panic!("a list") };
-        let services = definitions.into_iter().map(|definition| {
-            let Value::Object(object) = definition else { panic!("an object") };
-            let (id, app) = definition::read(object, &PathId::root()).unwrap();
-            (id, Some(app))
-        });
-        self.request(Request { services: services.collect(), force, ..Request::default() })
+    /// Updates services. Each new one is a stack of its own.
+    fn update(&mut self, definitions: Value) -> Result<Timestamp, ChangeError> {
+        self.request(Request { services: specs(definitions), ..Request::default() })
+    }
+
+    /// Deploys the stack `/s`.
+    fn deploy(&mut self, definitions: Value, prunes: bool) -> Result<Timestamp, ChangeError> {
+        let mut services = specs(definitions);
+        let existing = self.services.stacks.get(&id("/s")).filter(|_| prunes);
+        for service in existing.into_iter().flat_map(|it| it.latest().services.keys()) {
+            services.entry(service.clone()).or_insert(None);
+        }
+        let (cause, refresh, new_stacks) = (Cause::Deploy, Refresh::ByPolicy, vec![id("/s")]);
+        self.request(Request { services, new_stacks, cause, prunes, refresh, ..Request::default() })
+    }
+
+    /// Makes a request about one service that keeps its spec, except for what `edit` changes.
+    fn change(&mut self, service: &str, cause: Cause, edit: impl Fn(&mut App)) -> Option<Timestamp> {
+        let mut app = App::clone(&self.services.spec(&id(service))?.app);
+        edit(&mut app);
+        let services = [(id(service), Some(app))].into();
+        self.request(Request { services, cause, ..Request::default() }).ok()
+    }
+
+    /// Runs the agent `a` second by second. The first word of a command says what its task does: `crash` and `finish` exit
+    /// after a second, `hang` never starts, and anything else keeps running.
+    fn run(&mut self, secs: u64) {
+        for _ in 0..secs {
+            self.now = self.now.after_secs(1);
+            self.services.tick(self.now);
+            self.act();
+            let operations = self.answer("a");
+            self.act();
+            self.apply_operations("a", operations);
+            let pulls: Vec<_> = self.tasks.keys().filter(|it| it.contains(".pull-")).cloned().collect();
+            pulls.iter().for_each(|task| self.finish_pull(task));
+            let next = |task: &Running| match (command_of(&task.info).split(' ').next()?, task.state) {
+                _ if task.is_killed => Some(TaskState::TaskKilled),
+                ("hang", _) => None,
+                (_, TaskState::TaskStaging) => Some(TaskState::TaskRunning),
+                ("finish", _) => Some(TaskState::TaskFinished),
+                (word, _) => (word == "crash").then_some(TaskState::TaskFailed),
+            };
+            let updates: Vec<_> =
+                self.tasks.iter().filter_map(|(id, it)| Some((id.clone(), next(it)?))).collect();
+            updates.into_iter().for_each(|(task, state)| self.send_status(&task, state));
+        }
+    }
+
+    fn finish_pull(&mut self, task_id: &str) {
+        self.tasks.remove(task_id);
+        let (state, message) = match self.digest {
+            Some(n) => {
+                let image = ResolvedImage { digest: format!("sha256:{n:064}"), ..ResolvedImage::default() };
+                (TaskState::TaskFinished, json!(image).to_string())
+            }
+            None => (TaskState::TaskFailed, "the registry is down".to_owned()),
+        };
+        let status = TaskStatus {
+            task_id: task_id.into(),
+            state: state as i32,
+            message: Some(message),
+            ..TaskStatus::default()
+        };
+        self.services.status(&status, self.now);
+        self.act();
+    }
+
+    fn task_ids(&self) -> Vec<String> {
+        self.tasks.keys().cloned().collect()
     }
 
     fn remove(&mut self, service: &str) {
         let services = [(id(service), None)].into();
-        self.request(Request { services, force: true, ..Request::default() }).unwrap();
+        self.request(Request { services, ..Request::default() }).unwrap();
     }
 
     /// Persists the changes, then runs their side effects.
@@ -149,9 +233,8 @@ impl ServicesFixture {
             self.withdraw(&task);
         }
         for effect in self.services.take_effects() {
-            match effect {
-                Effect::Kill { task_id, .. } => self.receive_kill(&task_id),
-                Effect::Event(event, _) | Effect::DeploymentEvent { event, .. } => self.events.push(event),
+            if let Effect::Kill { task_id, .. } = effect {
+                self.receive_kill(&task_id);
             }
         }
     }
@@ -220,6 +303,7 @@ impl ServicesFixture {
             for info in tasks {
                 let id = info.task_id.to_string();
                 launched.push(id.clone());
+                self.launched.push(info.clone());
                 let state = TaskState::TaskStaging;
                 self.tasks.insert(
                     id,
@@ -243,9 +327,10 @@ impl ServicesFixture {
         operations
     }
 
-    /// Advances the clock and makes an offer from every agent.
+    /// Advances the clock past every timeout but the deadlines of upgrades, and makes an offer from every agent.
     fn offer(&mut self) -> Vec<String> {
         self.now = self.now.after_secs(400);
+        self.services.postpone_deadlines(self.now);
         self.services.tick(self.now);
         self.act();
         let mut launched = Vec::new();
@@ -289,7 +374,7 @@ impl ServicesFixture {
                 self.send_status(&task, TaskState::TaskKilled);
             }
         }
-        panic!("it does not end: {:?}", self.services.deployments);
+        panic!("it does not end: {:?}", self.services.unfinished);
     }
 
     /// Crashes the scheduler, restarts it from the persisted entries, and reconciles all tasks.
@@ -309,11 +394,7 @@ impl ServicesFixture {
     }
 
     fn commands(&self) -> Vec<&str> {
-        self.tasks.values().map(|task| task.info.command.as_ref().unwrap().value()).collect()
-    }
-
-    fn kinds_of_events(&self) -> Vec<&str> {
-        self.events.iter().map(|event| event["eventType"].as_str().unwrap()).collect()
+        self.tasks.values().map(|task| command_of(&task.info)).collect()
     }
 }
 

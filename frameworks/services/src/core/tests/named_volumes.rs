@@ -13,7 +13,7 @@ fn on(host: &str, mut app: Value) -> Value {
 }
 
 fn deploy(world: &mut ServicesFixture, apps: Value) {
-    world.update(apps, true).unwrap();
+    world.update(apps).unwrap();
     world.settle();
 }
 
@@ -50,10 +50,7 @@ fn apps_that_volumes_connect_run_on_an_agent_that_suits_them_all() {
     );
     assert_eq!((hosts(&world), volume_ids(&world).len()), (vec!["b"; 3], 2));
     deploy(&mut world, json!([on("c", app("four", "1", &["z"]))]));
-    assert!(matches!(
-        world.update(json!([app("five", "1", &["x", "z"])]), false),
-        Err(ChangeError::Invalid(_))
-    ));
+    assert!(matches!(world.update(json!([app("five", "1", &["x", "z"])])), Err(ChangeError::Invalid(_))));
 }
 
 #[test]
@@ -80,7 +77,7 @@ fn a_writer_starts_only_after_its_predecessor_has_terminated() {
         if is_partitioned {
             world.send_status(&old, TaskState::TaskUnreachable);
         }
-        world.update(json!([app("db", "2", &["x"])]), false).unwrap();
+        world.update(json!([app("db", "2", &["x"])])).unwrap();
         assert!((0..3).all(|_| world.offer().is_empty()));
         world.restart();
         assert!(world.offer().is_empty());
@@ -93,7 +90,7 @@ fn a_writer_starts_only_after_its_predecessor_has_terminated() {
 #[test]
 fn a_lost_creation_is_repeated() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([app("db", "1", &["x"])]), false).unwrap();
+    world.update(json!([app("db", "1", &["x"])])).unwrap();
     assert!(!world.answer("a").is_empty());
     world.act();
     world.restart();
@@ -180,14 +177,14 @@ fn an_anonymous_volume_is_not_shared_by_scaling() {
     db["extensions"]["volumes"]["/x"]["anonymous"] = true.into();
     deploy(&mut world, json!([db]));
     db["instances"] = 2.into();
-    assert!(matches!(world.update(json!([db]), false), Err(ChangeError::Invalid(_))));
+    assert!(matches!(world.update(json!([db])), Err(ChangeError::Invalid(_))));
 }
 
 #[test]
 fn a_constraint_cannot_move_an_app_away_from_its_volume() {
     let mut world = ServicesFixture::new(&["a", "b"]);
     deploy(&mut world, json!([on("a", app("db", "1", &["x"]))]));
-    let moved = world.update(json!([on("b", app("db", "2", &["x"]))]), false);
+    let moved = world.update(json!([on("b", app("db", "2", &["x"]))]));
     assert!(matches!(moved, Err(ChangeError::Invalid(_))));
     deploy(&mut world, json!([on("b", app("db", "3", &["y"]))]));
     assert_eq!(world.commands(), ["3"]);

@@ -6,7 +6,7 @@ use super::*;
 
 fn deploy(app: Value) -> ServicesFixture {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([app]), false).unwrap();
+    world.update(json!([app])).unwrap();
     world
 }
 

@@ -17,10 +17,7 @@ fn file(path: &str, data: &str) -> Value {
 fn the_settings_reach_the_task() {
     let mut world = ServicesFixture::new(&["a"]);
     world
-        .update(
-            json!([app(json!({"entrypoint": ["sh", "-c"], "stopSignal": "quit", "workingDir": "/srv"}))]),
-            false,
-        )
+        .update(json!([app(json!({"entrypoint": ["sh", "-c"], "stopSignal": "quit", "workingDir": "/srv"}))]))
         .unwrap();
     world.settle();
     let command = world.tasks.values().next().unwrap().info.command.as_ref().unwrap();
@@ -51,7 +48,7 @@ fn a_machine_runs_one_instance_with_a_fixed_port_that_it_does_not_offer() {
     let mut world = ServicesFixture::new(&["a", "b"]);
     let extensions = json!({"network": {"fixedPorts": [81]}});
     let app = |id| json!({"id": id, "cmd": "x", "cpus": 0.1, "instances": 2, "extensions": extensions});
-    world.update(json!([app("/one"), app("/two")]), false).unwrap();
+    world.update(json!([app("/one"), app("/two")])).unwrap();
     world.settle();
     let mut agents: Vec<_> = world.tasks.values().map(|it| it.info.agent_id.as_str()).collect();
     agents.sort_unstable();

@@ -14,7 +14,7 @@ fn web(cmd: &str, instances: usize) -> Value {
 fn deployed(app: Value) -> ServicesFixture {
     let mut world = ServicesFixture::new(&["a", "b"]);
     let idle = world.agents.remove_entry("b");
-    world.update(json!([app]), false).unwrap();
+    world.update(json!([app])).unwrap();
     world.settle();
     world.agents.extend(idle);
     world
@@ -67,7 +67,7 @@ fn every_replacement_starts_waits_withdraws_waits_and_stops() {
         let mut world = deployed(web("v1", 1));
         match reason {
             Some(reason) => vacate(&mut world, "a", reason),
-            None => _ = world.update(json!([web("v2", 1)]), false).unwrap(),
+            None => _ = world.update(json!([web("v2", 1)])).unwrap(),
         }
         assert_eq!(start_on(&mut world, "b").len(), 1);
         world.restart();
@@ -87,7 +87,7 @@ fn every_replacement_starts_waits_withdraws_waits_and_stops() {
 #[test]
 fn a_scale_down_withdraws_first_and_does_not_wait_forever_for_routers() {
     let mut world = deployed(web("v1", 2));
-    world.update(json!([web("v1", 1)]), false).unwrap();
+    world.update(json!([web("v1", 1)])).unwrap();
     wait(&mut world, 5);
     assert_eq!((published(&world).len(), world.killed().len()), (1, 0));
     wait(&mut world, 1);
@@ -100,7 +100,7 @@ fn a_crashing_version_gets_no_traffic_and_a_dead_old_instance_is_restored() {
     let old = world.tasks.keys().next().unwrap().clone();
     let mut crashing = web("v2", 3);
     crashing["backoffSeconds"] = json!(100);
-    world.update(json!([crashing]), false).unwrap();
+    world.update(json!([crashing])).unwrap();
     for task in start_on(&mut world, "b") {
         wait(&mut world, 1);
         assert_eq!(published(&world), ["v1@a"; 2]);
@@ -120,12 +120,12 @@ fn a_crashing_version_gets_no_traffic_and_a_dead_old_instance_is_restored() {
 #[test]
 fn the_first_instance_is_published_at_once_but_must_stay_up_for_its_deployment() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([web("v1", 1)]), false).unwrap();
+    world.update(json!([web("v1", 1)])).unwrap();
     start_on(&mut world, "a");
     wait(&mut world, 1);
-    assert_eq!((published(&world).len(), world.services.deployments.len()), (1, 1));
-    wait(&mut world, 1);
-    assert!(world.services.deployments.is_empty());
+    assert_eq!((published(&world).len(), world.services.unfinished.len()), (1, 1));
+    wait(&mut world, 5);
+    assert!(world.services.unfinished.is_empty());
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_failed_check_restarts_the_minimum_healthy_time() {
     let mut world = deployed(web("v1", 1));
     let mut checked = web("v2", 1);
     checked["healthChecks"] = json!([{"gracePeriodSeconds": 0}]);
-    world.update(json!([checked]), false).unwrap();
+    world.update(json!([checked])).unwrap();
     let task = start_on(&mut world, "b").remove(0);
     for failure in [None, Some("503".to_owned()), None] {
         world.services.record_health(&task, 0, failure, world.now);
@@ -165,7 +165,7 @@ fn an_instance_with_volumes_stops_for_a_drain_but_not_for_a_maintenance_window()
 #[test]
 fn traffic_avoids_an_absent_agent_unless_nothing_else_serves() {
     let mut world = deployed(web("v1", 1));
-    world.update(json!([web("v1", 2)]), false).unwrap();
+    world.update(json!([web("v1", 2)])).unwrap();
     start_on(&mut world, "b");
     wait(&mut world, 5);
     for (absent, n_published) in [(&["a"][..], 1), (&["a", "b"], 2), (&[], 2)] {
@@ -189,7 +189,7 @@ fn an_old_instance_frees_a_fixed_port_that_no_other_agent_has() {
     let mut world = deployed(fixed("v1"));
     let taken = offer("a", "", "cpus:9;mem:9000;disk:9000;ports:[81-90]").resources;
     let free = world.agents.insert("a".to_owned(), taken).unwrap();
-    world.update(json!([fixed("v2")]), false).unwrap();
+    world.update(json!([fixed("v2")])).unwrap();
     assert!(start_on(&mut world, "a").is_empty());
     wait(&mut world, 6);
     wait(&mut world, 6);

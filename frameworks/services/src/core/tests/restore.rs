@@ -37,7 +37,7 @@ fn compare(world: &mut ServicesFixture) -> Vec<Consequence> {
 }
 
 fn deploy(world: &mut ServicesFixture, definitions: Value) {
-    world.update(definitions, false).unwrap();
+    world.update(definitions).unwrap();
     world.settle();
 }
 
@@ -67,7 +67,7 @@ fn a_redeployed_app_never_starts_the_version_of_the_backup() {
     deploy(&mut world, web("v2"));
     world.stored = backup;
     compare(&mut world);
-    world.update(web("v2"), false).unwrap();
+    world.update(web("v2")).unwrap();
     assert_eq!(compare(&mut world), [Replace, Replace]);
     assert_eq!(world.services.all[&id("/web")].last_healthy(), None);
     world.restart();
@@ -84,7 +84,7 @@ fn a_redeployed_app_adopts_the_volume_that_is_newer_than_the_backup() {
     let resources = world.agents.clone();
     world.stored.clear();
     assert_eq!(compare(&mut world), [Kill, Keep, Keep]);
-    world.update(json!([database("b", 1)]), false).unwrap();
+    world.update(json!([database("b", 1)])).unwrap();
     assert_eq!(compare(&mut world), [Replace, Adopt, Adopt]);
     world.restart();
     world.settle();
@@ -94,7 +94,7 @@ fn a_redeployed_app_adopts_the_volume_that_is_newer_than_the_backup() {
 #[test]
 fn an_instance_that_first_ran_after_the_backup_keeps_its_volume() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([database("a", 1)]), false).unwrap();
+    world.update(json!([database("a", 1)])).unwrap();
     let task = world.offer().remove(0);
     let (backup, resources) = (world.stored.clone(), world.agents.clone());
     world.send_status(&task, TaskState::TaskRunning);
@@ -180,7 +180,7 @@ fn a_return_to_an_older_named_volume_is_listed() {
         "{detail}"
     );
 
-    world.update(json!([app("db", "2", &["new", "logs"])]), false).unwrap();
+    world.update(json!([app("db", "2", &["new", "logs"])])).unwrap();
     assert!(!replacement(&mut world).contains("volume"));
 }
 
@@ -205,7 +205,7 @@ fn a_migration_that_waits_for_its_database_is_listed() {
     let migration = world.tasks.keys().find(|it| it.starts_with("migrate")).unwrap().clone();
     world.send_status(&migration, TaskState::TaskFinished);
     assert_eq!(compare(&mut world), []);
-    world.update(stack("v2"), false).unwrap();
+    world.update(stack("v2")).unwrap();
     assert!(differences(&mut world).iter().any(|it| it.consequence == Start && it.object == "app /migrate"));
 }
 

@@ -16,12 +16,12 @@ fn a_scheduled_app_runs_once_when_due_across_failovers_and_failures() {
     let mut world = ServicesFixture::new(&["a"]);
     let lifecycle = json!({"restart": "no", "schedule": {"cron": "0 12 * * *"}});
     let app = json!({"id": "/backup", "cmd": "backup", "extensions": {"update": {}, "lifecycle": lifecycle}});
-    world.update(json!([app]), false).unwrap();
+    world.update(json!([app])).unwrap();
     world.settle();
-    assert!(world.services.deployments.is_empty() && world.tasks.is_empty());
-    world.update(json!([app]), false).unwrap();
+    assert!(world.services.unfinished.is_empty() && world.tasks.is_empty());
+    world.update(json!([app])).unwrap();
     assert_eq!(
-        world.services.all[&id("/backup")].versions.len(),
+        world.services.stacks[&id("/backup")].revisions().len(),
         1,
         "an unchanged definition is no new version"
     );
@@ -46,15 +46,16 @@ fn a_scheduled_app_runs_once_when_due_across_failovers_and_failures() {
 /// A job that runs hourly. With `server`, it is part of a stack whose server takes a minute to become stable.
 fn stack(job: &str, server: Option<&str>, depends: bool) -> Value {
     let lifecycle = json!({"restart": "no", "schedule": {"cron": "@hourly"}});
-    let dependencies = Vec::from_iter(depends.then_some("/server"));
-    let job = json!({"id": "/job", "cmd": job, "dependencies": dependencies, "extensions": {"update": {}, "lifecycle": lifecycle}});
-    let server = server
-        .map(|cmd| json!({"id": "/server", "cmd": cmd, "extensions": {"update": {"minHealthySeconds": 60}}}));
+    let dependencies = Vec::from_iter(depends.then_some("/s/server"));
+    let job = json!({"id": "/s/job", "cmd": job, "dependencies": dependencies, "extensions": {"update": {}, "lifecycle": lifecycle}});
+    let server = server.map(
+        |cmd| json!({"id": "/s/server", "cmd": cmd, "extensions": {"update": {"minHealthySeconds": 60}}}),
+    );
     Value::from_iter(std::iter::once(job).chain(server))
 }
 
 fn results(world: &ServicesFixture) -> (u64, u64) {
-    let status = world.services.all[&id("/job")].schedule.as_ref().unwrap();
+    let status = world.services.all[&id("/s/job")].schedule.as_ref().unwrap();
     (status.n_successes, status.n_failures)
 }
 
@@ -78,14 +79,14 @@ fn step(world: &mut ServicesFixture, seconds: u64) {
 fn a_deployment_neither_stops_nor_skips_a_run_and_no_run_fails_it() {
     let finish = |world: &mut ServicesFixture| {
         (0..15).for_each(|_| step(world, 30));
-        assert!(world.services.deployments.is_empty());
+        assert!(world.services.unfinished.is_empty());
     };
-    let run = |world: &ServicesFixture| world.tasks.keys().find(|it| it.starts_with("job")).cloned();
+    let run = |world: &ServicesFixture| world.tasks.keys().find(|it| it.starts_with("s_job")).cloned();
     for case in 0..24 {
         println!("case {case}");
         let (depends, fails, is_rolled_back) = (case & 1 > 0, case & 2 > 0, case & 4 > 0);
         let mut world = ServicesFixture::new(&["a"]);
-        world.update(stack("old", Some("server 1"), depends), false).unwrap();
+        world.deploy(stack("old", Some("server 1"), depends), false).unwrap();
         finish(&mut world);
         // The deployment begins before the run, when it is due, or after its start.
         world.now = Timestamp([3_595_000, 3_600_000, 3_600_000][case / 8]);
@@ -93,7 +94,7 @@ fn a_deployment_neither_stops_nor_skips_a_run_and_no_run_fails_it() {
             step(&mut world, 0);
         }
         let server = if is_rolled_back { "hangs" } else { "server 2" };
-        world.update(stack("new", Some(server), depends), false).unwrap();
+        world.deploy(stack("new", Some(server), depends), false).unwrap();
         step(&mut world, 6);
         let task = run(&world).unwrap();
         if !fails {
@@ -104,7 +105,7 @@ fn a_deployment_neither_stops_nor_skips_a_run_and_no_run_fails_it() {
         finish(&mut world);
         assert_eq!(results(&world), (u64::from(!fails), u64::from(fails)));
         step(&mut world, 3600);
-        let job = if is_rolled_back && depends { "old" } else { "new" };
+        let job = if is_rolled_back { "old" } else { "new" };
         assert_eq!(world.commands(), [job, if is_rolled_back { "server 1" } else { server }]);
     }
 }
@@ -112,13 +113,13 @@ fn a_deployment_neither_stops_nor_skips_a_run_and_no_run_fails_it() {
 #[test]
 fn a_skipped_run_is_a_problem_and_a_suspended_run_has_failed() {
     let (mut world, mut apps) = (ServicesFixture::new(&["a"]), stack("job", None, false));
-    world.update(apps.clone(), false).unwrap();
+    world.update(apps.clone()).unwrap();
     for n_problems in [0, 1] {
         wait(&mut world, 3600);
         assert_eq!(world.services.problems(world.now).len(), n_problems);
     }
     apps[0]["instances"] = 0.into();
-    world.update(apps, false).unwrap();
+    world.update(apps).unwrap();
     wait(&mut world, 1);
     assert!(world.tasks.is_empty() && world.services.problems(world.now).is_empty());
     assert_eq!(results(&world), (0, 1));

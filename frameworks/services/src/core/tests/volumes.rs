@@ -12,7 +12,7 @@ fn n_volumes(world: &ServicesFixture) -> usize {
 #[test]
 fn a_volume_waits_for_the_next_launch_of_its_instance() {
     let mut world = ServicesFixture::new(&["a", "b"]);
-    world.update(json!([database("a", 2)]), false).unwrap();
+    world.update(json!([database("a", 2)])).unwrap();
     world.settle();
     assert_eq!((world.commands(), n_volumes(&world)), (vec!["a", "a"], 2));
     let service = &world.services.all[&id("/db")];
@@ -21,13 +21,13 @@ fn a_volume_waits_for_the_next_launch_of_its_instance() {
     let failed = world.tasks.keys().next().unwrap().clone();
     world.send_status(&failed, TaskState::TaskFailed);
     world.settle();
-    world.update(json!([database("b", 2)]), false).unwrap();
+    world.update(json!([database("b", 2)])).unwrap();
     world.settle();
     assert_eq!((world.commands(), n_volumes(&world)), (vec!["b", "b"], 2));
-    world.update(json!([database("b", 1)]), false).unwrap();
+    world.update(json!([database("b", 1)])).unwrap();
     world.settle();
     world.restart();
-    world.update(json!([database("b", 2)]), false).unwrap();
+    world.update(json!([database("b", 2)])).unwrap();
     world.settle();
     assert_eq!((world.commands(), n_volumes(&world)), (vec!["b", "b"], 2));
     let after: Vec<_> = world.services.all[&id("/db")].instances.keys().cloned().collect();
@@ -37,9 +37,9 @@ fn a_volume_waits_for_the_next_launch_of_its_instance() {
 #[test]
 fn volumes_are_deleted_with_their_app_or_on_request() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([database("a", 2)]), false).unwrap();
+    world.update(json!([database("a", 2)])).unwrap();
     world.settle();
-    world.update(json!([database("a", 0)]), false).unwrap();
+    world.update(json!([database("a", 0)])).unwrap();
     world.settle();
     assert_eq!((world.tasks.len(), n_volumes(&world)), (0, 2));
     let wiped = world.services.all[&id("/db")].instances.keys().next().unwrap().clone();
@@ -59,9 +59,9 @@ fn volumes_are_deleted_with_their_app_or_on_request() {
 #[test]
 fn volumes_of_a_running_app_cannot_change() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([database("a", 1)]), false).unwrap();
+    world.update(json!([database("a", 1)])).unwrap();
     world.settle();
-    let refused = world.update(json!([{"id": "/db", "cmd": "a"}]), false);
+    let refused = world.update(json!([{"id": "/db", "cmd": "a"}]));
     assert!(
         matches!(&refused, Err(ChangeError::Invalid(why)) if why.details[0].path == "/container/volumes"),
         "{refused:?}"
@@ -78,7 +78,7 @@ fn an_instance_never_gets_the_volume_of_a_scaled_down_one() {
     for n_kept in 0..3 {
         let mut world = ServicesFixture::new(&["a"]);
         let deploy = |world: &mut ServicesFixture, cmd: &str, instances: usize| {
-            world.update(json!([database(cmd, instances)]), false).unwrap();
+            world.update(json!([database(cmd, instances)])).unwrap();
             world.settle();
             running_instances(world)
         };
@@ -112,7 +112,7 @@ fn an_instance_waits_for_its_agent_although_a_spare_volume_is_offered() {
     for instances in [2, 1] {
         let mut app = database("a", instances);
         app["constraints"] = json!([["hostname", "UNIQUE"]]);
-        world.update(json!([app]), false).unwrap();
+        world.update(json!([app])).unwrap();
         world.settle();
     }
     let (task, agent) = world.tasks.iter().map(|(id, it)| (id.clone(), it.agent.clone())).next().unwrap();
@@ -125,7 +125,7 @@ fn an_instance_waits_for_its_agent_although_a_spare_volume_is_offered() {
 #[test]
 fn a_volume_is_kept_if_the_first_update_is_task_finished() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([database("a", 1)]), false).unwrap();
+    world.update(json!([database("a", 1)])).unwrap();
     let first = world.offer().remove(0);
     world.send_status(&first, TaskState::TaskFinished);
     world.settle();
@@ -136,7 +136,7 @@ fn a_volume_is_kept_if_the_first_update_is_task_finished() {
 fn a_volume_is_kept_if_task_running_was_lost() {
     for state in [TaskState::TaskLost, TaskState::TaskGone, TaskState::TaskKilled, TaskState::TaskFailed] {
         let mut world = ServicesFixture::new(&["a", "b"]);
-        world.update(json!([database("a", 1)]), false).unwrap();
+        world.update(json!([database("a", 1)])).unwrap();
         let first = world.offer().remove(0);
         world.send_status(&first, state);
         world.unreachable_agents.insert("a".to_owned());
@@ -152,7 +152,7 @@ fn a_volume_is_kept_if_task_running_was_lost() {
 #[test]
 fn an_instance_whose_volume_was_never_created_is_replaced() {
     let mut world = ServicesFixture::new(&["a"]);
-    world.update(json!([database("a", 1)]), false).unwrap();
+    world.update(json!([database("a", 1)])).unwrap();
     assert!(!world.answer("a").is_empty());
     world.act();
     world.restart();
@@ -164,7 +164,7 @@ fn an_instance_whose_volume_was_never_created_is_replaced() {
 /// Returns a cluster whose database runs on the agent `a`, and the database's task ID.
 fn database_on_a() -> (ServicesFixture, String) {
     let mut world = ServicesFixture::new(&["a", "b"]);
-    world.update(json!([database("a", 1)]), false).unwrap();
+    world.update(json!([database("a", 1)])).unwrap();
     world.settle();
     let task = world.tasks.keys().next().unwrap().clone();
     (world, task)
@@ -228,12 +228,12 @@ fn an_instance_on_a_gone_agent_is_replaced_but_its_volume_is_not_destroyed() {
 #[test]
 fn scaling_does_not_acknowledge_a_data_loss() {
     let (mut world, task) = database_on_a();
-    world.update(json!([database("a", 0)]), false).unwrap();
+    world.update(json!([database("a", 0)])).unwrap();
     world.settle();
     send_agent_a_is_gone(&mut world, &task);
     rename_a_to_c(&mut world);
     for (cmd, is_reported) in [("a", true), ("b", false)] {
-        world.update(json!([database(cmd, 1)]), false).unwrap();
+        world.update(json!([database(cmd, 1)])).unwrap();
         world.settle();
         let problems = world.services.problems(world.now);
         assert_eq!(problems.iter().any(|it| it.condition == Condition::DataLost), is_reported);

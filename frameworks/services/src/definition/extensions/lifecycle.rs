@@ -16,8 +16,8 @@ pub struct Lifecycle {
     pub restart: Restart,
     /// The maximum number of restarts per instance with [`Restart::OnFailure`]. The instances share the total.
     pub max_restarts: Option<u32>,
-    /// With [`Restart::OnFailure`], an instance that has run for longer is a server, so its exit with status 0 is a failure.
-    pub finish_within_seconds: Option<u32>,
+    /// Runs to completion once for each template, as a migration does. A revision is good only after that.
+    pub once: bool,
     /// What each of the app's `dependencies` must reach before the app starts, by absolute ID.
     pub conditions: BTreeMap<String, DependencyCondition>,
     /// Starts the instances only at these times.

@@ -1,5 +1,6 @@
 //! The settings of a service that Marathon's format lacks. Compose files and the CLI's flags translate to them.
 
+pub mod image;
 pub mod lifecycle;
 pub mod network;
 pub mod process;
@@ -17,6 +18,9 @@ pub struct Extensions {
     /// How instances are replaced. `None` keeps Marathon's behaviour.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update: Option<update::UpdatePolicy>,
+    /// What the service takes from its image. With `None`, each instance uses the tag, as in Marathon.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<image::ImageSettings>,
     /// Where and when instances run.
     #[serde(skip_serializing_if = "is_default")]
     pub lifecycle: lifecycle::Lifecycle,

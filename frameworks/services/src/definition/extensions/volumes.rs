@@ -1,11 +1,14 @@
 //! Mounts of named volumes. A named volume belongs to a group, whose apps can share it.
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::definition::PathId;
 
 /// The size of a named volume for which no app gives one, in MB.
 pub const DEFAULT_SIZE: u64 = 1024;
+/// The default role of services with volumes, which cannot be reserved for `*`.
+pub(crate) const ROLE_OF_VOLUMES: &str = "marathon";
 
 /// A mount of a named volume of the app's parent group.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -48,4 +51,11 @@ pub fn parse_persistence_id(id: &str) -> Option<(PathId, &str)> {
 /// Returns the key of the label in which a global app records the name of its persistent volume at `target`.
 pub fn name_label(target: &str) -> String {
     format!("mesos.volume-name:{target}")
+}
+
+/// Returns a readable volume name that is unique to `path`.
+pub fn anonymous_name(path: &str) -> String {
+    let readable = path.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let hash: String = Sha256::digest(path).iter().take(3).map(|byte| format!("{byte:02x}")).collect();
+    format!("{:.40}-{hash}", readable.trim_matches('-')).trim_start_matches('-').to_owned()
 }

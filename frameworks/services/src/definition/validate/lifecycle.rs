@@ -15,9 +15,9 @@ impl Validator {
             "needs the restart policy on-failure",
         );
         self.reject_if(
-            lifecycle.finish_within_seconds.is_some() && lifecycle.restart != Restart::OnFailure,
-            "/extensions/lifecycle/finishWithinSeconds",
-            "needs the restart policy on-failure",
+            lifecycle.once && (lifecycle.restart == Restart::Always || lifecycle.schedule.is_some()),
+            "/extensions/lifecycle/once",
+            "needs the restart policy no or on-failure, and no schedule",
         );
         let dependencies: BTreeSet<_> = app.dependencies.iter().collect();
         self.reject_if(

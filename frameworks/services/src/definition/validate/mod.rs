@@ -84,6 +84,12 @@ impl Invalid {
         Invalid { status: 422, message: "Object is not valid".to_owned(), details }
     }
 
+    /// Returns the problems in one line.
+    pub fn describe(&self) -> String {
+        let problems = self.details.iter().map(|it| format!("{}: {}", it.path, it.errors.join(", ")));
+        problems.collect::<Vec<_>>().join("; ")
+    }
+
     /// Prefixes all field paths with `outer`, for a nested definition.
     pub(crate) fn within(mut self, outer: &str) -> Invalid {
         self.details.iter_mut().for_each(|it| it.path = format!("{outer}{}", it.path));

@@ -29,10 +29,11 @@ const ONLY_COMMAND_TASKS: &str =
     "is only for apps with the container type MESOS and without a custom executor";
 
 impl Validator {
-    /// Rejects both fields for a service that cannot have them.
+    /// Rejects these fields for a service that cannot have them.
     pub(super) fn no_process(&mut self, extensions: &Extensions) {
         self.reject_if(extensions.process != Process::default(), PROCESS, ONLY_COMMAND_TASKS);
         self.reject_if(!extensions.volumes.is_empty(), VOLUMES, ONLY_COMMAND_TASKS);
+        self.reject_if(extensions.image.is_some(), "/extensions/image", ONLY_COMMAND_TASKS);
     }
 
     pub(super) fn process(&mut self, id: &PathId, app: &App) {
@@ -129,8 +130,13 @@ impl Validator {
                 field,
                 format_args!("`{shown}` must be a path below `/` without `.` or `..`"),
             );
+            // Shipped files can be the first contents of a named volume.
+            let is_seeded = field == VOLUMES
+                && app.docker().is_some()
+                && app.extensions.process.files.contains_key(target)
+                && app.extensions.volumes.get(target).is_some_and(|it| !it.no_copy && !it.read_only);
             self.reject_if(
-                !used.insert(Path::new(target)),
+                !used.insert(Path::new(target)) && !is_seeded,
                 field,
                 format_args!("`{shown}` is mounted twice"),
             );

@@ -1,0 +1,127 @@
+//! Sends a change to the scheduler: shows its plan, asks if necessary, applies it, and waits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{ArgAction, Args};
+use mesos_services::stacks::{Action, Apply, Change, Plan};
+
+use super::api::{SchedulerFlags, Services};
+use super::follow::follow;
+use crate::change::ChangeFlags;
+use crate::flags;
+use crate::output::{counted, print};
+
+/// Flags shared by the commands that create a revision.
+#[derive(Args, Debug, Clone)]
+pub(crate) struct DeploymentFlags {
+    /// How long to wait for the revision to end. On timeout the exit code is 7, and the scheduler continues.
+    #[arg(long = "timeout", value_name = "DURATION", default_value = "10mins", value_parser = flags::duration)]
+    pub(super) timeout: Duration,
+
+    /// Wait for the revision to end. --no-wait returns once it is stored.
+    #[arg(long = "wait", default_value_t = true, action = ArgAction::Set)]
+    wait: bool,
+
+    /// Apply the change even if someone else changes the stack after the plan was shown.
+    #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
+    pub(super) force: bool,
+
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
+
+    #[command(flatten)]
+    at: SchedulerFlags,
+}
+
+/// A change whose plan has been shown and confirmed.
+pub(crate) struct Confirmed(Apply);
+
+/// Returns a request without preconditions.
+pub(crate) fn request(change: Change) -> Apply {
+    Apply { change, dry_run: false, if_revisions: BTreeMap::new(), planned_secrets: BTreeSet::new() }
+}
+
+impl DeploymentFlags {
+    pub(crate) fn services(&self) -> anyhow::Result<Services> {
+        Ok(self.at.of(self.change.client()?))
+    }
+
+    /// Shows the plan of `request`, applies it, and waits.
+    pub(crate) fn apply(&self, services: &Services, request: Apply) -> anyhow::Result<ExitCode> {
+        let confirmed = self.confirm(services, request, |_| None)?;
+        self.execute(services, confirmed)
+    }
+
+    /// Prints the plan, and asks for confirmation if the scheduler or `risk` calls for it. With `--dry_run`, fails unless the plan
+    /// changes nothing.
+    pub(crate) fn confirm(
+        &self,
+        services: &Services,
+        request: Apply,
+        risk: impl FnOnce(&Plan) -> Option<String>,
+    ) -> anyhow::Result<Confirmed> {
+        let plan = services.apply(&Apply { dry_run: true, ..request.clone() })?;
+        let risk = risk(&plan);
+        plan.warnings.iter().chain(&risk).for_each(|warning| eprintln!("warning: {warning}"));
+        if self.change.dry_run && !plan.is_empty() {
+            self.change.confirm(&text(&plan), false)?;
+        }
+        print(&format!("{}\n", text(&plan)));
+        if !plan.is_empty() {
+            self.change.confirm(&summary(&plan), plan.needs_confirmation || risk.is_some())?;
+        }
+        let seen = plan.stacks.into_iter().filter(|_| !self.force).map(|(id, stack)| (id, stack.base));
+        Ok(Confirmed(Apply { if_revisions: seen.collect(), ..request }))
+    }
+
+    pub(crate) fn execute(
+        &self,
+        services: &Services,
+        Confirmed(request): Confirmed,
+    ) -> anyhow::Result<ExitCode> {
+        if self.change.dry_run {
+            return Ok(ExitCode::SUCCESS);
+        }
+        self.wait(services, &services.apply(&request)?)
+    }
+
+    /// Waits for the revisions of a plan that has been applied.
+    pub(crate) fn wait(&self, services: &Services, plan: &Plan) -> anyhow::Result<ExitCode> {
+        if self.wait {
+            follow(services, plan, self.timeout)?;
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn text(plan: &Plan) -> String {
+    let services = plan.services().into_iter().map(|(id, it)| {
+        let mark = match it.action {
+            Action::Create => '+',
+            Action::Remove => '-',
+            Action::Unchanged => ' ',
+            _ => '~',
+        };
+        (id, mark, it.summary.as_str(), &it.details)
+    });
+    let mut entries: Vec<_> =
+        services.chain(plan.groups.iter().map(|(id, it)| (id, '~', "a group", it))).collect();
+    entries.sort();
+    let width = entries.iter().map(|(id, ..)| id.len()).max().unwrap_or(0);
+    let lines = entries.into_iter().map(|(id, mark, summary, details)| {
+        details
+            .iter()
+            .fold(format!("{mark} {id:width$}  {summary}"), |text, line| format!("{text}\n      {line}"))
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// `2 apps to update, 1 app to remove`
+fn summary(plan: &Plan) -> String {
+    let changed = plan.services().into_values().filter(|it| it.action != Action::Unchanged);
+    let (removed, updated): (Vec<_>, Vec<_>) = changed.partition(|it| it.action == Action::Remove);
+    let parts = [(updated.len(), "update"), (removed.len(), "remove")].into_iter().filter(|(n, _)| *n > 0);
+    parts.map(|(n, verb)| format!("{} to {verb}", counted(n as f64, "app"))).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,178 @@
+//! Formats the status of services, and the outcome of a revision.
+
+use mesos_services::responses::{Info, ServiceAddresses};
+use mesos_services::stacks::{
+    Action, Failure, FailureReason, Fault, NoRollback, Outcome, Phase, ServiceStatus, StackPlan, StackStatus,
+};
+
+use super::api::Services;
+use super::schedule;
+use crate::error::CommandError;
+use crate::output::outln;
+use crate::problems::stderr_of_task;
+
+/// The maximum number of endpoints in the summary of a service.
+const ENDPOINTS_SHOWN_MAX: usize = 3;
+
+/// Prints the services that `plan` names, or fails with a report.
+pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatus) -> anyhow::Result<()> {
+    let (id, revision) = (&status.id, plan.revision);
+    let report = |failure: &Failure| report(services, failure);
+    match &status.outcome {
+        Some(Outcome::Good | Outcome::AwaitingPromotion) | None => return succeeded(plan, status),
+        Some(Outcome::AwaitingRestore) => {
+            eprintln!(
+                "{id}: stored, but not deployed until the restore is accepted; see `mesos masters diff`"
+            );
+        }
+        Some(Outcome::Superseded) => {
+            let why =
+                format!("{id}: revision {revision} was superseded by another; see `mesos apps history {id}`");
+            return Err(CommandError::Conflict(why).into());
+        }
+        Some(Outcome::RolledBack { failure, to }) => {
+            anyhow::bail!(
+                "{}\nrevision {revision} of {id} was rolled back to revision {to}",
+                report(failure)
+            );
+        }
+        Some(Outcome::RollbackFailed { failure, then }) => {
+            anyhow::bail!("{}\nthe rollback of {id} failed too: {}", report(failure), report(then));
+        }
+        Some(Outcome::Failed { failure, kept }) => {
+            let others = status.services.iter().filter(|(id, _)| **id != failure.service);
+            let others: String = others.map(|(id, it)| format!("\n{id}: {}", progress(it))).collect();
+            anyhow::bail!("{}{others}\n{}", report(failure), way_out(status, failure, kept));
+        }
+    }
+    Ok(())
+}
+
+/// Says why a failed revision stays, and which commands go back or on.
+pub(super) fn way_out(status: &StackStatus, failure: &Failure, kept: &NoRollback) -> String {
+    let (id, service) = (&status.id, &failure.service);
+    let back = status.last_good.map(|it| format!("`mesos apps rollback {id} {it}` goes back, and "));
+    let on = match failure.reason {
+        FailureReason::Exited => format!("`mesos apps restart {service}` runs it again"),
+        _ => "deploying again tries again".to_owned(),
+    };
+    format!("{id} is not rolled back, because {kept}; {}{on}", back.unwrap_or_default())
+}
+
+fn succeeded(plan: &StackPlan, status: &StackStatus) -> anyhow::Result<()> {
+    let (mut degraded, mut unreachable) = (Vec::new(), Vec::new());
+    for (id, planned) in &plan.services {
+        let Some(service) = status.services.get(id) else {
+            outln!("{id}: removed");
+            continue;
+        };
+        if matches!(service.phase, Phase::Degraded | Phase::Failed(_)) {
+            degraded.push((planned.action, format!("{id}: {}; see `mesos why app:{id}`", progress(service))));
+            continue;
+        }
+        outln!(
+            "{id}: {}{}",
+            progress(service),
+            advice(id, &service.phase).map(|it| format!("; {it}")).unwrap_or_default()
+        );
+        match service.addresses.as_ref().map(|it| (&it.failure, published_ports(it))) {
+            Some((Some(why), _)) => {
+                unreachable.push(format!("{id} is deployed, but its address does not work: {why}"))
+            }
+            Some((None, Some(ports))) => outln!("{id}: published at {ports}"),
+            _ => {}
+        }
+    }
+    anyhow::ensure!(unreachable.is_empty(), "{}", unreachable.join("\n"));
+    // The revision is good, but exit status 0 would claim that these services run.
+    if let Some((_, why)) =
+        degraded.iter().find(|(action, _)| *action != Action::Unchanged || plan.base == plan.revision)
+    {
+        return Err(CommandError::Conflict(why.clone()).into());
+    }
+    degraded.iter().for_each(|(_, why)| eprintln!("warning: {why}"));
+    Ok(())
+}
+
+/// Formats where a service is, such as `2 of 3 new ones running, 1 old left`.
+pub(super) fn progress(status: &ServiceStatus) -> String {
+    let running = status.running;
+    let kept = if running > 0 { format!("; {running} running as before") } else { String::new() };
+    match &status.phase {
+        Phase::Pulling => status.pull_progress.clone().unwrap_or_else(|| "resolving the images".to_owned()),
+        Phase::Waiting(need) => format!("waiting for {need}{kept}"),
+        Phase::Blocked(failed) => format!("blocked, because {failed} has failed; {running} running"),
+        Phase::Leaving => "to be removed".to_owned(),
+        Phase::Completed => "finished".to_owned(),
+        Phase::Scheduled(schedule) => format!("scheduled {}", schedule::describe(schedule)),
+        Phase::Failed(reason) => reason.to_string(),
+        Phase::Degraded => format!("{running} of {} running", status.wanted),
+        Phase::Ready if status.endpoints.is_empty() => format!("{running} running"),
+        Phase::Ready => {
+            let shown = &status.endpoints[..status.endpoints.len().min(ENDPOINTS_SHOWN_MAX)];
+            let more = if shown.len() < status.endpoints.len() { ", …" } else { "" };
+            format!("{running} running at {}{more}", shown.join(", "))
+        }
+        Phase::Rolling | Phase::Canary => counts(status),
+    }
+}
+
+fn counts(status: &ServiceStatus) -> String {
+    let kind = match status.phase {
+        Phase::Canary => "canaries ",
+        _ if status.outdated > 0 => "new ones ",
+        _ => "",
+    };
+    let verb = if status.is_checked { "healthy" } else { "running" };
+    let mut text = format!("{} of {} {kind}{verb}", status.healthy, status.wanted);
+    if status.stable < status.healthy {
+        text += &format!(" ({} stable)", status.stable);
+    }
+    if status.outdated > 0 {
+        text += &format!(", {} old left", status.outdated);
+    }
+    match (&status.fault, &status.pull_progress) {
+        (Some(fault), _) if status.has_crashed => format!("{text}; {}", fault_text(fault)),
+        (Some(fault), _) => format!("{text}; waiting for a check on {}: {}", fault.host, fault.message),
+        (None, Some(progress)) => format!("{text}; {progress}"),
+        (None, None) => text,
+    }
+}
+
+/// Says what to do about canaries. `None` in other phases.
+pub(super) fn advice(id: &str, phase: &Phase) -> Option<String> {
+    (*phase == Phase::Canary).then(|| {
+        format!("`mesos apps promote {id}` continues the upgrade, `mesos apps rollback {id}` reverts it")
+    })
+}
+
+/// Returns a text such as `80/tcp, 127.0.0.1:53/udp on every agent`.
+pub(super) fn published_ports(addresses: &ServiceAddresses) -> Option<String> {
+    let ports =
+        addresses.ports.iter().map(|it| format!("{}{it}", if it.loopback_only { "127.0.0.1:" } else { "" }));
+    (!addresses.ports.is_empty()).then(|| format!("{} on every agent", ports.collect::<Vec<_>>().join(", ")))
+}
+
+fn fault_text(fault: &Fault) -> String {
+    format!("the last failure, on {}: {}", fault.host, fault.message)
+}
+
+/// Explains a failure, with the last lines of the failed task's stderr.
+fn report(services: &Services, failure: &Failure) -> String {
+    let mut lines = vec![failure.to_string()];
+    if let Some(fault) = &failure.fault {
+        lines.push(fault_text(fault));
+        match stderr(services, fault) {
+            Ok(stderr) => lines.extend(stderr.iter().map(|line| format!("stderr: {line}"))),
+            Err(error) => lines.push(format!("cannot read its stderr: {error:#}")),
+        }
+        lines.push(format!("`mesos logs {}` shows its output", fault.task_id));
+    }
+    lines.join("\n    ")
+}
+
+fn stderr(services: &Services, fault: &Fault) -> anyhow::Result<Vec<String>> {
+    let framework = services.get_json::<Info>("/info")?.framework_id.unwrap_or_default();
+    // With --service, the masters may be out of reach.
+    stderr_of_task(&services.client.clone().without_leader_wait(), &framework, &fault.task_id)
+}

@@ -1,0 +1,114 @@
+//! Lists the fields in which two specs differ. The values of environment variables and files are never shown.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value, json};
+
+use crate::definition::{App, is_blank};
+
+/// Longer values are truncated.
+const VALUE_MAX: usize = 60;
+const FILES: &str = "extensions.process.files.";
+
+/// Returns a line for each field that differs, such as `mem: 128 → 256`.
+pub(super) fn between(old: &App, new: &App) -> Vec<String> {
+    let document = |app: &App| json!(App { version: String::new(), version_info: None, ..app.clone() });
+    let mut lines = Vec::new();
+    compare("", &document(old), &document(new), &mut lines);
+    lines
+}
+
+/// Arrays of equal length are compared element by element. An absent field is null.
+pub(super) fn compare(path: &str, old: &Value, new: &Value, lines: &mut Vec<String>) {
+    let is_leaf = path.starts_with("env.") || path.starts_with(FILES) && (old.is_null() || new.is_null());
+    let empty = Map::new();
+    let object = |value| if let &Value::Null = value { Some(&empty) } else { Value::as_object(value) };
+    match (old, new, object(old).zip(object(new))) {
+        _ if old == new => {}
+        (.., Some((old, new))) if !is_leaf => {
+            for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+                compare(
+                    &path,
+                    old.get(name).unwrap_or(&Value::Null),
+                    new.get(name).unwrap_or(&Value::Null),
+                    lines,
+                );
+            }
+        }
+        (Value::Array(old), Value::Array(new), _) if old.len() == new.len() => {
+            for (n, (old, new)) in old.iter().zip(new).enumerate() {
+                compare(&format!("{path}[{n}]"), old, new, lines);
+            }
+        }
+        _ if !is_leaf && is_blank(old) && is_blank(new) => {}
+        _ => lines.push(line(path, old, new)),
+    }
+}
+
+fn line(path: &str, old: &Value, new: &Value) -> String {
+    let verb = if old.is_null() {
+        "added"
+    } else if new.is_null() {
+        "removed"
+    } else {
+        "changed"
+    };
+    if path.starts_with("env.") {
+        return format!("{path}: {verb}");
+    }
+    if let Some(file) = path.strip_prefix(FILES) {
+        let file = file.replacen(".entries.", "/", 1);
+        return match file.strip_suffix(".mode").or(file.strip_suffix(".readOnly")) {
+            Some(file) => format!("{}: new permissions", file.trim_end_matches('/')),
+            None => format!("{}: {verb}", file.strip_suffix(".data").unwrap_or(&file).trim_end_matches('/')),
+        };
+    }
+    let [old, new] = [old, new].map(|value| match value {
+        Value::String(text) => text.replace('\n', "\\n"),
+        Value::Null => "–".to_owned(),
+        value => value.to_string(),
+    });
+    // Keep the first difference in view.
+    let n_same = old.chars().zip(new.chars()).take_while(|(old, new)| old == new).count();
+    let start = if n_same < VALUE_MAX { 0 } else { n_same - VALUE_MAX / 2 };
+    format!("{path}: {} → {}", excerpt(&old, start), excerpt(&new, start))
+}
+
+fn excerpt(text: &str, start: usize) -> String {
+    let text: String = (start > 0).then_some('…').into_iter().chain(text.chars().skip(start)).collect();
+    match text.char_indices().nth(VALUE_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lines(old: Value, new: Value) -> Vec<String> {
+        between(&serde_json::from_value(old).unwrap(), &serde_json::from_value(new).unwrap())
+    }
+
+    #[test]
+    fn variables_and_files_are_named_without_their_values() {
+        let file =
+            |data| json!({"process": {"files": {"/key": {"entries": {"": {"data": data, "mode": 256}}}}}});
+        let old = json!({"env": {"A": "one", "B": "two"}, "extensions": file("b25l")});
+        let new = json!({"env": {"A": {"secret": "a"}, "C": ""}, "extensions": file("dHdv")});
+        assert_eq!(
+            lines(old, new.clone()),
+            ["env.A: changed", "env.B: removed", "env.C: added", "/key: changed"]
+        );
+        assert_eq!(lines(json!({}), new), ["env.A: added", "env.C: added", "/key: added"]);
+    }
+
+    #[test]
+    fn a_change_takes_one_line_that_shows_the_difference() {
+        assert_eq!(lines(json!({"cmd": "a\nb"}), json!({"cmd": "a\nc"})), [r"cmd: a\nb → a\nc"]);
+        let long = |end: &str| json!({"cmd": "é".repeat(99) + end});
+        let [line] = &lines(long("1"), long("2"))[..] else { panic!("one field differs") };
+        assert!(line.contains("é1 → …é") && line.ends_with("é2"), "{line}");
+    }
+}

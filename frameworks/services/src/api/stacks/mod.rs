@@ -1,0 +1,168 @@
+//! The stacks API. Its bodies are in [`crate::stacks`].
+//!
+//! | request under `/v1` | effect |
+//! | --- | --- |
+//! | `POST apply` | applies a change, or returns its plan |
+//! | `GET stacks/{id}?revision=N` | a stack's services and history, and how the revision has ended |
+//! | `GET specs/{id}?revision=N` | the specs and the source file of a revision |
+//! | `POST promote/{id}?force=true` | lets a service's upgrade continue past its canaries |
+//! | `POST run/{id}` | starts a run of a scheduled service |
+
+mod changes;
+mod describe;
+mod diff;
+
+use libprocess::http::{Method, Response, StatusCode};
+use mesos_host::Parameter::{self, Flag, Number};
+
+use super::apps::path_id;
+use super::{ApiError, ApiResult, Call, ok};
+use crate::core::{Revision, Stack};
+use crate::definition::{App, Invalid, PathId};
+use crate::stacks::{Apply, Outcome, RevisionSummary, StackSpecs, StackStatus};
+
+/// Returns the query parameters that `path`, relative to `/v1`, supports.
+pub(super) fn parameters(path: &[&str]) -> &'static [Parameter] {
+    match path {
+        ["stacks" | "specs", ..] => &[Number("revision")],
+        ["promote", ..] => &[Flag("force")],
+        _ => &[],
+    }
+}
+
+impl Call<'_, '_> {
+    pub(super) fn stacks_api(&mut self, path: &[&str]) -> ApiResult {
+        match (path, &self.request.method) {
+            (["apply"], &Method::POST) => self.apply(),
+            (["stacks", id @ ..], &Method::GET) => self.stack_status(&path_id(id)?),
+            (["specs", id @ ..], &Method::GET) => self.specs(&path_id(id)?),
+            (["promote", id @ ..], &Method::POST) => {
+                let (id, force) = (self.changeable(id)?, self.has("force"));
+                accepted(&id, self.marathon.services.promote(&id, force, self.now))
+            }
+            (["run", id @ ..], &Method::POST) => {
+                let id = self.changeable(id)?;
+                accepted(&id, self.marathon.services.start_run(&id, self.now))
+            }
+            (["apply"] | ["stacks" | "specs" | "promote" | "run", ..], _) => self.method_not_allowed(),
+            _ => Err(self.no_such_path()),
+        }
+    }
+
+    fn changeable(&self, id: &[&str]) -> Result<PathId, ApiError> {
+        let id = path_id(id)?;
+        self.check_change(&id)?;
+        self.app(&id)?;
+        Ok(id)
+    }
+
+    fn apply(&mut self) -> ApiResult {
+        let body: Apply = serde_path_to_error::deserialize(self.body()?)
+            .map_err(|error| Invalid::json(format!("/{}", error.path()), error.inner().to_string()))?;
+        if body.dry_run {
+            self.planned_secrets = body.planned_secrets;
+        }
+        let (mut request, warnings) = self.request_for(body.change)?;
+        self.check(&mut request)?;
+        let services = &self.marathon.services;
+        let edits = services.plan(&request)?;
+        let mut plan = describe::plan(services, &request, &edits);
+        plan.warnings.extend(warnings);
+        for (id, stack) in &plan.stacks {
+            if let Some(expected) = body.if_revisions.get(id).filter(|it| **it != stack.base) {
+                let why = format!(
+                    "nothing was changed: {id} has gone from revision {expected} to {} meanwhile; run this again",
+                    stack.base
+                );
+                return Err(ApiError::new(409, why));
+            }
+        }
+        if !body.dry_run {
+            self.submit(&request)?;
+        }
+        ok(&plan)
+    }
+
+    /// Finds the stack `id`, or the stack of the service `id`. A stack without a visible service does not exist.
+    fn stack(&self, id: &PathId) -> Result<(&PathId, &Stack), ApiError> {
+        let services = &self.marathon.services;
+        let found = services.stacks.get_key_value(services.all.get(id).map_or(id, |it| &it.stack));
+        let is_visible = |stack: &Stack| stack.latest().members().any(|it| self.find(it).is_some());
+        let missing = || ApiError::new(404, format!("there is no stack {id}, or you may not view it"));
+        found.filter(|(_, it)| is_visible(it)).ok_or_else(missing)
+    }
+
+    /// The parameter `revision`, or else the latest revision.
+    fn revision_number(&self, stack: &Stack) -> u64 {
+        self.request.query.get("revision").and_then(|it| it.parse().ok()).unwrap_or(stack.latest().number)
+    }
+
+    fn stack_status(&mut self, id: &PathId) -> ApiResult {
+        // A client asks right after its change, whose addresses must not appear confirmed.
+        self.marathon.directory.publish(&self.marathon.services);
+        let ((id, stack), services) = (self.stack(id)?, &self.marathon.services);
+        let number = self.revision_number(stack);
+        if number > stack.latest().number {
+            return Err(no_revision(id, number));
+        }
+        let mut status = StackStatus {
+            id: id.to_string(),
+            outcome: if self.marathon.is_held() {
+                Some(Outcome::AwaitingRestore)
+            } else {
+                services.outcome(stack, number)
+            },
+            services: Default::default(),
+            history: stack.revisions().iter().map(summary).collect(),
+            last_good: stack.last_good().map(|it| it.number),
+        };
+        for member in stack.latest().members().filter(|it| self.find(it).is_some()) {
+            let Some(mut service) = services.service_status(member) else { continue };
+            service.addresses = self.marathon.directory.table.addresses_of(member);
+            if service.addresses.as_ref().is_some_and(|it| it.is_pending)
+                && status.outcome == Some(Outcome::Good)
+            {
+                status.outcome = None;
+            }
+            status.services.insert(member.to_string(), service);
+        }
+        ok(&status)
+    }
+
+    fn specs(&self, id: &PathId) -> ApiResult {
+        let (id, stack) = self.stack(id)?;
+        let number = self.revision_number(stack);
+        let revision = stack.revision(number).ok_or_else(|| no_revision(id, number))?;
+        self.check_change(id)?;
+        for (service, spec) in stack.specs_of(revision) {
+            self.check_change(service)?;
+            self.check_users(&spec.app)?;
+        }
+        let services = stack.specs_of(revision).map(|(id, spec)| (id.to_string(), App::clone(&spec.app)));
+        let source = revision.source.clone();
+        ok(&StackSpecs { id: id.to_string(), revision: number, services: services.collect(), source })
+    }
+}
+
+fn accepted(id: &PathId, result: Result<(), impl std::error::Error>) -> ApiResult {
+    result.map_err(|why| ApiError::new(409, format!("{id} {why}")))?;
+    Ok(Response::new(StatusCode::ACCEPTED))
+}
+
+fn no_revision(stack: &PathId, number: u64) -> ApiError {
+    ApiError::new(
+        404,
+        format!("{stack} has no revision {number}; `mesos apps history {stack}` lists those that are kept"),
+    )
+}
+
+fn summary(revision: &Revision) -> RevisionSummary {
+    RevisionSummary {
+        number: revision.number,
+        at: revision.at,
+        author: revision.author.clone(),
+        cause: revision.cause,
+        state: revision.state.clone(),
+        changes: revision.changes.iter().map(|(id, action)| (id.to_string(), *action)).collect(),
+    }
+}

@@ -1,0 +1,168 @@
+//! Stores a plan as new revisions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{ChangeError, Edit, Edits, Removal, Request, Revision, Spec, Transition};
+use crate::access::Audience;
+use crate::core::rollout::Rollout;
+use crate::core::{Group, ManagedService, Services, Timestamp};
+use crate::definition::{PathId, VersionInfo};
+use crate::stacks::{Action, Cause, RevisionState};
+
+/// What the revisions of one request have in common.
+struct Stamp<'a> {
+    request: &'a Request,
+    request_id: &'a str,
+    version: Timestamp,
+    now: Timestamp,
+}
+
+impl Services {
+    /// Applies a request. Returns the version of its new specs.
+    pub(crate) fn update(
+        &mut self,
+        request: &Request,
+        id: &str,
+        now: Timestamp,
+    ) -> Result<Timestamp, ChangeError> {
+        let edits = self.plan(request)?;
+        let version = self.store(request, edits, id, now);
+        self.reconcile(now);
+        Ok(version)
+    }
+
+    /// Returns whether `edits` give `stack` a new revision.
+    pub(crate) fn revises(&self, stack: &PathId, edits: &BTreeMap<PathId, Edit>, cause: Cause) -> bool {
+        let has_failed =
+            self.stacks.get(stack).is_some_and(|it| matches!(it.latest().state, RevisionState::Failed(..)));
+        has_failed && cause == Cause::Deploy || edits.values().any(|it| it.action != Action::Unchanged)
+    }
+
+    pub(super) fn store(
+        &mut self,
+        request: &Request,
+        edits: Edits,
+        request_id: &str,
+        now: Timestamp,
+    ) -> Timestamp {
+        let previous = edits.keys().filter_map(|id| self.stacks.get(id)).map(|it| it.latest().version.0 + 1);
+        let version = Timestamp(previous.max().unwrap_or(0).max(now.0));
+        for (group, settings) in &request.groups {
+            self.dirty.groups = true;
+            match settings {
+                Some(settings) => {
+                    _ = self.groups.insert(group.clone(), Group { version, ..settings.clone() })
+                }
+                None => _ = self.groups.remove(group),
+            }
+        }
+        self.remove_replaced_groups(request);
+        for (stack, edits) in edits {
+            if self.revises(&stack, &edits, request.cause) {
+                self.revise(stack, edits, &Stamp { request, request_id, version, now });
+            }
+        }
+        version
+    }
+
+    fn revise(&mut self, stack_id: PathId, edits: BTreeMap<PathId, Edit>, stamp: &Stamp<'_>) {
+        let Stamp { request, version, .. } = *stamp;
+        let mut stack = self.stacks.remove(&stack_id).unwrap_or_default();
+        let previous = stack.revisions.last();
+        let mut revision = Revision {
+            number: previous.map_or(0, |it| it.number) + 1,
+            version,
+            at: stamp.now,
+            request_id: stamp.request_id.to_owned(),
+            author: request.author.clone(),
+            cause: request.cause,
+            source: request.source.clone(),
+            services: previous.map(|it| it.services.clone()).unwrap_or_default(),
+            removals: previous.map(|it| it.removals.clone()).unwrap_or_default(),
+            changes: BTreeMap::new(),
+            state: RevisionState::Deploying,
+        };
+        revision.removals.retain(|id, _| self.all.contains_key(id));
+        for (id, Edit { action, old, new }) in
+            edits.into_iter().filter(|(_, it)| it.action != Action::Unchanged)
+        {
+            revision.changes.insert(id.clone(), action);
+            let left = revision.removals.remove(&id).map(|it| it.version);
+            let Some(mut spec) = new else {
+                let version = revision.services.remove(&id).or(left).unwrap_or_default();
+                revision.removals.insert(id, Removal { version, is_pruned: request.prunes });
+                continue;
+            };
+            spec.set_version(version, old.as_ref());
+            self.define(&stack_id, &id, &spec, version, action);
+            if let Some(managed) = self.all.get_mut(&id) {
+                managed.changed_at = stamp.now;
+            }
+            revision.services.insert(id.clone(), version);
+            stack.specs.entry(id).or_default().insert(version, spec);
+        }
+        stack.push(revision);
+        self.stacks.insert(stack_id.clone(), stack);
+        self.stack_changed(&stack_id);
+        self.transitions.extend(self.start_of(&stack_id));
+    }
+
+    /// Describes the start of a stack's latest revision.
+    pub(crate) fn start_of(&self, id: &PathId) -> Option<Transition> {
+        let Revision { request_id, version, changes, .. } = self.stacks.get(id)?.latest();
+        Some(Transition::Started {
+            stack: id.clone(),
+            request_id: request_id.clone(),
+            version: *version,
+            changes: changes.clone(),
+            audience: Audience::of(changes.keys().filter_map(|it| Some(&**self.all.get(it)?.service()))),
+        })
+    }
+
+    /// Makes `spec` the latest spec of a service. The service moves to it later, in `reconcile`.
+    pub(super) fn define(
+        &mut self,
+        stack: &PathId,
+        id: &PathId,
+        spec: &Spec,
+        version: Timestamp,
+        action: Action,
+    ) {
+        let new = || ManagedService::new(stack.clone(), spec, version);
+        self.all.get(id).inspect(|managed| self.index.remove(id, managed));
+        let managed = self.all.entry(id.clone()).or_insert_with(new);
+        if std::mem::take(&mut managed.is_being_deleted) {
+            (managed.is_started, managed.rollout) = (false, Rollout::default());
+            // A deleted service's data must not be mounted into different volumes of its successor.
+            if !managed.service().persistent_volumes().eq(spec.app.persistent_volumes()) {
+                managed.instances.values_mut().for_each(|it| it.is_wiped = true);
+                self.dirty.instances.extend(managed.instances.keys().cloned());
+            }
+        }
+        // Scaling does not resume an upgrade that has failed.
+        if action != Action::Scale || !managed.is_upgrading() {
+            managed.retry();
+        }
+        managed.add_version(spec, version);
+        self.index.insert(id, managed);
+        self.dirty.services.insert(id.clone());
+        self.changed.insert(id.clone());
+    }
+}
+
+impl Spec {
+    fn set_version(&mut self, version: Timestamp, old: Option<&Spec>) {
+        if self.config == Timestamp::default() {
+            self.config = version;
+        }
+        let unchanged = old.filter(|it| it.app.has_same_template(&self.app));
+        let last_change =
+            unchanged.and_then(|it| it.app.version_info.clone()).map(|it| it.last_config_change_at);
+        let info = VersionInfo {
+            last_scaling_at: version.to_string(),
+            last_config_change_at: last_change.unwrap_or_else(|| version.to_string()),
+        };
+        Arc::make_mut(&mut self.app).set_version(version.to_string(), Some(info));
+    }
+}

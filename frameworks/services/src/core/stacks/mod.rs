@@ -1,0 +1,264 @@
+//! Stacks: numbered revisions of service specs, and the rules that bring services to the latest revision.
+//!
+//! 1. Every service belongs to one stack. A request gives each stack that it changes one new revision, which replaces
+//!    the wanted state. Nothing is queued, locked or inherited.
+//! 2. Nothing starts or stops for a revision until all its images are resolved to digests.
+//! 3. A service moves to its new spec when its own dependencies hold for their new specs. `converge` does the rest.
+//! 4. A one-off service has a result for each template, and does not run again while that result is kept.
+//! 5. A revision is good once every service has been ready. Only then are pruned services removed.
+//! 6. If a service fails, the last good revision is applied again, unless there is none, or a changed one-off service or
+//!    a changed service with a writable volume has started since. Then no further instance is replaced.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `plan` | what a request changes, or why it is refused |
+//! | `apply` | stores a plan as new revisions |
+//! | `pulls` | rule 2 |
+//! | `needs` | rule 3 |
+//! | `reconcile` | rules 3 to 6 |
+//! | `status` | what clients see |
+
+mod apply;
+mod needs;
+mod plan;
+mod pulls;
+mod reconcile;
+mod status;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use mesos_api::process_options::ResolvedImage;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::plan::{ChangeError, Edit, Edits, Refresh, Request};
+pub(super) use self::pulls::Pull;
+#[cfg(test)]
+pub(super) use self::reconcile::PromoteError;
+use super::Timestamp;
+use super::restart::Exits;
+use crate::access::Audience;
+use crate::definition::extensions::process::SHIPPED_BYTES_MAX;
+use crate::definition::{App, PathId};
+use crate::stacks::{Action, Cause, RevisionState};
+
+/// The number of revisions that are kept, besides the last good revision.
+const REVISIONS_MAX: usize = 25;
+/// Older revisions are dropped once their files and sources exceed this size, because a stack is one store entry.
+const HISTORY_BYTES_MAX: usize = 5 * SHIPPED_BYTES_MAX;
+
+/// The kept revisions of a stack. It has at least one, and exists until its last service is gone.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Stack {
+    revisions: Vec<Revision>,
+    /// The specs that the revisions refer to, by service and version.
+    specs: BTreeMap<PathId, BTreeMap<Timestamp, Spec>>,
+    /// How one-off services have ended, by service and template.
+    results: BTreeMap<PathId, BTreeMap<Timestamp, Exits>>,
+    last_good: Option<u64>,
+    /// A service that may have changed data since the last good revision.
+    changed_data: Option<PathId>,
+}
+
+/// The wanted state of a stack.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Revision {
+    pub(crate) number: u64,
+    /// The version of the specs that it has added. Later than that of its predecessor, even if the clock is not.
+    pub(crate) version: Timestamp,
+    pub(crate) at: Timestamp,
+    /// Shared by the revisions of all stacks that one request has changed.
+    pub(crate) request_id: String,
+    pub(crate) author: Option<String>,
+    pub(crate) cause: Cause,
+    pub(crate) source: Option<String>,
+    /// The version of each service's spec.
+    pub(crate) services: BTreeMap<PathId, Timestamp>,
+    /// The services that have left the stack, but existed when the revision was applied.
+    removals: BTreeMap<PathId, Removal>,
+    pub(crate) changes: BTreeMap<PathId, Action>,
+    pub(crate) state: RevisionState,
+}
+
+/// A service that has left its stack.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Removal {
+    /// The version of its last spec.
+    version: Timestamp,
+    /// Whether it stays until the revision is good.
+    is_pruned: bool,
+}
+
+/// One version of a service.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Spec {
+    /// As the client wrote it, with its role and service ports assigned.
+    pub(crate) app: Arc<App>,
+    /// Identifies the template by the version that introduced it. Specs with the same template share instances.
+    pub(crate) config: Timestamp,
+    pub(crate) image: Option<ResolvedImage>,
+}
+
+/// The start or the end of a stack's latest revision.
+#[derive(Debug, Clone)]
+pub(crate) enum Transition {
+    Started {
+        stack: PathId,
+        request_id: String,
+        version: Timestamp,
+        changes: BTreeMap<PathId, Action>,
+        audience: Audience,
+    },
+    Ended {
+        stack: PathId,
+        is_good: bool,
+    },
+}
+
+impl Revision {
+    /// Returns its services, and those that it removes.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &PathId> {
+        self.services.keys().chain(self.removals.keys())
+    }
+
+    pub(crate) fn is_removing(&self, id: &PathId) -> bool {
+        self.removals.contains_key(id)
+    }
+
+    pub(crate) fn is_pruning(&self, id: &PathId) -> bool {
+        self.removals.get(id).is_some_and(|it| it.is_pruned)
+    }
+}
+
+impl Spec {
+    pub(crate) fn is_resolved(&self) -> bool {
+        self.image.is_some() || self.app.pinned_reference().is_none()
+    }
+
+    /// Returns what instances are launched from.
+    pub(crate) fn effective(&self) -> Arc<App> {
+        self.image.as_ref().map_or_else(|| self.app.clone(), |image| Arc::new(self.app.with_image(image)))
+    }
+
+    /// Returns whether the instances of one spec would do for the other. That a restart was requested does not matter.
+    fn has_same_template(&self, other: &Spec) -> bool {
+        self.config == other.config || self.image == other.image && self.app.has_same_template(&other.app)
+    }
+}
+
+impl Stack {
+    pub(crate) fn latest(&self) -> &Revision {
+        self.revisions.last().expect("a stack has a revision")
+    }
+
+    fn latest_mut(&mut self) -> &mut Revision {
+        self.revisions.last_mut().expect("a stack has a revision")
+    }
+
+    /// Returns whether a stored stack has the revision and the specs that the other methods rely on.
+    pub(super) fn is_complete(&self) -> bool {
+        self.revisions.last().is_some_and(|it| self.specs_of(it).count() == it.services.len())
+    }
+
+    pub(crate) fn revision(&self, number: u64) -> Option<&Revision> {
+        self.revisions.iter().find(|it| it.number == number)
+    }
+
+    /// Oldest first.
+    pub(crate) fn revisions(&self) -> &[Revision] {
+        &self.revisions
+    }
+
+    pub(crate) fn last_good(&self) -> Option<&Revision> {
+        self.revision(self.last_good?)
+    }
+
+    /// Returns the kept specs of a service by version.
+    pub(crate) fn versions(
+        &self,
+        id: &PathId,
+    ) -> impl DoubleEndedIterator<Item = (&Timestamp, &Spec)> + use<'_> {
+        self.specs.get(id).into_iter().flatten()
+    }
+
+    pub(crate) fn spec_in(&self, revision: &Revision, id: &PathId) -> Option<&Spec> {
+        self.specs.get(id)?.get(revision.services.get(id)?)
+    }
+
+    pub(crate) fn specs_of<'a>(
+        &'a self,
+        revision: &'a Revision,
+    ) -> impl Iterator<Item = (&'a PathId, &'a Spec)> {
+        revision.services.keys().filter_map(move |id| Some((id, self.spec_in(revision, id)?)))
+    }
+
+    /// Returns a service's spec in the latest revision, or its last spec if it is leaving.
+    pub(crate) fn spec(&self, id: &PathId) -> Option<&Spec> {
+        let leaving = || self.specs.get(id)?.get(&self.latest().removals.get(id)?.version);
+        self.spec_in(self.latest(), id).or_else(leaving)
+    }
+
+    fn unresolved(&self) -> impl Iterator<Item = (&PathId, &Spec)> {
+        self.specs_of(self.latest()).filter(|(_, spec)| !spec.is_resolved())
+    }
+
+    /// Returns the template of a kept spec whose instances can run `spec`. `preferred` is tried first.
+    fn known_config(&self, id: &PathId, spec: &Spec, preferred: Option<&Spec>) -> Option<Timestamp> {
+        let mut known = preferred.into_iter().chain(self.versions(id).rev().map(|(_, it)| it));
+        known.find(|it| it.image == spec.image && it.app.has_same_template(&spec.app)).map(|it| it.config)
+    }
+
+    /// Returns the revision that a rollback without a number restores. After a rollback that is the current revision, so that
+    /// `deploy || rollback` does not go back twice.
+    pub(crate) fn rollback_target(&self) -> Option<&Revision> {
+        let latest = self.latest();
+        if latest.state != RevisionState::Good || matches!(latest.cause, Cause::AutomaticRollback(_)) {
+            return self.last_good();
+        }
+        let mut good = self.revisions.iter().rev().filter(|it| it.state == RevisionState::Good);
+        good.find(|it| !self.have_same_content(it, latest))
+    }
+
+    fn have_same_content(&self, one: &Revision, other: &Revision) -> bool {
+        let is_same = |((_, one), (_, other)): ((_, &Spec), (_, &Spec))| {
+            one.app.instances == other.app.instances && one.has_same_template(other)
+        };
+        one.services.keys().eq(other.services.keys())
+            && self.specs_of(one).zip(self.specs_of(other)).all(is_same)
+    }
+
+    /// Adds a revision, and drops the oldest revisions with everything that only they refer to.
+    fn push(&mut self, revision: Revision) {
+        if let Some(previous) = self.revisions.last_mut().filter(|it| it.state == RevisionState::Deploying) {
+            previous.state = RevisionState::Superseded;
+        }
+        self.revisions.push(revision);
+        let (mut n_kept, mut n_bytes, mut used) = (0, 0, BTreeSet::new());
+        for revision in std::mem::take(&mut self.revisions).into_iter().rev() {
+            // A client may still be waiting for the latest revision's predecessor.
+            let is_needed = n_kept < 2 || self.last_good == Some(revision.number);
+            let removed = revision.removals.iter().map(|(id, it)| (id, &it.version));
+            let specs = revision.services.iter().chain(removed).map(|(id, version)| (id.clone(), *version));
+            let specs: Vec<_> = specs.filter(|it| !used.contains(it)).collect();
+            if !is_needed {
+                let apps = specs.iter().filter_map(|(id, version)| self.specs.get(id)?.get(version));
+                n_bytes += apps.map(|it| it.app.extensions.process.shipped_bytes()).sum::<usize>();
+                n_bytes += revision.source.as_ref().map_or(0, String::len);
+            }
+            if is_needed || n_kept < REVISIONS_MAX && n_bytes <= HISTORY_BYTES_MAX {
+                n_kept += 1;
+                used.extend(specs);
+                self.revisions.insert(0, revision);
+            }
+        }
+        self.specs.retain(|id, specs| {
+            specs.retain(|version, _| used.contains(&(id.clone(), *version)));
+            !specs.is_empty()
+        });
+        self.results.retain(|id, results| {
+            let specs = || self.specs.get(id).into_iter().flat_map(BTreeMap::values);
+            results.retain(|config, _| specs().any(|it| it.config == *config));
+            !results.is_empty()
+        });
+    }
+}

@@ -1,0 +1,190 @@
+//! Compares a request with the stacks. The result answers a dry run, and is what `apply` stores.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Spec, Stack};
+use crate::core::dependencies::OrderError;
+use crate::core::{Group, ManagedService, Services, Timestamp};
+use crate::definition::{App, Invalid, PathId};
+use crate::stacks::{Action, Cause, FailureReason};
+
+/// A requested change to services and groups.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Request {
+    /// New specs. `None` removes the service. In a rollback, the `version` of each spec names a kept spec.
+    pub(crate) services: BTreeMap<PathId, Option<App>>,
+    /// New group settings. `None` deletes the settings.
+    pub(crate) groups: BTreeMap<PathId, Option<Group>>,
+    /// The stacks that new services create. Any other new service joins its parent's stack, or is a stack of its own.
+    pub(crate) new_stacks: Vec<PathId>,
+    pub(crate) cause: Cause,
+    /// Whether removals wait until the revision is good.
+    pub(crate) prunes: bool,
+    pub(crate) refresh: Refresh,
+    pub(crate) author: Option<String>,
+    pub(crate) source: Option<String>,
+}
+
+/// Which tags are resolved again although a service's image reference has not changed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Refresh {
+    #[default]
+    None,
+    /// See [`App::always_pulls`].
+    ByPolicy,
+    All,
+}
+
+/// The reason a request was refused. A refused request has no effect.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ChangeError {
+    #[error(transparent)]
+    Order(#[from] OrderError),
+    #[error("No service port is free between 10000 and 20000")]
+    NoServicePort,
+    #[error("{}", .0.describe())]
+    Invalid(#[from] Invalid),
+}
+
+/// What a request does to one service.
+#[derive(Debug, Clone)]
+pub(crate) struct Edit {
+    pub(crate) action: Action,
+    pub(crate) old: Option<Spec>,
+    /// Its `config` is the default timestamp if the template is new.
+    pub(crate) new: Option<Spec>,
+}
+
+/// The edits of a request, by stack and service.
+pub(crate) type Edits = BTreeMap<PathId, BTreeMap<PathId, Edit>>;
+
+impl Cause {
+    pub(super) fn is_rollback(self) -> bool {
+        matches!(self, Cause::Rollback | Cause::AutomaticRollback(_))
+    }
+}
+
+impl Services {
+    /// Validates a request, and returns what it would change.
+    pub(crate) fn plan(&self, request: &Request) -> Result<Edits, ChangeError> {
+        let apps = self.admit(request)?;
+        let mut edits = Edits::new();
+        for (id, app) in apps.into_iter().filter(|(id, app)| app.is_some() || self.all.contains_key(id)) {
+            let edit = match app {
+                Some(app) => self.edit(&id, app, request),
+                None => Edit { action: Action::Remove, old: self.spec(&id).cloned(), new: None },
+            };
+            edits.entry(self.stack_for(&id, request)).or_default().insert(id, edit);
+        }
+        let all = || edits.values().flatten();
+        let changed = all().filter(|(_, edit)| edit.action != Action::Unchanged);
+        let changed =
+            changed.map(|(id, edit)| (id.clone(), edit.new.as_ref().map(|it| App::clone(&it.effective()))));
+        let changed: BTreeMap<_, _> = changed.collect();
+        self.check_effective(&changed)?;
+        all().try_for_each(|(id, edit)| check_seeds(id, edit))?;
+        self.check_needs(&edits, &changed, request)?;
+        Ok(edits)
+    }
+
+    pub(crate) fn stack_of(&self, id: &PathId) -> Option<&Stack> {
+        self.stacks.get(&self.all.get(id)?.stack)
+    }
+
+    /// Returns the latest spec of a service that is not being deleted.
+    pub(crate) fn spec(&self, id: &PathId) -> Option<&Spec> {
+        self.stack_of(id).filter(|_| self.has_service(id))?.spec(id)
+    }
+
+    fn stack_for(&self, id: &PathId, request: &Request) -> PathId {
+        let parent = id.parent();
+        match self.all.get(id) {
+            Some(managed) => managed.stack.clone(),
+            None if request.new_stacks.contains(id) => id.clone(),
+            None if request.new_stacks.contains(&parent) || self.stacks.contains_key(&parent) => parent,
+            None => id.clone(),
+        }
+    }
+
+    fn edit(&self, id: &PathId, app: App, request: &Request) -> Edit {
+        let stack = self.stacks.get(&self.stack_for(id, request));
+        let old = self.spec(id);
+        let new = new_spec(id, app, old, stack, request);
+        let action = match old.zip(self.all.get(id)) {
+            None => Action::Create,
+            Some((old, managed)) => {
+                let is_leaving = stack.is_some_and(|it| it.latest().removals.contains_key(id));
+                match compare(old, &new, request) {
+                    Action::Unchanged if is_leaving => Action::Update,
+                    Action::Unchanged if request.cause != Cause::Scale && managed.may_retry() => {
+                        Action::Retry
+                    }
+                    action => action,
+                }
+            }
+        };
+        Edit { action, old: old.cloned(), new: Some(new) }
+    }
+}
+
+/// Gives `app` the image and the template that it shares with a kept spec.
+fn new_spec(id: &PathId, app: App, old: Option<&Spec>, stack: Option<&Stack>, request: &Request) -> Spec {
+    let version = Timestamp::parse(&app.version).filter(|_| request.cause.is_rollback());
+    let restored = stack.zip(version).and_then(|(stack, version)| stack.specs.get(id)?.get(&version));
+    let is_refreshed = app.has_movable_tag()
+        && (request.refresh == Refresh::All || request.refresh == Refresh::ByPolicy && app.always_pulls());
+    let is_same_reference = |it: &&Spec| it.app.pinned_reference() == app.pinned_reference() && !is_refreshed;
+    let image = restored.or(old.filter(is_same_reference)).and_then(|it| it.image.clone());
+    let mut spec = Spec { app: Arc::new(app), config: Timestamp::default(), image };
+    if let Some(stack) = stack.filter(|_| request.cause != Cause::Restart) {
+        // After a failed restart, the instances that still serve are those of the last good revision.
+        let good = stack.last_good().and_then(|it| stack.spec_in(it, id)).filter(|_| restored.is_some());
+        spec.config = stack.known_config(id, &spec, good.or(old)).unwrap_or_default();
+    }
+    spec
+}
+
+/// Refuses new contents for a volume that shipped files have already filled. They would never arrive.
+fn check_seeds(id: &PathId, edit: &Edit) -> Result<(), Invalid> {
+    let Some((old, new)) = edit.old.as_ref().zip(edit.new.as_ref()) else { return Ok(()) };
+    let (old, new) = (&old.app.extensions, &new.app.extensions);
+    for (target, files) in &new.process.files {
+        let volume = new.volumes.get(target).map(|it| &it.name);
+        let is_filled = volume.is_some() && volume == old.volumes.get(target).map(|it| &it.name);
+        if is_filled && old.process.files.get(target) != Some(files) {
+            let why = format!(
+                "the local files for {target} have changed, but {id} writes there, so it keeps its own. To deploy the local files, mount them with `:ro`; to keep the service's, empty the local directory"
+            );
+            return Err(Invalid::value("/extensions/process/files", why));
+        }
+    }
+    Ok(())
+}
+
+fn compare(old: &Spec, new: &Spec, request: &Request) -> Action {
+    let is_pulled = !new.is_resolved() && old.is_resolved();
+    if is_pulled && request.cause != Cause::Restart && old.app.has_same_template(&new.app) {
+        Action::Pull
+    } else if old.config != new.config {
+        Action::Replace
+    } else if !old.app.has_same_config(&new.app) || old.app.extensions.update != new.app.extensions.update {
+        Action::Update
+    } else if old.app.instances != new.app.instances {
+        Action::Scale
+    } else {
+        Action::Unchanged
+    }
+}
+
+impl ManagedService {
+    /// Returns whether the service has failed in a way that applying its spec again undoes. The result of a one-off service
+    /// or of a scheduled run stands.
+    fn may_retry(&self) -> bool {
+        let has_result = self.is_once() || self.schedule.is_some();
+        match self.rollout.failure.as_ref().map(|it| &it.reason) {
+            Some(FailureReason::Exited) | None => self.has_given_up() && !has_result,
+            Some(_) => true,
+        }
+    }
+}

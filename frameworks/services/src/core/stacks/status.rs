@@ -1,0 +1,115 @@
+//! Derives what clients see of a stack. Nothing here is stored.
+
+use super::Stack;
+use crate::core::{ManagedService, Services};
+use crate::definition::PathId;
+use crate::stacks::{Cause, FailureReason, Outcome, Phase, RevisionState, ServiceStatus};
+
+/// The number of instances whose endpoints a status lists.
+const ENDPOINTS_MAX: usize = 4;
+
+impl Services {
+    /// Returns where a service is in the latest revision of its stack.
+    pub(crate) fn phase(&self, id: &PathId) -> Phase {
+        let (Some(managed), Some(stack)) = (self.all.get(id), self.stack_of(id)) else {
+            return Phase::Leaving;
+        };
+        let revision = stack.latest();
+        if !revision.services.contains_key(id) {
+            return Phase::Leaving;
+        } else if managed.is_done() {
+            return self.phase_when_done(managed);
+        } else if let Some(failure) = &managed.rollout.failure {
+            return Phase::Failed(failure.reason.clone());
+        }
+        match &revision.state {
+            RevisionState::Failed(failure, _) if !managed.has_moved() || managed.is_halted() => {
+                Phase::Blocked(failure.service.clone())
+            }
+            _ if !managed.has_moved() && stack.unresolved().next().is_some() => Phase::Pulling,
+            _ if managed.has_stable_canaries() => Phase::Canary,
+            _ => self.waits_for(stack, id).map_or(Phase::Rolling, |need| Phase::Waiting(need.to_string())),
+        }
+    }
+
+    fn phase_when_done(&self, managed: &ManagedService) -> Phase {
+        match &managed.schedule {
+            Some(schedule) => Phase::Scheduled(schedule.clone()),
+            None if managed.has_given_up() => Phase::Failed(FailureReason::Exited),
+            None if managed.has_completed() => Phase::Completed,
+            None if self.n_up(managed) < managed.wanted => Phase::Degraded,
+            None => Phase::Ready,
+        }
+    }
+
+    fn n_up(&self, managed: &ManagedService) -> usize {
+        managed.instances.values().filter(|it| self.is_up(it)).count()
+    }
+
+    /// Returns the progress of the pull that a service waits for.
+    pub(crate) fn pull_progress(&self, id: &PathId) -> Option<String> {
+        let tasks = self.all.get(id)?.instances.values().flat_map(|it| &it.task);
+        let of_revision = self.pulls.get(id).map(|it| &it.progress);
+        of_revision.into_iter().chain(tasks.map(|it| &it.pull_progress)).find_map(Clone::clone)
+    }
+
+    /// Returns the status of a service, without its addresses.
+    pub(crate) fn service_status(&self, id: &PathId) -> Option<ServiceStatus> {
+        let managed = self.all.get(id)?;
+        let current =
+            || managed.instances.values().filter(|it| it.config == managed.config && it.is_active());
+        // In a stack, the host port behind a loopback-only port is closed.
+        let network = &managed.enforced().extensions.network;
+        let is_private = network.stack && network.ports.iter().any(|it| it.loopback_only);
+        let serving = managed.instances.values().filter(|it| !is_private && self.is_up(it));
+        let endpoints =
+            serving.filter_map(|it| Some(format!("{}:{}", it.host, it.task.as_ref()?.ports.first()?)));
+        Some(ServiceStatus {
+            phase: self.phase(id),
+            wanted: managed.rollout_target(),
+            running: self.n_up(managed),
+            healthy: current().filter(|it| it.is_healthy()).count(),
+            stable: managed.counts().new,
+            outdated: managed.outdated_instances().count(),
+            is_checked: !managed.enforced().health_checks.is_empty(),
+            digest: self.spec(id).and_then(|it| Some(it.image.as_ref()?.digest.clone())),
+            pull_progress: self.pull_progress(id),
+            fault: managed.fault(),
+            has_crashed: managed.has_given_up() || managed.ongoing_crashes().is_some(),
+            endpoints: endpoints.take(ENDPOINTS_MAX).collect(),
+            addresses: None,
+        })
+    }
+
+    /// Returns how revision `number` has ended, or `None` while a client should wait.
+    pub(crate) fn outcome(&self, stack: &Stack, number: u64) -> Option<Outcome> {
+        let Some(revision) = stack.revision(number) else { return Some(Outcome::Superseded) };
+        let is_latest = number == stack.latest().number;
+        let has_removed = !revision.removals.iter().any(|(id, it)| {
+            is_latest && self.all.contains_key(id) && (!it.is_pruned || revision.state == RevisionState::Good)
+        });
+        match revision.state.clone() {
+            _ if !has_removed => None,
+            // A removal takes effect whatever the other services do.
+            _ if revision.cause == Cause::Remove => Some(Outcome::Good),
+            RevisionState::Good => Some(Outcome::Good),
+            RevisionState::Superseded => Some(Outcome::Superseded),
+            RevisionState::Failed(failure, kept) => Some(Outcome::Failed { failure, kept }),
+            RevisionState::RolledBack(failure) => {
+                let Some(Cause::AutomaticRollback(to)) = stack.revision(number + 1).map(|it| it.cause) else {
+                    return Some(Outcome::Superseded);
+                };
+                Some(match self.outcome(stack, number + 1)? {
+                    Outcome::Good => Outcome::RolledBack { failure, to },
+                    Outcome::Failed { failure: then, .. } => Outcome::RollbackFailed { failure, then },
+                    other => other,
+                })
+            }
+            RevisionState::Deploying => {
+                let phases = || revision.services.keys().map(|id| self.phase(id));
+                let is_at_rest = !phases().any(|it| matches!(it, Phase::Pulling | Phase::Rolling));
+                (is_at_rest && phases().any(|it| it == Phase::Canary)).then_some(Outcome::AwaitingPromotion)
+            }
+        }
+    }
+}

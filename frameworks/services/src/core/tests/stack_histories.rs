@@ -1,0 +1,202 @@
+//! Property tests of one stack that several clients change at any time, while tasks, the registry and the scheduler fail.
+
+use proptest::prelude::*;
+
+use super::stacks::service;
+use super::*;
+use crate::core::stacks::Spec;
+use crate::stacks::RevisionState;
+
+/// A service may depend on those before it, except on the scheduled one. See [`service`] for their kinds.
+const NAMES: [&str; 5] = ["db", "init", "image", "web", "job"];
+
+/// One service in a deployed file.
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    version: u8,
+    is_broken: bool,
+    /// A bit for each index of [`NAMES`].
+    needs: u8,
+}
+
+#[derive(Debug, Clone)]
+enum Event {
+    Deploy([Option<Entry>; 5], bool),
+    Scale(usize, usize),
+    Restart(usize),
+    Remove(usize),
+    RollBack(u64),
+    Cancel,
+    MoveTag(Option<u8>),
+    Crash(usize),
+    Failover,
+    Wait(u64),
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    let entry = (0..3u8, proptest::bool::weighted(0.12), 0..16u8)
+        .prop_map(|(version, is_broken, needs)| Entry { version, is_broken, needs });
+    let file = proptest::array::uniform5(proptest::option::weighted(0.8, entry));
+    prop_oneof![
+        6 => (file, any::<bool>()).prop_map(|(file, prunes)| Event::Deploy(file, prunes)),
+        1 => (2..4usize, 0..3usize).prop_map(|(service, n)| Event::Scale(service, n)),
+        1 => (0..5usize).prop_map(Event::Restart),
+        1 => (0..5usize).prop_map(Event::Remove),
+        1 => (1..6u64).prop_map(Event::RollBack),
+        1 => Just(Event::Cancel),
+        1 => proptest::option::weighted(0.7, 0..3u8).prop_map(Event::MoveTag),
+        1 => (0..9usize).prop_map(Event::Crash),
+        2 => Just(Event::Failover),
+        4 => (1..12u64).prop_map(Event::Wait),
+        4 => Just(Event::Wait(70)),
+    ]
+}
+
+fn file(entries: &[Option<Entry>; 5]) -> Value {
+    let spec = |(index, entry): (usize, &Option<Entry>)| {
+        let (entry, name) = ((*entry)?, NAMES[index]);
+        let needs = (0..index).filter(|it| entry.needs >> it & 1 == 1 && entries[*it].is_some());
+        let word = match name {
+            _ if entry.is_broken => "crash",
+            "init" | "job" => "finish",
+            _ => "serve",
+        };
+        Some(service(
+            name,
+            &format!("{word} {name} {}", entry.version),
+            &Vec::from_iter(needs.map(|it| NAMES[it])),
+        ))
+    };
+    entries.iter().enumerate().filter_map(spec).collect()
+}
+
+fn path(index: usize) -> String {
+    format!("/s/{}", NAMES[index])
+}
+
+/// A cluster, and what an observer outside the scheduler remembers of it.
+struct History {
+    world: ServicesFixture,
+    volumes: Vec<String>,
+    last_good: Option<u64>,
+    /// The commands of the database and the migration in the last good revision.
+    good_commands: Vec<String>,
+    /// Whether another command of these has been launched since.
+    has_changed_data: bool,
+    n_launches_seen: usize,
+    latest: u64,
+}
+
+impl History {
+    fn apply(&mut self, event: &Event) {
+        let world = &mut self.world;
+        match *event {
+            Event::Deploy(ref entries, prunes) => _ = world.deploy(file(entries), prunes),
+            Event::Scale(service, n) => _ = world.change(&path(service), Cause::Scale, |it| it.instances = n),
+            Event::Restart(service) => _ = world.change(&path(service), Cause::Restart, |_| {}),
+            Event::Remove(service) => {
+                let services = [(id(&path(service)), None)].into();
+                _ = world.request(Request { services, cause: Cause::Remove, ..Request::default() });
+            }
+            Event::RollBack(n) => {
+                _ = world.services.rollback_request(&id("/s"), n).map(|it| world.request(it))
+            }
+            Event::Cancel => world.services.cancel(&id("/s"), world.now),
+            Event::MoveTag(digest) => world.digest = digest,
+            Event::Crash(n) => {
+                if let Some(task) = world.task_ids().get(n) {
+                    world.send_status(task, TaskState::TaskFailed);
+                }
+            }
+            Event::Failover => world.restart(),
+            Event::Wait(secs) => (0..secs).for_each(|_| {
+                self.world.run(1);
+                self.check();
+            }),
+        }
+        self.world.act();
+        self.check();
+    }
+
+    fn check(&mut self) {
+        let volumes = named_volumes::volume_ids(&self.world);
+        assert!(self.volumes.is_empty() || volumes == self.volumes, "the data is lost or has forked");
+        self.volumes = volumes;
+        for name in ["s_db", "s_init"] {
+            assert!(
+                self.world.tasks.keys().filter(|it| it.starts_with(name)).count() <= 1,
+                "{name} runs twice"
+            );
+        }
+        let writes = |command: &&str| command.contains(" db ") || command.contains(" init ");
+        let mut launched = self.world.launched[self.n_launches_seen..].iter().map(command_of).filter(writes);
+        self.has_changed_data |= launched.any(|it| !self.good_commands.iter().any(|good| good == it));
+        self.n_launches_seen = self.world.launched.len();
+
+        let Some(stack) = self.world.services.stacks.get(&id("/s")) else {
+            (self.last_good, self.latest) = (None, 0);
+            return;
+        };
+        for revision in stack.revisions().iter().filter(|it| it.number > self.latest) {
+            let is_automatic = matches!(revision.cause, Cause::AutomaticRollback(_));
+            assert!(
+                !(is_automatic && self.has_changed_data),
+                "revision {} meets newer data",
+                revision.number
+            );
+        }
+        self.latest = stack.latest().number;
+        assert!(stack.revisions().iter().rev().skip(1).all(|it| it.state != RevisionState::Deploying));
+        if let Some(good) = stack.last_good().filter(|it| Some(it.number) != self.last_good) {
+            self.good_commands = stack.specs_of(good).filter_map(|(_, it)| it.app.cmd.clone()).collect();
+            (self.last_good, self.has_changed_data) = (Some(good.number), false);
+        }
+    }
+
+    /// Checks that the latest revision has ended, and that exactly its instances run if it is good.
+    fn check_end(&self) {
+        let Some(stack) = self.world.services.stacks.get(&id("/s")) else {
+            return assert!(self.world.tasks.is_empty());
+        };
+        let revision = stack.latest();
+        assert!(revision.state != RevisionState::Deploying, "{revision:?}");
+        assert!(self.world.services.outcome(stack, revision.number).is_some(), "{revision:?}");
+        if revision.state != RevisionState::Good {
+            return;
+        }
+        let image = |it: &Spec| it.effective().docker().map(|it| it.image.clone());
+        let wanted = stack.specs_of(revision).flat_map(|(_, it)| {
+            std::iter::repeat_n((it.app.cmd.clone().unwrap(), image(it)), it.app.instances)
+        });
+        let image = |task: &TaskInfo| Some(task.container.clone()?.mesos?.image?.docker?.name);
+        let running = self.world.tasks.values().map(|it| (command_of(&it.info).to_owned(), image(&it.info)));
+        let serves = |(command, _): &(String, _)| command.starts_with("serve");
+        assert_eq!(Vec::from_iter(running.filter(serves)), Vec::from_iter(wanted.filter(serves)));
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 8))]
+
+    /// Every revision ends, no volume is lost or has two writers, no automatic rollback meets data that a newer spec may
+    /// have changed, and a correct file always repairs the stack.
+    #[test]
+    fn every_revision_ends_and_no_data_is_lost(events in proptest::collection::vec(event(), 0..25)) {
+        let mut history = History {
+            world: ServicesFixture::new(&["a"]),
+            volumes: Vec::new(),
+            last_good: None,
+            good_commands: Vec::new(),
+            has_changed_data: false,
+            n_launches_seen: 0,
+            latest: 0,
+        };
+        events.iter().chain(&[Event::Wait(300)]).for_each(|event| history.apply(event));
+        history.check_end();
+
+        let correct = [Some(Entry { version: 9, is_broken: false, needs: 15 }); 5];
+        [Event::MoveTag(Some(9)), Event::Deploy(correct, true), Event::Wait(100)].iter().for_each(|it| history.apply(it));
+        history.check_end();
+        prop_assert_eq!(&history.world.services.stacks[&id("/s")].latest().state, &RevisionState::Good);
+    }
+}

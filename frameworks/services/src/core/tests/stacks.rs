@@ -1,0 +1,184 @@
+//! Revisions of the stack `/s`: dependencies, one-off services, pruning, rollbacks and digests.
+
+use super::*;
+use crate::stacks::{FailureReason, NoRollback, Outcome, Phase};
+
+pub(super) fn service(name: &str, cmd: &str, needs: &[&str]) -> Value {
+    let condition = |need: &str| if need == "init" { "completed" } else { "healthy" };
+    let conditions: BTreeMap<_, _> = needs.iter().map(|it| (format!("/s/{it}"), condition(it))).collect();
+    let mut spec = json!({
+        "id": format!("/s/{name}"),
+        "cmd": cmd,
+        "dependencies": Vec::from_iter(conditions.keys()),
+        "extensions": {"update": {"deadlineSeconds": 40}, "lifecycle": {"conditions": conditions}},
+    });
+    let extensions = &mut spec["extensions"];
+    match name {
+        "db" => extensions["volumes"] = json!({"/data": {"name": "data"}}),
+        "init" => extensions["lifecycle"]["once"] = true.into(),
+        "job" => extensions["lifecycle"]["schedule"] = json!({"cron": "* * * * *"}),
+        "image" => {
+            extensions["image"] = json!({});
+            spec["container"] = json!({"type": "MESOS", "docker": {"image": "shop:latest"}});
+        }
+        _ => {}
+    }
+    if matches!(name, "init" | "job") {
+        spec["extensions"]["lifecycle"]["restart"] = "no".into();
+    }
+    spec
+}
+
+impl ServicesFixture {
+    fn stack(&self) -> &Stack {
+        &self.services.stacks[&id("/s")]
+    }
+
+    /// Deploys with pruning, fails over, and returns how the revision ends.
+    fn outcome_of(&mut self, services: &[Value]) -> Outcome {
+        self.deploy(json!(services), true).unwrap();
+        let number = self.stack().latest().number;
+        self.run(2);
+        self.restart();
+        self.run(150);
+        self.services.outcome(self.stack(), number).expect("every revision ends")
+    }
+
+    fn n_launches(&self, cmd: &str) -> usize {
+        self.launched.iter().filter(|it| command_of(it) == cmd).count()
+    }
+
+    fn roll_back_to(&mut self, number: u64) {
+        self.request(self.services.rollback_request(&id("/s"), number).unwrap()).unwrap();
+        self.run(60);
+        assert_eq!(self.services.outcome(self.stack(), self.stack().latest().number), Some(Outcome::Good));
+    }
+
+    /// Returns the last digit of each task's digest.
+    fn digests(&self) -> String {
+        let image = |task: &Running| task.info.container.clone()?.mesos?.image?.docker?.name.pop();
+        self.tasks.values().filter_map(image).collect()
+    }
+}
+
+fn running(services: &[Value]) -> ServicesFixture {
+    let mut world = ServicesFixture::new(&["a"]);
+    assert_eq!(world.outcome_of(services), Outcome::Good);
+    world
+}
+
+fn kept_because(outcome: Outcome) -> NoRollback {
+    match outcome {
+        Outcome::Failed { kept, .. } => kept,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_failed_revision_returns_the_whole_stack_and_has_pruned_nothing() {
+    let mut world =
+        running(&[service("db", "db", &[]), service("api", "api 1", &[]), service("web", "web", &["db"])]);
+    let untouched: Vec<_> = world.task_ids().into_iter().filter(|it| !it.starts_with("s_api")).collect();
+    let next = [service("api", "api 2", &[]), service("new", "new", &[]), service("web", "crash", &["api"])];
+    assert!(matches!(world.outcome_of(&next), Outcome::RolledBack { to: 1, .. }));
+    assert_eq!(world.commands(), ["api 1", "db", "web"]);
+    assert!(untouched.iter().all(|it| world.tasks.contains_key(it)));
+    assert_eq!(world.stack().rollback_target().unwrap().number, 3, "a second rollback goes no further back");
+
+    assert_eq!(world.outcome_of(&[service("web", "web", &[])]), Outcome::Good);
+    assert_eq!((world.commands(), named_volumes::volume_ids(&world).len()), (vec!["web"], 1));
+}
+
+#[test]
+fn a_revision_that_may_have_changed_data_is_only_rolled_back_by_hand() {
+    for (name, old, new) in [("init", "finish 1", "finish 2"), ("db", "db 1", "db 2")] {
+        let mut world = running(&[service(name, old, &[]), service("web", "web 1", &[name])]);
+        let outcome = world.outcome_of(&[service(name, new, &[]), service("web", "crash", &[name])]);
+        assert_eq!(kept_because(outcome), NoRollback::ChangedData(format!("/s/{name}")));
+        assert!(world.commands().contains(&"web 1"));
+        // The data stays changed for later revisions.
+        let outcome = world.outcome_of(&[service(name, new, &[]), service("web", "crash 2", &[name])]);
+        assert!(matches!(kept_because(outcome), NoRollback::ChangedData(_)));
+        world.roll_back_to(1);
+        assert_eq!((world.n_launches(old), world.n_launches(new)), (if name == "db" { 2 } else { 1 }, 1));
+    }
+}
+
+#[test]
+fn a_failed_one_off_blocks_its_dependents_until_it_changes_or_is_restarted() {
+    let stack = |init, web| [service("init", init, &[]), service("web", web, &["init"])];
+    let mut world = running(&stack("finish 1", "web 1"));
+    for web in ["web 2", "web 3"] {
+        assert!(matches!(world.outcome_of(&stack("crash", web)), Outcome::Failed { .. }));
+        assert_eq!((world.commands(), world.n_launches("crash")), (vec!["web 1"], 1));
+        assert_eq!(world.services.phase(&id("/s/web")), Phase::Blocked("/s/init".to_owned()));
+    }
+    world.change("/s/web", Cause::Scale, |it| it.instances = 2).unwrap();
+    world.run(30);
+    assert_eq!(world.commands(), ["web 1"; 2]);
+    world.change("/s/init", Cause::Restart, |_| {}).unwrap();
+    world.run(30);
+    assert_eq!(world.n_launches("crash"), 2);
+    assert_eq!(world.outcome_of(&stack("finish 2", "web 3")), Outcome::Good);
+    assert_eq!(world.commands(), ["web 3"]);
+}
+
+#[test]
+fn a_condition_that_nothing_could_meet_is_refused() {
+    let mut world = running(&[service("init", "finish", &[]), service("web", "web", &["init"])]);
+    let mut endless = service("init", "finish", &[]);
+    endless["extensions"] = json!({});
+    for services in
+        [json!([endless, service("web", "web", &["init"])]), json!([service("web", "web", &["init"])])]
+    {
+        assert!(matches!(world.deploy(services, true), Err(ChangeError::Invalid(_))));
+    }
+    assert_eq!(world.stack().latest().number, 1);
+}
+
+#[test]
+fn a_revision_runs_its_digest_whatever_the_registry_does() {
+    let stack = [service("image", "web", &[])];
+    let mut world = running(&stack);
+    let first = world.task_ids();
+    assert_eq!((world.outcome_of(&stack), world.task_ids()), (Outcome::Good, first));
+    world.digest = Some(1);
+    world.change("/s/image", Cause::Scale, |it| it.instances = 2).unwrap();
+    world.run(30);
+    assert_eq!(world.digests(), "00");
+    assert_eq!((world.outcome_of(&stack), world.digests().as_str()), (Outcome::Good, "1"));
+
+    let second = world.task_ids();
+    world.digest = None;
+    let Outcome::RolledBack { failure, .. } = world.outcome_of(&[service("image", "web 2", &[])]) else {
+        panic!("{:?}", world.stack().latest());
+    };
+    assert_eq!(failure.reason, FailureReason::Pull("the registry is down".to_owned()));
+    assert_eq!(world.task_ids(), second);
+    world.roll_back_to(1);
+    assert_eq!(world.digests(), "0");
+}
+
+#[test]
+fn a_newer_revision_supersedes_an_unfinished_one() {
+    let mut world = running(&[service("web", "web 1", &[])]);
+    world.deploy(json!([service("web", "hang", &[])]), false).unwrap();
+    world.run(5);
+    assert_eq!(world.outcome_of(&[service("web", "web 3", &[])]), Outcome::Good);
+    assert_eq!(world.services.outcome(world.stack(), 2), Some(Outcome::Superseded));
+}
+
+#[test]
+fn cancelling_keeps_the_services_whose_upgrade_has_not_begun() {
+    let stack = |api, web| [service("api", api, &[]), service("web", web, &["api"])];
+    let mut world = running(&stack("api 1", "web 1"));
+    let old = world.task_ids();
+    world.deploy(json!(stack("hang", "web 2")), false).unwrap();
+    world.services.cancel(&id("/s"), world.now);
+    world.act();
+    world.restart();
+    world.run(60);
+    assert_eq!(world.task_ids(), old);
+    assert_eq!(world.outcome_of(&stack("api 2", "web 2")), Outcome::Good);
+    assert_eq!(world.commands(), ["api 2", "web 2"]);
+}
