@@ -117,7 +117,7 @@ fn app_is_run_upgraded_rolled_back_and_removed() {
     world.check(&["apps", "show", "wob"], 3, "no app `wob`; there are /dev/web");
     world.check(&["logs", "app:/dev/web"], 0, "GET /index.html");
 
-    world.check(&["apps", "remove", "web"], 2, "/dev/web: 1 instance will be stopped; pass --yes to confirm");
+    world.check(&["apps", "remove", "web"], 2, "1 app to remove; pass --yes to confirm");
     world.check(&["apps", "remove", "web", "--yes"], 0, "/dev/web: removed");
     world.check(&["apps"], 0, "no apps");
 }
@@ -153,7 +153,7 @@ fn repeating_a_failed_deployment_fails() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("app.json").display().to_string();
     std::fs::write(&file, json!({"id": "/big", "cmd": "true"}).to_string()).expect("it is written");
-    world.check(&["deploy", &file, "--dry-run"], 8, "would refuse this change: not authorized outside");
+    world.check(&["deploy", &file, "--dry-run"], 4, "not authorized outside");
     let app = json!({"id": "/dev/big", "cmd": "sleep 1000", "cpus": 900, "mem": 32});
     std::fs::write(&file, json!([app, app]).to_string()).expect("it is written");
     world.check(&["deploy", &file], 2, "/big is defined twice");
@@ -332,7 +332,7 @@ fn data_loss_is_announced_and_no_ops_fail() {
     std::fs::write(&file, app).expect("written");
     let file = file.display().to_string();
     world.check(&["deploy", &file], 0, "/dev/db");
-    let deleted = "/dev/db: the data in its persistent volumes will be deleted: files (10 MB)";
+    let deleted = "the data in its persistent volumes will be deleted: files (10 MB)";
     world.check(&["apps", "remove", "db", "--dry-run"], 8, deleted);
     world.check(&["apps", "remove", "db"], 2, deleted);
     let volume: Value =
@@ -375,8 +375,8 @@ fn a_compose_project_is_deployed_run_and_pruned() {
     eventually(SOON, "the run finishes", || apps.run(&["jobs"]).1.contains("finished"));
 
     write("compose.override.yaml", "");
-    apps.check(&["deploy", path, "--dry_run"], 0, "--prune=/dev/my-shop removes it");
-    apps.check(&["deploy", path, "--prune=/dev/my-shop", "--yes"], 0, "/dev/my-shop/old: removed");
+    apps.check(&["deploy", path, "--dry_run"], 0, "--prune removes it");
+    apps.check(&["deploy", path, "--prune", "--yes"], 0, "/dev/my-shop/old: removed");
     apps.check(&["apps", "remove", "/dev/my-shop/", "--yes"], 0, "/dev/my-shop/job: removed");
 }
 
@@ -412,7 +412,7 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
 #[test]
 fn a_change_is_refused_if_the_stack_has_another_revision_than_expected() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
-    apps.check(&["run", "/web", "--instances=0", "--", "true"], 0, "/web");
+    apps.check(&["run", "/web", "--no-wait", "--", "sleep 1000"], 0, "/web");
     let apply = |revision: u64| {
         let body = json!({"change": {"restart": ["/web"]}, "if_revisions": {"/web": revision}}).to_string();
         let json = [("Content-Type", "application/json")];
@@ -533,11 +533,10 @@ fn a_deploy_retries_a_failed_rollback_whose_cause_was_repaired() {
     std::fs::write(&needed, "").unwrap();
     deploy(&good, 0, "/web");
     std::fs::remove_file(&needed).unwrap();
-    let report = deploy("exit 3", 1, "the rollback to the last healthy version failed too");
-    let restored = report.lines().find(|line| line.contains("the restored version fails"));
-    assert!(restored.is_some_and(|line| line.contains("status 7")), "{report}");
+    let report = deploy("exit 3", 1, "the rollback of /web failed too");
+    assert!(report.split_once("failed too").is_some_and(|(_, rest)| rest.contains("status 7")), "{report}");
 
-    deploy(&good, 1, "the restored version fails");
+    deploy(&good, 1, "status 7");
     std::fs::remove_file(&started).unwrap();
     std::fs::write(&needed, "").unwrap();
     // An attempt from before the repair could still crash. The failure is stored until the new instance is stable.

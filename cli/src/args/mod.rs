@@ -60,6 +60,8 @@ pub(crate) fn check(
 struct Flag {
     name: String,
     boolean: bool,
+    /// Whether the next argument is its value, unless it has one after `=`.
+    takes_next: bool,
     repeatable: bool,
     /// Whether the value is a comma-separated list. A list read from a file may have one entry per line, and
     /// comments.
@@ -132,7 +134,7 @@ pub(crate) fn normalize(
         let next_word = rest.as_slice().first().map(String::as_str).filter(|next| !next.starts_with('-'));
         let (flag, value) = if let Some(flag) = flags.get(&name) {
             // The value may be the next argument: `--port 5050`.
-            let value = if flag.boolean { value } else { value.or_else(|| rest.next().cloned()) };
+            let value = if flag.takes_next { value.or_else(|| rest.next().cloned()) } else { value };
             (flag, value)
         } else if let Some(flag) = name.strip_prefix("no_").and_then(|name| flags.get(name)) {
             if !flag.boolean {
@@ -211,7 +213,7 @@ fn first_positional(flags: &BTreeMap<String, Flag>, given: &[String]) -> Option<
             return None;
         }
         // The value may be the next argument.
-        let has_value = flags.get(&underscored(flag)).is_some_and(|flag| !flag.boolean);
+        let has_value = flags.get(&underscored(flag)).is_some_and(|flag| flag.takes_next);
         at += if has_value { 2 } else { 1 };
     }
     Some(at)
@@ -273,6 +275,7 @@ fn flags(command: &Command) -> BTreeMap<String, Flag> {
         let flag = Flag {
             name: underscored(name),
             boolean: has_type::<bool>(arg),
+            takes_next: !has_type::<bool>(arg) && !arg.is_require_equals_set(),
             repeatable: matches!(arg.get_action(), ArgAction::Append),
             is_list: arg.get_value_delimiter() == Some(','),
             file_url: match name {

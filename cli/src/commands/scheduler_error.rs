@@ -1,7 +1,6 @@
 //! The error body that the service scheduler and the job scheduler have in common.
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
 /// An error response in Marathon's format.
@@ -10,8 +9,6 @@ use serde_json::Value;
 pub(super) struct SchedulerError {
     pub(super) message: Option<String>,
     pub(super) details: Vec<InvalidField>,
-    /// The deployments that hold a lock on the app.
-    pub(super) deployments: Vec<IgnoredAny>,
 }
 
 /// The validation errors of one field of a definition.

@@ -390,3 +390,18 @@ fn a_secret_can_be_a_variable() {
         (&json!({"secret": "db"}), &json!("eng/db"))
     );
 }
+
+#[test]
+fn a_reader_never_gets_a_stale_copy_of_a_directory_that_is_written() {
+    let directory = directory(&[("data/sub/f", "x")]);
+    let beside = |mount: &str| {
+        let text = format!(
+            "services: {{a: {{image: i, volumes: ['./data:/d']}}, b: {{image: i, volumes: ['{mount}']}}}}"
+        );
+        translate_in(&directory, &text)
+    };
+    ["./data:/d:ro", "./data/sub:/d"]
+        .into_iter()
+        .for_each(|it| assert_refused(beside(it), "would not share"));
+    assert!(beside("./data:/e").is_ok());
+}

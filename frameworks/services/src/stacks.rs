@@ -24,7 +24,8 @@ pub struct Apply {
     /// Returns the plan without applying it.
     #[serde(default)]
     pub dry_run: bool,
-    /// Fails with 409 unless these stacks have these revisions. 0 stands for a stack that does not exist.
+    /// If not empty, fails with 409 unless the change affects exactly these stacks, and they have these revisions. 0 stands for a
+    /// stack that does not exist.
     #[serde(default)]
     pub if_revisions: BTreeMap<String, u64>,
     /// The secrets that the client will store before it applies the change. Only for a dry run.

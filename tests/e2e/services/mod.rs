@@ -168,7 +168,7 @@ fn full_store_rejects_changes_and_the_scheduler_keeps_running() {
 #[test]
 fn large_change_is_atomic_across_a_restart() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
-    let flags = ["--services", "--services_port=0", "--max_store_size=5MB"];
+    let flags = ["--services", "--services_port=0", "--max_store_size=10MB"];
     let start = || {
         let master = Daemon::start(master_command(port, dir.path()).args(flags));
         eventually(SOON, "the scheduler serves", || get_json(port, "/services/v2/deployments").is_array());

@@ -2,7 +2,7 @@
 
 use mesos_services::responses::{Info, ServiceAddresses};
 use mesos_services::stacks::{
-    Action, Failure, FailureReason, Fault, NoRollback, Outcome, Phase, ServiceStatus, StackPlan, StackStatus,
+    Failure, FailureReason, Fault, NoRollback, Outcome, Phase, ServiceStatus, StackPlan, StackStatus,
 };
 
 use super::api::Services;
@@ -60,14 +60,14 @@ pub(super) fn way_out(status: &StackStatus, failure: &Failure, kept: &NoRollback
 }
 
 fn succeeded(plan: &StackPlan, status: &StackStatus) -> anyhow::Result<()> {
-    let (mut degraded, mut unreachable) = (Vec::new(), Vec::new());
-    for (id, planned) in &plan.services {
+    let mut problems = Vec::new();
+    for id in plan.services.keys() {
         let Some(service) = status.services.get(id) else {
             outln!("{id}: removed");
             continue;
         };
         if matches!(service.phase, Phase::Degraded | Phase::Failed(_)) {
-            degraded.push((planned.action, format!("{id}: {}; see `mesos why app:{id}`", progress(service))));
+            problems.push(format!("{id}: {}; see `mesos why app:{id}`", progress(service)));
             continue;
         }
         outln!(
@@ -77,20 +77,20 @@ fn succeeded(plan: &StackPlan, status: &StackStatus) -> anyhow::Result<()> {
         );
         match service.addresses.as_ref().map(|it| (&it.failure, published_ports(it))) {
             Some((Some(why), _)) => {
-                unreachable.push(format!("{id} is deployed, but its address does not work: {why}"))
+                problems.push(format!("{id} is deployed, but its address does not work: {why}"))
             }
             Some((None, Some(ports))) => outln!("{id}: published at {ports}"),
             _ => {}
         }
     }
-    anyhow::ensure!(unreachable.is_empty(), "{}", unreachable.join("\n"));
-    // The revision is good, but exit status 0 would claim that these services run.
-    if let Some((_, why)) =
-        degraded.iter().find(|(action, _)| *action != Action::Unchanged || plan.base == plan.revision)
-    {
-        return Err(CommandError::Conflict(why.clone()).into());
-    }
-    degraded.iter().for_each(|(_, why)| eprintln!("warning: {why}"));
+    // Exit status 0 would claim that these services work.
+    anyhow::ensure!(
+        problems.is_empty(),
+        "revision {} of {} is applied, but:\n{}",
+        plan.revision,
+        status.id,
+        problems.join("\n")
+    );
     Ok(())
 }
 

@@ -20,7 +20,7 @@ use mesos_master::RestoreOptions;
 use serde::Deserialize;
 
 use crate::change::ChangeFlags;
-use crate::client::{Client, ClusterFlags, authorized, classify, known};
+use crate::client::{ClusterFlags, authorized, classify, known};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::repair_shipments;
 use crate::error::CommandError;

@@ -16,6 +16,7 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::path::PathBuf;
 
 use mesos_discovery::ClusterFeatures;
 use mesos_services::apps_in;
@@ -81,7 +82,7 @@ impl Project {
             return Err(self.root.diagnostic(why).into());
         }
         stack.inactive.extend(inactive.iter().map(|(name, _)| target.id(name)));
-        let mut listeners = BTreeMap::new();
+        let (mut listeners, mut local_mounts) = (BTreeMap::new(), BTreeSet::new());
         for &(name, node) in &active {
             let id = target.id(name);
             if stack.apps.contains_key(&id) {
@@ -101,6 +102,7 @@ impl Project {
                 secrets: &mut stack.secrets,
                 unmet: &mut stack.unmet,
                 listeners: &mut listeners,
+                local_mounts: &mut local_mounts,
             };
             match service.translate() {
                 Ok(app) => stack.apps.extend(app),
@@ -154,6 +156,8 @@ struct Service<'a> {
     unmet: &'a mut Vec<Diagnostic>,
     /// The number of the stack's instances that listen on each fixed host port.
     listeners: &'a mut BTreeMap<u16, u64>,
+    /// The local paths that the stack mounts, and whether each becomes a volume.
+    local_mounts: &'a mut BTreeSet<(PathBuf, bool)>,
 }
 
 impl<'a> Service<'a> {

@@ -36,6 +36,8 @@ impl Service<'_> {
 
     pub(super) fn command(&mut self) -> Result<()> {
         let entrypoint = self.node.optional("entrypoint", |it| self.arguments(it))?;
+        // As under Docker, `[""]` clears the image's entrypoint too.
+        let entrypoint = entrypoint.map(|it| if it == [""] { Vec::new() } else { it });
         if !self.has_image()
             && entrypoint.is_none()
             && let Some(Ok(line)) = self.node.get("command").map(Node::text)

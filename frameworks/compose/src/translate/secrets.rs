@@ -59,6 +59,9 @@ impl Service<'_> {
             }
         }
         for (variable, node) in self.node.entries("x-mesos.secret_env")? {
+            if self.app["env"].get(variable).is_some() {
+                return Err(node.diagnostic("is also set in `environment` or `env_file`; remove one of them"));
+            }
             self.app["env"][variable] = json!({"secret": self.stored_secret(node)?});
         }
         if let Some(node) = self.node.get("x-mesos.pull_secret").filter(|_| self.has_image()) {

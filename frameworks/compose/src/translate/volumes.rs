@@ -1,7 +1,7 @@
 //! `volumes` and `tmpfs`. A local path is shipped, an absolute path is on the agent, and a name is a volume of the stack.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mesos_services::definition::extensions::volumes::{
     DEFAULT_SIZE, VolumeMount, anonymous_name, name_label,
@@ -190,6 +190,24 @@ impl Service<'_> {
         Ok(())
     }
 
+    /// Refuses a mount that would not see what is written through another mount.
+    fn note_local_mount(&mut self, node: &Node, path: &Path, is_volume: bool) -> Result<()> {
+        let new = (normalize(path), is_volume);
+        let hides = |(outer, is_volume): &(PathBuf, bool), (inner, _): &(PathBuf, bool)| {
+            *is_volume && inner.starts_with(outer)
+        };
+        if let Some((other, _)) =
+            self.local_mounts.iter().find(|it| **it != new && (hides(it, &new) || hides(&new, it)))
+        {
+            return Err(node.diagnostic(format!(
+                "would not share its files with the other mount of `{}`; use a named volume for both, or add `:ro` to both",
+                other.display()
+            )));
+        }
+        self.local_mounts.insert(new);
+        Ok(())
+    }
+
     fn bind(&mut self, mount: Mount<'_>) -> Result<()> {
         let Mount { node, source, read_only, .. } = mount;
         if source.is_empty() {
@@ -223,10 +241,12 @@ impl Service<'_> {
                     "`{source}` is missing or empty, so its data is kept in the volume `{name}` on an agent"
                 ),
             );
+            self.note_local_mount(node, &path, true)?;
             self.add_volume(Mount { no_copy: true, ..mount }, name, None)?;
         } else {
             // What a service writes is kept, or the write fails.
             let is_kept = !read_only && path.is_dir();
+            self.note_local_mount(node, &path, is_kept)?;
             let shipped =
                 files::read(node, &path, !is_kept, &self.secret_files(), |why| self.warn(node, why))?;
             self.extensions.process.files.insert(mount.target.clone(), shipped);

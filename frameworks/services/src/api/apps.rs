@@ -173,7 +173,7 @@ impl Call<'_, '_> {
             let length = length_of(service);
             // A large change is staged next to the old entries. The stack and the service each store the spec.
             let old = self.marathon.services.all.get(id).map_or(0, length_of);
-            needed = Size { entries: needed.entries + 2, bytes: needed.bytes + 2 * (length + old) as u64 };
+            needed = Size { entries: needed.entries + 3, bytes: needed.bytes + 2 * (length + old) as u64 };
         }
         needed.bytes += request.source.as_ref().map_or(0, |it| it.len() as u64);
         self.check_isolation(request)?;
@@ -191,9 +191,11 @@ impl Call<'_, '_> {
             let team = group.joined("/");
             if crate::access::is_team(&self.permissions, &team) {
                 self.marathon.services.check_share(&group, request)?;
-                // The keys of services and of instances.
-                let (prefixes, store) =
-                    ([format!("{group}/"), format!("{team}_")], self.marathon.pending_writes());
+                // The keys of services, of a stack with the name of the team, and of instances.
+                let (prefixes, store) = (
+                    [format!("{group}/"), format!("{group}#"), format!("{team}_")],
+                    self.marathon.pending_writes(),
+                );
                 store.check_share(
                     &team,
                     store.size_of(|key| prefixes.iter().any(|it| key.starts_with(it))),

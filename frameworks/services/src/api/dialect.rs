@@ -34,7 +34,8 @@ impl Dialect {
     }
 
     pub(super) fn shown(self, app: &App, client: &Permissions) -> App {
-        let may_change = client.allow(Action::DeployService, Some(&app.id));
+        let may_change = client.allow(Action::DeployService, Some(&app.id))
+            && crate::access::check_run_app(client, app).is_ok();
         self.without_unknown_keys(if may_change { app.clone() } else { app.redacted() })
     }
 

@@ -156,7 +156,7 @@ impl Call<'_, '_> {
             return deployed(&started);
         }
         for id in &owners {
-            self.marathon.services.resume_one(id, self.now);
+            self.marathon.services.drive(id, self.now);
         }
         match (is_single, killed.first()) {
             (true, Some(task)) => ok(&json!({"task": task})),

@@ -142,7 +142,11 @@ impl Services {
         let Some(managed) = self.all.get(id).filter(|managed| !managed.is_being_deleted) else {
             return Ok(());
         };
-        if !managed.service().has_persistent_volumes() {
+        // A spec that the service has not moved to has created nothing.
+        if !managed.service().has_persistent_volumes()
+            || !managed.enforced().has_persistent_volumes()
+                && managed.instances.values().all(|it| it.volumes.is_empty())
+        {
             return Ok(());
         }
         if !managed.service().persistent_volumes().eq(service.persistent_volumes()) {

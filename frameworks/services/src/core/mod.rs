@@ -77,7 +77,9 @@ use offers::is_in_maintenance;
 pub(super) use pool::Mismatch;
 pub(super) use ports::{AssignedPort, assigned_ports, check_address, readiness_address};
 use serde_json::{Value, json};
-pub(super) use stacks::{ChangeError, Edit, Edits, Refresh, Request, Revision, Stack, Transition};
+pub(super) use stacks::{
+    ChangeError, Edit, Edits, Refresh, Request, Revision, SERVICES_MAX, Stack, Transition,
+};
 pub(super) use tasks::addresses_of;
 
 use super::access::Audience;
@@ -190,11 +192,6 @@ impl Services {
         self.reconcile(now);
     }
 
-    /// Resumes one service after some of its instances were killed.
-    pub(super) fn resume_one(&mut self, id: &PathId, now: Timestamp) {
-        self.drive(id, now);
-    }
-
     /// Returns the effects queued since the last call. The caller must persist the related changes first.
     pub(super) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
@@ -238,7 +235,7 @@ impl Services {
     }
 
     /// Moves a service toward its desired state, and reconciles its stack.
-    fn drive(&mut self, id: &PathId, now: Timestamp) {
+    pub(super) fn drive(&mut self, id: &PathId, now: Timestamp) {
         self.touch(id);
         self.settle(id, now);
         self.reconcile(now);

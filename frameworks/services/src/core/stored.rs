@@ -1,11 +1,11 @@
-//! Persistence: one store entry per stack, service and instance, plus one for groups and one for the volumes to destroy.
+//! Persistence: one store entry per stack, spec, service and instance, plus one for groups and one for the volumes to destroy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::named_volumes::NamedVolumes;
-use super::{Group, Instance, ManagedService, Services, Stack, Timestamp, groups};
+use super::{Group, Instance, ManagedService, Services, Timestamp, groups};
 use crate::definition::PathId;
 use mesos_host::{Entry, LoadError};
 
@@ -15,12 +15,26 @@ const GROUPS: &str = "groups";
 /// Follows the ID of a stack in its key.
 const STACK_SUFFIX: &str = "#stack";
 
+/// Returns `STACK#/SERVICE#VERSION`. The service's name is empty in a stack of its own.
+fn spec_key(stack: &PathId, service: &PathId, version: Timestamp) -> String {
+    format!("{stack}#{}#{}", service.as_str().strip_prefix(stack.as_str()).unwrap_or_default(), version.0)
+}
+
+fn parse_spec_key(key: &str) -> Option<(PathId, PathId, Timestamp)> {
+    let (stack, rest) = key.split_once('#')?;
+    let (name, version) = rest.split_once('#')?;
+    let id = |text: &str| PathId::resolve(text, &PathId::root()).ok();
+    Some((id(stack)?, id(&format!("{stack}{name}"))?, Timestamp(version.parse().ok()?)))
+}
+
 /// The keys that have changed since the last write.
 #[derive(Default)]
 pub(super) struct DirtyKeys {
     pub(super) services: BTreeSet<PathId>,
     pub(super) instances: BTreeSet<String>,
     pub(super) stacks: BTreeSet<PathId>,
+    /// The stack, the service and the version.
+    pub(super) specs: BTreeSet<(PathId, PathId, Timestamp)>,
     pub(super) unneeded: bool,
     pub(super) groups: bool,
 }
@@ -49,7 +63,7 @@ impl Services {
     /// Returns a message that names the corrupt entry.
     pub(crate) fn load(entries: impl IntoIterator<Item = (String, String)>) -> Result<Services, LoadError> {
         let mut services = Services::default();
-        let mut instances = Vec::new();
+        let (mut instances, mut specs) = (Vec::new(), Vec::new());
         for (key, value) in entries {
             let wrong = |source| LoadError::Corrupt { key: key.clone(), source };
             if key == UNNEEDED {
@@ -57,11 +71,9 @@ impl Services {
             } else if let Some(Ok(id)) =
                 key.strip_suffix(STACK_SUFFIX).map(|it| PathId::resolve(it, &PathId::root()))
             {
-                let stack: Stack = serde_json::from_str(&value).map_err(wrong)?;
-                if !stack.is_complete() {
-                    return Err(LoadError::MissingDefinition { key });
-                }
-                services.stacks.insert(id, stack);
+                services.stacks.insert(id, serde_json::from_str(&value).map_err(wrong)?);
+            } else if let Some(place) = parse_spec_key(&key).filter(|_| key.starts_with('/')) {
+                specs.push((place, serde_json::from_str(&value).map_err(wrong)?));
             } else if key == GROUPS {
                 let stored: StoredGroups = serde_json::from_str(&value).map_err(wrong)?;
                 (services.groups, services.removed) = (stored.groups, stored.removed);
@@ -78,6 +90,14 @@ impl Services {
                 services.index.set_roles(&id, Some(&managed));
                 services.all.insert(id, managed);
             }
+        }
+        for ((stack, service, version), spec) in specs {
+            if let Some(stack) = services.stacks.get_mut(&stack) {
+                stack.insert_spec(service, version, spec);
+            }
+        }
+        if let Some((id, _)) = services.stacks.iter().find(|(_, it)| !it.is_complete()) {
+            return Err(LoadError::MissingDefinition { key: format!("{id}{STACK_SUFFIX}") });
         }
         for StoredInstance { service, mut instance } in instances {
             instance.awaits_check = true;
@@ -114,6 +134,13 @@ impl Services {
         for id in dirty.stacks {
             let stored = self.stacks.get(&id).and_then(|it| serde_json::to_string(it).ok());
             entries.push((format!("{id}{STACK_SUFFIX}"), stored));
+        }
+        for (stack, service, version) in dirty.specs {
+            let spec = self.stacks.get(&stack).and_then(|it| it.spec_at(&service, version));
+            entries.push((
+                spec_key(&stack, &service, version),
+                spec.and_then(|it| serde_json::to_string(it).ok()),
+            ));
         }
         if dirty.unneeded {
             entries.push((UNNEEDED.to_owned(), serde_json::to_string(&self.unneeded).ok()));

@@ -21,11 +21,13 @@ pub(super) fn missing_rows(scene: &Scene, of_master: &[Row], of_agent: &[Row]) -
         (1..1000).filter_map(|n| Some(agent::call::Type::try_from(n).ok()?.as_str_name().to_owned())),
     );
     let mut missing = [unreached(&in_master, of_master), unreached(&in_agent, of_agent)].concat();
-    let (prefix, source) = ("/services/", "services/src/api");
+    let (prefix, source) = ("/services/", ["services/src/api", "services/src/api/stacks"]);
     let targets = of_master.iter().filter_map(|row| row.target.strip_prefix(prefix));
     let tried: Vec<_> = targets.flat_map(|target| target.split(['/', ':', '?'])).collect();
-    let segments =
-        matched_segments(source).into_iter().filter(|it| !tried.contains(&it.trim_start_matches(':')));
+    let segments = source
+        .into_iter()
+        .flat_map(matched_segments)
+        .filter(|it| !tried.contains(&it.trim_start_matches(':')));
     missing.extend(segments.map(|segment| format!("{prefix}…/{segment}")));
     missing.into_iter().map(|it| format!("{it} has no row")).collect()
 }
@@ -67,10 +69,12 @@ fn views(scene: &Scene) -> Vec<String> {
 /// The services scheduler routes with slice patterns, such as `([id, "tasks"], _) =>`. Returns the literals in those patterns.
 fn matched_segments(source: &str) -> Vec<String> {
     let mut segments = Vec::new();
-    for file in
-        fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../frameworks").join(source)).unwrap()
+    for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../frameworks").join(source))
+        .unwrap()
+        .flatten()
+        .filter(|it| it.path().is_file())
     {
-        let text = fs::read_to_string(file.unwrap().path()).unwrap();
+        let text = fs::read_to_string(file.path()).unwrap();
         let patterns = text.lines().filter_map(|line| Some(line.split_once(" =>")?.0.trim()));
         for pattern in patterns.filter(|it| it.starts_with(['(', '[']) && it.contains('[')) {
             let pattern = pattern.split(" if ").next().unwrap();

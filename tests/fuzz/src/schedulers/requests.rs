@@ -88,6 +88,7 @@ impl<'a> Generator<'a> {
             self.mutate(&mut body);
         }
         let path = match self.below(8) {
+            0..=3 if path.starts_with("/v1") => path.to_owned(),
             0..=3 => format!("{path}?force={}", path.starts_with("/v2") && method != Method::GET),
             4 => format!(
                 "{path}?{}={}",
@@ -121,7 +122,8 @@ impl<'a> Generator<'a> {
         });
         let schedule = json!({"cron": "0 */5 * * *", "timeZone": "Australia/Lord_Howe"});
         let scheduled = json!({"id": "/g/j", "cmd": "x", "extensions": {"lifecycle": {"restart": "no", "schedule": schedule}}});
-        match self.below(13) {
+        let apply = |change: Value| (Method::POST, "/v1/apply", json!({ "change": change }));
+        match self.below(18) {
             0 => (Method::POST, "/v2/apps", app("/g/a")),
             1 => (Method::PUT, "/v2/apps", json!([app("/g/a"), {"id": "/db", "cmd": "x"}])),
             2 => (Method::PUT, "/v2/apps/g/a", app("/g/a")),
@@ -132,7 +134,17 @@ impl<'a> Generator<'a> {
             8 | 9 => (Method::POST, "/v2/apps", scheduled),
             10 => (Method::DELETE, self.pick(&["/v2/groups/g", "/v2/apps/db"]), Value::Null),
             11 => (Method::POST, "/v2/tasks/delete", json!({"ids": ["a"]})),
-            _ => (Method::GET, self.pick(&["/v2/apps", "/v2/groups", "/v2/views/apps"]), Value::Null),
+            12 | 13 => apply(
+                json!({"deploy": {"stack": "/g", "services": [app("/g/a"), scheduled], "prune": true, "source": "x"}}),
+            ),
+            14 => apply(json!({"rollback": {"stack": "/g", "revision": 1}})),
+            15 => apply(json!({"scale": {"service": "/g/a", "instances": 1}})),
+            16 => apply(json!({"run_once": {"service": "/g/a", "command": ["x"]}})),
+            _ => (
+                Method::GET,
+                self.pick(&["/v1/stacks/g", "/v2/apps", "/v2/groups", "/v2/views/apps"]),
+                Value::Null,
+            ),
         }
     }
 

@@ -67,8 +67,7 @@ fn costly_constraints() -> Value {
 
 #[test]
 fn oversized_requests_are_rejected_and_not_stored() {
-    let chain =
-        (0..300).map(|n| with(app(&format!("/a{}", n + 1)), json!({"dependencies": [format!("/a{n}")]})));
+    let many: Vec<_> = (0..1001).map(|n| app(&format!("/s/a{n}"))).collect();
     let pattern = |n| with(app(&format!("/a{n}")), json!({"constraints": [["a", "LIKE", format!("r{n}")]]}));
     let deep: Vec<_> = (0..1000).map(|n| json!({"id": format!("/x{n}{}", "/a".repeat(30))})).collect();
     let mut api = Api::new();
@@ -84,7 +83,12 @@ fn oversized_requests_are_rejected_and_not_stored() {
             "more than 100",
         ),
         ("POST /v2/apps", with(app("/a"), json!({"healthChecks": [{"timeoutSeconds": 601}]})), 422, "600"),
-        ("PUT /v2/apps", chain.collect(), 422, "200 steps"),
+        (
+            "POST /v1/apply",
+            json!({"change": {"deploy": {"stack": "/s", "services": many}}}),
+            422,
+            "at most 1000",
+        ),
         ("PUT /v2/apps", (0..1100).map(pattern).collect(), 422, "together exceed"),
         ("PUT /v2/apps", json!(vec![json!([]); 200_001]), 413, "200000 objects"),
     ] {
@@ -125,7 +129,7 @@ fn a_deployment_may_exceed_the_store_write_limit() {
     let mut api = Api::new();
     let apps = (0..40).map(|n| with(app(&format!("/g/a{n}")), json!({"cmd": "\"".repeat(30_000)})));
     api.check("PUT /v2/apps", apps.collect(), 200);
-    // The deployment holds the old definitions, and cannot finish without agents.
+    // It cannot finish without agents.
     api.check(
         "PUT /v2/apps",
         (0..40).map(|n| json!({"id": format!("/g/a{n}"), "instances": 1})).collect(),
@@ -286,4 +290,17 @@ fn pods_are_refused_by_name() {
         assert!(api.check(request, body, status).contains("pods are not supported"), "{request}");
     }
     assert_eq!(api.stored_bytes(), 0);
+}
+
+#[test]
+fn the_longest_chain_of_a_stack_is_deployed() {
+    let link = |n: usize| with(app(&format!("/s/a{n}")), json!({"dependencies": [format!("/s/a{}", n + 1)]}));
+    let mut api = Api::new();
+    api.check(
+        "POST /v1/apply",
+        json!({"change": {"deploy": {"stack": "/s", "services": Vec::from_iter((0..1000).map(link))}}}),
+        200,
+    );
+    api.restart();
+    assert_eq!(api.get("/v1/stacks/s")["outcome"], "good");
 }

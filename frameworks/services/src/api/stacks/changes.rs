@@ -7,14 +7,13 @@ use serde_json::{Map, Value};
 use super::no_revision;
 use crate::access;
 use crate::api::{ApiError, Call, GroupReader, id_in};
-use crate::core::{Refresh, Request};
-use crate::definition::extensions::process::SHIPPED_BYTES_MAX;
+use crate::core::{Refresh, Request, SERVICES_MAX};
 use crate::definition::extensions::update::UpdatePolicy;
 use crate::definition::{self, App, INSTANCES_MAX, Invalid, PathId, RequestBudget, refuse_ignored};
 use crate::stacks::{Cause, Change, SpecDocument};
 
-/// The maximum size of a revision's source file.
-const SOURCE_BYTES_MAX: usize = SHIPPED_BYTES_MAX;
+/// The maximum size of a revision's source file, as a JSON string.
+const SOURCE_BYTES_MAX: usize = 256 << 10;
 
 type Specs = BTreeMap<PathId, Option<App>>;
 
@@ -28,7 +27,7 @@ impl Call<'_, '_> {
         let of = |services, cause| Request { services, cause, ..Request::default() };
         let request = match change {
             Change::Deploy { stack, services, prune, keep, pull, source } => {
-                if source.as_ref().is_some_and(|it| it.len() > SOURCE_BYTES_MAX) {
+                if source.as_ref().is_some_and(|it| definition::length_of(it) > SOURCE_BYTES_MAX) {
                     return Err(Invalid::value(
                         "/source",
                         format!("must not exceed {SOURCE_BYTES_MAX} bytes"),
@@ -166,7 +165,7 @@ impl Call<'_, '_> {
                 request.services.insert(id.clone(), Some(App::clone(&spec.app)));
             }
         }
-        request.new_stacks.push(stack.clone());
+        request.new_stacks.insert(stack.clone());
         Ok((request, warnings))
     }
 
@@ -177,11 +176,13 @@ impl Call<'_, '_> {
             let mounts = app.extensions.volumes.iter().filter(|(_, it)| !it.read_only && app.instances > 0);
             mounts.map(|(path, it)| (it.name.clone(), path.clone())).collect()
         };
-        for (id, new) in request.services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
-            let starts = self.app(id).ok().is_none_or(|(_, it)| it.instances == 0);
-            if let Some((name, _)) = written(old).intersection(&written(new)).next().filter(|_| starts) {
+        let old = written(old);
+        let specs = request.services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?)));
+        for (id, new) in specs.take_while(|_| !old.is_empty()) {
+            let starts = |_: &_| self.marathon.services.spec(id).is_none_or(|it| it.app.instances == 0);
+            if let Some((name, _)) = old.intersection(&written(new)).next().filter(starts) {
                 let why = format!(
-                    "{id} and {old_id} would both write to the volume `{name}`. To rename {old_id}, first run `mesos apps scale {old_id} 0`. If they can safely share files, which databases cannot, deploy them together"
+                    "{id} and {old_id} would both write to the volume `{name}`. First run `mesos apps scale {old_id} 0`. If they can safely share files, which databases cannot, deploy them together"
                 );
                 return Err(ApiError::new(409, why));
             }
@@ -223,7 +224,13 @@ impl Call<'_, '_> {
             )
         };
         let number = number.or(stack.rollback_target().map(|it| it.number)).ok_or_else(no_target)?;
-        self.marathon.services.rollback_request(id, number).ok_or_else(|| no_revision(id, number))
+        let services = &self.marathon.services;
+        let request = services.rollback_request(id, number).ok_or_else(|| no_revision(id, number))?;
+        self.check_rollback(&request.services)?;
+        for id in request.services.iter().filter(|(_, it)| it.is_none()).map(|(id, _)| id) {
+            services.spec(id).map_or(Ok(()), |it| self.check_rename(id, &it.app, &request))?;
+        }
+        Ok(request)
     }
 
     /// Adds a one-off service beside `name`, with the spec that its instances run. It is a stack of its own, so that it neither
@@ -239,7 +246,7 @@ impl Call<'_, '_> {
         }
         let id = format!("{id}-run-{:08x}", self.calls.uuid().as_u128() as u32);
         let (id, app) = definition::read(document(&App { id, ..app.as_one_off(command) }), &PathId::root())?;
-        let (new_stacks, services) = (vec![id.clone()], [(id, Some(app))].into());
+        let (new_stacks, services) = ([id.clone()].into(), [(id, Some(app))].into());
         Ok(Request { services, new_stacks, cause: Cause::Deploy, ..Request::default() })
     }
 
@@ -268,8 +275,13 @@ impl Call<'_, '_> {
         let is_stack = |group: &PathId| {
             *group != PathId::root() && !access::is_team(&self.permissions, &group.joined("/"))
         };
-        request.new_stacks = request.services.keys().map(PathId::parent).filter(is_stack).collect();
-        request.new_stacks.dedup();
+        let mut sizes = BTreeMap::<_, usize>::new();
+        request.services.keys().for_each(|id| *sizes.entry(id.parent()).or_default() += 1);
+        request.new_stacks = sizes
+            .into_iter()
+            .filter(|(id, n)| is_stack(id) && *n <= SERVICES_MAX)
+            .map(|(id, _)| id)
+            .collect();
         if let Some(group) = prune.map(parse_id).transpose()? {
             let existing: Vec<_> =
                 services.visible_within(&group, &self.permissions).map(|(id, _)| id.clone()).collect();

@@ -21,8 +21,13 @@ pub(super) fn plan(services: &Services, request: &Request, edits: &Edits) -> Pla
         let described = edits.iter().map(|(id, edit)| (id.to_string(), service(edit)));
         plan.stacks.insert(stack.to_string(), StackPlan { base, revision, services: described.collect() });
         for (id, edit) in edits {
-            let (old, new) = (edit.old.as_ref().map(|it| &*it.app), edit.new.as_ref().map(|it| &*it.app));
-            let risks = old.zip(new).map(|(old, new)| risks_to_data(old, new)).unwrap_or_default();
+            let new = edit.new.as_ref().map(|it| &*it.app);
+            // The new image is not known yet, and is taken to have the volumes of the old image.
+            let risks = edit.old.as_ref().zip(new).map(|(old, new)| match &old.image {
+                Some(image) => risks_to_data(&old.effective(), &new.with_image(image)),
+                None => risks_to_data(&old.app, new),
+            });
+            let risks = risks.unwrap_or_default();
             plan.needs_confirmation |= edit.action == Action::Remove || !risks.is_empty();
             n_changed += usize::from(matches!(edit.action, Action::Replace | Action::Scale | Action::Update));
             let is_new = edit.old.as_ref().zip(new).is_none_or(|(old, new)| !old.app.has_same_template(new));
@@ -88,7 +93,9 @@ fn has_downtime(old: &App, new: &App) -> bool {
     let may_stop_all = new.upgrade_strategy.minimum_health_capacity == 0.0
         && (parallelism == 0 || parallelism >= new.instances);
     let must_stop = old.instances == 1 && (old.stops_first() || new.stops_first());
-    (may_stop_all || must_stop) && !new.extensions.lifecycle.global
+    (may_stop_all || must_stop)
+        && new.extensions.update.is_none_or(|it| it.canaries == 0)
+        && !new.extensions.lifecycle.global
 }
 
 fn instances(app: &App) -> String {

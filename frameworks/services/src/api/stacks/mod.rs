@@ -68,14 +68,21 @@ impl Call<'_, '_> {
         let edits = services.plan(&request)?;
         let mut plan = describe::plan(services, &request, &edits);
         plan.warnings.extend(warnings);
-        for (id, stack) in &plan.stacks {
-            if let Some(expected) = body.if_revisions.get(id).filter(|it| **it != stack.base) {
-                let why = format!(
-                    "nothing was changed: {id} has gone from revision {expected} to {} meanwhile; run this again",
-                    stack.base
-                );
-                return Err(ApiError::new(409, why));
-            }
+        let bases = plan.stacks.iter().map(|(id, it)| (id, &it.base));
+        if !body.if_revisions.is_empty() && !bases.eq(&body.if_revisions) {
+            let is_changed =
+                |id: &&String| plan.stacks.get(*id).map(|it| &it.base) != body.if_revisions.get(*id);
+            let id = plan
+                .stacks
+                .keys()
+                .chain(body.if_revisions.keys())
+                .find(is_changed)
+                .map_or("", String::as_str);
+            let why = format!(
+                "nothing was changed: someone has changed {} meanwhile; run this again",
+                libprocess::quoted(id)
+            );
+            return Err(ApiError::new(409, why));
         }
         if !body.dry_run {
             self.submit(&request)?;

@@ -34,9 +34,14 @@ impl Services {
 
     /// Returns whether `edits` give `stack` a new revision.
     pub(crate) fn revises(&self, stack: &PathId, edits: &BTreeMap<PathId, Edit>, cause: Cause) -> bool {
-        let has_failed =
-            self.stacks.get(stack).is_some_and(|it| matches!(it.latest().state, RevisionState::Failed(..)));
-        has_failed && cause == Cause::Deploy || edits.values().any(|it| it.action != Action::Unchanged)
+        // A deploy needs an outcome of its own if that of the latest revision is a failure, or only covers removals.
+        let is_settled = |it: &Revision| match it.state {
+            RevisionState::Failed(..) => false,
+            RevisionState::Deploying => it.cause != Cause::Remove,
+            _ => true,
+        };
+        cause == Cause::Deploy && self.stacks.get(stack).is_some_and(|it| !is_settled(it.latest()))
+            || edits.values().any(|it| it.action != Action::Unchanged)
     }
 
     pub(super) fn store(
@@ -69,7 +74,7 @@ impl Services {
     fn revise(&mut self, stack_id: PathId, edits: BTreeMap<PathId, Edit>, stamp: &Stamp<'_>) {
         let Stamp { request, version, .. } = *stamp;
         let mut stack = self.stacks.remove(&stack_id).unwrap_or_default();
-        let previous = stack.revisions.last();
+        let (previous, specs_before) = (stack.revisions.last(), stack.spec_keys());
         let mut revision = Revision {
             number: previous.map_or(0, |it| it.number) + 1,
             version,
@@ -83,7 +88,14 @@ impl Services {
             changes: BTreeMap::new(),
             state: RevisionState::Deploying,
         };
-        revision.removals.retain(|id, _| self.all.contains_key(id));
+        let was_good = previous.is_some_and(|it| it.state == RevisionState::Good);
+        revision.removals.retain(|id, removal| {
+            // Pruning was conditional on its own revision. The service stays unless this request removes it too.
+            let stays = removal.is_pruned && !was_good && self.has_service(id);
+            revision.services.extend(stays.then(|| (id.clone(), removal.version)));
+            removal.is_pruned = false;
+            !stays && self.all.contains_key(id)
+        });
         for (id, Edit { action, old, new }) in
             edits.into_iter().filter(|(_, it)| it.action != Action::Unchanged)
         {
@@ -91,6 +103,8 @@ impl Services {
             let left = revision.removals.remove(&id).map(|it| it.version);
             let Some(mut spec) = new else {
                 let version = revision.services.remove(&id).or(left).unwrap_or_default();
+                // A later service of the same name may meet other data.
+                stack.results.retain(|it, _| *it != id || request.prunes);
                 revision.removals.insert(id, Removal { version, is_pruned: request.prunes });
                 continue;
             };
@@ -100,9 +114,12 @@ impl Services {
                 managed.changed_at = stamp.now;
             }
             revision.services.insert(id.clone(), version);
-            stack.specs.entry(id).or_default().insert(version, spec);
+            stack.insert_spec(id, version, spec);
         }
         stack.push(revision);
+        let specs = stack.spec_keys();
+        let changed = specs.symmetric_difference(&specs_before);
+        self.dirty.specs.extend(changed.map(|(id, version)| (stack_id.clone(), id.clone(), *version)));
         self.stacks.insert(stack_id.clone(), stack);
         self.stack_changed(&stack_id);
         self.transitions.extend(self.start_of(&stack_id));

@@ -5,7 +5,7 @@
 //! 2. Nothing starts or stops for a revision until all its images are resolved to digests.
 //! 3. A service moves to its new spec when its own dependencies hold for their new specs. `converge` does the rest.
 //! 4. A one-off service has a result for each template, and does not run again while that result is kept.
-//! 5. A revision is good once every service has been ready. Only then are pruned services removed.
+//! 5. A revision is good once every service has been ready. Only then are the services that it prunes removed.
 //! 6. If a service fails, the last good revision is applied again, unless there is none, or a changed one-off service or
 //!    a changed service with a writable volume has started since. Then no further instance is replaced.
 //!
@@ -38,20 +38,22 @@ pub(super) use self::reconcile::PromoteError;
 use super::Timestamp;
 use super::restart::Exits;
 use crate::access::Audience;
-use crate::definition::extensions::process::SHIPPED_BYTES_MAX;
-use crate::definition::{App, PathId};
+use crate::definition::{App, PathId, length_of};
 use crate::stacks::{Action, Cause, RevisionState};
 
 /// The number of revisions that are kept, besides the last good revision.
 const REVISIONS_MAX: usize = 25;
-/// Older revisions are dropped once their files and sources exceed this size, because a stack is one store entry.
-const HISTORY_BYTES_MAX: usize = 5 * SHIPPED_BYTES_MAX;
+/// Older revisions are dropped once they and their specs exceed this size.
+const HISTORY_BYTES_MAX: usize = 2 << 20;
+/// The maximum number of services in a stack. It bounds the stack's store entry, and the work for each event.
+pub(crate) const SERVICES_MAX: usize = 1_000;
 
 /// The kept revisions of a stack. It has at least one, and exists until its last service is gone.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Stack {
     revisions: Vec<Revision>,
-    /// The specs that the revisions refer to, by service and version.
+    /// The specs that the revisions refer to, by service and version. Each has a store entry of its own.
+    #[serde(skip)]
     specs: BTreeMap<PathId, BTreeMap<Timestamp, Spec>>,
     /// How one-off services have ended, by service and template.
     results: BTreeMap<PathId, BTreeMap<Timestamp, Exits>>,
@@ -227,6 +229,18 @@ impl Stack {
             && self.specs_of(one).zip(self.specs_of(other)).all(is_same)
     }
 
+    pub(super) fn spec_at(&self, id: &PathId, version: Timestamp) -> Option<&Spec> {
+        self.specs.get(id)?.get(&version)
+    }
+
+    pub(super) fn insert_spec(&mut self, id: PathId, version: Timestamp, spec: Spec) {
+        self.specs.entry(id).or_default().insert(version, spec);
+    }
+
+    fn spec_keys(&self) -> BTreeSet<(PathId, Timestamp)> {
+        self.specs.iter().flat_map(|(id, specs)| specs.keys().map(|it| (id.clone(), *it))).collect()
+    }
+
     /// Adds a revision, and drops the oldest revisions with everything that only they refer to.
     fn push(&mut self, revision: Revision) {
         if let Some(previous) = self.revisions.last_mut().filter(|it| it.state == RevisionState::Deploying) {
@@ -240,10 +254,9 @@ impl Stack {
             let removed = revision.removals.iter().map(|(id, it)| (id, &it.version));
             let specs = revision.services.iter().chain(removed).map(|(id, version)| (id.clone(), *version));
             let specs: Vec<_> = specs.filter(|it| !used.contains(it)).collect();
-            if !is_needed {
-                let apps = specs.iter().filter_map(|(id, version)| self.specs.get(id)?.get(version));
-                n_bytes += apps.map(|it| it.app.extensions.process.shipped_bytes()).sum::<usize>();
-                n_bytes += revision.source.as_ref().map_or(0, String::len);
+            if !is_needed && n_bytes <= HISTORY_BYTES_MAX {
+                let specs = specs.iter().filter_map(|(id, version)| self.spec_at(id, *version));
+                n_bytes += length_of(&revision) + specs.map(length_of).sum::<usize>();
             }
             if is_needed || n_kept < REVISIONS_MAX && n_bytes <= HISTORY_BYTES_MAX {
                 n_kept += 1;

@@ -1,9 +1,9 @@
 //! Compares a request with the stacks. The result answers a dry run, and is what `apply` stores.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Spec, Stack};
+use super::{SERVICES_MAX, Spec, Stack};
 use crate::core::dependencies::OrderError;
 use crate::core::{Group, ManagedService, Services, Timestamp};
 use crate::definition::{App, Invalid, PathId};
@@ -17,7 +17,7 @@ pub(crate) struct Request {
     /// New group settings. `None` deletes the settings.
     pub(crate) groups: BTreeMap<PathId, Option<Group>>,
     /// The stacks that new services create. Any other new service joins its parent's stack, or is a stack of its own.
-    pub(crate) new_stacks: Vec<PathId>,
+    pub(crate) new_stacks: BTreeSet<PathId>,
     pub(crate) cause: Cause,
     /// Whether removals wait until the revision is good.
     pub(crate) prunes: bool,
@@ -59,6 +59,17 @@ pub(crate) struct Edit {
 /// The edits of a request, by stack and service.
 pub(crate) type Edits = BTreeMap<PathId, BTreeMap<PathId, Edit>>;
 
+impl Request {
+    /// Returns the image references to resolve again, for all of the request's services that have them.
+    fn refreshed_tags(&self) -> BTreeSet<&str> {
+        let is_wanted = |app: &App| {
+            self.refresh == Refresh::All || self.refresh == Refresh::ByPolicy && app.always_pulls()
+        };
+        let apps = self.services.values().flatten().filter(|it| it.has_movable_tag() && is_wanted(it));
+        apps.filter_map(App::pinned_reference).collect()
+    }
+}
+
 impl Cause {
     pub(super) fn is_rollback(self) -> bool {
         matches!(self, Cause::Rollback | Cause::AutomaticRollback(_))
@@ -69,10 +80,10 @@ impl Services {
     /// Validates a request, and returns what it would change.
     pub(crate) fn plan(&self, request: &Request) -> Result<Edits, ChangeError> {
         let apps = self.admit(request)?;
-        let mut edits = Edits::new();
+        let (mut edits, refreshed) = (Edits::new(), request.refreshed_tags());
         for (id, app) in apps.into_iter().filter(|(id, app)| app.is_some() || self.all.contains_key(id)) {
             let edit = match app {
-                Some(app) => self.edit(&id, app, request),
+                Some(app) => self.edit(&id, app, request, &refreshed),
                 None => Edit { action: Action::Remove, old: self.spec(&id).cloned(), new: None },
             };
             edits.entry(self.stack_for(&id, request)).or_default().insert(id, edit);
@@ -83,9 +94,42 @@ impl Services {
             changed.map(|(id, edit)| (id.clone(), edit.new.as_ref().map(|it| App::clone(&it.effective()))));
         let changed: BTreeMap<_, _> = changed.collect();
         self.check_effective(&changed)?;
-        all().try_for_each(|(id, edit)| check_seeds(id, edit))?;
+        if !request.cause.is_rollback() {
+            all().try_for_each(|(id, edit)| check_seeds(id, edit))?;
+        }
+        self.check_stacks(&edits, request)?;
         self.check_needs(&edits, &changed, request)?;
         Ok(edits)
+    }
+
+    fn check_stacks(&self, edits: &Edits, request: &Request) -> Result<(), Invalid> {
+        let with = |actions: &'static [Action]| {
+            edits
+                .iter()
+                .filter(move |(_, it)| it.values().any(|it| actions.contains(&it.action)))
+                .map(|(id, _)| id)
+        };
+        for id in with(&[Action::Create]) {
+            let n_old = self.stacks.get(id).map_or(0, |it| it.latest().members().count());
+            if n_old + edits[id].values().filter(|it| it.action == Action::Create).count() > SERVICES_MAX {
+                return Err(Invalid::value(
+                    "/id",
+                    format!("the stack {id} can have at most {SERVICES_MAX} services"),
+                ));
+            }
+        }
+        // A revision waits only for its own stack.
+        let changed: Vec<_> = with(&[Action::Create, Action::Replace, Action::Pull]).take(2).collect();
+        let mut pruned = with(&[Action::Remove]).filter(|_| request.prunes);
+        match pruned.find_map(|id| Some((id, changed.iter().find(|it| **it != id)?))) {
+            Some((id, other)) => Err(Invalid::value(
+                "/prune",
+                format!(
+                    "{id} would be pruned before {other} is ready, which is another stack; deploy without --prune first"
+                ),
+            )),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn stack_of(&self, id: &PathId) -> Option<&Stack> {
@@ -107,10 +151,11 @@ impl Services {
         }
     }
 
-    fn edit(&self, id: &PathId, app: App, request: &Request) -> Edit {
+    fn edit(&self, id: &PathId, app: App, request: &Request, refreshed: &BTreeSet<&str>) -> Edit {
         let stack = self.stacks.get(&self.stack_for(id, request));
         let old = self.spec(id);
-        let new = new_spec(id, app, old, stack, request);
+        let is_refreshed = app.pinned_reference().is_some_and(|it| refreshed.contains(it));
+        let new = new_spec(id, app, old, stack, request.cause, is_refreshed);
         let action = match old.zip(self.all.get(id)) {
             None => Action::Create,
             Some((old, managed)) => {
@@ -129,15 +174,25 @@ impl Services {
 }
 
 /// Gives `app` the image and the template that it shares with a kept spec.
-fn new_spec(id: &PathId, app: App, old: Option<&Spec>, stack: Option<&Stack>, request: &Request) -> Spec {
-    let version = Timestamp::parse(&app.version).filter(|_| request.cause.is_rollback());
+fn new_spec(
+    id: &PathId,
+    app: App,
+    old: Option<&Spec>,
+    stack: Option<&Stack>,
+    cause: Cause,
+    is_refreshed: bool,
+) -> Spec {
+    let version = Timestamp::parse(&app.version).filter(|_| cause.is_rollback());
     let restored = stack.zip(version).and_then(|(stack, version)| stack.specs.get(id)?.get(&version));
-    let is_refreshed = app.has_movable_tag()
-        && (request.refresh == Refresh::All || request.refresh == Refresh::ByPolicy && app.always_pulls());
-    let is_same_reference = |it: &&Spec| it.app.pinned_reference() == app.pinned_reference() && !is_refreshed;
-    let image = restored.or(old.filter(is_same_reference)).and_then(|it| it.image.clone());
+    let reference = app.pinned_reference().filter(|_| !is_refreshed);
+    // A new service runs the same code as the others with its tag.
+    let known = reference.and_then(|reference| {
+        let others = stack.into_iter().flat_map(|it| it.specs_of(it.latest())).map(|(_, it)| it);
+        old.into_iter().chain(others).find(|it| it.app.pinned_reference() == Some(reference))
+    });
+    let image = restored.or(known).and_then(|it| it.image.clone());
     let mut spec = Spec { app: Arc::new(app), config: Timestamp::default(), image };
-    if let Some(stack) = stack.filter(|_| request.cause != Cause::Restart) {
+    if let Some(stack) = stack.filter(|_| cause != Cause::Restart) {
         // After a failed restart, the instances that still serve are those of the last good revision.
         let good = stack.last_good().and_then(|it| stack.spec_in(it, id)).filter(|_| restored.is_some());
         spec.config = stack.known_config(id, &spec, good.or(old)).unwrap_or_default();

@@ -3,7 +3,7 @@
 //! A task takes the same path as an instance, so the pull has the same admission and the same secrets. Nothing here is stored:
 //! after a failover, the pulls start again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::process_options::ResolvedImage;
 use mesos_api::pull_progress;
@@ -47,16 +47,16 @@ impl Services {
     pub(super) fn request_pulls(&mut self, stack_id: &PathId, now: Timestamp) {
         let Some(stack) = self.stacks.get(stack_id) else { return };
         let revision = stack.latest();
-        let mut references = BTreeSet::new();
-        let mut failures = Vec::new();
+        let (mut references, mut failures) = (BTreeSet::new(), Vec::new());
+        let resolved = stack.specs_of(revision).filter_map(|(id, it)| {
+            Some(((revision.services[id], it.app.pinned_reference()?), it.image.as_ref()?))
+        });
+        let resolved: BTreeMap<_, _> = resolved.collect();
         for (id, spec) in stack.unresolved().filter(|_| revision.state == RevisionState::Deploying) {
             let (version, reference) =
                 (revision.services[id], spec.app.pinned_reference().unwrap_or_default());
             // Services with the same tag get the same digest, so only the first of them asks for the tag.
-            let mut peers = stack.specs_of(revision).filter(|(other, it)| {
-                revision.services[*other] == version && it.app.pinned_reference() == Some(reference)
-            });
-            let name = match peers.find_map(|(_, it)| it.image.as_ref()) {
+            let name = match resolved.get(&(version, reference)) {
                 Some(image) => crate::definition::extensions::image::pinned_name(reference, image),
                 None if references.insert(reference) => reference.to_owned(),
                 None => continue,
@@ -73,7 +73,11 @@ impl Services {
                 Some(error) if pull.task.is_none() && (has_tried_all || waited >= AGENT_WAIT_SECS) => {
                     failures.push((id.clone(), FailureReason::Pull(error.clone())));
                 }
-                _ if waited as f64 >= deadline => failures.push((id.clone(), FailureReason::Unplaced)),
+                _ if waited as f64 >= deadline => {
+                    let stalled =
+                        pull.progress.as_ref().map(|it| format!("no progress for {waited} s: {it}"));
+                    failures.push((id.clone(), stalled.map_or(FailureReason::Unplaced, FailureReason::Pull)));
+                }
                 _ => {}
             }
         }
@@ -157,7 +161,9 @@ impl Services {
         };
         let id = id.clone();
         if pull_progress::is_report(status) {
-            (pull.progress, pull.since) = (status.message.clone(), now);
+            if pull.progress != status.message {
+                (pull.progress, pull.since) = (status.message.clone(), now);
+            }
             return true;
         }
         let error = match status.state() {
@@ -201,15 +207,15 @@ impl Services {
         let current = stack.versions(id).rev().map(|(_, it)| it).find(|it| it.config == managed.config);
         spec.config = stack.known_config(id, &spec, current).unwrap_or(version);
         let stack_id = managed.stack.clone();
-        if let Err(invalid) =
-            self.check_effective(&[(id.clone(), Some(App::clone(&spec.effective())))].into())
-        {
+        // It may take the ports of a service that it replaces.
+        let leaving = stack.latest().removals.keys().map(|it| (it.clone(), None));
+        let changed = leaving.chain([(id.clone(), Some(App::clone(&spec.effective())))]).collect();
+        if let Err(invalid) = self.check_effective(&changed) {
             return self.fail_service(id, FailureReason::Image(invalid.describe()));
         }
         self.define(&stack_id, id, &spec, version, Action::Pull);
-        if let Some(specs) = self.stacks.get_mut(&stack_id).and_then(|it| it.specs.get_mut(id)) {
-            specs.insert(version, spec);
-        }
+        self.stacks.entry(stack_id.clone()).and_modify(|it| it.insert_spec(id.clone(), version, spec));
+        self.dirty.specs.insert((stack_id.clone(), id.clone(), version));
         self.stack_changed(&stack_id);
     }
 }

@@ -178,8 +178,9 @@ impl Services {
     fn observe(&mut self, stack_id: &PathId, id: &PathId, now: Timestamp) {
         let Some(stack) = self.stacks.get(stack_id) else { return };
         // A dependency in the same revision has a deadline of its own, and so has a pull.
-        let is_supervised =
-            |need: &PathId| self.all.get(need).is_some_and(|it| it.stack == *stack_id && !it.is_done());
+        let is_supervised = |need: &PathId| {
+            stack.latest().services.contains_key(need) && self.all.get(need).is_some_and(|it| !it.is_done())
+        };
         let is_excused = self.all.get(id).is_some_and(|it| !it.has_moved())
             && self.waits_for(stack, id).is_none_or(is_supervised);
         let (Some(stack), Some(managed)) = (self.stacks.get_mut(stack_id), self.all.get_mut(id)) else {
@@ -202,14 +203,18 @@ impl Services {
     fn note_changed_data(&mut self, id: &PathId) {
         let Some(stack) = self.stacks.get_mut(id).filter(|it| it.changed_data.is_none()) else { return };
         let Some(good) = stack.last_good() else { return };
-        let has_changed_data = |(service, spec): &(&PathId, &super::Spec)| {
-            self.all.get(*service).is_some_and(|managed| {
-                (managed.is_once() || managed.enforced().writes_volumes())
-                    && managed.instances.values().any(|it| it.config == spec.config)
-                    && stack.spec_in(good, service).is_none_or(|old| !old.has_same_template(spec))
-            })
+        // An instance may have the spec of a superseded revision, or belong to a service that is leaving.
+        let has_changed_data = |service: &&PathId| {
+            let Some(managed) = self.all.get(*service) else { return false };
+            let is_as_good = |config| {
+                let spec = stack.versions(service).map(|(_, it)| it).find(|it| it.config == config);
+                spec.zip(stack.spec_in(good, service))
+                    .is_some_and(|(spec, good)| good.has_same_template(spec))
+            };
+            let writes = |app: &App| app.extensions.lifecycle.once || app.writes_volumes();
+            managed.instances.values().any(|it| writes(managed.of(it)) && !is_as_good(it.config))
         };
-        let found = stack.specs_of(stack.latest()).find(has_changed_data).map(|(service, _)| service.clone());
+        let found = stack.latest().members().find(has_changed_data).cloned();
         if found.is_some() {
             stack.changed_data = found;
             self.dirty.stacks.insert(id.clone());
@@ -275,16 +280,30 @@ impl Services {
         let stack = &self.stacks[id];
         let good = stack.last_good().ok_or(NoRollback::NoGoodRevision)?;
         let mut request = self.rollback_request(id, good.number).ok_or(NoRollback::NoGoodRevision)?;
-        // A client's removal is final, because it has deleted the service's persistent volumes.
-        let is_removed = |service| stack.latest().removals.get(service).is_some_and(|it| !it.is_pruned);
-        let removed: Vec<_> =
-            good.services.keys().filter(|it| !self.has_service(it) || is_removed(*it)).collect();
-        request.services.retain(|service, _| !removed.contains(&service));
+        // What a client has stopped stays stopped. A removal has also deleted the service's persistent volumes.
+        let is_removed = |service| {
+            !self.has_service(service) || stack.latest().removals.get(service).is_some_and(|it| !it.is_pruned)
+        };
+        good.services.keys().filter(|it| is_removed(*it)).for_each(|it| _ = request.services.remove(it));
+        for scaling in
+            stack.revisions().iter().filter(|it| it.number > good.number && it.cause == Cause::Scale)
+        {
+            for service in scaling.changes.keys() {
+                let apps = request.services.get_mut(service).and_then(Option::as_mut);
+                if let Some((app, scaled)) = apps.zip(stack.spec_in(scaling, service)) {
+                    app.instances = stack
+                        .spec_in(good, service)
+                        .map_or(0, |it| it.app.instances)
+                        .min(scaled.app.instances);
+                }
+            }
+        }
 
         let is_as_good = |(service, spec): (&PathId, &super::Spec)| {
-            stack
-                .spec_in(good, service)
-                .is_some_and(|it| (it.config, it.app.instances) == (spec.config, spec.app.instances))
+            let restored =
+                request.services.get(service).and_then(Option::as_ref).zip(stack.spec_in(good, service));
+            restored
+                .is_some_and(|(app, good)| (good.config, app.instances) == (spec.config, spec.app.instances))
         };
         if matches!(stack.latest().cause, Cause::AutomaticRollback(_))
             || stack.specs_of(stack.latest()).all(is_as_good)
@@ -303,8 +322,12 @@ impl Services {
     pub(crate) fn rollback_request(&self, id: &PathId, number: u64) -> Option<Request> {
         let stack = self.stacks.get(id)?;
         let revision = stack.revision(number)?;
-        let mut services: BTreeMap<_, _> =
-            stack.latest().services.keys().map(|it| (it.clone(), None)).collect();
+        let mut services: BTreeMap<_, _> = stack
+            .latest()
+            .members()
+            .filter(|it| stack.latest().services.contains_key(*it) || stack.latest().is_pruning(it))
+            .map(|it| (it.clone(), None))
+            .collect();
         services.extend(
             stack.specs_of(revision).map(|(service, it)| (service.clone(), Some(App::clone(&it.app)))),
         );
@@ -351,6 +374,9 @@ impl Services {
     fn finish(&mut self, id: &PathId) {
         let Some(stack) = self.stacks.get(id).filter(|it| self.is_at_rest(it)) else { return };
         if stack.latest().services.is_empty() {
+            self.dirty
+                .specs
+                .extend(stack.spec_keys().into_iter().map(|(it, version)| (id.clone(), it, version)));
             self.stacks.remove(id);
             self.dirty.stacks.insert(id.clone());
         }

@@ -154,7 +154,7 @@ impl ServicesFixture {
         for service in existing.into_iter().flat_map(|it| it.latest().services.keys()) {
             services.entry(service.clone()).or_insert(None);
         }
-        let (cause, refresh, new_stacks) = (Cause::Deploy, Refresh::ByPolicy, vec![id("/s")]);
+        let (cause, refresh, new_stacks) = (Cause::Deploy, Refresh::ByPolicy, [id("/s")].into());
         self.request(Request { services, new_stacks, cause, prunes, refresh, ..Request::default() })
     }
 

@@ -182,3 +182,58 @@ fn cancelling_keeps_the_services_whose_upgrade_has_not_begun() {
     assert_eq!(world.outcome_of(&stack("api 2", "web 2")), Outcome::Good);
     assert_eq!(world.commands(), ["api 2", "web 2"]);
 }
+
+#[test]
+fn only_the_revision_that_prunes_a_service_removes_it() {
+    let mut world = running(&[service("old", "old", &[])]);
+    world.deploy(json!([service("new", "hang", &[])]), true).unwrap();
+    world.change("/s/new", Cause::Scale, |it| it.instances = 0).unwrap();
+    world.run(30);
+    assert_eq!((world.commands(), world.services.unfinished.len()), (vec!["old"], 0));
+}
+
+#[test]
+fn an_automatic_rollback_does_not_start_what_a_client_has_stopped() {
+    let mut world = running(&[service("web", "web", &[]), service("worker", "worker", &[])]);
+    world.deploy(json!([service("web", "crash", &[])]), false).unwrap();
+    world.change("/s/worker", Cause::Scale, |it| it.instances = 0).unwrap();
+    world.run(60);
+    assert_eq!(world.commands(), ["web"]);
+}
+
+#[test]
+fn a_one_off_that_was_removed_runs_again() {
+    let stack = [service("init", "finish", &[]), service("web", "web", &[])];
+    let mut world = running(&stack);
+    world.remove("/s/init");
+    assert_eq!((world.outcome_of(&stack), world.n_launches("finish")), (Outcome::Good, 2));
+}
+
+#[test]
+fn the_services_of_a_stack_have_one_digest_for_a_tag() {
+    let with_tag = |name: &str, cmd: &str, always: bool| {
+        let mut spec = service("image", cmd, &[]);
+        spec["id"] = format!("/s/{name}").into();
+        spec["container"]["docker"] = json!({"image": "shop:prod", "forcePullImage": always});
+        spec
+    };
+    let mut world = running(&[with_tag("a", "1", false)]);
+    world.digest = Some(1);
+    world.outcome_of(&[with_tag("a", "1", false), with_tag("b", "1", false)]);
+    assert_eq!(world.digests(), "00");
+    world.outcome_of(&[with_tag("a", "1", true), with_tag("b", "2", false)]);
+    assert_eq!(world.digests(), "11");
+}
+
+#[test]
+fn no_store_entry_grows_with_the_specs_of_a_stack_and_none_outlives_it() {
+    let mut world = ServicesFixture::new(&[]);
+    let stack = |n: usize, cmd: &str| (0..n).map(|n| service(&format!("a{n}"), cmd, &[])).collect();
+    assert!(matches!(world.deploy(stack(SERVICES_MAX + 1, "x"), false), Err(ChangeError::Invalid(_))));
+    (0..5).for_each(|n| _ = world.deploy(stack(40, &n.to_string().repeat(50_000)), false).unwrap());
+    world.restart();
+    assert!(world.stored.values().all(|it| it.len() < 400_000));
+    assert!(world.stack().revisions().len() < 5);
+    (0..40).for_each(|n| world.remove(&format!("/s/a{n}")));
+    assert_eq!(world.stored.keys().find(|it| it.starts_with("/s")), None);
+}
