@@ -397,7 +397,9 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     deploy("exit 1", "exec sleep 1002", 1, "may have changed data");
     let before = tasks();
     apps.check(&["apps"], 0, "blocked");
-    assert!(apps.run(&["status"]).1.contains("mesos apps rollback /s"));
+    eventually(SOON, "status says how to go back", || {
+        apps.run(&["status"]).1.contains("mesos apps rollback /s")
+    });
     apps.check(&["apps", "remove", "/s/migrate", "--yes"], 2, "/s/server waits for /s/migrate");
     apps.check(&["apps", "rollback", "/s", "--yes"], 0, "/s/server: 1 running");
     assert_eq!(tasks(), before, "neither the migration nor the server has started again");
@@ -412,7 +414,7 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
 #[test]
 fn a_change_is_refused_if_the_stack_has_another_revision_than_expected() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
-    apps.check(&["run", "/web", "--no-wait", "--", "sleep 1000"], 0, "/web");
+    apps.check(&["run", "/web", "--no-wait", "--", "sleep 1000"], 0, "");
     let apply = |revision: u64| {
         let body = json!({"change": {"restart": ["/web"]}, "if_revisions": {"/web": revision}}).to_string();
         let json = [("Content-Type", "application/json")];

@@ -156,8 +156,9 @@ mod tests {
                 matches!(arg.get_action(), clap::ArgAction::Append) && !arg.is_required_set()
             };
             let mut open = command.get_positionals().filter(is_open).filter(|arg| !arg.is_last_set());
-            // These arguments are a program to run, or tasks that must exist.
-            let Some(arg) = open.find(|arg| !["command", "tasks"].contains(&arg.get_id().as_str())) else {
+            // These arguments are a program to run, or tasks or files that must exist.
+            let Some(arg) = open.find(|arg| !["command", "files", "tasks"].contains(&arg.get_id().as_str()))
+            else {
                 continue;
             };
             assert_eq!(arg.get_id(), "filter", "`mesos {name}` has words that are not checked");

@@ -99,6 +99,8 @@ pub(super) struct Services {
     to_reconcile: BTreeSet<PathId>,
     /// The images that are being resolved, by service.
     pulls: BTreeMap<PathId, stacks::Pull>,
+    /// The version of the latest request. Not stored.
+    last_version: Timestamp,
     /// The agents that the master has no contact with. A lost connection is no reason to replace an instance.
     pub(super) absent_agents: BTreeSet<String>,
     /// The agents that are draining or due for maintenance.

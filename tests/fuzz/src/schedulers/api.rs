@@ -117,10 +117,10 @@ impl Api {
         self.store.entries().values().map(String::len).sum()
     }
 
-    /// Sends a request and returns the response's status and body. Paths under `/v2` go to the services
+    /// Sends a request and returns the response's status and body. Paths under `/v1` and `/v2` go to the services
     /// scheduler, all others to the queue.
     pub(super) fn send(&mut self, method: Method, path: &str, body: String) -> (u16, String) {
-        let host = if path.starts_with("/v2") { services::ID } else { mesos_batch::ID };
+        let host = if path.starts_with("/v") { services::ID } else { mesos_batch::ID };
         let (sender, answers) = mpsc::channel();
         let answer = self.simulation.request(self.node, method, &format!("/{host}{path}"), body);
         answer.settled(move |answer| _ = sender.send(answer));

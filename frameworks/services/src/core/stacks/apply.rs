@@ -52,7 +52,10 @@ impl Services {
         now: Timestamp,
     ) -> Timestamp {
         let previous = edits.keys().filter_map(|id| self.stacks.get(id)).map(|it| it.latest().version.0 + 1);
-        let version = Timestamp(previous.max().unwrap_or(0).max(now.0));
+        // A group's versions span stacks, so requests in the same millisecond need an order too. A wrong clock must not spread.
+        let after_last = Some(self.last_version.0 + 1).filter(|it| *it < now.after_secs(1).0);
+        let version = Timestamp(previous.chain(after_last).fold(now.0, Ord::max));
+        self.last_version = version;
         for (group, settings) in &request.groups {
             self.dirty.groups = true;
             match settings {
