@@ -22,7 +22,7 @@ pub struct Apply {
     /// What to change.
     pub change: Change,
     /// Returns the plan without applying it.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
     /// If not empty, fails with 409 unless the change affects exactly these stacks, and they have these revisions. 0 stands for a
     /// stack that does not exist.

@@ -19,7 +19,7 @@ use crate::gate::ACCOUNT_HEADER;
 use crate::{AccountToken, token};
 
 /// The fields and parameters that identify an object.
-const IDENTIFIERS: &str = "account action address admin agent_id container_id frameworkId framework_id hostname id ids instances \
+const IDENTIFIERS: &str = "account action address admin agent_id container_id dry_run frameworkId framework_id hostname id ids instances \
                            level master name node path privilege remove restart revision role service slaveId stack task_id team user users";
 /// The fields that are searched for more identifiers.
 const CONTAINERS: &str = "apps change create deploy disk filter groups import jobs machine_ids machines persistence quota_configs quota_request \

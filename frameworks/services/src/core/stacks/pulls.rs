@@ -85,7 +85,7 @@ impl Services {
     }
 
     /// Returns the spec that a pull is for, unless its revision has ended or has another spec.
-    fn pulled_spec(&self, id: &PathId, pull: &Pull) -> Option<&Spec> {
+    pub(super) fn pulled_spec(&self, id: &PathId, pull: &Pull) -> Option<&Spec> {
         let stack = self.stack_of(id).filter(|it| it.latest().state == RevisionState::Deploying)?;
         let is_current = stack.latest().services.get(id) == Some(&pull.version);
         stack.spec(id).filter(|it| is_current && !it.is_resolved())

@@ -49,7 +49,8 @@ impl Services {
     /// Returns the progress of the pull that a service waits for.
     pub(crate) fn pull_progress(&self, id: &PathId) -> Option<String> {
         let tasks = self.all.get(id)?.instances.values().flat_map(|it| &it.task);
-        let of_revision = self.pulls.get(id).map(|it| &it.progress);
+        let of_revision =
+            self.pulls.get(id).filter(|it| self.pulled_spec(id, it).is_some()).map(|it| &it.progress);
         of_revision.into_iter().chain(tasks.map(|it| &it.pull_progress)).find_map(Clone::clone)
     }
 
