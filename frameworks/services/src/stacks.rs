@@ -46,7 +46,7 @@ pub enum Change {
         /// Removes the stack's other services, after all of `services` are ready.
         #[serde(default)]
         prune: bool,
-        /// Other services that stay even with `prune`, such as those of inactive Compose profiles.
+        /// Other services that stay even with `prune`, such as services in inactive Compose profiles.
         #[serde(default)]
         keep: BTreeSet<String>,
         /// Resolves every tag again, whatever its pull policy.

@@ -229,13 +229,14 @@ fn the_stop_signal_reaches_an_app_on_the_bridge() {
 fn the_apps_of_a_stack_share_names_and_a_volume() {
     let laptop = Laptop::start("nobody:200000:65536\n", "666");
     let app = |id: &str, script: &str, ports, mount| {
-        let files = json!({ "/srv": { "entries": { "a/b": { "data": "c2hpcHBlZAo=", "mode": 0o600 } } } });
+        let files = json!({ "/srv": { "readOnly": true, "entries": { "a/b": { "data": "c2hpcHBlZAo=", "mode": 0o600 } } } });
         json!({ "id": id, "cmd": script, "resourceLimits": { "mem": "unlimited" }, "networks": [{ "mode": "container/bridge" }],
             "container": { "type": "MESOS", "docker": { "image": laptop.image("db") }, "portMappings": ports },
             "extensions": { "network": { "stack": true }, "volumes": mount, "process": { "files": files, "workingDir": "/srv" } } })
     };
-    let script = "until wget -q -O got http://db:5432; do sleep 0.1; done
-        touch /shared/x || cat got /shared/index.html a/b > index.html; exec httpd -f -p 80";
+    let script = "shipped=$PWD/a/b; cd $MESOS_SANDBOX
+        until wget -q -O got http://db:5432; do sleep 0.1; done
+        touch /shared/x || cat got /shared/index.html $shipped > index.html; exec httpd -f -p 80";
     let apps = json!([
         app("/shop/db", "exec httpd -f -p 5432 -h /db", json!([]), json!({ "/db": { "name": "data" } })),
         app(

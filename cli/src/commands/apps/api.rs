@@ -93,7 +93,7 @@ impl Services {
         parse(self.send("POST", "/v1/apply", Some(&json!(request)))?)
     }
 
-    /// Returns the stack `id`, or that of the service `id`, with the outcome of `revision` or else of the latest.
+    /// Returns the status of a stack. `id` names the stack or one of its services. `revision` defaults to the latest.
     pub(crate) fn stack(&self, id: &str, revision: Option<u64>) -> anyhow::Result<StackStatus> {
         parse(self.send("GET", &stack_path("stacks", id, revision), None)?)
     }

@@ -217,7 +217,7 @@ impl Services {
         specs.map(|(version, spec)| (*version, &*spec.app))
     }
 
-    /// Returns whether `time` identifies a state of the group. A later time than that of all changes does not: a rollback to it
+    /// Returns whether `time` identifies a state of the group. A time after the last change does not: a rollback to it
     /// would restore nothing.
     pub(crate) fn has_group_version(&self, group: &PathId, time: Timestamp) -> bool {
         let everything = Permissions::default();

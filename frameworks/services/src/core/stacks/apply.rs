@@ -34,7 +34,7 @@ impl Services {
 
     /// Returns whether `edits` give `stack` a new revision.
     pub(crate) fn revises(&self, stack: &PathId, edits: &BTreeMap<PathId, Edit>, cause: Cause) -> bool {
-        // A deploy needs an outcome of its own if that of the latest revision is a failure, or only covers removals.
+        // A deploy needs a new revision if the latest has failed, or if its outcome would only cover removals.
         let is_settled = |it: &Revision| match it.state {
             RevisionState::Failed(..) => false,
             RevisionState::Deploying => it.cause != Cause::Remove,

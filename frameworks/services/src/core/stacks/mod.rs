@@ -66,7 +66,7 @@ pub(crate) struct Stack {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Revision {
     pub(crate) number: u64,
-    /// The version of the specs that it has added. Later than that of its predecessor, even if the clock is not.
+    /// The version of the specs that it has added. Increases with each revision, even if the clock steps back.
     pub(crate) version: Timestamp,
     pub(crate) at: Timestamp,
     /// Shared by the revisions of all stacks that one request has changed.

@@ -193,7 +193,7 @@ fn new_spec(
     let image = restored.or(known).and_then(|it| it.image.clone());
     let mut spec = Spec { app: Arc::new(app), config: Timestamp::default(), image };
     if let Some(stack) = stack.filter(|_| cause != Cause::Restart) {
-        // After a failed restart, the instances that still serve are those of the last good revision.
+        // After a failed restart, the last good revision's instances still serve.
         let good = stack.last_good().and_then(|it| stack.spec_in(it, id)).filter(|_| restored.is_some());
         spec.config = stack.known_config(id, &spec, good.or(old)).unwrap_or_default();
     }

@@ -10,7 +10,7 @@ fn app(process: Value) -> Value {
 }
 
 fn file(path: &str, data: &str) -> Value {
-    json!({"files": {"/etc/app": {"entries": {path: {"data": data, "mode": 0o644}}}}})
+    json!({"files": {"/etc/app": {"readOnly": true, "entries": {path: {"data": data, "mode": 0o644}}}}})
 }
 
 #[test]
@@ -53,4 +53,15 @@ fn a_machine_runs_one_instance_with_a_fixed_port_that_it_does_not_offer() {
     let mut agents: Vec<_> = world.tasks.values().map(|it| it.info.agent_id.as_str()).collect();
     agents.sort_unstable();
     assert_eq!(agents, ["a", "b"]);
+}
+
+#[test]
+fn files_whose_changes_would_be_lost_are_refused() {
+    let read = |entry: Value| {
+        let process = json!({"files": {"/data": {"entries": {"": entry}}}});
+        let spec = json!({"id": "/a", "cmd": "x", "extensions": {"process": process}});
+        definition::read(spec.as_object().unwrap().clone(), &PathId::root())
+    };
+    assert!(read(json!({"data": "eA==", "mode": 0o644})).unwrap_err().describe().contains("would be lost"));
+    assert!(read(json!({"mode": 0o1777})).is_ok());
 }

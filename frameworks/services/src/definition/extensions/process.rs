@@ -51,7 +51,8 @@ pub struct Ulimit {
 pub struct ShippedMount {
     /// A directory's contents by relative path. A single file has the empty path.
     pub entries: BTreeMap<String, ShippedFile>,
-    /// Whether the instance cannot change its copy. Changes are lost when the instance terminates.
+    /// Whether the instance cannot change its copy. Writable files need a named volume at the same target, which they fill.
+    /// A writable directory without files is a tmpfs.
     pub read_only: bool,
 }
 

@@ -115,7 +115,7 @@ impl Validator {
             );
         }
         self.mount_points(app);
-        self.shipped_files(process);
+        self.shipped_files(&app.extensions);
         self.named_volumes(id, app);
     }
 
@@ -143,7 +143,7 @@ impl Validator {
         }
     }
 
-    fn shipped_files(&mut self, process: &Process) {
+    fn shipped_files(&mut self, Extensions { process, volumes, .. }: &Extensions) {
         let n_entries: usize = process.files.values().map(|it| it.entries.len()).sum();
         if process.shipped_bytes() > SHIPPED_BYTES_MAX
             || n_entries > SHIPPED_ENTRIES_MAX
@@ -155,7 +155,15 @@ impl Validator {
             return self.reject_if(true, FILES, why);
         }
         for (target, mount) in &process.files {
+            // A directory without files is a tmpfs.
+            let has_files = mount.entries.values().any(|it| it.data.is_some());
+            let loses_writes = has_files && !mount.read_only && !volumes.contains_key(target);
             let target = quoted(target);
+            self.reject_if(
+                loses_writes,
+                FILES,
+                format_args!("what is written to `{target}` would be lost; set `readOnly`, or mount a named volume there"),
+            );
             self.reject_if(
                 mount.decode().is_err(),
                 FILES,
