@@ -90,6 +90,9 @@ impl Scheduler for ExecuteScheduler {
         let is_answer = status.reason == Some(task_status::Reason::Reconciliation as i32);
         match status.state() {
             state if is_answer && !state.is_terminal() => {}
+            _ if status.reason() == task_status::Reason::InvalidOffers => {
+                self.requeue(calls, &status.task_id)
+            }
             // The master reports these states only until the agent's own update is acknowledged, so the agent will resend
             // that update. Prefer it, because it has the exit status.
             TaskState::TaskFinished | TaskState::TaskFailed | TaskState::TaskKilled if is_answer => {
@@ -104,17 +107,20 @@ impl Scheduler for ExecuteScheduler {
     }
 }
 
+fn with_needs(task: &TaskInfo) -> Result<(TaskInfo, Resources), ExecuteError> {
+    match Resources::try_from(&task.resources[..]) {
+        Ok(needed) => Ok((task.clone(), needed)),
+        Err(source) => Err(ExecuteError::Task { task: task.task_id.to_string(), source }),
+    }
+}
+
 impl ExecuteScheduler {
     pub(super) fn new(
         options: Options,
         follow: Box<dyn FnMut(&Event) + Send>,
         done: Done,
     ) -> Result<ExecuteScheduler, ExecuteError> {
-        let needed = |task: &TaskInfo| match Resources::try_from(&task.resources[..]) {
-            Ok(needed) => Ok((task.clone(), needed)),
-            Err(source) => Err(ExecuteError::Task { task: task.task_id.to_string(), source }),
-        };
-        let waiting = options.tasks.iter().map(needed).collect::<Result<_, _>>()?;
+        let waiting = options.tasks.iter().map(with_needs).collect::<Result<_, _>>()?;
         let (timed, ended) = (BTreeSet::new(), BTreeMap::new());
         Ok(ExecuteScheduler {
             options,
@@ -135,6 +141,19 @@ impl ExecuteScheduler {
         self.launched.keys().for_each(|id| self.kill(calls, id.clone()));
         calls.after(CANCEL_TIMEOUT, |scheduler, _| scheduler.complete(Err(ExecuteError::KillUnconfirmed)));
         self.complete_if_done(calls);
+    }
+
+    /// Waits for another offer, because the master rescinded the last before the launch arrived. The task has never existed.
+    fn requeue(&mut self, calls: &mut Calls<'_>, id: &TaskId) {
+        if self.launched.remove(id).is_none() {
+            return;
+        } else if self.is_cancelled {
+            return self.complete_if_done(calls);
+        }
+        self.waiting.extend(
+            self.options.tasks.iter().find(|it| it.task_id == *id).and_then(|it| with_needs(it).ok()),
+        );
+        calls.set_wants_offers(true);
     }
 
     /// Reports an update, unless its task has already terminated.
@@ -161,7 +180,7 @@ impl ExecuteScheduler {
 
     /// Kills a task repeatedly until it has terminated, because a kill is lost in a master failover.
     fn kill(&self, calls: &mut Calls<'_>, id: TaskId) {
-        if !self.ended.contains_key(&id) {
+        if self.launched.contains_key(&id) && !self.ended.contains_key(&id) {
             calls.kill(id.clone(), self.launched.get(&id).cloned(), None);
             calls.after(KILL_RETRY_INTERVAL, move |scheduler, calls| scheduler.kill(calls, id));
         }
@@ -216,7 +235,10 @@ impl ExecuteScheduler {
         }
         let tasks: Vec<_> = self.waiting.iter().map(&mut placed).collect::<Option<_>>()?;
         let of_executor = Resources::parse(EXECUTOR_RESOURCES, "*").unwrap_or_default();
-        let resources = offered.take(&of_executor).filter(|_| !tasks.is_empty())?.to_messages();
+        let resources = offered
+            .take(&of_executor)
+            .filter(|_| !tasks.is_empty() && tasks.len() == self.options.tasks.len())?
+            .to_messages();
         self.waiting.clear();
         let id = format!("{}-executor", self.options.name);
         tasks.iter().for_each(|task| self.report_launch(task, offer, &id));

@@ -74,6 +74,23 @@ fn a_reconciled_terminal_state_counts_only_if_the_agent_does_not_resend_its_upda
 }
 
 #[test]
+fn a_task_whose_offer_was_rescinded_is_launched_on_the_next_offer() {
+    let node = Node::local().unwrap();
+    let (master, running) = launched(&node);
+    let mut rejected = update("t", "a", TaskState::TaskLost, None, None);
+    rejected.update.status.reason = Some(task_status::Reason::InvalidOffers as i32);
+    ask(&master, |it, ctx| it.send(rejected, ctx));
+    eventually_some(DEADLINE, "revived", || ask(&master, |it, _| it.calls_of(Type::Revive).pop()));
+    let offers = vec![offer("o2", "b", "cpus:2")];
+    ask(&master, |it, ctx| it.send(ResourceOffersMessage { offers, pids: vec![] }, ctx));
+    eventually_some(DEADLINE, "launched again", || {
+        ask(&master, |it, _| it.calls_of(Type::Accept).get(1).cloned())
+    });
+    ask(&master, |it, ctx| it.send(update("t", "b", TaskState::TaskFinished, Some(&[1; 16]), None), ctx));
+    assert_eq!(running.join().unwrap().state(), TaskState::TaskFinished);
+}
+
+#[test]
 fn each_update_is_acknowledged_once() {
     let node = Node::local().unwrap();
     let (master, running) = launched(&node);
