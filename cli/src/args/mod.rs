@@ -14,7 +14,7 @@ use apache::ApacheFlags;
 pub(crate) use apache::with_reasons;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use combinations::{IneffectiveFlag, Invocation};
-use mesos_services::definition::nearest_match;
+use mesos_services::nearest_match;
 use verbs::VerbError;
 pub(crate) use verbs::without_list;
 

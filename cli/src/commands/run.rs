@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use mesos_services::spec::PathId;
 use mesos_services::stacks::Change;
-use serde_json::{Map, json};
 
 use crate::commands::apps::define::DefinitionFlags;
 use crate::commands::apps::policy::PolicyFlags;
@@ -39,19 +39,17 @@ pub(crate) struct RunFlags {
 }
 
 pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
-    let mut app = Map::from_iter([("id".to_owned(), json!(flags.name))]);
-    flags.definition.apply(&mut app)?;
+    let mut spec = Box::new(flags.definition.create()?);
+    flags.policy.apply(&mut spec);
     if !flags.definition.has_command_or_image() {
         let why = "nothing to run; pass a command after `--`, or --image";
         return Err(CommandError::Usage(why.to_owned()).into());
     }
-    if !flags.name.contains('/')
-        && let Some(team) = tenancy::default_team(&flags.go.change.client()?)?
-    {
-        app.insert("id".to_owned(), json!(format!("/{team}/{}", flags.name)));
-    }
-    flags.policy.apply(&mut app)?;
-    let (services, create) = (flags.go.services()?, request(Change::Create(app)));
+    let team =
+        if flags.name.contains('/') { None } else { tenancy::default_team(&flags.go.change.client()?)? };
+    let service = PathId::try_from(format!("{}/{}", team.unwrap_or_default(), flags.name))
+        .map_err(|why| CommandError::Usage(format!("invalid name: {why}")))?;
+    let (services, create) = (flags.go.services()?, request(Change::Create { service, spec }));
     if flags.go.change.dry_run {
         return flags.go.apply(&services, create);
     }

@@ -9,7 +9,7 @@ use mesos_api::v1::resource::{DiskInfo, ReservationInfo};
 use mesos_api::v1::value::{self, Scalar};
 use mesos_api::v1::{Resource, Volume, volume};
 use mesos_api::views::Page;
-use mesos_services::definition::extensions::volumes::parse_persistence_id;
+use mesos_services::spec::parse_persistence_id;
 use serde_json::{Value, json};
 
 use super::apps::api::Services;

@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use clap::{ArgAction, Args};
 use mesos_api::resources::Resources;
 use mesos_api::v1::{Volume, environment};
+use mesos_services::spec::{self, Command, EnvValue, TaskTemplate};
 pub(crate) use rate::RateFlags;
-use serde_json::{Map, Value};
+use serde_json::Value;
 pub(crate) use volume::VolumeFlag;
 
-use crate::commands::apps::define::object;
 use crate::commands::secrets::SecretReferenceFlags;
 use crate::error::CommandError;
 
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct TaskFlags {
     /// CPUs per task, such as 2 or 0.5.
     #[arg(long = "cpus", value_name = "N", value_parser = size::cpus)]
@@ -115,17 +115,26 @@ impl TaskFlags {
         Ok(resources)
     }
 
-    /// Sets the command, resources and variables in an app.
-    pub(crate) fn apply(&self, definition: &mut Map<String, Value>, has_image: bool) -> anyhow::Result<()> {
-        if let Some(line) = self.shell_line(has_image) {
-            definition.remove("args");
-            definition.insert("cmd".to_owned(), line.into());
+    /// Sets the command, resources, variables, volumes and secrets in a service's template.
+    pub(crate) fn apply(&self, template: &mut TaskTemplate) -> Result<(), CommandError> {
+        if let Some(line) = self.shell_line(template.image.is_some()) {
+            template.process.command = Some(Command::Shell(line.to_owned()));
         } else if !self.arguments.is_empty() {
-            definition.remove("cmd");
-            definition.insert("args".to_owned(), self.arguments.clone().into());
+            template.process.command = Some(Command::Argv(self.arguments.clone()));
         }
-        definition.extend(self.amounts().map(|(name, amount)| (name.to_owned(), amount)));
-        object(definition, "env")?.extend(self.env().into_iter().map(|(name, value)| (name, value.into())));
+        let old = template.resources;
+        template.resources = spec::Resources {
+            cpus: self.cpus.unwrap_or(old.cpus),
+            mem: self.mem.unwrap_or(old.mem),
+            disk: self.disk.unwrap_or(old.disk),
+            gpus: self.gpus.unwrap_or(old.gpus),
+        };
+        template
+            .process
+            .env
+            .extend(self.env().into_iter().map(|(name, value)| (name, EnvValue::Text(value))));
+        self.volumes.iter().try_for_each(|it| it.add_to(&mut template.mounts))?;
+        self.secrets.apply(template);
         Ok(())
     }
 }

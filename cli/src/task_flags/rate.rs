@@ -5,7 +5,7 @@ use mesos_api::rates::{Rate, RateError, Rates};
 
 use super::size::{self, AmountError};
 
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct RateFlags {
     /// Limit a rate, such as disk_write_bps=20M or disk_read_iops=500. Repeatable. The rates are disk_read_bps, disk_write_bps,
     /// net_rx_bps and net_tx_bps in bytes per second, and disk_read_iops and disk_write_iops in operations per second.

@@ -4,13 +4,11 @@ use std::str::FromStr;
 
 use mesos_api::json::{JsonError, from_value_strict};
 use mesos_api::v1::{Volume, volume};
-use serde_json::{Map, Value, json};
+use mesos_services::spec::{DEFAULT_VOLUME_SIZE, Mount, MountSource, PersistentVolume};
+use serde_json::Value;
 
 use super::size::{AmountError, megabytes};
 use crate::error::CommandError;
-
-/// The size of a persistent volume without `size=`, in MB.
-const DEFAULT_SIZE: u64 = 1024;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum VolumeFlag {
@@ -89,39 +87,40 @@ impl VolumeFlag {
         }
     }
 
-    /// Adds the volume to an app's `container` object. It replaces a mount at the same target, but never a persistent
-    /// volume.
-    pub(crate) fn add_to_app(&self, container: &mut Map<String, Value>) -> Result<(), CommandError> {
-        let mut volumes = container.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
-        let (source, target, mode) = match self {
-            VolumeFlag::Host { source, target, mode } => (source, target, *mode),
+    /// Adds the volume to a service's mounts. It replaces a host path at the same target, but never a persistent volume.
+    pub(super) fn add_to(&self, mounts: &mut Vec<Mount>) -> Result<(), CommandError> {
+        let (source, target, read_only) = match self {
+            VolumeFlag::Host { source, target, mode } => (source, target, *mode == volume::Mode::Ro),
             // The volume is in the sandbox under its name, so it keeps its data if the target changes.
             VolumeFlag::Persistent { name, target, size } => {
-                let existing = volumes
-                    .iter_mut()
-                    .find(|it| it["containerPath"] == *name && it["persistent"].is_object());
-                match (existing, size) {
-                    (Some(volume), Some(size)) => volume["persistent"]["size"] = json!(size),
-                    (Some(_), None) => {}
-                    (None, _) => {
-                        let persistent = json!({"size": size.unwrap_or(DEFAULT_SIZE)});
-                        volumes.push(json!({"containerPath": name, "mode": "RW", "persistent": persistent}));
+                match mounts.iter_mut().find(|it| it.target == *name).map(|it| &mut it.source) {
+                    Some(MountSource::Persistent(volume)) => volume.size = size.unwrap_or(volume.size),
+                    _ => {
+                        let volume = PersistentVolume {
+                            size: size.unwrap_or(DEFAULT_VOLUME_SIZE),
+                            ..Default::default()
+                        };
+                        mounts.push(Mount {
+                            target: name.clone(),
+                            source: MountSource::Persistent(volume),
+                            read_only: false,
+                        });
                     }
                 }
-                (name, target, volume::Mode::Rw)
+                (name, target, false)
             }
             VolumeFlag::Messages(_) => {
                 return Err(CommandError::Usage(format!("--volume: {}", VolumeError::Syntax)));
             }
         };
         if source.starts_with('/') || source != target {
-            let mount = json!({"containerPath": target, "hostPath": source, "mode": mode.as_str_name()});
-            match volumes.iter_mut().find(|it| it["containerPath"] == *target && it["hostPath"].is_string()) {
+            let mount =
+                Mount { target: target.clone(), source: MountSource::Host(source.clone()), read_only };
+            match mounts.iter_mut().find(|it| it.target == *target && it.host_path().is_some()) {
                 Some(existing) => *existing = mount,
-                None => volumes.push(mount),
+                None => mounts.push(mount),
             }
         }
-        container.insert("volumes".to_owned(), volumes.into());
         Ok(())
     }
 }
@@ -132,16 +131,16 @@ mod tests {
 
     #[test]
     fn repeating_a_flag_keeps_the_persistent_volume() {
-        let mut container = Map::new();
+        let mut mounts = Vec::new();
         for text in ["db:/data:size=2G", "/a:/in", "db:/data", "/b:/in:ro"] {
-            text.parse::<VolumeFlag>().unwrap().add_to_app(&mut container).unwrap();
+            text.parse::<VolumeFlag>().unwrap().add_to(&mut mounts).unwrap();
         }
-        let expected = json!([
-            {"containerPath": "db", "mode": "RW", "persistent": {"size": 2048}},
-            {"containerPath": "/data", "mode": "RW", "hostPath": "db"},
-            {"containerPath": "/in", "mode": "RO", "hostPath": "/b"},
+        let expected = serde_json::json!([
+            {"target": "db", "source": {"persistent": {"size": 2048}}},
+            {"target": "/data", "source": {"host": "db"}},
+            {"target": "/in", "source": {"host": "/b"}, "read_only": true},
         ]);
-        assert_eq!(container["volumes"], expected);
+        assert_eq!(serde_json::json!(mounts), expected);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Subnet;
@@ -51,7 +52,7 @@ impl Service {
 }
 
 /// How the other services of a stack reach a service.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StackMember {
     /// The ID of the stack's group, such as `/shop`.
     pub stack: String,
@@ -71,7 +72,7 @@ pub struct Port {
 }
 
 /// A transport protocol. Displayed as `tcp` or `udp`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[allow(missing_docs)]
 pub enum Protocol {
@@ -89,7 +90,7 @@ impl fmt::Display for Protocol {
 }
 
 /// A port that answers on every agent. Its number and protocol are unique in a table. Displayed as `80/tcp`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct PublishedPort {
     /// The port that clients connect to.
     pub port: u16,

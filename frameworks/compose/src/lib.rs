@@ -1,11 +1,11 @@
-//! Translates files of the [Compose specification](https://compose-spec.io) into the definitions of apps.
+//! Translates files of the [Compose specification](https://compose-spec.io) into the specs of services.
 //! It runs in the client, and reads only local files.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `load` | YAML, variables, the specification's keys, and merging. The result is one tree |
 //! | `node` | that tree, which records the keys that were read |
-//! | `translate` | turns each service into an app |
+//! | `translate` | turns each service into a spec |
 //! | `diagnostic` | errors and warnings, with their files and lines |
 //!
 //! Every key that the translation did not read becomes a warning, so no key is ignored silently.
@@ -17,7 +17,8 @@
 //! let project = Project::load(&[File { path: "shop/compose.yaml".into(), text }], &Options::default())?;
 //! assert_eq!(project.name(), "shop");
 //! let stack = project.translate(&Target { group: "/shop".to_owned(), ..Target::default() })?;
-//! assert_eq!(stack.apps["/shop/web"]["container"]["docker"]["image"], "nginx:1");
+//! let (id, web) = stack.services.first_key_value().unwrap();
+//! assert_eq!((id.as_str(), &*web.template.image.as_ref().unwrap().name), ("/shop/web", "nginx:1"));
 //! # Ok::<(), mesos_compose::Error>(())
 //! ```
 

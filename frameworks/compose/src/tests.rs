@@ -1,6 +1,7 @@
 use std::fs;
 
 use mesos_discovery::{ClusterFeatures, Feature};
+use mesos_services::marathon;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -29,13 +30,24 @@ fn translate(text: &str) -> Result<Stack, Error> {
     translate_in(&directory(&[]), text)
 }
 
+impl Stack {
+    /// Also checks that a client of Marathon's API can send back what it gets without a change.
+    fn json(&self) -> Value {
+        for (id, spec) in &self.services {
+            let definition = serde_json::from_value(json!(marathon::App::of(id, spec))).unwrap();
+            assert_eq!(marathon::read(definition).unwrap().1, *spec);
+        }
+        json!(self.services)
+    }
+}
+
 /// Returns a file with the service `a`, which has an image and `keys`.
 fn service(keys: &str) -> String {
     format!("services: {{a: {{image: i, {keys}}}}}\n")
 }
 
 fn app(keys: &str) -> Value {
-    translate(&service(keys)).unwrap().apps["/s/a"].clone()
+    translate(&service(keys)).unwrap().json()["/s/a"].clone()
 }
 
 #[track_caller]
@@ -57,54 +69,58 @@ fn a_relative_volume_outside_the_working_directory_gets_a_warning() {
 #[test]
 fn keys_become_fields() {
     for (keys, pointer, expected) in [
-        ("", "/resourceLimits", json!({"cpus": "unlimited", "mem": "unlimited"})),
-        ("mem_limit: 64m", "/mem", json!(64)),
+        ("", "/template/limits", json!({"cpus": "unlimited", "mem": "unlimited"})),
+        ("mem_limit: 64m", "/template/resources/mem", json!(64.0)),
         (
             "deploy: {resources: {limits: {cpus: '0.5', memory: 1.5G}}}",
-            "/resourceLimits",
-            json!({"cpus": 0.5, "mem": 1536}),
+            "/template/limits",
+            json!({"cpus": 0.5, "mem": 1536.0}),
         ),
         (
             "deploy: {resources: {reservations: {devices: [{capabilities: [gpu], count: 2}]}}}",
-            "/gpus",
+            "/template/resources/gpus",
             json!(2),
         ),
-        (r#"command: sh -c 'a && b' "" c\ d"#, "/args", json!(["sh", "-c", "a && b", "", "c d"])),
-        ("entrypoint: [], command: [x, 1]", "/extensions/process/entrypoint", json!([])),
-        ("environment: [A=b=c, SET, UNSET]", "/env", json!({"A": "b=c", "SET": "set"})),
+        (
+            r#"command: sh -c 'a && b' "" c\ d"#,
+            "/template/process/command",
+            json!(["sh", "-c", "a && b", "", "c d"]),
+        ),
+        ("entrypoint: [], command: [x, 1]", "/template/process/entrypoint", json!([])),
+        ("environment: [A=b=c, SET, UNSET]", "/template/process/env", json!({"A": "b=c", "SET": "set"})),
         (
             "environment: {A: no, B: True, x-c: 22:22}",
-            "/env",
+            "/template/process/env",
             json!({"A": "no", "B": "true", "x-c": "22:22"}),
         ),
-        ("stop_grace_period: 1m30s", "/taskKillGracePeriodSeconds", json!(90)),
-        ("restart: 'on-failure:3'", "/extensions/lifecycle/maxRestarts", json!(3)),
-        ("deploy: {mode: global}", "/extensions/lifecycle/global", json!(true)),
+        ("stop_grace_period: 1m30s", "/template/process/stop_grace_seconds", json!(90)),
+        ("restart: 'on-failure:3'", "/template/restart/max_restarts", json!(3)),
+        ("deploy: {mode: global}", "/mode", json!("global")),
         (
             "deploy: {placement: {constraints: ['node.labels.os != 1.2']}}",
-            "/constraints",
-            json!([["os", "UNLIKE", r"1\.2"]]),
+            "/template/constraints",
+            json!([{"field": "os", "operator": "UNLIKE", "value": r"1\.2"}]),
         ),
-        ("deploy: {update_config: {failure_action: pause}}", "/extensions/update/onFailure", json!("pause")),
+        ("deploy: {update_config: {failure_action: pause}}", "/update/rollout/on_failure", json!("pause")),
         (
             "healthcheck: {test: [CMD, ping, a b]}",
-            "/extensions/process/healthCommand",
+            "/template/health_checks/0/probe/command",
             json!(["ping", "a b"]),
         ),
-        ("healthcheck: {test: x, disable: true}", "/healthChecks", json!([])),
-        ("container_name: my_a, hostname: a", "/extensions/network/aliases", json!(["my_a"])),
+        ("healthcheck: {test: x, disable: true}", "/template/health_checks", Value::Null),
+        ("container_name: my_a, hostname: a", "/template/network/aliases", json!(["my_a"])),
         (
             "ports: ['[::1]:90-91:80-81/udp']",
-            "/extensions/network/ports/1",
-            json!({"published": 91, "portIndex": 1, "loopbackOnly": true}),
+            "/template/network/ports/1/published",
+            json!([{"port": 91, "loopback_only": true}]),
         ),
         (
             "ports: [{target: 80, published: '90'}, '90:80', 81]",
-            "/container/portMappings/1/containerPort",
+            "/template/network/ports/1/target",
             json!(81),
         ),
     ] {
-        assert_eq!(app(keys).pointer(pointer), Some(&expected), "{keys}");
+        assert_eq!(app(keys).pointer(pointer).unwrap_or(&Value::Null), &expected, "{keys}");
     }
 }
 
@@ -152,7 +168,10 @@ fn every_unread_key_is_named() {
 #[test]
 fn variables_are_interpolated() {
     let text = "$SET ${SET}x $$SET $1 ${EMPTY-a}|${EMPTY:-b} ${NO:-${SET:+{c}}} ${SET:-${NO?}} $";
-    assert_eq!(app(&format!("environment: {{A: '{text}'}}"))["env"]["A"], "set setx $SET $1 |b {c} set $");
+    assert_eq!(
+        app(&format!("environment: {{A: '{text}'}}"))["template"]["process"]["env"]["A"],
+        "set setx $SET $1 |b {c} set $"
+    );
 }
 
 #[test]
@@ -166,7 +185,7 @@ fn environment_files_have_quotes_comments_and_precedence() {
     )
     .unwrap();
     assert_eq!(
-        stack.apps["/s/a"]["env"],
+        stack.json()["/s/a"]["template"]["process"]["env"],
         json!({"A": "a", "B": "a\t$A\n2", "C": "$A", "D": "dot#set", "E": "new"})
     );
 }
@@ -184,38 +203,42 @@ services:
 services:
   a: {environment: {C: 2}, command: [new], ports: !override ['81:80'], user: !reset null}";
     let stack = translate_in(&directory(&[("sub/base.yaml", base), ("sub/env", "A=1")]), text).unwrap();
-    assert_eq!(Vec::from_iter(stack.apps.keys()), ["/s/a", "/s/base"]);
+    assert_eq!(Vec::from_iter(stack.services.keys().map(|it| it.as_str())), ["/s/a", "/s/base"]);
     assert_eq!(Vec::from_iter(&stack.inactive), ["/s/debug"]);
-    let app = &stack.apps["/s/a"];
+    let app = &stack.json()["/s/a"];
     assert_eq!(
-        json!([app["env"], app["args"], app["user"]]),
+        json!([
+            app["template"]["process"]["env"],
+            app["template"]["process"]["command"],
+            app["template"]["process"]["user"]
+        ]),
         json!([{"A": "1", "B": "1", "C": "2"}, ["new"], null])
     );
-    assert_eq!(app["extensions"]["process"]["workingDir"], "/own");
-    assert_eq!(app["extensions"]["network"]["ports"][0]["published"], 81);
+    assert_eq!(app["template"]["process"]["working_dir"], "/own");
+    assert_eq!(app["template"]["network"]["ports"][0]["published"][0]["port"], 81);
 }
 
 #[test]
 fn a_service_whose_completion_is_awaited_is_not_restarted() {
     let text = "services: {a: {image: i, depends_on: {DB_init: {condition: service_completed_successfully}}}, DB_init: {command: x}}";
-    let apps = translate(text).unwrap().apps;
-    assert_eq!(apps["/s/a"]["extensions"]["lifecycle"]["conditions"], json!({"/s/db-init": "completed"}));
-    assert_eq!(apps["/s/db-init"]["extensions"]["lifecycle"]["restart"], "no");
-    assert_eq!(apps["/s/db-init"]["extensions"]["network"]["aliases"], json!(["DB_init"]));
+    let apps = translate(text).unwrap().json();
+    assert_eq!(apps["/s/a"]["needs"], json!({"/s/db-init": "completed"}));
+    assert_eq!(apps["/s/db-init"]["template"]["restart"]["condition"], "no");
+    assert_eq!(apps["/s/db-init"]["template"]["network"]["aliases"], json!(["DB_init"]));
 }
 
 #[test]
 fn local_files_are_shipped_and_a_missing_directory_becomes_a_volume() {
     let text = service("volumes: ['./conf:/conf/:ro', './data:/data', '/srv:/srv:ro']");
-    let [app, elsewhere] =
-        [(); 2].map(|()| translate_in(&directory(&[("conf/d/f", "x")]), &text).unwrap().apps["/s/a"].clone());
+    let [app, elsewhere] = [(); 2]
+        .map(|()| translate_in(&directory(&[("conf/d/f", "x")]), &text).unwrap().json()["/s/a"].clone());
     assert_eq!(app, elsewhere);
-    assert_eq!(app["extensions"]["process"]["files"]["/conf"]["entries"]["d/f"]["data"], "eA==");
+    assert_eq!(app["template"]["files"]["/conf"]["entries"]["d/f"]["data"], "eA==");
     // A release that derives another name would start every such service with an empty volume.
-    assert_eq!(app["extensions"]["volumes"]["/data"]["name"], "data-3a6eb0");
+    assert_eq!(app["template"]["volumes"]["/data"]["name"], "data-3a6eb0");
     assert_eq!(
-        app["container"]["volumes"],
-        json!([{"containerPath": "/srv", "hostPath": "/srv", "mode": "RO"}])
+        app["template"]["mounts"],
+        json!([{"target": "/srv", "source": {"host": "/srv"}, "read_only": true}])
     );
 }
 
@@ -225,18 +248,18 @@ fn a_writable_absolute_directory_stays_a_host_path_once_it_has_files() {
     let path = directory.path().join("data");
     let stack =
         translate_in(&directory, &service(&format!("volumes: ['{}:/data']", path.display()))).unwrap();
-    assert_eq!(stack.apps["/s/a"]["container"]["volumes"][0]["hostPath"], json!(path));
+    assert_eq!(stack.json()["/s/a"]["template"]["mounts"][0]["source"]["host"], json!(path));
 }
 
 #[test]
 fn a_secret_changes_its_app_without_appearing_in_it() {
     let text = service("secrets: [own, other]") + "secrets: {own: {file: f}, other: {external: true}}";
     let [one, two] = ["one", "two"].map(|value| translate_in(&directory(&[("f", value)]), &text).unwrap());
-    let app = &one.apps["/s/a"];
-    assert_ne!(app, &two.apps["/s/a"]);
-    assert_eq!(one.secrets[app["secrets"]["own"]["source"].as_str().unwrap()], b"one");
-    assert_eq!(app["secrets"]["other"]["source"], "eng/other");
-    assert!(app["extensions"]["process"].is_null());
+    let app = &one.json()["/s/a"];
+    assert_ne!(app, &two.json()["/s/a"]);
+    assert_eq!(one.secrets[app["template"]["mounts"][0]["source"]["secret"].as_str().unwrap()], b"one");
+    assert_eq!(app["template"]["mounts"][1]["source"]["secret"], "eng/other");
+    assert!(app["template"]["files"].is_null());
 }
 
 #[test]
@@ -288,9 +311,10 @@ fn without(missing: &[Feature], network: Option<StackNetwork>, keys: &str) -> St
 fn a_stack_keeps_its_network_when_the_agents_change() {
     let first = without(&[Feature::Bridge], None, "command: x");
     assert!(first.warnings[0].to_string().contains("host network"));
-    let network = StackNetwork::of(first.apps.values());
-    assert_eq!(without(&[], network, "command: x").apps, first.apps);
-    let network = StackNetwork::of(without(&[], network, "command: x, network_mode: bridge").apps.values());
+    let network = StackNetwork::of(first.services.values());
+    assert_eq!(without(&[], network, "command: x").services, first.services);
+    let network =
+        StackNetwork::of(without(&[], network, "command: x, network_mode: bridge").services.values());
     assert_eq!(network, Some(StackNetwork::Bridge));
     assert_eq!(without(&[Feature::Bridge], network, "command: x").unmet.len(), 1);
 }
@@ -306,7 +330,11 @@ fn a_host_port_is_dynamic_only_if_the_program_reads_its_variable() {
         ("command: x $$PORT, healthcheck: {test: 'curl localhost:80'}", true),
     ] {
         let stack = without(&[Feature::Bridge], None, &format!("{keys}, ports: ['90:80']"));
-        assert_eq!(stack.apps["/s/a"]["extensions"]["network"]["fixedPorts"][0] == 80, is_fixed, "{keys}");
+        assert_eq!(
+            stack.json()["/s/a"]["template"]["network"]["ports"][0]["host"]["unmanaged"] == 80,
+            is_fixed,
+            "{keys}"
+        );
     }
 }
 
@@ -327,8 +355,8 @@ fn what_no_agent_can_run_is_named() {
 #[test]
 fn a_service_without_a_restart_policy_restarts_on_failure_whatever_its_image() {
     for keys in ["command: postgres -c fsync=on", "entrypoint: psql, command: -f seed.sql", "user: root"] {
-        let apps = translate(&format!("services: {{a: {{image: 'postgres:17', {keys}}}}}")).unwrap().apps;
-        assert_eq!(apps["/s/a"]["extensions"]["lifecycle"]["restart"], "on-failure", "{keys}");
+        let apps = translate(&format!("services: {{a: {{image: 'postgres:17', {keys}}}}}")).unwrap().json();
+        assert_eq!(apps["/s/a"]["template"]["restart"]["condition"], "on-failure", "{keys}");
     }
 }
 
@@ -361,12 +389,11 @@ fn two_writers_of_a_volume_get_a_warning_whatever_the_image() {
 #[test]
 fn what_a_service_writes_to_a_local_mount_is_kept_or_the_write_fails() {
     let directory = directory(&[("data/f", "x"), ("conf", "x")]);
-    let apps = translate_in(&directory, &service("volumes: ['./data:/data', './conf:/conf']")).unwrap().apps;
-    let extensions = &apps["/s/a"]["extensions"];
-    assert!(
-        extensions["volumes"]["/data"].is_object() && extensions["process"]["files"]["/data"].is_object()
-    );
-    assert_eq!(extensions["process"]["files"]["/conf"]["readOnly"], true);
+    let apps =
+        translate_in(&directory, &service("volumes: ['./data:/data', './conf:/conf']")).unwrap().json();
+    let template = &apps["/s/a"]["template"];
+    assert!(template["volumes"]["/data"].is_object() && template["files"]["/data"].is_object());
+    assert_eq!(template["files"]["/conf"]["read_only"], true);
     assert_refused(
         translate_in(&directory, "services: {a: {command: x, volumes: ['./data:/d']}}"),
         "would be lost",
@@ -376,19 +403,16 @@ fn what_a_service_writes_to_a_local_mount_is_kept_or_the_write_fails() {
 #[test]
 fn credentials_are_not_shipped() {
     let directory = directory(&[("site/index.html", "x"), ("site/.netrc", "x"), ("site/.ssh/id_rsa", "x")]);
-    let apps = translate_in(&directory, &service("volumes: ['./site:/site:ro']")).unwrap().apps;
-    let entries = apps["/s/a"]["extensions"]["process"]["files"]["/site"]["entries"].as_object().unwrap();
+    let apps = translate_in(&directory, &service("volumes: ['./site:/site:ro']")).unwrap().json();
+    let entries = apps["/s/a"]["template"]["files"]["/site"]["entries"].as_object().unwrap();
     assert_eq!(Vec::from_iter(entries.keys()), ["", "index.html"]);
 }
 
 #[test]
 fn a_secret_can_be_a_variable() {
     let text = service("x-mesos: {secret_env: {PASSWORD: db}}") + "secrets: {db: {external: true}}";
-    let app = &translate(&text).unwrap().apps["/s/a"];
-    assert_eq!(
-        (&app["env"]["PASSWORD"], &app["secrets"]["db"]["source"]),
-        (&json!({"secret": "db"}), &json!("eng/db"))
-    );
+    let app = &translate(&text).unwrap().json()["/s/a"];
+    assert_eq!(app["template"]["process"]["env"]["PASSWORD"], json!({"secret": "eng/db"}));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Applies the rules of [`mesos_host::access`] to apps, groups and their events.
+//! Applies the rules of [`mesos_host::access`] to services, groups and their events.
 
 use std::collections::BTreeSet;
 
@@ -10,40 +10,39 @@ pub(crate) use mesos_host::access::{
 };
 
 use crate::core::needs_of;
-use crate::definition::{App, PathId};
+use crate::spec::{PathId, ServiceSpec};
 
-/// Like [`check_run`], for an app. Docker also needs root, because its daemon can mount any host path. In a team, it needs a
+/// Like [`check_run`], for a service. Docker also needs root, because its daemon can mount any host path. In a team, it needs a
 /// privilege instead.
-pub(crate) fn check_run_app(permissions: &Permissions, app: &App) -> Result<(), Denied> {
-    let role = app.role();
-    check_run(permissions, role, app.user.as_deref())?;
-    let is_docker = app.container.as_ref().is_some_and(|it| it.kind != "MESOS" && it.docker.is_some());
-    if is_docker && !role.is_some_and(|role| is_team(permissions, role)) {
+pub(crate) fn check_run_service(permissions: &Permissions, service: &ServiceSpec) -> Result<(), Denied> {
+    let role = service.role();
+    check_run(permissions, role, service.template.process.user.as_deref())?;
+    if service.runs_in_docker() && !role.is_some_and(|role| is_team(permissions, role)) {
         check_run(permissions, role, Some("root"))?;
     }
     Ok(())
 }
 
-/// Runs the master's admission check on a definition, so that a client gets an error instead of failing tasks.
+/// Runs the master's admission check on a spec, so that a client gets an error instead of failing tasks.
 ///
 /// # Errors
 ///
 /// `Admission` if the team lacks a user or privilege, even if the client is a cluster admin. `Secret` if the
-/// definition refers to a secret that its team does not have, and that is not among `planned_secrets`.
+/// spec refers to a secret that its team does not have, and that is not among `planned_secrets`.
 pub(crate) fn admit(
     permissions: &Permissions,
-    service: &App,
+    service: &ServiceSpec,
     planned_secrets: &BTreeSet<String>,
 ) -> Result<(), Denied> {
     let Some(directory) = permissions.directory() else { return Ok(()) };
-    for secret in service.secrets.values() {
-        let name = SecretName::for_role(&secret.source, service.role().unwrap_or("*"))?;
+    for secret in service.secrets() {
+        let name = SecretName::for_role(secret, service.role().unwrap_or("*"))?;
         if !directory.secrets.contains_key(name.as_str()) && !planned_secrets.contains(name.as_str()) {
             return Err(SecretError::NotFound(name).into());
         }
     }
     let role = service.role().unwrap_or("*");
-    if directory.team_of_role(role).is_none() && service.has_image() {
+    if directory.team_of_role(role).is_none() && service.template.image.is_some() {
         // Outside teams, the image defines the user.
         check_run(permissions, Some(role), Some("root"))?;
     }
@@ -55,8 +54,8 @@ pub(crate) fn admit(
     }?)
 }
 
-pub(crate) fn may_view_service(permissions: &Permissions, service: &App) -> bool {
-    may_view(permissions, service.role(), service.user.as_deref())
+pub(crate) fn may_view_service(permissions: &Permissions, service: &ServiceSpec) -> bool {
+    may_view(permissions, service.role(), service.template.process.user.as_deref())
 }
 
 /// Returns whether the client may see a group's settings.
@@ -67,7 +66,7 @@ pub(crate) fn may_view_group(permissions: &Permissions, group: &PathId) -> bool 
 
 /// The subscribers that may receive an event. It is recorded with the event, which may outlive its service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Audience {
+pub(crate) enum Audience {
     /// Clients that may see all tasks.
     Unrestricted,
     /// Clients that may see tasks with each of these roles and users.
@@ -78,9 +77,11 @@ pub enum Audience {
 
 impl Audience {
     /// The clients that may see all of `services`. Without a service the owner is unknown, so this fails closed.
-    pub(crate) fn of<'a>(services: impl IntoIterator<Item = &'a App>) -> Audience {
-        let tasks: BTreeSet<_> =
-            services.into_iter().map(|app| (app.role.clone(), app.user.clone())).collect();
+    pub(crate) fn of<'a>(services: impl IntoIterator<Item = &'a ServiceSpec>) -> Audience {
+        let tasks: BTreeSet<_> = services
+            .into_iter()
+            .map(|service| (service.template.role.clone(), service.template.process.user.clone()))
+            .collect();
         if tasks.is_empty() { Audience::Unrestricted } else { Audience::Tasks(tasks) }
     }
 
@@ -127,8 +128,10 @@ mod tests {
         (Permissions::named(Some(Arc::new(acls)), Some("alice")), shared)
     }
 
-    fn app(role: &str, user: Option<&str>) -> App {
-        App { role: Some(role.to_owned()), user: user.map(str::to_owned), ..App::default() }
+    fn service(role: &str, user: Option<&str>) -> ServiceSpec {
+        let mut spec = ServiceSpec::default();
+        (spec.template.role, spec.template.process.user) = (Some(role.to_owned()), user.map(str::to_owned));
+        spec
     }
 
     #[test]
@@ -151,7 +154,8 @@ mod tests {
     #[test]
     fn an_event_reaches_only_clients_that_currently_see_all_of_its_services() {
         let (alice, directory) = alice();
-        let (eng, ops, bank) = (app("eng", Some("root")), app("ops", None), app("bank", Some("eng-user")));
+        let (eng, ops, bank) =
+            (service("eng", Some("root")), service("ops", None), service("bank", Some("eng-user")));
         assert!(Audience::of([&eng, &ops]).includes(&alice));
         assert!(!Audience::of([&eng, &bank]).includes(&alice));
         assert!(!Audience::of(None).includes(&alice));
@@ -167,7 +171,7 @@ mod tests {
         let acls = r#"{"view_tasks":[{"principals":{"type":"ANY"},"users":{"values":["web"]}},
                                      {"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
         let client = Permissions::named(Some(Arc::new(acls.parse().unwrap())), Some("alice"));
-        let seen = [Some("web"), Some("db"), None].map(|user| may_view_service(&client, &app("*", user)));
+        let seen = [Some("web"), Some("db"), None].map(|user| may_view_service(&client, &service("*", user)));
         assert_eq!(seen, [true, false, false]);
     }
 }

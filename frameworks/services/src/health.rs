@@ -11,9 +11,9 @@ use ureq::config::IpFamily;
 use ureq::tls::TlsConfig;
 
 use super::check_queue::CheckQueue;
-use super::core::{CheckFailure, Instance, ManagedService, Timestamp, check_address, readiness_address};
-use super::definition::CHECK_TIMEOUT_MAX;
-use super::scheduler::{Calls, Marathon};
+use super::core::{CheckFailure, Instance, ManagedService, Timestamp, check_address};
+use super::scheduler::{Calls, ServiceScheduler};
+use super::spec::{self, CHECK_TIMEOUT_MAX, HttpProbe};
 use mesos_host::Hosted;
 
 /// The maximum number of response body bytes to read for a result.
@@ -57,11 +57,11 @@ enum CheckKind {
 }
 
 /// Queues the checks that are due. Call this every second.
-pub(super) fn due(marathon: &mut Marathon, calls: &mut Calls<'_>) {
+pub(super) fn due(scheduler: &mut ServiceScheduler, calls: &mut Calls<'_>) {
     let now = calls.now();
-    let Checks { next, pending, queue } = &mut marathon.checks;
+    let Checks { next, pending, queue } = &mut scheduler.checks;
     let before = std::mem::take(next);
-    for (id, managed) in &marathon.services.all {
+    for (id, managed) in &scheduler.services.all {
         for instance in managed.instances.values().filter(|it| it.is_running()) {
             for (key, interval, probe, purpose) in checks(managed, instance) {
                 let mut due = before.get(&key).copied().unwrap_or(now);
@@ -75,25 +75,25 @@ pub(super) fn due(marathon: &mut Marathon, calls: &mut Calls<'_>) {
     }
     queue.retain(|(key, ..)| next.contains_key(key));
     pending.retain(|key| next.contains_key(key));
-    start_queued(marathon, calls);
+    start_queued(scheduler, calls);
 }
 
 /// Starts queued checks while threads are available. Each completed check starts the next.
-fn start_queued(marathon: &mut Marathon, calls: &mut Calls<'_>) {
-    while let Some((service, (key, probe, purpose))) = marathon.checks.queue.start() {
+fn start_queued(scheduler: &mut ServiceScheduler, calls: &mut Calls<'_>) {
+    while let Some((service, (key, probe, purpose))) = scheduler.checks.queue.start() {
         let stalls = calls.stalls();
         calls.blocking(
             move || run_probe(&probe),
-            move |marathon: &mut Marathon, answer, calls| {
-                marathon.checks.queue.finish(&service);
-                marathon.checks.pending.remove(&key);
+            move |scheduler: &mut ServiceScheduler, answer, calls| {
+                scheduler.checks.queue.finish(&service);
+                scheduler.checks.pending.remove(&key);
                 // A probe that timed out while this process was stalled says nothing about the task.
                 if answer.is_ok() || calls.stalls() == stalls {
-                    let now = marathon.now(calls);
-                    marathon.record_result(&key.0, key.1, answer, purpose, now);
+                    let now = scheduler.now(calls);
+                    scheduler.record_result(&key.0, key.1, answer, purpose, now);
                 }
-                marathon.after_change(calls);
-                start_queued(marathon, calls);
+                scheduler.after_change(calls);
+                start_queued(scheduler, calls);
             },
         );
     }
@@ -101,48 +101,33 @@ fn start_queued(marathon: &mut Marathon, calls: &mut Calls<'_>) {
 
 /// Returns an instance's scheduler-side checks, with their intervals in seconds.
 fn checks(managed: &ManagedService, instance: &Instance) -> Vec<(Key, u32, Probe, CheckKind)> {
-    let service = managed.of(instance);
-    let app = &**service;
-    let task_id = instance.task_id();
-    let scheme = |protocol: &str| if protocol == "HTTPS" { "https" } else { "http" };
-    let health = app.health_checks.iter().enumerate().filter(|(_, check)| !check.is_on_agent());
+    let (template, task_id) = (&managed.of(instance).template, instance.task_id());
+    let probe = |port, http: Option<&HttpProbe>, is_ipv6, timeout: u32| {
+        let (host, port) = check_address(port, &template.network, instance)?;
+        let timeout = Duration::from_secs(timeout.clamp(1, CHECK_TIMEOUT_MAX).into());
+        Some(Probe { host, port, path: http.map(|it| (it.scheme(), it.path.clone())), is_ipv6, timeout })
+    };
+    let health = template.health_checks.iter().enumerate().filter(|(_, check)| check.from_scheduler);
     let health = health.filter_map(|(n, check)| {
-        let (host, port) = check_address(check, service, instance)?;
-        let path = check.path.clone().unwrap_or_else(|| "/".to_owned());
-        let probe = Probe {
-            host,
-            port,
-            path: (check.protocol != "TCP").then(|| (scheme(&check.protocol), path)),
-            is_ipv6: check.ip_protocol.as_deref() == Some("IPv6"),
-            timeout: Duration::from_secs(check.timeout_seconds.clamp(1, CHECK_TIMEOUT_MAX).into()),
-        };
+        let http = if let spec::Probe::Http(http) = &check.probe { Some(http) } else { None };
+        let probe = probe(check.probe.port()?, http, check.ipv6, check.timeout_seconds)?;
         Some((
             (task_id.clone(), Some(n)),
             check.interval_seconds,
             probe,
-            CheckKind::Health { ignores_1xx: check.ignore_http_1xx },
+            CheckKind::Health { ignores_1xx: check.ignore_1xx },
         ))
     });
-    let readiness = app.readiness_checks.first().filter(|_| !instance.is_ready).and_then(|check| {
-        let (host, port) = readiness_address(check, service, instance)?;
-        let probe = Probe {
-            host,
-            port,
-            path: Some((scheme(&check.protocol), check.path.clone())),
-            is_ipv6: false,
-            timeout: Duration::from_secs(check.timeout_seconds.clamp(1, CHECK_TIMEOUT_MAX).into()),
-        };
-        let purpose = CheckKind::Readiness {
-            name: check.name.clone(),
-            codes: check.http_status_codes_for_ready.clone(),
-            shows_answer: check.preserve_last_response,
-        };
+    let readiness = template.readiness_check.as_ref().filter(|_| !instance.is_ready).and_then(|check| {
+        let probe = probe(check.http.port, Some(&check.http), false, check.timeout_seconds)?;
+        let (name, codes) = (check.name.clone(), check.ready_codes.clone());
+        let purpose = CheckKind::Readiness { name, codes, shows_answer: check.keep_response };
         Some(((task_id.clone(), None), check.interval_seconds, probe, purpose))
     });
     health.chain(readiness).collect()
 }
 
-impl Marathon {
+impl ServiceScheduler {
     fn record_result(
         &mut self,
         task: &str,

@@ -1,38 +1,45 @@
-//! A scheduler for long-running services, with Marathon's API.
+//! A scheduler for services. Its own API applies stacks of specs, and an adapter serves Marathon's API.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `definition` | app definitions, and their validation |
+//! | `spec` | what a service should run, and the rules of a valid spec |
 //! | `core` | the sans-I/O state machine for launches, kills, rolling upgrades and rollbacks |
 //! | `scheduler` | the actor that connects the state machine to the cluster |
 //! | `health`, `check_queue` | health and readiness checks that the scheduler runs itself |
 //! | `endpoints` | service discovery for load balancers and DNS resolvers |
 //! | `table_sync` | sends the service table to the master |
-//! | `access` | who may see and run an app |
+//! | `access` | who may see and run a service |
 //! | `recurrence` | cron expressions with a time zone |
-//! | `api` | the stacks API, and Marathon's HTTP API |
-//! | `stacks`, `responses` | the bodies of these APIs, shared with the CLI |
-//! | `files` | definition files, for the CLI |
+//! | `api` | the stacks API, and in `api/marathon` the adapter |
+//! | `stacks`, `responses` | the bodies of the stacks API and of the views, shared with the CLI |
 
 mod access;
 mod api;
 mod check_queue;
 mod core;
-pub mod definition;
 mod endpoints;
-mod files;
 mod health;
 pub mod recurrence;
 pub mod responses;
 mod scheduler;
+pub mod spec;
 pub mod stacks;
+mod suggest;
 mod table_sync;
 
+pub use api::marathon;
 pub use endpoints::{NameReplica, NameServer};
-pub use files::{DocumentError, apps_in, groups_in, ignored_fields, seconds_of};
+pub use suggest::nearest_match;
 
 /// The ID of the process that hosts the scheduler, and the path prefix of its API.
 pub const ID: &str = "services";
+/// The name of the scheduler's framework. Mesos-DNS derives its zone from it, and the ACLs of migrated clusters know it.
+const FRAMEWORK: &str = "marathon";
 
 /// The process that hosts the services scheduler. It publishes endpoints to an optional DNS server.
-pub type Host = mesos_host::Host<scheduler::Marathon>;
+pub type Host = mesos_host::Host<scheduler::ServiceScheduler>;
+
+/// Parses a time such as `2015-09-25T15:13:48.343Z` into seconds since the Unix epoch. Returns `None` if it is malformed.
+pub fn seconds_of(time: &str) -> Option<f64> {
+    mesos_api::Timestamp::parse(time).map(|moment| moment.0 as f64 / 1000.0)
+}

@@ -6,23 +6,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use libprocess::http::BodyWriter;
 use mesos_api::clock::StepDetector;
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{
     AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus,
 };
-use mesos_auth::Permissions;
 use mesos_discovery::Subnet;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::access::Audience;
-use super::api::DeploymentEvents;
-use super::core::{Effect, SEARCH_ROUND, Services, Timestamp};
+use super::api::marathon;
+use super::core::{self, SEARCH_ROUND, Services, Timestamp};
 use super::endpoints::{EndpointDirectory, NameServer};
 use super::health;
 use crate::core::MasterLimits;
@@ -45,19 +41,18 @@ const PUBLISH_AFTER: Duration = Duration::from_millis(100);
 /// The heartbeat interval of the endpoints stream.
 const HEARTBEAT_SECS: u64 = 15;
 
-pub(super) type Calls<'a> = SchedulerCalls<'a, Marathon>;
+pub(super) type Calls<'a> = SchedulerCalls<'a, ServiceScheduler>;
 
 /// The scheduler's state.
-pub struct Marathon {
+pub struct ServiceScheduler {
     /// See [`Hosted::set_user`].
     pub(super) default_user: Option<String>,
     pub(super) services: Services,
-    pending_writes: PendingWrites<Marathon>,
+    pending_writes: PendingWrites<ServiceScheduler>,
     /// The `FrameworkInfo` as last sent to the master.
     pub(super) framework: FrameworkInfo,
     pub(super) leader: Option<MasterInfo>,
-    listeners: Vec<Listener>,
-    deployment_events: DeploymentEvents,
+    pub(super) adapter: marathon::Adapter,
     clock: StepDetector,
     is_wake_scheduled: bool,
     is_search_scheduled: bool,
@@ -67,25 +62,18 @@ pub struct Marathon {
     pub(super) checks: health::Checks,
 }
 
-/// A subscriber to the event stream.
-struct Listener {
-    /// The event types to send. Empty means all.
-    kinds: Vec<String>,
-    writer: BodyWriter,
-    address: String,
-    permissions: Permissions,
+/// What the scheduler does once its changes are stored.
+pub struct Effect(EffectKind);
+
+enum EffectKind {
+    Core(core::Effect),
+    /// An event that is already in the format of the stream.
+    Publish(Value, Audience),
 }
 
-impl Listener {
-    fn wants(&self, kind: &str, audience: &Audience) -> bool {
-        (self.kinds.is_empty() || self.kinds.iter().any(|it| it == kind))
-            && audience.includes(&self.permissions)
-    }
-}
-
-impl Hosted for Marathon {
+impl Hosted for ServiceScheduler {
     const ID: &'static str = super::ID;
-    const FRAMEWORK: &'static str = "marathon";
+    const FRAMEWORK: &'static str = super::FRAMEWORK;
     const CAPABILITIES: &'static [Type] = &[
         Type::MultiRole,
         Type::PartitionAware,
@@ -107,20 +95,21 @@ impl Hosted for Marathon {
     type Effect = Effect;
 
     fn load(
-        entries: BTreeMap<String, String>,
-        pending_writes: PendingWrites<Marathon>,
-    ) -> Result<Marathon, LoadError> {
-        let services = Services::load(entries)?;
-        Ok(Marathon {
+        mut entries: BTreeMap<String, String>,
+        pending_writes: PendingWrites<ServiceScheduler>,
+    ) -> Result<ServiceScheduler, LoadError> {
+        let groups = marathon::Groups::load(&mut entries)?;
+        let mut services = Services::load(entries)?;
+        services.settings.variables = marathon::variables;
+        Ok(ServiceScheduler {
             default_user: None,
             directory: EndpointDirectory::new(&services),
             is_syncing: false,
-            deployment_events: DeploymentEvents::new(&services),
+            adapter: marathon::Adapter::new(groups, &services),
             services,
             pending_writes,
             framework: FrameworkInfo::default(),
             leader: None,
-            listeners: Vec::new(),
             clock: StepDetector::default(),
             is_wake_scheduled: false,
             is_search_scheduled: false,
@@ -129,9 +118,10 @@ impl Hosted for Marathon {
     }
 
     fn compare(
-        entries: BTreeMap<String, String>,
+        mut entries: BTreeMap<String, String>,
         inventory: &Inventory<'_>,
     ) -> Result<(Vec<Difference>, Vec<Entry>), LoadError> {
+        marathon::Groups::load(&mut entries)?;
         let mut services = Services::load(entries)?;
         Ok((services.compare(inventory), services.take_dirty()))
     }
@@ -174,18 +164,19 @@ impl Hosted for Marathon {
         }
     }
 
-    fn pending_writes(&mut self) -> &mut PendingWrites<Marathon> {
+    fn pending_writes(&mut self) -> &mut PendingWrites<ServiceScheduler> {
         &mut self.pending_writes
     }
 
     /// Persists the changes, then runs their side effects.
     fn after_change(&mut self, calls: &mut Calls<'_>) {
-        let mut effects = self.services.take_effects();
-        let events =
-            self.deployment_events.follow(self.services.take_transitions(), Timestamp::of(calls.wall_time()));
-        effects.extend(events.into_iter().map(|(event, audience)| Effect::Event(event, audience)));
-        self.pending_writes.add(self.services.take_dirty());
-        effects.into_iter().for_each(|effect| self.pending_writes.defer(DeferredEffect::Custom(effect)));
+        let events = self.adapter.follow(self.services.take_transitions(), Timestamp::of(calls.wall_time()));
+        self.pending_writes
+            .add(self.services.take_dirty().into_iter().chain(self.adapter.groups.take_dirty()));
+        for effect in self.services.take_effects() {
+            self.pending_writes.defer(DeferredEffect::Custom(Effect(EffectKind::Core(effect))));
+        }
+        events.into_iter().for_each(|(event, audience)| self.publish_when_stored(event, audience));
         if self.directory.mark_changed(self.services.take_changed()) {
             calls.after(PUBLISH_AFTER, Self::publish);
         }
@@ -200,13 +191,16 @@ impl Hosted for Marathon {
     }
 
     fn apply_effect(&mut self, effect: Effect, calls: &mut Calls<'_>) {
-        match effect {
-            Effect::Kill { task_id, agent_id, grace } => {
+        match effect.0 {
+            EffectKind::Core(core::Effect::Kill { task_id, agent_id, grace }) => {
                 let period = |secs: f64| DurationInfo { nanoseconds: (secs * 1e9) as i64 };
                 let policy = grace.map(|secs| KillPolicy { grace_period: Some(period(secs)) });
                 calls.kill(task_id.as_str().into(), Some(agent_id.as_str().into()), policy);
             }
-            Effect::Event(event, audience) => self.publish_event(&audience, &event),
+            EffectKind::Core(core::Effect::Event(event, audience)) => {
+                self.adapter.events.report(&event, &audience)
+            }
+            EffectKind::Publish(event, audience) => self.adapter.events.publish(&event, &audience),
         }
     }
 
@@ -221,7 +215,7 @@ impl Hosted for Marathon {
     }
 }
 
-impl Scheduler for Marathon {
+impl Scheduler for ServiceScheduler {
     const RECONCILIATION: Option<ReconciliationSchedule> = Some(ReconciliationSchedule::BACKOFF);
 
     fn registered(&mut self, calls: &mut Calls<'_>, id: &FrameworkId, master: &MasterInfo) {
@@ -230,6 +224,7 @@ impl Scheduler for Marathon {
         self.follow(master);
         let now = self.now(calls);
         self.directory.table.begin(calls.uuid().as_u64_pair().0);
+        self.services.set_salt(calls.uuid());
         self.services.resume(now);
         self.after_change(calls);
         calls.after(TICK, Self::tick);
@@ -321,10 +316,7 @@ impl Scheduler for Marathon {
         agent: &AgentId,
         data: &[u8],
     ) {
-        self.publish_event(&Audience::Unrestricted, &json!({
-            "eventType": "framework_message_event", "slaveId": agent.to_string(), "executorId": executor.to_string(),
-            "message": STANDARD.encode(data), "timestamp": Timestamp::of(calls.wall_time()),
-        }));
+        self.adapter.events.framework_message(executor, agent, data, Timestamp::of(calls.wall_time()));
     }
 
     fn error(&mut self, calls: &mut Calls<'_>, message: &str) {
@@ -337,7 +329,7 @@ impl Scheduler for Marathon {
     }
 }
 
-impl Marathon {
+impl ServiceScheduler {
     /// Reads the wall clock. First adjusts the state if it was just loaded, or if the clock was set.
     pub(super) fn now(&mut self, calls: &Calls<'_>) -> Timestamp {
         let (monotonic, wall_time) = (calls.now(), calls.wall_time());
@@ -359,7 +351,7 @@ impl Marathon {
 
     /// Publishes an event to the event stream once all pending writes are stored.
     pub(super) fn publish_when_stored(&mut self, event: Value, audience: Audience) {
-        self.pending_writes.defer(DeferredEffect::Custom(Effect::Event(event, audience)));
+        self.pending_writes.defer(DeferredEffect::Custom(Effect(EffectKind::Publish(event, audience))));
     }
 
     fn follow(&mut self, master: &MasterInfo) {
@@ -393,46 +385,6 @@ impl Marathon {
             calls.revive(roles);
         }
         self.update_offer_demand(calls);
-    }
-
-    /// Publishes an event to its audience. A subscriber that falls behind is disconnected when its
-    /// stream's buffer fills.
-    pub(super) fn publish_event(&mut self, audience: &Audience, event: &Value) {
-        if self.listeners.is_empty() {
-            return;
-        }
-        let kind = event["eventType"].as_str().unwrap_or_default();
-        let text = format!("event: {kind}\r\ndata: {event}\r\n\r\n");
-        let mut left = Vec::new();
-        self.listeners.retain(|listener| {
-            let wants = listener.wants(kind, audience);
-            let is_connected =
-                !listener.writer.is_closed() && (!wants || listener.writer.write(text.clone()).is_ok());
-            if !is_connected {
-                left.push(listener.address.clone());
-            }
-            is_connected
-        });
-        for address in left {
-            self.publish_event(&Audience::Unrestricted, &json!({
-                "eventType": "event_stream_detached", "remoteAddress": address, "timestamp": event["timestamp"],
-            }));
-        }
-    }
-
-    /// Adds a subscriber. The initial `event_stream_attached` event confirms the subscription.
-    pub(super) fn listen(
-        &mut self,
-        kinds: Vec<String>,
-        writer: BodyWriter,
-        address: String,
-        permissions: Permissions,
-        now: Timestamp,
-    ) {
-        let first = json!({"eventType": "event_stream_attached", "remoteAddress": address, "timestamp": now});
-        let _ = writer.write(format!("event: event_stream_attached\r\ndata: {first}\r\n\r\n"));
-        self.publish_event(&Audience::Unrestricted, &first);
-        self.listeners.push(Listener { kinds, writer, address, permissions });
     }
 
     /// The master sends no update if an unreachable agent returns without a task, as after a lost launch.

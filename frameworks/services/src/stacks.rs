@@ -1,22 +1,21 @@
 //! The request and response bodies of the stacks API, which is served under `/v1`.
 //!
 //! A stack is a numbered revision of service specs. One request applies it, and the scheduler converges to it.
+//! `GET /v1/openapi.json` describes the API, and is derived from these types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use mesos_api::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::definition::App;
 use crate::responses::ServiceAddresses;
-
-/// A service's spec as a client writes it. The server fills in the defaults of [`App`], and validates it.
-pub type SpecDocument = Map<String, Value>;
+use crate::spec::{PathId, ServiceSpec};
 
 /// The body of `POST /v1/apply`. The response is a [`Plan`].
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Apply {
     /// What to change.
@@ -34,15 +33,15 @@ pub struct Apply {
 }
 
 /// A change to stacks. Services and stacks are named by their absolute IDs.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Change {
     /// Makes these specs the next revision of a stack.
     Deploy {
         /// The stack, which is the parent of each service's ID.
         stack: String,
-        /// The specs.
-        services: Vec<SpecDocument>,
+        /// The specs by ID.
+        services: BTreeMap<PathId, ServiceSpec>,
         /// Removes the stack's other services, after all of `services` are ready.
         #[serde(default)]
         prune: bool,
@@ -57,11 +56,18 @@ pub enum Change {
         source: Option<String>,
     },
     /// Adds a service that does not exist yet. It is a stack of its own, unless its parent is a stack.
-    Create(SpecDocument),
+    Create {
+        /// The new service.
+        service: PathId,
+        /// Its spec.
+        spec: Box<ServiceSpec>,
+    },
     /// Replaces the spec of one service.
     Update {
+        /// The service.
+        service: PathId,
         /// The new spec.
-        service: SpecDocument,
+        spec: Box<ServiceSpec>,
         /// Resolves its tag again.
         #[serde(default)]
         pull: bool,
@@ -96,10 +102,10 @@ pub enum Change {
     /// Applies apps and groups in Marathon's format. New apps of one group form a stack, unless the group is a team.
     Import {
         /// The definitions.
-        apps: Vec<SpecDocument>,
+        apps: Vec<Map<String, Value>>,
         /// The settings of groups, each with its `id`.
         #[serde(default)]
-        groups: Vec<SpecDocument>,
+        groups: Vec<Map<String, Value>>,
         /// Removes the other apps below this group.
         #[serde(default)]
         prune: Option<String>,
@@ -107,7 +113,7 @@ pub enum Change {
 }
 
 /// What a [`Change`] does.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
     /// The affected stacks, by ID.
     pub stacks: BTreeMap<String, StackPlan>,
@@ -133,7 +139,7 @@ impl Plan {
 }
 
 /// What a [`Change`] does to one stack.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StackPlan {
     /// The revision that the plan starts from. 0 for a new stack.
     pub base: u64,
@@ -144,7 +150,7 @@ pub struct StackPlan {
 }
 
 /// What a [`Change`] does to one service. It never has the value of an environment variable or a file.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServicePlan {
     /// The kind of change.
     pub action: Action,
@@ -155,7 +161,7 @@ pub struct ServicePlan {
 }
 
 /// The kind of change to a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
     /// It is new.
@@ -177,7 +183,7 @@ pub enum Action {
 }
 
 /// The body of `GET /v1/stacks/{id}`, where `id` is a stack or one of its services.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StackStatus {
     /// The stack's ID.
     pub id: String,
@@ -192,11 +198,14 @@ pub struct StackStatus {
 }
 
 /// Why a client can stop waiting for a revision.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// Its services are ready, their addresses are applied, and its removals are complete.
     Good,
+    /// It has been good, but these services are down now, or their addresses do not work. If the request's path names a service,
+    /// the others do not count.
+    Degraded(BTreeSet<String>),
     /// Its canaries are stable, and nothing else can happen until they are promoted.
     AwaitingPromotion,
     /// It has failed, and the stack is as in the good revision `to` again.
@@ -227,11 +236,12 @@ pub enum Outcome {
 }
 
 /// An entry of a stack's history.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RevisionSummary {
     /// Counts from 1.
     pub number: u64,
     /// When it was applied.
+    #[schemars(with = "String")]
     pub at: Timestamp,
     /// The principal that applied it. `None` without authentication, and for an automatic rollback.
     pub author: Option<String>,
@@ -244,20 +254,20 @@ pub struct RevisionSummary {
 }
 
 /// The body of `GET /v1/specs/{id}`, which needs the right to change the stack.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StackSpecs {
     /// The stack's ID.
     pub id: String,
     /// The revision in the parameter `revision`, or else the latest.
     pub revision: u64,
     /// The specs by service ID.
-    pub services: BTreeMap<String, App>,
+    pub services: BTreeMap<String, ServiceSpec>,
     /// The file that the revision was deployed from.
     pub source: Option<String>,
 }
 
 /// What created a revision.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
     /// Files, or a new service.
@@ -278,7 +288,7 @@ pub enum Cause {
 }
 
 /// The state of a revision. Only the latest revision can be `Deploying`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RevisionState {
     /// Images are being pulled, or services are not ready yet.
@@ -294,7 +304,7 @@ pub enum RevisionState {
 }
 
 /// Why a failed revision was not rolled back. It displays as a clause that follows "because".
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)] // The messages document the variants.
 pub enum NoRollback {
@@ -309,7 +319,7 @@ pub enum NoRollback {
 }
 
 /// The failure of one service, which fails its revision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Failure {
     /// The service's ID.
     pub service: String,
@@ -320,7 +330,7 @@ pub struct Failure {
 }
 
 /// Why a service has failed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)] // The messages document the variants.
 pub enum FailureReason {
@@ -351,7 +361,7 @@ impl fmt::Display for Failure {
 }
 
 /// A task that crashed or fails a check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Fault {
     /// Mesos task ID.
     pub task_id: String,
@@ -362,7 +372,7 @@ pub struct Fault {
 }
 
 /// How far a service is from its spec.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceStatus {
     /// Where it is in the latest revision.
     pub phase: Phase,
@@ -393,7 +403,7 @@ pub struct ServiceStatus {
 }
 
 /// Where a service is in the latest revision of its stack.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     /// An image of the revision is not resolved yet. Nothing starts or stops until all are.

@@ -5,14 +5,14 @@ use std::time::Duration;
 use libprocess::Promise;
 use mesos_discovery::{Refusal, TableStatus};
 
-use crate::scheduler::{Calls, Marathon};
+use crate::scheduler::{Calls, ServiceScheduler};
 use mesos_host::{DeferredEffect, Hosted, PendingWrites};
 
 /// The polling interval while a revision is unconfirmed. Otherwise the scheduler's tick polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Marathon {
+impl ServiceScheduler {
     /// Publishes the services that have changed.
     pub(crate) fn publish(&mut self, calls: &mut Calls<'_>) {
         self.directory.publish(&self.services);
@@ -37,11 +37,11 @@ impl Marathon {
         // No agent may learn of an address that a failover could assign again.
         let (promise, stored) = Promise::new();
         self.pending_writes().defer(DeferredEffect::Notify(promise));
-        calls.then(stored, move |marathon, (), calls| {
+        calls.then(stored, move |scheduler, (), calls| {
             match calls.ask_master(mesos_discovery::RELAY_ID, update, TIMEOUT) {
                 Some(reply) => calls
-                    .then(reply.outcome(), |marathon, reply, calls| marathon.table_sent(reply.ok(), calls)),
-                None => marathon.is_syncing = false,
+                    .then(reply.outcome(), |scheduler, reply, calls| scheduler.table_sent(reply.ok(), calls)),
+                None => scheduler.is_syncing = false,
             }
         });
         PendingWrites::write(self, calls);
@@ -63,9 +63,9 @@ impl Marathon {
         }
         self.is_syncing = !table.is_settled(table.versioned.revision());
         if self.is_syncing {
-            calls.after(POLL_INTERVAL, |marathon, calls| {
-                marathon.is_syncing = false;
-                marathon.sync_table(calls);
+            calls.after(POLL_INTERVAL, |scheduler, calls| {
+                scheduler.is_syncing = false;
+                scheduler.sync_table(calls);
             });
         }
         self.confirm_withdrawals(calls);

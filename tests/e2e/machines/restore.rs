@@ -89,7 +89,9 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
     assert_eq!(running(), [0, 1, 1, 0, 1]);
 
     run(port, &dir, &["masters", "accept", "--yes"], 0);
-    eventually_is(SOON, "/web is rolled back, and /db finds its data", [1, 0, 0, 1, 0], running);
+    eventually_is(SOON, "/web is rolled back, and /db keeps running", [1, 0, 1, 0, 0], running);
+    run(port, &dir, &["apps", "restart", "db"], 0);
+    assert_eq!(running(), [1, 0, 0, 1, 0], "/db finds its data");
     wait_for_no_problems(&cluster.address());
     assert!(!run(port, &dir, &["apps"], 0).contains("unknown"));
 }

@@ -7,8 +7,7 @@ use anyhow::Context;
 use clap::Args;
 use mesos_api::error::ErrorCode;
 use mesos_detector::HostPort;
-use mesos_services::definition;
-use mesos_services::responses::{AppStatus, Task};
+use mesos_services::marathon::responses::{AppStatus, Task};
 use mesos_services::stacks::{Apply, Plan, StackSpecs, StackStatus};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -41,9 +40,9 @@ pub(crate) struct Services {
     own: Option<HostPort>,
 }
 
-/// An app as the scheduler returns it: its definition and its runtime state.
+/// An app as the scheduler returns it: its ID and its runtime state.
 pub(crate) struct App {
-    pub(crate) spec: definition::App,
+    id: String,
     pub(crate) status: AppStatus,
     /// The whole response, for `-o json`.
     pub(crate) json: Value,
@@ -51,13 +50,13 @@ pub(crate) struct App {
 
 impl App {
     pub(crate) fn parse(json: Value) -> anyhow::Result<App> {
-        let spec = definition::App::deserialize(&json).context(NOT_A_SCHEDULER)?;
+        let id = json["id"].as_str().context(NOT_A_SCHEDULER)?.to_owned();
         let status = AppStatus::deserialize(&json).context(NOT_A_SCHEDULER)?;
-        Ok(App { spec, status, json })
+        Ok(App { id, status, json })
     }
 
     pub(crate) fn id(&self) -> &str {
-        &self.spec.id
+        &self.id
     }
 
     /// Empty for an app from [`Services::find`], which does not request tasks.
@@ -244,7 +243,7 @@ fn parse<T: DeserializeOwned>(reply: Value) -> anyhow::Result<T> {
     serde_json::from_value(reply).context(NOT_A_SCHEDULER)
 }
 
-pub(super) fn is_missing(error: &anyhow::Error) -> bool {
+pub(crate) fn is_missing(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
 }
 

@@ -1,16 +1,16 @@
 //! Flags that define an app.
 
 use clap::{ArgAction, Args};
-use mesos_services::definition::App;
-use mesos_services::definition::extensions::image::{HealthTiming, ImageSettings};
-use mesos_services::definition::extensions::lifecycle::Restart;
-use serde_json::{Map, Value, json};
+use mesos_services::spec::{
+    self, Attachment, DockerOptions, HealthCheck, HostPort, HttpProbe, Image, ImageMode, Mode, Network,
+    NetworkMode, Probe, Restart, Schedule, ServiceSpec,
+};
 
-use super::publish::{PublishFlag, publish, set_published};
+use super::publish::{PublishFlag, publish};
 use crate::error::CommandError;
 use crate::task_flags::{RateFlags, TaskFlags};
 
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct DefinitionFlags {
     /// Docker or OCI image to run, e.g. nginx:1.
     #[arg(long = "image", value_name = "NAME")]
@@ -60,7 +60,7 @@ pub(crate) struct DefinitionFlags {
     time_zone: Option<String>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 struct Port {
     name: Option<String>,
     number: u16,
@@ -87,15 +87,10 @@ fn pair(text: &str) -> Result<(String, String), FlagError> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-fn has_image(app: &Map<String, Value>) -> bool {
-    app.get("container").is_some_and(|container| container.get("docker").is_some())
-}
-
 impl DefinitionFlags {
     /// Whether no flag is given.
     pub(crate) fn is_empty(&self) -> bool {
-        let mut app = Map::new();
-        self.apply(&mut app).is_ok() && app.values().all(|field| field.as_object().is_some_and(Map::is_empty))
+        *self == DefinitionFlags::default()
     }
 
     pub(crate) fn names_image(&self) -> bool {
@@ -106,144 +101,113 @@ impl DefinitionFlags {
         !self.task.arguments.is_empty() || self.image.is_some()
     }
 
-    /// Applies the given flags to an app definition, leaving other fields unchanged.
-    pub(crate) fn apply(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
-        let is_first_image = !has_image(app);
-        let has_image = self.image.is_some() || !is_first_image;
-        self.task.apply(app, has_image)?;
-        for (rate, limit) in self.rates.rates() {
-            object(object(app, "resourceLimits")?, "rates")?.insert(rate.to_string(), limit.into());
+    /// Returns the spec of a new service.
+    pub(crate) fn create(&self) -> Result<ServiceSpec, CommandError> {
+        let mut spec = ServiceSpec::default();
+        let network = &mut spec.template.network;
+        if self.image.is_some() && !(self.ports.is_empty() && self.publish.is_empty()) {
+            network.mode = NetworkMode::Bridge;
         }
-        app.extend(self.user.as_deref().map(|user| ("user".to_owned(), Value::from(user))));
-        app.extend(self.instances.map(|n| ("instances".to_owned(), n.into())));
-        object(app, "labels")?
-            .extend(self.labels.iter().map(|(name, value)| (name.clone(), value.as_str().into())));
-        if let Some(image) = &self.image {
-            let container = object(app, "container")?;
-            let kind = self.containerizer.as_ref().map(|kind| kind.to_uppercase().into());
-            let kind = kind.or_else(|| container.get("type").cloned()).unwrap_or_else(|| "MESOS".into());
-            container.insert("type".to_owned(), kind);
-            object(container, "docker")?.insert("image".to_owned(), image.as_str().into());
-            if container["type"] != "MESOS" {
-                object(app, "extensions")?.remove("image");
-            } else if is_first_image {
-                let settings = ImageSettings { health_check: Some(HealthTiming::default()) };
-                object(app, "extensions")?.insert("image".to_owned(), json!(settings));
-            }
+        if self.publish.is_empty() {
+            // So that the program can listen on $PORT0.
+            network.ports.push(spec::Port { name: Some("default".to_owned()), ..spec::Port::default() });
         }
-        for volume in &self.task.volumes {
-            volume.add_to_app(container(app)?)?;
-        }
-        if self.unpublish {
-            set_published(app, Vec::new())?;
-        }
-        if !self.ports.is_empty() || !self.publish.is_empty() || self.network.is_some() {
-            self.connect(app)?;
-        }
-        if let Some(path) = &self.check {
-            let check = json!({
-                "protocol": "MESOS_HTTP", "path": path, "portIndex": 0, "delaySeconds": 0, "intervalSeconds": 5, "timeoutSeconds": 5,
-            });
-            app.insert("healthChecks".to_owned(), json!([check]));
-        }
-        if !self.task.volumes.is_empty() {
-            stop_writer_first(app)?;
-        }
-        if let Some(cron) = &self.cron {
-            self.schedule(cron, object(object(app, "extensions")?, "lifecycle")?)?;
-        }
-        self.task.secrets.apply_to_app(app)
+        self.apply(&mut spec).map(|()| spec)
     }
 
-    fn schedule(&self, cron: &str, lifecycle: &mut Map<String, Value>) -> anyhow::Result<()> {
-        if lifecycle.get("schedule").is_none_or(Value::is_null) {
-            lifecycle.insert("schedule".to_owned(), json!({}));
-            lifecycle.insert("restart".to_owned(), json!(Restart::No));
+    /// Applies the given flags to a spec, leaving other fields unchanged.
+    pub(crate) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), CommandError> {
+        spec.instances = self.instances.map_or(spec.instances, |n| n as usize);
+        self.schedule(spec)?;
+        let template = &mut spec.template;
+        template.image = self.image(template.image.take());
+        self.task.apply(template)?;
+        template.limits.rates.extend(self.rates.rates());
+        template.process.user = self.user.clone().or(template.process.user.take());
+        template.labels.extend(self.labels.iter().cloned());
+        if let Some(path) = &self.check {
+            let probe = Probe::Http(HttpProbe { path: path.clone(), ..HttpProbe::default() });
+            template.health_checks = vec![HealthCheck { probe, ..HealthCheck::default() }];
         }
-        let schedule = object(lifecycle, "schedule")?;
-        schedule.insert("cron".to_owned(), cron.into());
-        schedule.extend(self.time_zone.as_deref().map(|zone| ("timeZone".to_owned(), zone.into())));
+        self.connect(&mut template.network)
+    }
+
+    fn image(&self, old: Option<Image>) -> Option<Image> {
+        let Some(name) = self.image.clone() else { return old };
+        let mode = old.map(|it| it.mode).unwrap_or_default();
+        let mode = match (self.containerizer.as_deref(), matches!(mode, ImageMode::Docker(_))) {
+            (Some("docker"), false) => ImageMode::Docker(DockerOptions::default()),
+            (Some("mesos"), true) => ImageMode::default(),
+            _ => mode,
+        };
+        Some(Image { name, mode })
+    }
+
+    fn schedule(&self, spec: &mut ServiceSpec) -> Result<(), CommandError> {
+        let old = spec.mode.schedule().cloned();
+        if self.cron.is_none() && self.time_zone.is_none() {
+            return Ok(());
+        } else if spec.mode.is_global() {
+            return Err(CommandError::Usage("a global service cannot have a schedule".to_owned()));
+        } else if old.is_none() {
+            spec.template.restart.condition = Restart::No;
+        }
+        let (cron, time_zone) = old.map(|it| (it.cron, it.time_zone)).unzip();
+        let cron = self
+            .cron
+            .clone()
+            .or(cron)
+            .ok_or_else(|| CommandError::Usage("--time_zone needs --cron".to_owned()))?;
+        spec.mode =
+            Mode::Scheduled(Schedule { cron, time_zone: self.time_zone.clone().or(time_zone.flatten()) });
         Ok(())
     }
 
-    fn connect(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
-        let network = match self.network.as_deref() {
-            Some("host") => json!({"mode": "host"}),
-            Some("bridge") => json!({"mode": "container/bridge"}),
-            Some(name) => json!({"mode": "container", "name": name}),
-            None => match app.get("networks").and_then(|networks| networks.get(0)) {
-                Some(network) => network.clone(),
-                None if has_image(app) => json!({"mode": "container/bridge"}),
-                None => json!({"mode": "host"}),
-            },
-        };
-        let is_host = network["mode"] == "host";
-        let of = |number: &str| -> Value {
-            let port = |port: &Port| {
-                let mut port_of = json!({number: port.number, "protocol": "tcp"});
-                if let Some(name) = &port.name {
-                    port_of["name"] = name.as_str().into();
+    fn connect(&self, network: &mut Network) -> Result<(), CommandError> {
+        let before = network.mode;
+        if let Some(name) = &self.network {
+            (network.mode, network.attachments) = match name.as_str() {
+                "host" => (NetworkMode::Host, Vec::new()),
+                "bridge" => (NetworkMode::Bridge, Vec::new()),
+                _ => {
+                    (NetworkMode::Named, vec![Attachment { name: name.clone(), labels: Default::default() }])
                 }
-                port_of
             };
-            self.ports.iter().map(port).collect()
-        };
-        app.insert("networks".to_owned(), json!([network]));
-        // Host and container networking declare ports in different fields.
-        if is_host {
-            if let Some(container) = app.get_mut("container").and_then(Value::as_object_mut) {
-                container.remove("portMappings");
+        }
+        let host = if network.mode == NetworkMode::Named { HostPort::None } else { HostPort::Dynamic };
+        let is_host = network.mode == NetworkMode::Host;
+        for port in network.ports.iter_mut().filter(|_| network.mode != before) {
+            (port.host, port.target) = (host, if is_host { 0 } else { port.target });
+        }
+        if !self.ports.is_empty() {
+            let mut published = std::mem::take(&mut network.ports).into_iter().map(|it| it.published);
+            for Port { name, number } in self.ports.iter().cloned() {
+                let (service, target) = if is_host { (number, 0) } else { (0, number) };
+                let published = published.next().unwrap_or_default();
+                network.ports.push(spec::Port {
+                    name,
+                    service,
+                    target,
+                    host,
+                    published,
+                    ..spec::Port::default()
+                });
             }
-            if !self.ports.is_empty() {
-                app.insert("portDefinitions".to_owned(), of("port"));
-            }
-        } else {
-            app.remove("portDefinitions");
-            let container = container(app)?;
-            if !self.ports.is_empty() {
-                container.insert("portMappings".to_owned(), of("containerPort"));
+            if published.any(|it| !it.is_empty()) && self.publish.is_empty() && !self.unpublish {
+                return Err(CommandError::Usage(
+                    "--port would drop a published port; pass --publish or --unpublish too".to_owned(),
+                ));
             }
         }
-        if self.publish.is_empty() { Ok(()) } else { publish(&self.publish, app, is_host) }
+        if self.unpublish || !self.publish.is_empty() { publish(&self.publish, network) } else { Ok(()) }
     }
-}
-
-/// Keeps two versions of a single instance from writing to one host path at the same time.
-fn stop_writer_first(app: &mut Map<String, Value>) -> anyhow::Result<()> {
-    let spec: App = serde_json::from_value(Value::Object(app.clone()))?;
-    if spec.sole_writers_host_path().is_some() && spec.persistent_volumes().next().is_none() {
-        app.insert(
-            "upgradeStrategy".to_owned(),
-            json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0}),
-        );
-        // If the app is scaled out later, an upgrade must not stop all its instances at once.
-        let parallelism = spec.extensions.update.map_or(0, |it| it.parallelism).max(1);
-        object(object(app, "extensions")?, "update")?.insert("parallelism".to_owned(), parallelism.into());
-    }
-    Ok(())
-}
-
-/// Returns an app's `container` object, creating one for the Mesos containerizer if it is missing.
-pub(crate) fn container(app: &mut Map<String, Value>) -> anyhow::Result<&mut Map<String, Value>> {
-    let container = object(app, "container")?;
-    container.entry("type").or_insert_with(|| "MESOS".into());
-    Ok(container)
-}
-
-/// Returns the object in field `name`, creating it if it is missing.
-pub(crate) fn object<'a>(
-    of: &'a mut Map<String, Value>,
-    name: &str,
-) -> anyhow::Result<&'a mut Map<String, Value>> {
-    let field = of.entry(name).or_insert_with(|| json!({}));
-    field
-        .as_object_mut()
-        .ok_or_else(|| CommandError::Usage(format!("`{name}` in the definition is not an object")).into())
 }
 
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use mesos_services::spec::Capacity;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -253,55 +217,64 @@ mod tests {
         flags: DefinitionFlags,
     }
 
-    /// Returns the definition after `mesos apps update` with these arguments.
-    fn applied(mut app: Value, words: &[&str]) -> Value {
-        let flags = Line::parse_from(std::iter::once("test").chain(words.iter().copied())).flags;
-        flags.apply(app.as_object_mut().unwrap()).unwrap();
-        app
+    fn flags(words: &[&str]) -> DefinitionFlags {
+        Line::parse_from(std::iter::once("test").chain(words.iter().copied())).flags
+    }
+
+    /// Returns the template after `mesos run` and `mesos apps update` with these arguments.
+    fn template(run: &[&str], update: &[&str]) -> Value {
+        let mut spec = flags(run).create().unwrap();
+        flags(update).apply(&mut spec).unwrap();
+        json!(spec.template)
     }
 
     #[test]
     fn the_only_writer_of_a_host_path_stops_first() {
-        let app = applied(json!({}), &["--volume=/srv:/data"]);
-        assert_eq!(app["upgradeStrategy"]["maximumOverCapacity"], 0);
-        assert_eq!(app["extensions"]["update"]["parallelism"], 1);
-        assert!(applied(json!({}), &["--volume=/srv:/data:ro"])["upgradeStrategy"].is_null());
-        assert!(applied(json!({"instances": 2}), &["--volume=/srv:/data"])["upgradeStrategy"].is_null());
+        let capacity = |words: &[&str]| flags(words).create().unwrap().capacity();
+        assert_eq!(capacity(&["--volume=/srv:/data"]), Capacity::STOP_FIRST);
+        assert_eq!(capacity(&["--volume=/srv:/data:ro"]), Capacity::START_FIRST);
+        assert_eq!(capacity(&["--volume=/srv:/data", "--instances=2"]), Capacity::START_FIRST);
     }
 
     #[test]
     fn image_with_port_uses_bridge_network() {
-        let app = applied(json!({"id": "web"}), &["--image=nginx", "--port=http:80", "--env=A=b=c"]);
+        assert!(flags(&[]).is_empty());
         assert_eq!(
-            app,
+            template(
+                &["--image=nginx", "--port=http:80", "--env=A=b=c"],
+                &["--image=nginx:2", "--", "nginx", "-t"]
+            ),
             json!({
-                "id": "web", "env": {"A": "b=c"}, "labels": {}, "networks": [{"mode": "container/bridge"}],
-                "extensions": {"image": {"healthCheck": HealthTiming::default()}},
-                "container": {"type": "MESOS", "docker": {"image": "nginx"},
-                    "portMappings": [{"containerPort": 80, "protocol": "tcp", "name": "http"}]},
+                "image": {"name": "nginx:2"}, "process": {"command": ["nginx", "-t"], "env": {"A": "b=c"}},
+                "resources": {"cpus": 1.0, "mem": 128.0},
+                "network": {"mode": "bridge", "ports": [{"name": "http", "target": 80, "service": 0}]},
             })
         );
-        let changed = applied(app, &["--image=nginx:2", "--", "nginx", "-t"]);
-        assert_eq!(changed["container"]["docker"]["image"], "nginx:2");
-        assert_eq!(changed["container"]["portMappings"][0]["containerPort"], 80);
-        assert_eq!(changed["args"], json!(["nginx", "-t"]));
     }
 
     #[test]
     fn a_published_port_declares_its_target_once() {
-        let app = applied(json!({}), &["--image=dns", "--publish=8000:80", "--publish=127.0.0.1:53/udp"]);
-        let app = applied(app, &["--publish=5353:53/udp"]);
-        let mappings =
-            json!([{"containerPort": 80, "protocol": "tcp"}, {"containerPort": 53, "protocol": "udp"}]);
-        assert_eq!(app["container"]["portMappings"], mappings);
-        let published = json!([{"published": 5353, "portIndex": 1, "loopbackOnly": false}]);
-        assert_eq!(app["extensions"]["network"]["ports"], published);
+        let run = ["--image=dns", "--publish=8000:80", "--publish=127.0.0.1:53/udp"];
+        assert_eq!(
+            template(&run, &["--publish=5353:53/udp"])["network"]["ports"],
+            json!([{"target": 80, "service": 0}, {"target": 53, "protocol": "udp", "service": 0, "published": [{"port": 5353}]}])
+        );
     }
 
     #[test]
     fn single_argument_is_a_shell_command() {
-        let app = applied(json!({"args": ["x"]}), &["--port=80", "--", "echo $PORT0"]);
-        assert_eq!((&app["cmd"], app.get("args")), (&json!("echo $PORT0"), None));
-        assert_eq!(app["portDefinitions"], json!([{"port": 80, "protocol": "tcp"}]));
+        let template = template(&["--", "x", "y"], &["--port=80", "--", "echo $PORT0"]);
+        assert_eq!(template["process"]["command"], "echo $PORT0");
+        assert_eq!(template["network"]["ports"], json!([{"service": 80}]));
+    }
+
+    #[test]
+    fn a_new_secret_replaces_the_old_secret() {
+        let template = template(
+            &["--secret_env=KEY=eng/old", "--secret_mount=key=eng/old"],
+            &["--secret_env=KEY=eng/new", "--secret_mount=key=eng/new"],
+        );
+        assert_eq!(template["process"]["env"], json!({"KEY": {"secret": "eng/new"}}));
+        assert_eq!(template["mounts"], json!([{"target": "key", "source": {"secret": "eng/new"}}]));
     }
 }

@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use mesos_services::responses::Queue;
+use mesos_services::marathon::responses::Queue;
 use mesos_services::stacks::{Action, Phase, Plan, StackPlan, StackStatus};
 
 use super::api::{Services, is_missing};
@@ -92,11 +92,16 @@ fn poll<'a>(
     shown: &mut Progress,
 ) -> anyhow::Result<()> {
     let (mut busy, mut queue) = (BTreeSet::new(), None);
-    for (stack, StackPlan { revision, .. }) in &plan.stacks {
+    for (stack, StackPlan { revision, services: named, .. }) in &plan.stacks {
         if ended.contains_key(stack) || busy.len() >= SHOWN_MAX {
             continue;
         }
-        let status = match services.stack(stack, Some(*revision)) {
+        // A change of one service is judged by that service alone, unless a rollback has removed it.
+        let only = named.keys().next().filter(|id| named.len() == 1 && *id != stack);
+        let reply = only
+            .map(|id| services.stack(id, Some(*revision)))
+            .filter(|it| !it.as_ref().is_err_and(is_missing));
+        let status = match reply.unwrap_or_else(|| services.stack(stack, Some(*revision))) {
             Ok(status) if status.outcome.is_none() => status,
             Err(error) if !is_missing(&error) => return Err(error),
             status => {

@@ -28,7 +28,6 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use mesos_services::stacks::{Action, Apply, Change, Plan, ServicePlan, StackPlan};
-use serde_json::json;
 
 pub(crate) use self::api::{SchedulerFlags, Services, id};
 pub(crate) use self::apply::{DeploymentFlags, request};
@@ -200,14 +199,17 @@ fn update(
     let specs = services.specs(&id, None)?;
     let spec =
         specs.services.get(&id).ok_or_else(|| CommandError::NotFound(format!("{id} is being removed")))?;
-    let mut service = serde_json::from_value(json!(spec))?;
-    definition.apply(&mut service)?;
-    policy.apply(&mut service)?;
+    let mut spec = Box::new(spec.clone());
+    definition.apply(&mut spec)?;
+    policy.apply(&mut spec);
     // The new spec is built on this revision.
     let if_revisions = [(specs.id, specs.revision)].into();
     go.apply(
         &services,
-        Apply { if_revisions, ..request(Change::Update { service, pull: definition.names_image() }) },
+        Apply {
+            if_revisions,
+            ..request(Change::Update { service: id.try_into()?, spec, pull: definition.names_image() })
+        },
     )
 }
 

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use serde_json::{Map, Value, json};
+use mesos_services::spec::{FailureAction, RolloutPolicy, ServiceSpec};
 
-use super::define::object;
 use crate::flags;
 
 #[derive(Args, Debug, Clone, Default, PartialEq)]
@@ -39,22 +38,27 @@ impl PolicyFlags {
         *self == PolicyFlags::default()
     }
 
-    /// Applies the given flags to the definition of an app, leaving the rest of its policy unchanged.
-    pub(crate) fn apply(&self, definition: &mut Map<String, Value>) -> anyhow::Result<()> {
-        let seconds = |duration: Option<Duration>| duration.map(|it| it.as_secs_f64());
-        let fields = [
-            ("minHealthySeconds", json!(seconds(self.min_healthy))),
-            ("deadlineSeconds", json!(seconds(self.deadline))),
-            ("onFailure", json!(self.on_failure)),
-            ("canaries", json!(self.canaries)),
-            ("autoPromote", json!(self.auto_promote.or((self.canaries == Some(0)).then_some(false)))),
-            ("parallelism", json!(self.parallelism)),
-            ("shutdownDelaySeconds", json!(seconds(self.shutdown_delay))),
-        ];
-        for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
-            object(object(definition, "extensions")?, "update")?.insert(name.to_owned(), value);
+    /// Applies the given flags to a spec, leaving the rest of its policy unchanged.
+    pub(crate) fn apply(&self, spec: &mut ServiceSpec) {
+        if self.is_empty() {
+            return;
         }
-        Ok(())
+        let old = spec.update.rollout.unwrap_or_default();
+        let seconds = |duration: Option<Duration>, old| duration.map_or(old, |it| it.as_secs_f64());
+        spec.update.rollout = Some(RolloutPolicy {
+            min_healthy_seconds: seconds(self.min_healthy, old.min_healthy_seconds),
+            shutdown_delay_seconds: seconds(self.shutdown_delay, old.shutdown_delay_seconds),
+            deadline_seconds: seconds(self.deadline, old.deadline_seconds),
+            on_failure: match self.on_failure.as_deref() {
+                None => old.on_failure,
+                Some("pause") => FailureAction::Pause,
+                Some("continue") => FailureAction::Continue,
+                Some(_) => FailureAction::Rollback,
+            },
+            parallelism: self.parallelism.map_or(old.parallelism, |n| n as usize),
+            canaries: self.canaries.map_or(old.canaries, |n| n as usize),
+            auto_promote: self.auto_promote.unwrap_or(old.auto_promote && self.canaries != Some(0)),
+        });
     }
 }
 
@@ -64,18 +68,15 @@ mod tests {
 
     #[test]
     fn flags_change_only_their_fields() {
-        let mut app = Map::new();
-        let first = PolicyFlags {
+        let mut spec = ServiceSpec::default();
+        PolicyFlags {
             canaries: Some(1),
             auto_promote: Some(true),
             parallelism: Some(2),
             ..PolicyFlags::default()
-        };
-        first.apply(&mut app).unwrap();
-        PolicyFlags { canaries: Some(0), ..PolicyFlags::default() }.apply(&mut app).unwrap();
-        assert_eq!(
-            app["extensions"]["update"],
-            json!({"canaries": 0, "autoPromote": false, "parallelism": 2})
-        );
+        }
+        .apply(&mut spec);
+        PolicyFlags { canaries: Some(0), ..PolicyFlags::default() }.apply(&mut spec);
+        assert_eq!(spec.update.rollout, Some(RolloutPolicy { parallelism: 2, ..RolloutPolicy::default() }));
     }
 }

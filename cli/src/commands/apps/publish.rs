@@ -3,18 +3,17 @@
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
-use serde_json::{Map, Value, json};
+use mesos_services::spec::{Network, NetworkMode, Port, Protocols, Published};
 
-use super::define::object;
 use crate::error::CommandError;
 
 /// A value in the syntax of `docker run --publish`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct PublishFlag {
     loopback_only: bool,
     published: u16,
     target: Option<u16>,
-    protocol: &'static str,
+    protocol: Protocols,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -26,8 +25,8 @@ impl FromStr for PublishFlag {
 
     fn from_str(text: &str) -> Result<PublishFlag, InvalidPublishFlag> {
         let (address, protocol) = match text.split_once('/').unwrap_or((text, "tcp")) {
-            (address, "tcp") => (address, "tcp"),
-            (address, "udp") => (address, "udp"),
+            (address, "tcp") => (address, Protocols::Tcp),
+            (address, "udp") => (address, Protocols::Udp),
             _ => return Err(InvalidPublishFlag),
         };
         let on_loopback = address.strip_prefix("127.0.0.1:");
@@ -43,40 +42,24 @@ impl FromStr for PublishFlag {
 
 /// Replaces the published ports of an app, and declares the targets that the app lacks. Without a target, the nth flag
 /// publishes the app's nth port.
-pub(super) fn publish(
-    flags: &[PublishFlag],
-    app: &mut Map<String, Value>,
-    is_host: bool,
-) -> anyhow::Result<()> {
-    let (parent, list, number) = match is_host {
-        true => (&mut *app, "portDefinitions", "port"),
-        false => (object(app, "container")?, "portMappings", "containerPort"),
-    };
-    let mut ports = parent.get(list).and_then(Value::as_array).cloned().unwrap_or_default();
-    let mut all = Vec::new();
+pub(super) fn publish(flags: &[PublishFlag], network: &mut Network) -> Result<(), CommandError> {
+    let (is_host, ports) = (network.mode == NetworkMode::Host, &mut network.ports);
+    ports.iter_mut().for_each(|it| it.published.clear());
     for (n, &PublishFlag { loopback_only, published, target, protocol }) in flags.iter().enumerate() {
         if is_host && let Some(target) = target {
             return Err(CommandError::Usage(format!(
                 "on the host network, an app listens on $PORT{n} and not on {target}; pass --publish={published}, or --network=bridge"
-            ))
-            .into());
+            )));
         }
-        let is_target = |(index, port): (usize, &Value)| {
-            port["protocol"] == protocol && target.map_or(index == n, |target| port[number] == target)
+        let is_target = |(index, port): (usize, &Port)| {
+            port.protocol == protocol && target.map_or(index == n, |it| port.target == it)
         };
         let index = ports.iter().enumerate().position(is_target).unwrap_or_else(|| {
-            let port = if is_host { 0 } else { target.unwrap_or(published) };
-            ports.push(json!({number: port, "protocol": protocol}));
+            let target = if is_host { 0 } else { target.unwrap_or(published) };
+            ports.push(Port { target, protocol, ..Port::default() });
             ports.len() - 1
         });
-        all.push(json!({"published": published, "portIndex": index, "loopbackOnly": loopback_only}));
+        ports[index].published.push(Published { port: published, loopback_only });
     }
-    parent.insert(list.to_owned(), ports.into());
-    set_published(app, all)
-}
-
-/// Sets `extensions.network.ports`.
-pub(super) fn set_published(app: &mut Map<String, Value>, ports: Vec<Value>) -> anyhow::Result<()> {
-    object(object(app, "extensions")?, "network")?.insert("ports".to_owned(), ports.into());
     Ok(())
 }

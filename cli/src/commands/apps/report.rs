@@ -1,6 +1,9 @@
 //! Formats the status of services, and the outcome of a revision.
 
-use mesos_services::responses::{Info, ServiceAddresses};
+use std::collections::BTreeSet;
+
+use mesos_services::marathon::responses::Info;
+use mesos_services::responses::ServiceAddresses;
 use mesos_services::stacks::{
     Failure, FailureReason, Fault, NoRollback, Outcome, Phase, ServiceStatus, StackPlan, StackStatus,
 };
@@ -19,7 +22,18 @@ pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatu
     let (id, revision) = (&status.id, plan.revision);
     let report = |failure: &Failure| report(services, failure);
     match &status.outcome {
-        Some(Outcome::Good | Outcome::AwaitingPromotion) | None => return succeeded(plan, status),
+        Some(Outcome::Good | Outcome::AwaitingPromotion) | None => {
+            print_services(plan, status, &BTreeSet::new())
+        }
+        Some(Outcome::Degraded(down)) => {
+            print_services(plan, status, down);
+            let lines =
+                status.services.iter().filter(|(id, _)| down.contains(*id)).map(|(id, it)| why_down(id, it));
+            anyhow::bail!(
+                "revision {revision} of {id} is applied, but:\n{}",
+                lines.collect::<Vec<_>>().join("\n")
+            );
+        }
         Some(Outcome::AwaitingRestore) => {
             eprintln!(
                 "{id}: stored, but not deployed until the restore is accepted; see `mesos masters diff`"
@@ -59,15 +73,14 @@ pub(super) fn way_out(status: &StackStatus, failure: &Failure, kept: &NoRollback
     format!("{id} is not rolled back, because {kept}; {}{on}", back.unwrap_or_default())
 }
 
-fn succeeded(plan: &StackPlan, status: &StackStatus) -> anyhow::Result<()> {
-    let mut problems = Vec::new();
+/// Prints the services that `plan` names, except those that are `down`.
+fn print_services(plan: &StackPlan, status: &StackStatus, down: &BTreeSet<String>) {
     for id in plan.services.keys() {
         let Some(service) = status.services.get(id) else {
             outln!("{id}: removed");
             continue;
         };
-        if matches!(service.phase, Phase::Degraded | Phase::Failed(_)) {
-            problems.push(format!("{id}: {}; see `mesos why app:{id}`", progress(service)));
+        if down.contains(id) {
             continue;
         }
         outln!(
@@ -75,23 +88,17 @@ fn succeeded(plan: &StackPlan, status: &StackStatus) -> anyhow::Result<()> {
             progress(service),
             advice(id, &service.phase).map(|it| format!("; {it}")).unwrap_or_default()
         );
-        match service.addresses.as_ref().map(|it| (&it.failure, published_ports(it))) {
-            Some((Some(why), _)) => {
-                problems.push(format!("{id} is deployed, but its address does not work: {why}"))
-            }
-            Some((None, Some(ports))) => outln!("{id}: published at {ports}"),
-            _ => {}
+        if let Some(ports) = service.addresses.as_ref().and_then(published_ports) {
+            outln!("{id}: published at {ports}");
         }
     }
-    // Exit status 0 would claim that these services work.
-    anyhow::ensure!(
-        problems.is_empty(),
-        "revision {} of {} is applied, but:\n{}",
-        plan.revision,
-        status.id,
-        problems.join("\n")
-    );
-    Ok(())
+}
+
+fn why_down(id: &str, service: &ServiceStatus) -> String {
+    match service.addresses.as_ref().and_then(|it| it.failure.as_ref()) {
+        Some(why) => format!("{id} is deployed, but its address does not work: {why}"),
+        None => format!("{id}: {}; see `mesos why app:{id}`", progress(service)),
+    }
 }
 
 /// Formats where a service is, such as `2 of 3 new ones running, 1 old left`.

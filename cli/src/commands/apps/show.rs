@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-use mesos_services::responses::{AppRow, Run, Task};
+use mesos_services::marathon::responses::Task;
+use mesos_services::responses::{AppRow, Run};
 use mesos_services::seconds_of;
 use mesos_services::stacks::{Outcome, Phase, StackStatus};
 

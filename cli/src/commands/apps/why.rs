@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use mesos_api::views::Page;
 use mesos_api::views::why::WhyResponse;
-use mesos_services::responses::{Info, Offer, Queue, QueueItem, TaskFailure};
+use mesos_services::marathon::responses::{Info, Offer, Queue, QueueItem, TaskFailure};
+use mesos_services::seconds_of;
+use mesos_services::spec::TaskTemplate;
 use mesos_services::stacks::{Outcome, Phase};
-use mesos_services::{definition, seconds_of};
 use serde_json::{Value, json};
 
 use super::api::{App, Services};
@@ -181,7 +182,7 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
 
 /// Returns a row for each reason offers were declined: agent count, reason, and details.
 fn reasons(item: &QueueItem) -> Vec<Vec<String>> {
-    let app = &item.app;
+    let app = &item.app.to_spec().unwrap_or_default().template;
     let mut agents: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
     for unused in item.last_unused_offers.iter().flatten() {
         agents.entry(unused.reason.first().map_or("", String::as_str)).or_default().push(&unused.offer);
@@ -196,25 +197,24 @@ fn reasons(item: &QueueItem) -> Vec<Vec<String>> {
 }
 
 /// Describes a Marathon decline reason, and compares the best offer with the requirement.
-fn describe_decline_reason(reason: &str, app: &definition::App, offers: &[&Offer]) -> (String, String) {
+fn describe_decline_reason(reason: &str, app: &TaskTemplate, offers: &[&Offer]) -> (String, String) {
     let (resource, needed) = match reason {
-        "InsufficientCpus" => ("cpus", app.cpus),
-        "InsufficientMemory" => ("mem", app.mem),
-        "InsufficientDisk"
-            if !app.extensions.volumes.is_empty() || app.persistent_volumes().next().is_some() =>
-        {
+        "InsufficientCpus" => ("cpus", app.resources.cpus),
+        "InsufficientMemory" => ("mem", app.resources.mem),
+        "InsufficientDisk" if !app.volumes.is_empty() || app.persistent_volumes().next().is_some() => {
             let advice = "`mesos volumes` lists the volumes that occupy the disks";
             return ("no free disk fits its volumes".to_owned(), advice.to_owned());
         }
-        "InsufficientDisk" => ("disk", app.disk),
-        "InsufficientGpus" => ("gpus", f64::from(app.gpus)),
+        "InsufficientDisk" => ("disk", app.resources.disk),
+        "InsufficientGpus" => ("gpus", f64::from(app.resources.gpus)),
         "InsufficientPorts" => return ("no suitable port is free".to_owned(), String::new()),
-        "UnfulfilledConstraint" if !app.extensions.volumes.is_empty() => {
+        "UnfulfilledConstraint" if !app.volumes.is_empty() => {
             let because = "they do not suit all the apps that share its volumes";
             return (because.to_owned(), "compare their constraints and GPUs".to_owned());
         }
         "UnfulfilledConstraint" => {
-            return ("its constraints exclude them".to_owned(), json!(app)["constraints"].to_string());
+            let constraints: Vec<_> = app.constraints.iter().map(ToString::to_string).collect();
+            return ("its constraints exclude them".to_owned(), constraints.join(", "));
         }
         "NoCorrespondingReservationFound" => {
             return ("they do not offer its volumes".to_owned(), String::new());
@@ -257,7 +257,7 @@ mod tests {
         let resources = [("*", 0.5), ("marathon", 3.0)]
             .map(|(role, n)| json!({"name": "cpus", "role": role, "scalar": n}));
         let offer = serde_json::from_value(json!({"resources": resources})).unwrap();
-        let app = serde_json::from_value(json!({"id": "/db", "cpus": 2})).unwrap();
+        let app = serde_json::from_value(json!({"resources": {"cpus": 2}})).unwrap();
         let (because, detail) = describe_decline_reason("InsufficientCpus", &app, &[&offer]);
         assert_eq!(because, "too little unreserved cpus");
         assert!(detail.starts_with("it needs 2, they offer 0.5 at most"), "{detail}");

@@ -10,6 +10,7 @@ use mesos_discovery::ClusterFeatures;
 
 use crate::client::{Client, percent_encode};
 use crate::commands::apps::DeploymentFlags;
+use crate::commands::apps::api::is_missing;
 use crate::error::CommandError;
 use crate::output::counted;
 use crate::tenancy;
@@ -81,9 +82,12 @@ pub(super) fn translate(
     let path = format!("{parent}/{}", project.name());
     let path = path.trim_start_matches('/');
     let secret_store = if project.has_secrets() { secret_store(&client, path)? } else { None };
-    let (group, running) = (format!("/{path}"), super::running(&go.services()?)?);
-    let members = running.iter().filter(|(id, _)| id.rsplit_once('/').is_some_and(|(it, _)| it == group));
-    let network = StackNetwork::of(members.map(|(_, app)| app));
+    let group = format!("/{path}");
+    let deployed = match go.services()?.specs(&group, None) {
+        Err(error) if is_missing(&error) => Default::default(),
+        specs => specs?.services,
+    };
+    let network = StackNetwork::of(deployed.values());
     let features = features(&client, if go.change.dry_run { 0 } else { AGENT_RETRIES })?;
     let target = Target { group, secret_store, features, network };
     let stack = project.translate(&target).map_err(invalid)?;

@@ -10,10 +10,10 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
-use mesos_services::responses::Info;
-use mesos_services::stacks::{Apply, Change, SpecDocument};
-use mesos_services::{apps_in, groups_in};
-use serde_json::Value;
+use mesos_services::marathon::responses::Info;
+use mesos_services::marathon::{apps_in, groups_in, ignored_fields};
+use mesos_services::stacks::{Apply, Change};
+use serde_json::{Map, Value};
 
 use self::compose::ComposeFlags;
 use self::stateful::Stateful;
@@ -111,7 +111,7 @@ fn deploy_project(files: &[mesos_compose::File], flags: &DeployFlags) -> anyhow:
     };
     let change = Change::Deploy {
         stack: id,
-        services: documents(stack.apps.clone()),
+        services: stack.services.clone(),
         prune: flags.prune.is_some(),
         keep: stack.inactive.clone(),
         pull: flags.compose.pull,
@@ -158,7 +158,7 @@ fn import(mut files: Definitions, flags: &DeployFlags) -> anyhow::Result<ExitCod
     flags.go.execute(&services, confirmed)
 }
 
-fn documents(by_id: BTreeMap<String, Value>) -> Vec<SpecDocument> {
+fn documents(by_id: BTreeMap<String, Value>) -> Vec<Map<String, Value>> {
     let document = |(id, value): (String, Value)| {
         let Value::Object(mut fields) = value else { return None };
         fields.insert("id".to_owned(), id.into());
@@ -259,7 +259,7 @@ fn read(path: &Path, files: &mut Definitions) -> anyhow::Result<()> {
         .map_err(|error| CommandError::Usage(format!("`{shown}` is not JSON: {error}")))?;
     files.groups.extend(groups_in(&document));
     let (is_dump, is_export) = (document["id"] == "/", stateful::is_export(&document));
-    for field in mesos_services::ignored_fields(document.clone()) {
+    for field in ignored_fields(document.clone()) {
         eprintln!("warning: `{shown}`: ignored: {field}");
     }
     let found = apps_in(document).map_err(|why| CommandError::Usage(format!("`{shown}`: {why}")))?;

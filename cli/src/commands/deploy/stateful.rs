@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
 use mesos_api::v1::Resource;
-use mesos_services::definition::App;
+use mesos_services::marathon::App;
 use mesos_services::stacks::{Action, Plan};
 use serde::Deserialize;
 use serde_json::Value;
@@ -65,7 +65,7 @@ pub(super) fn hazards<'a>(
 
 /// Lists the definition's persistent volumes, such as `data (10 MB)`. `None` if it has none.
 pub(super) fn persistent_volumes(definition: &Value) -> Option<String> {
-    let app = App::deserialize(definition).ok()?;
+    let app = App::deserialize(definition).ok()?.to_spec().ok()?.template;
     let shown = app.persistent_volumes().map(|(path, it)| format!("{path} ({})", megabytes(it.size as f64)));
     shown.reduce(|all, one| format!("{all}, {one}"))
 }

@@ -3,11 +3,9 @@
 use clap::{ArgAction, Args};
 use mesos_api::v1::{Secret, Volume, environment, secret, volume};
 use mesos_auth::directory::secrets::{SecretError, SecretName};
-use serde_json::{Map, Value, json};
+use mesos_services::spec::{EnvValue, Mount, MountSource, TaskTemplate};
 
-use crate::commands::apps::define::{container, object};
-
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct SecretReferenceFlags {
     /// Set an environment variable to a secret from `mesos secrets`. Repeatable.
     #[arg(long = "secret_env", value_name = "VARIABLE=TEAM/NAME", action = ArgAction::Append, value_parser = binding)]
@@ -32,36 +30,17 @@ fn binding(text: &str) -> Result<(String, SecretName), BindingError> {
 }
 
 impl SecretReferenceFlags {
-    /// Adds the secrets to an app's definition.
-    pub(crate) fn apply_to_app(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
-        if !self.secret_mount.is_empty() {
-            self.add_volumes(container(app)?);
-        }
-        self.add_sources_and_env(app)
-    }
-
-    /// The key in `secrets` is the variable or path, so that binding it to another secret drops the old source.
-    fn add_sources_and_env(&self, definition: &mut Map<String, Value>) -> anyhow::Result<()> {
+    /// Adds the secrets to a service's template. One replaces another at the same path, but never a mount that may hold data.
+    pub(crate) fn apply(&self, template: &mut TaskTemplate) {
         for (variable, name) in &self.secret_env {
-            let key = format!("env:{variable}");
-            object(definition, "env")?.insert(variable.clone(), json!({"secret": key}));
-            object(definition, "secrets")?.insert(key, json!({"source": name.as_str()}));
+            template.process.env.insert(variable.clone(), EnvValue::Secret { secret: name.to_string() });
         }
         for (path, name) in &self.secret_mount {
-            object(definition, "secrets")?.insert(mount_key(path), json!({"source": name.as_str()}));
-        }
-        Ok(())
-    }
-
-    fn add_volumes(&self, parent: &mut Map<String, Value>) {
-        for (path, _) in &self.secret_mount {
-            let mut volumes = parent.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
-            // Other kinds of volumes are never replaced, because they may hold data.
-            match volumes.iter_mut().find(|it| it["containerPath"] == *path && it["secret"].is_string()) {
-                Some(volume) => volume["secret"] = mount_key(path).into(),
-                None => volumes.push(json!({"containerPath": path, "secret": mount_key(path)})),
+            let source = MountSource::Secret(name.to_string());
+            match template.mounts.iter_mut().find(|it| it.target == *path && it.secret().is_some()) {
+                Some(mount) => mount.source = source,
+                None => template.mounts.push(Mount { target: path.clone(), source, read_only: false }),
             }
-            parent.insert("volumes".to_owned(), volumes.into());
         }
     }
 
@@ -90,32 +69,7 @@ impl SecretReferenceFlags {
     }
 }
 
-fn mount_key(path: &str) -> String {
-    format!("mount:{path}")
-}
-
 fn reference(name: &SecretName) -> Secret {
     let reference = Some(secret::Reference { name: name.to_string(), key: None });
     Secret { r#type: Some(secret::Type::Reference as i32), reference, value: None }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_binding_replaces_the_old_binding() {
-        let mut app = json!({"id": "/eng/web", "cmd": "./web"});
-        for text in ["KEY=eng/old", "KEY=eng/new"] {
-            let bindings = vec![binding(text).unwrap()];
-            let flags = SecretReferenceFlags { secret_env: bindings.clone(), secret_mount: bindings };
-            flags.apply_to_app(app.as_object_mut().unwrap()).unwrap();
-        }
-        assert_eq!(
-            app["secrets"],
-            json!({"env:KEY": {"source": "eng/new"}, "mount:KEY": {"source": "eng/new"}})
-        );
-        assert_eq!(app["container"]["volumes"], json!([{"containerPath": "KEY", "secret": "mount:KEY"}]));
-        assert!(mesos_services::apps_in(app).is_ok());
-    }
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use mesos_discovery::{Feature, OPTIONAL_LIMITS_LABEL, PORTABLE_MOUNTS_VARIABLE};
+use mesos_services::spec::{EnvValue, Limit, Limits};
 
 use super::{Service, StackNetwork};
 
@@ -20,11 +21,12 @@ pub(super) fn remedy(feature: Feature) -> &'static str {
 
 impl Service<'_> {
     pub(super) fn check_features(&mut self) {
-        for (resource, name, feature) in
-            [("cpus", "CPU", Feature::CpuLimits), ("mem", "memory", Feature::MemoryLimits)]
+        let Limits { cpus, mem, .. } = self.spec.template.limits;
+        for (limit, name, feature) in
+            [(cpus, "CPU", Feature::CpuLimits), (mem, "memory", Feature::MemoryLimits)]
         {
-            if self.app["resourceLimits"][resource].is_number() {
-                self.app["labels"][OPTIONAL_LIMITS_LABEL] = "true".into();
+            if matches!(limit, Some(Limit::Amount(_))) {
+                self.spec.template.labels.insert(OPTIONAL_LIMITS_LABEL.to_owned(), "true".to_owned());
                 if let Some(agents) = self.agents_without(feature) {
                     self.warn(
                         self.node,
@@ -41,34 +43,37 @@ impl Service<'_> {
         // The missing support for images says it all.
         let has_other_cause = self.target.features.lacks(Feature::Images)
             && self.active.iter().any(|(_, it)| it.peek("image").is_some());
-        if self.extensions.network.stack && !has_other_cause {
+        if self.spec.template.network.stack && !has_other_cause {
             let alternative = match self.target.network {
                 Some(StackNetwork::Bridge) if !self.has_image() => "remove the deployed stack first, or ",
                 _ => "set `network_mode: host` in all services, or ",
             };
             self.require(Feature::Bridge, "the stack's network", alternative);
         }
-        if !self.extensions.process.ulimits.is_empty() {
+        if !self.spec.template.process.ulimits.is_empty() {
             self.require(Feature::Rlimits, "`ulimits`", "");
         }
-        if !self.app["container"]["linuxInfo"]["ipcInfo"].is_null() {
+        if self.spec.template.process.ipc.is_some() {
             self.require(Feature::SharedMemory, "`shm_size`", "");
         }
     }
 
     /// Checks the mounts of a service without an image.
     fn check_mounts(&mut self) {
-        let mut files: Vec<_> = self.extensions.process.files.keys().cloned().collect();
-        let mut links: Vec<_> = self.extensions.volumes.keys().cloned().collect();
-        for volume in &self.volumes {
-            let list = if volume["secret"].is_null() { &mut links } else { &mut files };
-            list.extend(volume["containerPath"].as_str().map(str::to_owned));
+        let mut files: Vec<_> = self.spec.template.files.keys().cloned().collect();
+        let mut links: Vec<_> = self.spec.template.volumes.keys().cloned().collect();
+        for mount in &self.spec.template.mounts {
+            if mount.secret().is_none() { &mut links } else { &mut files }.push(mount.target.clone());
         }
         if files.is_empty() && links.is_empty() {
             return;
         }
-        self.app["env"][PORTABLE_MOUNTS_VARIABLE] = "1".into();
-        if self.extensions.process.working_dir.as_ref().is_some_and(|it| it.starts_with('/')) {
+        self.spec
+            .template
+            .process
+            .env
+            .insert(PORTABLE_MOUNTS_VARIABLE.to_owned(), EnvValue::Text("1".to_owned()));
+        if self.spec.template.process.working_dir.as_ref().is_some_and(|it| it.starts_with('/')) {
             for target in links.iter().filter(|it| !it.starts_with('/')) {
                 self.warn(
                     self.node,
@@ -79,7 +84,7 @@ impl Service<'_> {
         for target in files.iter().chain(&links) {
             let is_reserved =
                 ["/proc/", "/sys/", "/dev/"].iter().any(|it| target.starts_with(it)) && target != "/dev/shm";
-            if is_reserved && !self.volumes.iter().any(|it| it["hostPath"] == **target) {
+            if is_reserved && !self.spec.template.mounts.iter().any(|it| it.host_path() == Some(target)) {
                 self.unmet.push(self.node.diagnostic(format!(
                     "the target `{target}` needs an image; choose one outside /proc, /sys and /dev"
                 )));
@@ -93,11 +98,20 @@ impl Service<'_> {
                 self.require(Feature::Mounts, &format!("the target `{target}` inside a volume"), "");
             }
         }
-        if self.extensions.volumes.values().any(|it| it.subpath.is_some()) {
+        if self.spec.template.volumes.values().any(|it| it.subpath.is_some()) {
             self.require(Feature::Mounts, "`subpath`", "");
         }
         let has_secrets = !self.node.list("secrets").is_empty();
-        if has_secrets && format!("{} {}", self.command_line(), self.app["env"]).contains("/run/secrets/") {
+        if has_secrets
+            && (self.command_line().contains("/run/secrets/")
+                || self
+                    .spec
+                    .template
+                    .process
+                    .env
+                    .values()
+                    .any(|it| matches!(it, EnvValue::Text(text) if text.contains("/run/secrets/"))))
+        {
             self.require(Feature::Mounts, "`/run/secrets`", "read the secrets in the working directory, or ");
         }
         let Some(agents) = self.agents_without(Feature::Mounts) else {
@@ -113,15 +127,15 @@ impl Service<'_> {
                 format!("on {agents}, secrets are on disk, for all who can read the sandbox; {remedy}"),
             );
         }
-        if self.extensions.volumes.values().any(|it| it.read_only)
-            || self.volumes.iter().any(|it| it["mode"] == "RO")
+        if self.spec.template.volumes.values().any(|it| it.read_only)
+            || self.spec.template.mounts.iter().any(|it| it.read_only)
         {
             self.warn(self.node, format!("on {agents}, read-only volumes are writable; {remedy}"));
         }
     }
 
     fn require(&mut self, feature: Feature, what: &str, alternative: &str) {
-        let Some(agents) = self.agents_without(feature).filter(|_| self.app["instances"] != 0) else {
+        let Some(agents) = self.agents_without(feature).filter(|_| self.spec.instances != 0) else {
             return;
         };
         let (problem, remedy) = (format!("{what} cannot work on {agents}"), remedy(feature));

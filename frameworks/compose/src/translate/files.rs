@@ -1,4 +1,4 @@
-//! Reads the local files that are shipped with an app.
+//! Reads the local files that are shipped with a service.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -8,9 +8,7 @@ use std::{fs, io};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesos_batch_shipping::{ShipError, Tree, is_credential};
-use mesos_services::definition::extensions::process::{
-    SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount,
-};
+use mesos_services::spec::{SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount};
 
 use crate::diagnostic::Result;
 use crate::load::{read_at_most, unreadable};

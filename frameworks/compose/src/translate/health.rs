@@ -1,7 +1,6 @@
 //! `healthcheck`.
 
-use mesos_services::definition::extensions::image::{HealthTiming, ImageSettings};
-use serde_json::json;
+use mesos_services::spec::{Command, HealthTiming, ImageMode};
 
 use super::{Service, units};
 use crate::diagnostic::Result;
@@ -11,7 +10,7 @@ impl Service<'_> {
     /// Returns the timing that the file gives its check.
     pub(super) fn health_check(&mut self) -> Result<HealthTiming> {
         let mut timing = HealthTiming::default();
-        self.extensions.image = self.has_image().then_some(ImageSettings { health_check: None });
+
         let Some(check) = self.node.get("healthcheck") else { return Ok(self.inherit_check(timing)) };
         let seconds = |key| check.optional(key, units::whole_seconds).map(Option::unwrap_or_default);
         (timing.interval, timing.timeout) = (seconds("interval")?, seconds("timeout")?);
@@ -24,15 +23,13 @@ impl Service<'_> {
         let Some(test) = check.get("test") else { return Ok(self.inherit_check(timing)) };
         let command = match (test.text(), &words[..]) {
             (_, ["NONE", ..]) => return Ok(HealthTiming::default()),
-            (Ok(line), _) | (_, &["CMD-SHELL", line]) => line.to_owned(),
+            (Ok(line), _) | (_, &["CMD-SHELL", line]) => Command::Shell(line.to_owned()),
             (_, ["CMD-SHELL", line, ..]) => {
                 self.warn(test, "only the first string after CMD-SHELL is run, as under Docker");
-                (*line).to_owned()
+                Command::Shell((*line).to_owned())
             }
             (_, ["CMD", arguments @ ..]) if !arguments.is_empty() => {
-                self.extensions.process.health_command =
-                    Some(arguments.iter().map(|it| (*it).to_owned()).collect());
-                arguments.join(" ")
+                Command::Argv(arguments.iter().map(|it| (*it).to_owned()).collect())
             }
             _ => {
                 return Err(
@@ -40,12 +37,16 @@ impl Service<'_> {
                 );
             }
         };
-        self.app["healthChecks"] = json!([timing.check(command, self.writes_data())]);
+        self.spec.template.health_checks = vec![timing.check(command, self.spec.template.writes_volumes())];
         Ok(timing)
     }
 
     fn inherit_check(&mut self, timing: HealthTiming) -> HealthTiming {
-        self.extensions.image.iter_mut().for_each(|it| it.health_check = Some(timing));
+        self.spec
+            .template
+            .image
+            .iter_mut()
+            .for_each(|it| it.mode = ImageMode::Pinned { health_check: Some(timing) });
         timing
     }
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use mesos_discovery::Feature;
-use serde_json::Value;
+use mesos_services::spec::ServiceSpec;
 
 use super::Service;
 use super::features::remedy;
 use super::ports::Port;
 use crate::node::Node;
 
-/// Marks an app that is on the host network although its file does not say so.
+/// Marks a service that is on the host network although its file does not say so.
 const FALLBACK_LABEL: &str = "mesos.network-fallback";
 
 /// The network of the services without a `network_mode`. A deployed stack keeps it when agents come and go.
@@ -23,13 +23,13 @@ pub enum StackNetwork {
 }
 
 impl StackNetwork {
-    /// Returns the network of a stack with these definitions. `None` if they all chose the host network themselves.
-    pub fn of<'a>(apps: impl Iterator<Item = &'a Value>) -> Option<StackNetwork> {
-        let network = |app: &Value| match app["extensions"]["network"]["stack"] == true {
+    /// Returns the network of a stack with these specs. `None` if they all chose the host network themselves.
+    pub fn of<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> Option<StackNetwork> {
+        let network = |spec: &ServiceSpec| match spec.template.network.stack {
             true => Some(StackNetwork::Bridge),
-            false => app["labels"].get(FALLBACK_LABEL).map(|_| StackNetwork::Host),
+            false => spec.template.labels.get(FALLBACK_LABEL).map(|_| StackNetwork::Host),
         };
-        apps.filter_map(network).min()
+        specs.filter_map(network).min()
     }
 }
 
@@ -46,7 +46,7 @@ impl Service<'_> {
     }
 
     pub(super) fn announce_fallback(&mut self) {
-        self.app["labels"][FALLBACK_LABEL] = "host".into();
+        self.spec.template.labels.insert(FALLBACK_LABEL.to_owned(), "host".to_owned());
         let advice = match self.target.features.lacks(Feature::Bridge) {
             true => format!("No agent has a bridge; {}", remedy(Feature::Bridge)),
             false => "The stack was first deployed there; `network_mode: bridge` moves it".to_owned(),
@@ -75,7 +75,7 @@ impl Service<'_> {
     fn reads_port_variable(&self, index: usize, target: u16) -> bool {
         let mut text = self.command_line();
         let mut scripts = String::new();
-        for (mount_point, mount) in &self.extensions.process.files {
+        for (mount_point, mount) in &self.spec.template.files {
             for (path, entry) in mount.decode().into_iter().flat_map(|it| it.entries) {
                 if text.contains(format!("{mount_point}/{path}").trim_end_matches('/')) {
                     scripts += &String::from_utf8_lossy(&entry.data.unwrap_or_default());
@@ -96,30 +96,25 @@ impl Service<'_> {
         }
         text.extend(["\n", &scripts]);
         let mut names = [format!("PORT{index}")].into_iter().chain((index == 0).then(|| "PORT".to_owned()));
-        names.any(|name| self.app["env"][&name].is_null() && reads_variable(&text, &name))
+        names.any(|name| !self.spec.template.process.env.contains_key(&name) && reads_variable(&text, &name))
     }
 
     pub(super) fn command_line(&self) -> String {
-        let words = self.app["args"].as_array().into_iter().flatten().chain([&self.app["cmd"]]);
-        words.filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
+        self.spec.template.process.command.as_ref().map(ToString::to_string).unwrap_or_default()
     }
 
-    pub(super) fn set_fixed_ports(&mut self, ports: Vec<u16>) {
+    pub(super) fn count_listeners(&mut self, ports: &BTreeSet<u16>) {
         let features = &self.target.features;
-        let factor = if self.extensions.lifecycle.global { features.agents as u64 } else { 1 };
-        let distinct: BTreeSet<_> = ports.iter().copied().filter(|it| *it > 0).collect();
-        for port in &distinct {
+        let factor = if self.spec.mode.is_global() { features.agents as u64 } else { 1 };
+        for port in ports.iter().filter(|it| **it > 0) {
             let (n, machines) = (self.listeners.entry(*port).or_default(), features.machines as u64);
-            *n += self.app["instances"].as_u64().unwrap_or(1) * factor;
+            *n += self.spec.instances as u64 * factor;
             if machines > 0 && *n > machines {
                 self.unmet.push(self.node.diagnostic(format!(
                     "{n} instances on port {port} of the host network need {n} machines, and the cluster has {machines}; \
                      listen on $$PORT0 and use the target 0"
                 )));
             }
-        }
-        if !distinct.is_empty() {
-            self.extensions.network.fixed_ports = ports;
         }
     }
 }

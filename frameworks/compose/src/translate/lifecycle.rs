@@ -1,9 +1,8 @@
 //! When the instances of a service start, restart and are replaced.
 
-use mesos_services::definition::extensions::image::HealthTiming;
-use mesos_services::definition::extensions::lifecycle::{DependencyCondition, Restart, Schedule};
-use mesos_services::definition::extensions::update::{FailureAction, UpdatePolicy};
-use serde_json::json;
+use mesos_services::spec::{
+    Capacity, Condition, FailureAction, HealthTiming, Mode, Restart, RolloutPolicy, Schedule,
+};
 
 use super::{Service, network, units};
 use crate::diagnostic::Result;
@@ -35,7 +34,7 @@ impl Service<'_> {
                     node.diagnostic(format!("`{name}` runs on a schedule, so no service can wait for it"))
                 );
             }
-            if condition == DependencyCondition::Healthy
+            if condition == Condition::Healthy
                 && other.get("healthcheck.test").or(other.peek("image")).is_none()
             {
                 self.warn(
@@ -43,9 +42,8 @@ impl Service<'_> {
                     format!("`{name}` has no `healthcheck.test`, so it counts as healthy once it runs"),
                 );
             }
-            self.extensions.lifecycle.conditions.insert(self.target.id(name), condition);
+            self.spec.needs.insert(self.target.path(name, node)?, condition);
         }
-        self.app["dependencies"] = self.extensions.lifecycle.conditions.keys().cloned().collect();
         Ok(())
     }
 
@@ -70,7 +68,9 @@ impl Service<'_> {
             if restart == Restart::OnFailure {
                 attempts = policy.optional("max_attempts", Node::count)?.or(attempts);
             }
-            self.app["backoffSeconds"] = policy.optional("delay", units::whole_seconds)?.into();
+            if let Some(seconds) = policy.optional("delay", units::whole_seconds)? {
+                self.spec.template.restart.backoff.initial_seconds = seconds.into();
+            }
         }
         let is_job =
             self.node.get("deploy.mode").is_some_and(|it| it.text().is_ok_and(|it| it.ends_with("-job")));
@@ -82,11 +82,12 @@ impl Service<'_> {
             // As in Swarm, a job that has completed is not restarted.
             restart = Restart::OnFailure;
         }
-        self.extensions.lifecycle.once =
-            (is_awaited || is_job) && self.node.get("x-mesos.schedule").is_none();
-        self.extensions.lifecycle.restart = restart;
-        self.extensions.lifecycle.max_restarts =
-            attempts.filter(|it| *it > 0 && restart == Restart::OnFailure);
+        if is_awaited || is_job {
+            self.spec.mode = if self.spec.mode.is_global() { Mode::GlobalOnce } else { Mode::Once };
+        }
+        let policy = &mut self.spec.template.restart;
+        (policy.condition, policy.max_restarts) =
+            (restart, attempts.filter(|it| *it > 0 && restart == Restart::OnFailure));
         Ok(())
     }
 
@@ -97,23 +98,26 @@ impl Service<'_> {
             time_zone: self.node.optional("x-mesos.time_zone", Node::string)?,
         };
         schedule.recurrence().map_err(|error| cron.diagnostic(error))?;
-        self.extensions.lifecycle.schedule = Some(schedule);
+        if self.spec.mode.is_global() {
+            return Err(cron.diagnostic("cannot be combined with a global mode"));
+        }
+        self.spec.mode = Mode::Scheduled(schedule);
         Ok(())
     }
 
     /// Returns whether another service waits for this one to complete.
     fn is_awaited(&self) -> bool {
         let mut dependents = self.active.iter().filter_map(|(_, it)| it.peek("depends_on")?.peek(self.name));
-        dependents.any(|it| condition(it) == Ok(DependencyCondition::Completed))
+        dependents.any(|it| condition(it) == Ok(Condition::Completed))
     }
 
     /// Warns if several instances write to one volume at the same time. A database's lock file does not protect it,
     /// because each container has its own process IDs.
     pub(super) fn check_writers(&self) {
-        let Some(volume) = self.extensions.volumes.values().find(|it| !it.read_only) else { return };
-        let remedy = if self.app["instances"].as_u64().is_some_and(|n| n > 1) {
+        let Some(volume) = self.spec.template.volumes.values().find(|it| !it.read_only) else { return };
+        let remedy = if self.spec.instances > 1 {
             "one replica"
-        } else if self.app["upgradeStrategy"]["maximumOverCapacity"] == 1 {
+        } else if self.spec.capacity() == Capacity::START_FIRST {
             "`order: stop-first`"
         } else {
             return;
@@ -129,8 +133,8 @@ impl Service<'_> {
 
     /// By default, an update replaces one instance at a time, and stops it first.
     pub(super) fn update_policy(&mut self, timing: HealthTiming) -> Result<()> {
-        let (node, mut policy) = (self.node, UpdatePolicy { parallelism: 1, ..UpdatePolicy::default() });
-        let mut capacity = 0;
+        let (node, mut policy) = (self.node, RolloutPolicy { parallelism: 1, ..RolloutPolicy::default() });
+        let mut capacity = Capacity::STOP_FIRST;
         if let Some(config) = node.get("deploy.update_config") {
             let actions = [
                 ("rollback", FailureAction::Rollback),
@@ -144,14 +148,13 @@ impl Service<'_> {
             policy.min_healthy_seconds =
                 monitor.max(config.optional("delay", units::seconds)?.unwrap_or(0.0));
             config.accept("max_failure_ratio", &["0"]);
-            let orders = [("start-first", 1), ("stop-first", 0)];
+            let orders = [("start-first", Capacity::START_FIRST), ("stop-first", Capacity::STOP_FIRST)];
             capacity = config.optional("order", |it| it.one_of(&orders))?.unwrap_or(capacity);
         }
-        self.app["upgradeStrategy"] =
-            json!({"minimumHealthCapacity": capacity, "maximumOverCapacity": capacity});
         let deadline = timing.deadline(policy.min_healthy_seconds).max(policy.deadline_seconds);
         let seconds = |key, default| node.optional(key, units::seconds).map(|it| it.unwrap_or(default));
-        self.extensions.update = Some(UpdatePolicy {
+        self.spec.update.capacity = Some(capacity);
+        self.spec.update.rollout = Some(RolloutPolicy {
             deadline_seconds: seconds("x-mesos.deadline", deadline)?,
             shutdown_delay_seconds: seconds("x-mesos.shutdown_delay", policy.shutdown_delay_seconds)?,
             canaries: node.optional("x-mesos.canaries", Node::count)?.unwrap_or(0) as usize,
@@ -162,13 +165,13 @@ impl Service<'_> {
     }
 }
 
-fn condition(dependency: &Node) -> Result<DependencyCondition> {
+fn condition(dependency: &Node) -> Result<Condition> {
     let conditions = [
-        ("service_started", DependencyCondition::Started),
-        ("service_healthy", DependencyCondition::Healthy),
-        ("service_completed_successfully", DependencyCondition::Completed),
+        ("service_started", Condition::Started),
+        ("service_healthy", Condition::Healthy),
+        ("service_completed_successfully", Condition::Completed),
     ];
-    Ok(dependency.optional("condition", |it| it.one_of(&conditions))?.unwrap_or(DependencyCondition::Started))
+    Ok(dependency.optional("condition", |it| it.one_of(&conditions))?.unwrap_or(Condition::Started))
 }
 
 fn parse_restart(node: &Node) -> Result<(Restart, Option<u32>)> {

@@ -1,4 +1,4 @@
-//! Turns each service of a project into an app. `docs/compose-reference.md` describes every key.
+//! Turns each service of a project into a spec. `docs/compose-reference.md` describes every key.
 
 mod features;
 mod files;
@@ -19,9 +19,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 
 use mesos_discovery::ClusterFeatures;
-use mesos_services::apps_in;
-use mesos_services::definition::extensions::Extensions;
-use serde_json::{Value, json};
+use mesos_services::spec::{PathId, ServiceSpec};
 
 pub use self::host_network::StackNetwork;
 pub use self::secrets::SecretStore;
@@ -46,11 +44,11 @@ pub struct Target {
 /// A translated project.
 #[derive(Default)]
 pub struct Stack {
-    /// Validated definitions by ID, as from [`apps_in`].
-    pub apps: BTreeMap<String, Value>,
+    /// Valid specs by ID.
+    pub services: BTreeMap<PathId, ServiceSpec>,
     /// The IDs of the services whose profiles are not active.
     pub inactive: BTreeSet<String>,
-    /// The values to store before the apps are deployed, by their names in the secret store.
+    /// The values to store before the services are deployed, by their names in the secret store.
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// The keys that are ignored, or that work differently than under Docker.
     pub warnings: Vec<Diagnostic>,
@@ -84,8 +82,8 @@ impl Project {
         stack.inactive.extend(inactive.iter().map(|(name, _)| target.id(name)));
         let (mut listeners, mut local_mounts) = (BTreeMap::new(), BTreeSet::new());
         for &(name, node) in &active {
-            let id = target.id(name);
-            if stack.apps.contains_key(&id) {
+            let id = target.path(name, node)?;
+            if stack.services.contains_key(&id) {
                 errors.insert(
                     node.diagnostic(format!("another service also gets the ID {id}; rename one of them")),
                 );
@@ -96,16 +94,14 @@ impl Project {
                 active: &active,
                 name,
                 node,
-                app: json!({"id": id, "container": {"type": "MESOS"}}),
-                extensions: Extensions::default(),
-                volumes: Vec::new(),
+                spec: ServiceSpec::default(),
                 secrets: &mut stack.secrets,
                 unmet: &mut stack.unmet,
                 listeners: &mut listeners,
                 local_mounts: &mut local_mounts,
             };
-            match service.translate() {
-                Ok(app) => stack.apps.extend(app),
+            match service.translate(&id) {
+                Ok(spec) => _ = stack.services.insert(id, spec),
                 Err(error) => _ = errors.insert(error),
             }
         }
@@ -126,9 +122,17 @@ impl Project {
 }
 
 impl Target {
+    /// Like `id`. `node` names the service.
+    fn path(&self, service: &str, node: &Node) -> Result<PathId> {
+        if id_segment(service).is_empty() {
+            return Err(node.diagnostic("the name needs a letter or digit"));
+        }
+        PathId::try_from(self.id(service)).map_err(|error| node.diagnostic(error))
+    }
+
     fn id(&self, service: &str) -> String {
         let segment = id_segment(service);
-        // Marathon's API uses these words in its paths.
+        // These words follow an ID in URLs.
         let suffix = if matches!(&*segment, "restart" | "tasks" | "versions") { "-service" } else { "" };
         format!("{}/{segment}{suffix}", self.group)
     }
@@ -139,7 +143,7 @@ pub(crate) fn id_segment(name: &str) -> String {
     name.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-").trim_matches('-').to_owned()
 }
 
-/// A service and the parts of its app so far. Each module of this directory translates one group of keys.
+/// A service and its spec so far. Each module of this directory translates one group of keys.
 struct Service<'a> {
     project: &'a Project,
     target: &'a Target,
@@ -147,11 +151,7 @@ struct Service<'a> {
     active: &'a [(&'a str, &'a Node)],
     name: &'a str,
     node: &'a Node,
-    /// The fields of Marathon's format. Its defaults depend on which fields are present.
-    app: Value,
-    extensions: Extensions,
-    /// The items of `container.volumes`.
-    volumes: Vec<Value>,
+    spec: ServiceSpec,
     secrets: &'a mut BTreeMap<String, Vec<u8>>,
     unmet: &'a mut Vec<Diagnostic>,
     /// The number of the stack's instances that listen on each fixed host port.
@@ -161,10 +161,7 @@ struct Service<'a> {
 }
 
 impl<'a> Service<'a> {
-    fn translate(mut self) -> Result<BTreeMap<String, Value>> {
-        if id_segment(self.name).is_empty() {
-            return Err(self.node.diagnostic("the name needs a letter or digit"));
-        }
+    fn translate(mut self, id: &PathId) -> Result<ServiceSpec> {
         self.image()?;
         self.command()?;
         self.environment()?;
@@ -183,9 +180,8 @@ impl<'a> Service<'a> {
         self.update_policy(timing)?;
         self.check_writers();
         self.warn_of_unread(self.node);
-        self.app["container"]["volumes"] = self.volumes.into();
-        self.app["extensions"] = json!(self.extensions);
-        apps_in(self.app).map_err(|error| self.node.diagnostic(error))
+        self.spec.validate(id).map_err(|invalid| self.node.diagnostic(invalid.describe()))?;
+        Ok(self.spec)
     }
 
     fn has_image(&self) -> bool {

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesos_services::definition::extensions::network::PublishedPort;
-use serde_json::json;
+use mesos_services::spec::{HostPort, NetworkMode, Port, Published};
 
 use super::{Service, ports};
 use crate::diagnostic::Result;
@@ -21,20 +20,20 @@ impl Service<'_> {
             self.announce_fallback();
         }
         let is_host = is_host || is_fallback;
-        self.app["networks"] = json!([{"mode": if is_host { "host" } else { "container/bridge" }}]);
+        self.spec.template.network.mode = if is_host { NetworkMode::Host } else { NetworkMode::Bridge };
         // Without the bridge there are no names, as under Docker. Such a project runs on agents that cannot isolate tasks.
         let is_on_host =
             |service: &Node| service.peek("network_mode").is_some_and(|it| it.text() == Ok("host"));
-        self.extensions.network.stack =
+        self.spec.template.network.stack =
             !self.falls_back_to_host() && !self.active.iter().all(|(_, service)| is_on_host(service));
         if !is_host {
-            self.extensions.process.hostname =
+            self.spec.template.network.hostname =
                 self.node.optional("hostname", Node::string)?.filter(|it| !it.is_empty());
         }
         // Every port is open within the stack.
         self.node.get("expose");
         self.node.get("deploy").inspect(|it| it.accept("endpoint_mode", &["vip"]));
-        if self.extensions.network.stack {
+        if self.spec.template.network.stack {
             self.aliases()?;
         }
         if !is_fallback {
@@ -47,7 +46,7 @@ impl Service<'_> {
     fn aliases(&mut self) -> Result<()> {
         let mut names = BTreeSet::from([self.name]);
         names.extend(self.node.optional("container_name", Node::text)?);
-        names.extend(self.extensions.process.hostname.as_deref());
+        names.extend(self.spec.template.network.hostname.as_deref());
         for alias in self.node.entries("networks")?.into_iter().flat_map(|(_, it)| it.list("aliases")) {
             names.insert(alias.text()?);
         }
@@ -57,7 +56,7 @@ impl Service<'_> {
         }
         let id = self.target.id(self.name);
         names.retain(|name| !matches!(*name, "" | "localhost") && id.rsplit('/').next() != Some(name));
-        self.extensions.network.aliases = names.into_iter().map(str::to_owned).collect();
+        self.spec.template.network.aliases = names.into_iter().map(str::to_owned).collect();
         Ok(())
     }
 
@@ -67,7 +66,7 @@ impl Service<'_> {
                 self.warn(node, "ignored: `host-gateway` is not supported; use the address of a machine");
             } else {
                 let ip = node.parse("NAME=IP", |text| text.trim_matches(['[', ']', ' ']).parse().ok())?;
-                self.extensions.network.extra_hosts.insert(name.to_owned(), ip);
+                self.spec.template.network.extra_hosts.insert(name.to_owned(), ip);
             }
         }
         Ok(())
@@ -97,8 +96,7 @@ impl Service<'_> {
     }
 
     fn ports(&mut self, is_host: bool, is_fallback: bool) -> Result<()> {
-        let (mut seen, mut definitions) = (Vec::new(), Vec::new());
-        let mut fixed_ports = Vec::new();
+        let (mut seen, mut fixed_ports) = (Vec::new(), BTreeSet::new());
         for node in self.node.list("ports") {
             for port in ports::parse(node)? {
                 if is_host && !is_fallback && port.target != 0 {
@@ -114,31 +112,24 @@ impl Service<'_> {
                 if seen.contains(&port) {
                     continue;
                 }
-                let (port_index, loopback_only) = (seen.len(), port.loopback_only);
-                let fixed = if is_fallback { self.fixed_port(node, port, port_index) } else { 0 };
-                fixed_ports.push(fixed);
-                let published = port.published.filter(|it| *it != fixed).map(|published| PublishedPort {
-                    published,
-                    port_index,
-                    loopback_only,
+                let fixed = if is_fallback { self.fixed_port(node, port, seen.len()) } else { 0 };
+                let published = port.published.filter(|it| *it != fixed);
+                self.spec.template.network.ports.push(Port {
+                    name: port.name.map(super::id_segment),
+                    protocol: port.protocol,
+                    target: if is_host { 0 } else { port.target },
+                    host: if fixed > 0 { HostPort::Unmanaged(fixed) } else { HostPort::Dynamic },
+                    published: published
+                        .map(|it| Published { port: it, loopback_only: port.loopback_only })
+                        .into_iter()
+                        .collect(),
+                    ..Port::default()
                 });
-                self.extensions.network.ports.extend(published);
-                let mut definition =
-                    json!({"protocol": port.protocol, "name": port.name.map(super::id_segment)});
-                if !is_host {
-                    definition["containerPort"] = port.target.into();
-                    definition["hostPort"] = port.published.is_none().then_some(0).into();
-                }
-                definitions.push(definition);
+                fixed_ports.insert(fixed);
                 seen.push(port);
             }
         }
-        self.set_fixed_ports(fixed_ports);
-        if is_host {
-            self.app["portDefinitions"] = definitions.into();
-        } else {
-            self.app["container"]["portMappings"] = definitions.into();
-        }
+        self.count_listeners(&fixed_ports);
         Ok(())
     }
 }

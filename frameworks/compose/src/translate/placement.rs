@@ -1,6 +1,6 @@
 //! How many instances a service has, and on which agents.
 
-use serde_json::{Value, json};
+use mesos_services::spec::{Constraint, Mode};
 
 use super::Service;
 use crate::diagnostic::Result;
@@ -23,8 +23,8 @@ impl Service<'_> {
                 return Err(node.diagnostic("differs from `deploy.replicas`; remove one of them"));
             }
         }
-        self.app["instances"] = replicas.unwrap_or(1).into();
-        self.extensions.lifecycle.global = is_global;
+        self.spec.instances = replicas.unwrap_or(1) as usize;
+        self.spec.mode = if is_global { Mode::Global } else { Mode::Replicated };
         Ok(())
     }
 
@@ -37,16 +37,16 @@ impl Service<'_> {
         for preference in placement.list("preferences") {
             let field = preference.required("spread")?.parse("node.labels.NAME", agent_field)?;
             self.warn(preference, format!("is enforced, so only agents that have `{field}` run the service"));
-            constraints.push(json!([field, "GROUP_BY"]));
+            constraints.push(rule(field, "GROUP_BY", None));
         }
         if let Some(most @ 1..) = placement.optional("max_replicas_per_node", Node::count)? {
-            constraints.push(json!(["hostname", "MAX_PER", most.to_string()]));
+            constraints.push(rule("hostname", "MAX_PER", Some(most.to_string())));
         }
-        self.app["constraints"] = constraints.into();
+        self.spec.template.constraints = constraints;
         Ok(())
     }
 
-    fn constraint(&self, node: &Node) -> Result<Option<Value>> {
+    fn constraint(&self, node: &Node) -> Result<Option<Constraint>> {
         let (name, operator, value) =
             node.parse("a constraint such as `node.labels.disk == ssd`", |text| {
                 ["!=", "==", "="]
@@ -54,8 +54,8 @@ impl Service<'_> {
                     .find_map(|it| text.split_once(it).map(|(name, value)| (name.trim(), it, value.trim())))
             })?;
         Ok(match (agent_field(name), name, operator) {
-            (Some(field), _, "!=") => Some(json!([field, "UNLIKE", regex_syntax::escape(value)])),
-            (Some(field), ..) => Some(json!([field, "IS", value])),
+            (Some(field), _, "!=") => Some(rule(field, "UNLIKE", Some(regex_syntax::escape(value)))),
+            (Some(field), ..) => Some(rule(field, "IS", Some(value.to_owned()))),
             (None, "node.platform.os", _) if (value == "linux") != (operator == "!=") => None,
             (None, "node.role", _) => {
                 self.warn(node, "ignored: agents have no `node.role`; use node.hostname or node.labels.NAME");
@@ -64,6 +64,10 @@ impl Service<'_> {
             _ => return Err(node.expected("node.hostname, or node.labels.NAME for an agent's attribute")),
         })
     }
+}
+
+fn rule(field: &str, operator: &str, value: Option<String>) -> Constraint {
+    Constraint { field_name: field.to_owned(), operator: operator.to_owned(), value }
 }
 
 /// Maps a property of a Swarm node to the hostname or an attribute of an agent.

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use mesos_services::definition::LONG_LIST_MAX;
+use mesos_services::spec::{LONG_LIST_MAX, Protocols};
 
 use crate::diagnostic::Result;
 use crate::node::Node;
@@ -14,7 +14,7 @@ pub(super) struct Port<'a> {
     pub(super) target: u16,
     /// `None` requests a dynamic port on the instance's own agent.
     pub(super) published: Option<u16>,
-    pub(super) protocol: &'static str,
+    pub(super) protocol: Protocols,
     pub(super) loopback_only: bool,
     pub(super) name: Option<&'a str>,
 }
@@ -34,8 +34,8 @@ pub(super) fn parse(node: &Node) -> Result<Vec<Port<'_>>> {
     };
     let invalid = || node.expected("[IP:][PUBLISHED:]TARGET[/tcp|/udp], with ports up to 65535");
     let protocol = match &*protocol.to_lowercase() {
-        "" | "tcp" => "tcp",
-        "udp" => "udp",
+        "" | "tcp" => Protocols::Tcp,
+        "udp" => Protocols::Udp,
         _ => return Err(invalid()),
     };
     let loopback_only = match address.trim_matches(['[', ']']).parse::<IpAddr>() {

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesos_services::definition::extensions::process::Ulimit;
-use serde_json::json;
+use mesos_services::spec::{Command, EnvValue, Image, ImageMode, Ipc, Ulimit};
 
 use super::{Service, units};
 use crate::File;
@@ -29,8 +28,9 @@ impl Service<'_> {
             |text: &&str| !text.contains(' ') && !text.split(['/', ':', '@']).any(str::is_empty);
         let image = image.parse("an image such as nginx:1", |text| Some(text).filter(is_complete))?;
         node.accept("pull_policy", &["always", "missing", "if_not_present"]);
-        let pulls = node.peek("pull_policy").is_some_and(|it| it.text() == Ok("always"));
-        self.app["container"]["docker"] = json!({"image": image, "forcePullImage": pulls});
+        self.spec.pull.always = node.peek("pull_policy").is_some_and(|it| it.text() == Ok("always"));
+        self.spec.template.image =
+            Some(Image { name: image.to_owned(), mode: ImageMode::Pinned { health_check: None } });
         Ok(())
     }
 
@@ -43,7 +43,7 @@ impl Service<'_> {
             && let Some(Ok(line)) = self.node.get("command").map(Node::text)
         {
             // The specification has no services without images. These get a shell, as in `mesos run`.
-            self.app["cmd"] = line.into();
+            self.spec.template.process.command = Some(Command::Shell(line.to_owned()));
             return Ok(());
         }
         let mut arguments = self.node.optional("command", |it| self.arguments(it))?.unwrap_or_default();
@@ -53,12 +53,12 @@ impl Service<'_> {
             {
                 self.warn(command, "is empty, so the image's command applies; `entrypoint` replaces it");
             }
-            self.extensions.process.entrypoint = entrypoint;
+            self.spec.template.process.entrypoint = entrypoint;
         } else {
             arguments.splice(..0, entrypoint.into_iter().flatten());
         }
         if !arguments.is_empty() {
-            self.app["args"] = arguments.into();
+            self.spec.template.process.command = Some(Command::Argv(arguments));
         }
         Ok(())
     }
@@ -86,12 +86,13 @@ impl Service<'_> {
                 None => variables.remove(name),
             };
         }
-        self.app["env"] = json!(variables);
+        self.spec.template.process.env =
+            variables.into_iter().map(|(name, value)| (name, EnvValue::Text(value))).collect();
         let mut labels = self.read_env_files("label_file")?;
         for (name, value) in [self.node.entries("labels")?, self.node.entries("deploy.labels")?].concat() {
             labels.insert(name.to_owned(), if value.is_null() { String::new() } else { value.string()? });
         }
-        self.app["labels"] = json!(labels);
+        self.spec.template.labels = labels;
         Ok(())
     }
 
@@ -110,7 +111,7 @@ impl Service<'_> {
     }
 
     pub(super) fn process_settings(&mut self) -> Result<()> {
-        let (node, process) = (self.node, &mut self.extensions.process);
+        let (node, process) = (self.node, &mut self.spec.template.process);
         let text = |key| node.optional(key, Node::string).map(|text| text.filter(|it| !it.is_empty()));
         process.working_dir = text("working_dir")?;
         process.stop_signal = text("stop_signal")?;
@@ -123,14 +124,12 @@ impl Service<'_> {
             process.ulimits.insert(name.to_owned(), Ulimit { soft: value("soft")?, hard: value("hard")? });
         }
         // `${UID}:${GID}` with unset variables means the default user.
-        self.app["user"] = text("user")?.filter(|it| it != ":").into();
-        self.app["tty"] = node.flag("tty")?.then_some(true).into();
-        self.app["taskKillGracePeriodSeconds"] =
-            node.optional("stop_grace_period", units::whole_seconds)?.unwrap_or(10).into();
-        if let Some(size) = node.optional("shm_size", units::megabytes)?.filter(|it| *it > 0.0) {
-            self.app["container"]["linuxInfo"]["ipcInfo"] =
-                json!({"mode": "PRIVATE", "shmSize": size as u32});
-        }
+        process.user = text("user")?.filter(|it| it != ":");
+        process.tty = node.flag("tty")?;
+        process.stop_grace_seconds =
+            Some(node.optional("stop_grace_period", units::whole_seconds)?.unwrap_or(10));
+        let shm_size = node.optional("shm_size", units::megabytes)?.filter(|it| *it > 0.0);
+        process.ipc = shm_size.map(|size| Ipc { shared: false, shm_size: Some(size as u32) });
         ["privileged", "read_only", "stdin_open"].into_iter().for_each(|key| node.accept(key, &["false"]));
         for option in node.list("security_opt") {
             match &*option.text()?.replace('=', ":") {

@@ -1,6 +1,6 @@
 //! CPUs, memory and GPUs. As under Docker, a service has no limit unless it sets one.
 
-use serde_json::json;
+use mesos_services::spec::{Limit, Limits, Resources};
 
 use super::{Service, units};
 use crate::diagnostic::Result;
@@ -12,33 +12,40 @@ const MEGABYTES: f64 = 128.0;
 
 impl Service<'_> {
     pub(super) fn resources(&mut self) -> Result<()> {
-        let cpus = |keys| self.amount(keys, units::cpus);
-        let memory = |keys| self.amount(keys, units::megabytes);
-        let amounts = [
-            (
-                "cpus",
-                CPUS,
-                cpus(&["deploy.resources.reservations.cpus"])?,
-                cpus(&["deploy.resources.limits.cpus", "cpus"])?,
-            ),
-            (
-                "mem",
-                MEGABYTES,
-                memory(&["deploy.resources.reservations.memory", "mem_reservation"])?,
-                memory(&["deploy.resources.limits.memory", "mem_limit"])?,
-            ),
-        ];
-        for (name, default, reservation, limit) in amounts {
-            if limit.is_some() && reservation > limit {
-                return Err(self
-                    .node
-                    .diagnostic(format!("the reservation of {name} is greater than its limit")));
-            }
-            self.app[name] = reservation.unwrap_or(default.min(limit.unwrap_or(default))).into();
-            self.app["resourceLimits"][name] = limit.map_or(json!("unlimited"), |it| json!(it));
-        }
-        self.app["gpus"] = self.gpus()?.into();
+        let (cpus, cpu_limit) = self.bounds(
+            "cpus",
+            CPUS,
+            self.amount(&["deploy.resources.reservations.cpus"], units::cpus)?,
+            self.amount(&["deploy.resources.limits.cpus", "cpus"], units::cpus)?,
+        )?;
+        let (mem, mem_limit) = self.bounds(
+            "mem",
+            MEGABYTES,
+            self.amount(&["deploy.resources.reservations.memory", "mem_reservation"], units::megabytes)?,
+            self.amount(&["deploy.resources.limits.memory", "mem_limit"], units::megabytes)?,
+        )?;
+        let gpus = u32::try_from(self.gpus()?).map_err(|_| self.node.diagnostic("reserves too many GPUs"))?;
+        self.spec.template.resources = Resources { cpus, mem, disk: 0.0, gpus };
+        self.spec.template.limits =
+            Limits { cpus: Some(cpu_limit), mem: Some(mem_limit), ..Limits::default() };
         Ok(())
+    }
+
+    /// Returns the reservation and the limit of one resource.
+    fn bounds(
+        &self,
+        name: &str,
+        default: f64,
+        reservation: Option<f64>,
+        limit: Option<f64>,
+    ) -> Result<(f64, Limit)> {
+        if limit.is_some() && reservation > limit {
+            return Err(self.node.diagnostic(format!("the reservation of {name} is greater than its limit")));
+        }
+        Ok((
+            reservation.unwrap_or(default.min(limit.unwrap_or(default))),
+            limit.map_or(Limit::Unlimited, Limit::Amount),
+        ))
     }
 
     /// Reads an amount that each of `keys` can set. 0 counts as unset.

@@ -1,10 +1,9 @@
-//! `configs` and `secrets`. Configs are part of the app's definition, and secrets go to the cluster's secret store.
+//! `configs` and `secrets`. Configs are part of the spec, and secrets go to the cluster's secret store.
 
 use std::path::{Path, PathBuf};
 
 use mesos_discovery::Feature;
-use mesos_services::definition::extensions::process::SHIPPED_BYTES_MAX;
-use serde_json::json;
+use mesos_services::spec::{EnvValue, Mount, MountSource, SHIPPED_BYTES_MAX};
 
 use super::{Service, digest, features, files, units};
 use crate::diagnostic::Result;
@@ -49,8 +48,11 @@ impl Service<'_> {
                 match self.secret(name, grant)? {
                     Secret::Stored(source) => {
                         self.unmount(&target);
-                        self.app["secrets"][name] = json!({"source": source});
-                        self.volumes.push(json!({"containerPath": target, "secret": name}));
+                        self.spec.template.mounts.push(Mount {
+                            target,
+                            source: MountSource::Secret(source),
+                            read_only: false,
+                        });
                     }
                     Secret::Inline(value) => {
                         self.ship_value(grant, self.declaration("secrets", name, grant)?, target, &value)?
@@ -59,27 +61,27 @@ impl Service<'_> {
             }
         }
         for (variable, node) in self.node.entries("x-mesos.secret_env")? {
-            if self.app["env"].get(variable).is_some() {
+            if self.spec.template.process.env.contains_key(variable) {
                 return Err(node.diagnostic("is also set in `environment` or `env_file`; remove one of them"));
             }
-            self.app["env"][variable] = json!({"secret": self.stored_secret(node)?});
+            let secret = self.stored_secret(node)?;
+            self.spec.template.process.env.insert(variable.to_owned(), EnvValue::Secret { secret });
         }
         if let Some(node) = self.node.get("x-mesos.pull_secret").filter(|_| self.has_image()) {
-            self.app["container"]["docker"]["pullConfig"] = json!({"secret": self.stored_secret(node)?});
+            self.spec.pull.secret = Some(self.stored_secret(node)?);
         }
         Ok(())
     }
 
-    /// Adds the secret that `node` names to the app's `secrets`, and returns its name.
-    fn stored_secret<'n>(&mut self, node: &'n Node) -> Result<&'n str> {
+    /// Returns the name in the store of the secret that `node` names.
+    fn stored_secret(&mut self, node: &Node) -> Result<String> {
         let name = node.text()?;
         let Secret::Stored(source) = self.secret(name, node)? else {
             return Err(
                 node.diagnostic("needs an external secret, or a value and a cluster from `mesos init`")
             );
         };
-        self.app["secrets"][name] = json!({"source": source});
-        Ok(name)
+        Ok(source)
     }
 
     /// Returns the real paths of the files of all declared secrets.
@@ -117,7 +119,7 @@ impl Service<'_> {
             declared.optional("file", Node::path)?.is_some_and(|it| files::is_executable(&it));
         let mode = grant.optional("mode", units::mode)?.unwrap_or(if is_executable { 0o555 } else { 0o444 });
         self.unmount(&target);
-        self.extensions.process.files.insert(target, files::single(Some(value), mode));
+        self.spec.template.files.insert(target, files::single(Some(value), mode));
         Ok(())
     }
 

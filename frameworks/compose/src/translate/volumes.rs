@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use mesos_services::definition::extensions::volumes::{
-    DEFAULT_SIZE, VolumeMount, anonymous_name, name_label,
+use mesos_services::spec::{
+    self, DEFAULT_VOLUME_SIZE, MountSource, PersistentVolume, VolumeMount, anonymous_name, name_label,
 };
-use serde_json::json;
 
 use super::secrets::external_name;
 use super::{Service, files, units};
@@ -47,7 +46,7 @@ impl Service<'_> {
             match mount.kind {
                 Kind::Volume if mount.source.is_empty() => {
                     // Docker gives each replica its own, so the program does not expect a second writer.
-                    if !mount.read_only && self.app["instances"].as_u64().is_some_and(|it| it > 1) {
+                    if !mount.read_only && self.spec.instances > 1 {
                         return Err(mount.node.diagnostic(
                             "replicas cannot each have an anonymous volume; name the volume to share it, or remove it",
                         ));
@@ -61,7 +60,7 @@ impl Service<'_> {
                     let mode = mount.node.optional("tmpfs.mode", units::mode)?.unwrap_or(TMPFS_MODE);
                     let mut directory = files::single(None, mode);
                     directory.read_only = mount.read_only;
-                    self.extensions.process.files.insert(mount.target, directory);
+                    self.spec.template.files.insert(mount.target, directory);
                 }
             }
         }
@@ -71,21 +70,15 @@ impl Service<'_> {
                 self.warn(node, format!("ignored: the options `{options}` are not supported"));
             }
             let target = self.mount_point(node, Path::new(target))?;
-            self.extensions.process.files.insert(target, files::single(None, TMPFS_MODE));
+            self.spec.template.files.insert(target, files::single(None, TMPFS_MODE));
         }
         Ok(())
     }
 
-    /// Returns whether the service has a writable mount that outlives its instances.
-    pub(super) fn writes_data(&self) -> bool {
-        self.extensions.volumes.values().any(|it| !it.read_only)
-            || self.volumes.iter().any(|it| it["mode"] == "RW")
-    }
-
     /// Removes a config or secret that a later file overrides.
     pub(super) fn unmount(&mut self, target: &str) {
-        self.extensions.process.files.remove(target);
-        self.volumes.retain(|it| it["containerPath"] != target || it["secret"].is_null());
+        self.spec.template.files.remove(target);
+        self.spec.template.mounts.retain(|it| it.target != target || it.secret().is_none());
     }
 
     pub(super) fn mount_point(&self, node: &Node, target: &Path) -> Result<String> {
@@ -175,15 +168,21 @@ impl Service<'_> {
 
     fn add_volume(&mut self, mount: Mount<'_>, name: String, size: Option<u64>) -> Result<()> {
         let Mount { node, source, target, read_only, no_copy, .. } = mount;
-        if self.extensions.lifecycle.global {
+        if self.spec.mode.is_global() {
             self.warn(node, format!("each instance of a global service has its own writable volume `{name}`, which is deleted with the service"));
-            self.app["labels"][name_label(&target)] = name.into();
-            let persistent = json!({"size": size.unwrap_or(DEFAULT_SIZE)});
-            self.volumes.push(json!({"containerPath": target, "mode": "RW", "persistent": persistent}));
+            self.spec.template.labels.insert(name_label(&target), name);
+            let volume =
+                PersistentVolume { size: size.unwrap_or(DEFAULT_VOLUME_SIZE), ..PersistentVolume::default() };
+            self.spec.template.mounts.push(spec::Mount {
+                target,
+                source: MountSource::Persistent(volume),
+                read_only: false,
+            });
         } else {
             let subpath = node.optional("volume.subpath", Node::string)?;
             let anonymous = source.is_empty() && !read_only;
-            self.extensions
+            self.spec
+                .template
                 .volumes
                 .insert(target, VolumeMount { name, size, read_only, subpath, no_copy, anonymous });
         }
@@ -230,10 +229,8 @@ impl Service<'_> {
             } else if !read_only {
                 self.warn(node, format!("`{source}` must exist on the agents, and its data does not move with the service; prefer a named volume"));
             }
-            let mode = if read_only { "RO" } else { "RW" };
-            self.volumes.push(
-                json!({"containerPath": mount.target, "hostPath": path.to_string_lossy(), "mode": mode}),
-            );
+            let source = MountSource::Host(path.to_string_lossy().into_owned());
+            self.spec.template.mounts.push(spec::Mount { target: mount.target, source, read_only });
         } else if is_empty && (path.exists() || may_create && !looks_like_file(&path, &mount.target)) {
             self.warn(
                 node,
@@ -249,8 +246,8 @@ impl Service<'_> {
             self.note_local_mount(node, &path, is_kept)?;
             let shipped =
                 files::read(node, &path, !is_kept, &self.secret_files(), |why| self.warn(node, why))?;
-            self.extensions.process.files.insert(mount.target.clone(), shipped);
-            if is_kept && (!self.has_image() || self.extensions.lifecycle.global) {
+            self.spec.template.files.insert(mount.target.clone(), shipped);
+            if is_kept && (!self.has_image() || self.spec.mode.is_global()) {
                 return Err(node.diagnostic(format!(
                     "what the service writes to `{source}` would be lost; add `:ro`, or use a named volume"
                 )));

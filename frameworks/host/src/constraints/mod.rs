@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::pattern::{Budget, Pattern, PatternError};
 use mesos_api::v1::Offer;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 /// The budget for the distinct regular expressions in one request: about 900 short ones.
 const PATTERN_BUDGET: usize = 128 << 10;
@@ -16,11 +18,13 @@ const PATTERN_BYTES_MAX: usize = 64 << 10;
 const CACHED_MAX: usize = 512;
 
 /// A placement constraint.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct Constraint {
     /// An agent attribute, or a built-in field such as `hostname`.
+    #[serde(rename = "field")]
     pub field_name: String,
-    /// A Marathon constraint operator such as `UNIQUE`, `GROUP_BY` or `LIKE`.
+    /// `IS`, `LIKE`, `UNLIKE`, `UNIQUE`, `CLUSTER`, `GROUP_BY` or `MAX_PER`.
     pub operator: String,
     /// The operand, if the operator takes one.
     pub value: Option<String>,

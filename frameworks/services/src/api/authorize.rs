@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use libprocess::http::Method;
 use libprocess::quoted;
 use mesos_auth::Action;
 use mesos_auth::directory::teams::Level;
@@ -10,8 +9,8 @@ use mesos_auth::directory::teams::Level;
 use super::{ApiError, Call};
 use crate::access::{self, Denied};
 use crate::core::{ManagedService, Request};
-use crate::definition::{App, Invalid, PathId};
 use crate::endpoints::dns_label;
+use crate::spec::{HostPort, Invalid, PathId, PortRef, ServiceSpec, TaskTemplate};
 
 impl From<Denied> for ApiError {
     fn from(denied: Denied) -> ApiError {
@@ -20,20 +19,30 @@ impl From<Denied> for ApiError {
 }
 
 impl Call<'_, '_> {
-    pub(super) fn may_view(&self, service: &App) -> bool {
+    pub(super) fn may_view(&self, service: &ServiceSpec) -> bool {
         access::may_view_service(&self.permissions, service)
     }
 
     /// Returns the services that the client may see. Every list starts from here.
     pub(super) fn visible(&self) -> impl Iterator<Item = (&PathId, &ManagedService)> {
-        self.marathon.services.all.iter().filter(|(_, managed)| self.may_view(managed.service()))
+        self.scheduler.services.all.iter().filter(|(_, managed)| self.may_view(managed.service()))
     }
 
     /// Looks up a service. A hidden service does not exist, except for a change that the client may make.
     pub(super) fn find(&self, id: &PathId) -> Option<&ManagedService> {
-        let is_change = !matches!(self.request.method, Method::GET | Method::HEAD);
-        let managed = self.marathon.services.all.get(id)?;
-        (self.may_view(managed.service()) || is_change && self.check_change(id).is_ok()).then_some(managed)
+        let managed = self.scheduler.services.all.get(id)?;
+        (self.may_view(managed.service()) || !self.is_read() && self.check_change(id).is_ok())
+            .then_some(managed)
+    }
+
+    /// Like [`find`](Self::find), for a service that is not being deleted. Returns its latest spec too.
+    pub(super) fn service(&self, id: &PathId) -> Result<(&ManagedService, &ServiceSpec), ApiError> {
+        let found = self.find(id).filter(|it| !it.is_being_deleted).map(|it| (it, &**it.service()));
+        found.ok_or_else(|| ApiError::no_app(id.as_str()))
+    }
+
+    pub(super) fn exists(&self, id: &PathId) -> bool {
+        self.scheduler.services.has_service(id)
     }
 
     /// Refuses a change. `why` is the reason in a cluster without teams.
@@ -44,14 +53,14 @@ impl Call<'_, '_> {
 
     /// Checks that the client may run tasks as the service's users, which is required to change or kill its
     /// tasks.
-    pub(super) fn check_users(&self, service: &App) -> Result<(), ApiError> {
-        Ok(access::check_run_app(&self.permissions, service)?)
+    pub(super) fn check_users(&self, service: &ServiceSpec) -> Result<(), ApiError> {
+        Ok(access::check_run_service(&self.permissions, service)?)
     }
 
     /// Runs the admission check. Scaling down is exempt, so that a team can stop what it may no longer launch.
-    pub(super) fn admit(&self, id: &PathId, new: &App) -> Result<(), ApiError> {
-        let old = self.marathon.services.all.get(id).map(ManagedService::service);
-        if old.is_some_and(|old| new.instances < old.instances && old.has_same_config(new)) {
+    pub(super) fn admit(&self, id: &PathId, new: &ServiceSpec) -> Result<(), ApiError> {
+        let old = self.scheduler.services.all.get(id).map(ManagedService::service);
+        if old.is_some_and(|old| new.instances < old.instances && old.has_same_access(new)) {
             return Ok(());
         }
         Ok(access::admit(&self.permissions, new, &self.planned_secrets)?)
@@ -83,7 +92,7 @@ impl Call<'_, '_> {
                 quoted(id)
             ));
         }
-        self.marathon.services.all.get(id).map_or(Ok(()), |managed| self.check_users(managed.service()))
+        self.scheduler.services.all.get(id).map_or(Ok(()), |managed| self.check_users(managed.service()))
     }
 
     /// Refuses a group outside a tenant's teams, before another error can reveal what the group contains.
@@ -91,19 +100,19 @@ impl Call<'_, '_> {
         if access::is_tenant(&self.permissions) { self.check_change(group) } else { Ok(()) }
     }
 
-    /// Gives each definition the role of its team, or outside teams the default user.
+    /// Gives each spec the role of its team, or outside teams the default user.
     pub(super) fn assign_owners(&self, request: &mut Request) -> Result<(), ApiError> {
         for (id, service) in &mut request.services {
             let Some(service) = service else { continue };
             self.check_change(id)?;
-            let old = self.marathon.services.all.get(id).filter(|it| !it.is_being_deleted);
+            let old = self.scheduler.services.all.get(id).filter(|it| !it.is_being_deleted);
             let old = old.map(|managed| &**managed.service());
             if let Some(team) = id.parts().next().filter(|name| access::is_team(&self.permissions, name)) {
                 assign_team(id, team, service, old)?;
-            } else if let Some(user) = &self.marathon.default_user {
+            } else if let Some(user) = &self.scheduler.default_user {
                 // A service that runs as the scheduler's user keeps that user, who owns its files.
-                if old.is_none_or(|old| old.user.is_some()) {
-                    service.user.get_or_insert_with(|| user.clone());
+                if old.is_none_or(|old| old.template.process.user.is_some()) {
+                    service.template.process.user.get_or_insert_with(|| user.clone());
                 }
             }
         }
@@ -115,28 +124,22 @@ impl Call<'_, '_> {
         if !access::is_tenant(&self.permissions) {
             return Ok(());
         }
-        let services = &self.marathon.services;
-        for (id, group) in &request.groups {
-            let is_new =
-                |need: &&PathId| !services.groups.get(id).is_some_and(|old| old.dependencies.contains(need));
-            let mut needs = group.iter().flat_map(|it| &it.dependencies).filter(is_new);
-            needs.try_for_each(|need| self.check_dependency(need))?;
-        }
+        let services = &self.scheduler.services;
         let mut new_labels = BTreeMap::new();
         for (id, service) in &request.services {
             let Some(service) = service else { continue };
-            match services.all.get(id) {
+            let old = services.all.get(id).map(|it| &**it.service());
+            let mut needs =
+                service.needs.keys().filter(|it| !old.is_some_and(|old| old.needs.contains_key(*it)));
+            needs.try_for_each(|need| self.check_dependency(need))?;
+            match old {
                 // A tenant may scale and restart what an admin has defined.
-                Some(old) if old.service().has_same_config(service) => continue,
+                Some(old) if old.has_same_access(service) => continue,
                 Some(_) => {}
                 None => _ = new_labels.insert(dns_label(id.as_str()), id),
             }
-            for need in service.dependencies.iter().filter_map(|it| PathId::resolve(it, &PathId::root()).ok())
-            {
-                self.check_dependency(&need)?;
-            }
-            check_probes(service)?;
-            self.check_published_ports(service, services.all.get(id).map(|it| &**it.service()))?;
+            check_probes(&service.template)?;
+            self.check_published_ports(service, old)?;
         }
         for other in services.all.keys().take_while(|_| !new_labels.is_empty()) {
             if let Some(id) = new_labels.get(&dns_label(other.as_str()))
@@ -152,47 +155,57 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    fn check_dependency(&self, need: &PathId) -> Result<(), Invalid> {
+    pub(super) fn check_dependency(&self, need: &PathId) -> Result<(), Invalid> {
         if self.permissions.allow(Action::DeployService, Some(need.as_str())) {
             return Ok(());
         }
-        Err(Invalid::value("/dependencies", format!("{} is outside your teams", quoted(need))))
+        Err(Invalid::value("/needs", format!("{} is outside your teams", quoted(need))))
     }
 }
 
 /// Sets the role of a service below `/team`. A service that is older than the team keeps its role, and thus stays
 /// hidden from the members, until an admin changes the role.
-fn assign_team(id: &PathId, team: &str, service: &mut App, old: Option<&App>) -> Result<(), Invalid> {
+fn assign_team(
+    id: &PathId,
+    team: &str,
+    service: &mut ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), Invalid> {
     if old.is_none() && id.parent() == PathId::root() {
         return Err(Invalid::value(
             "/id",
             format!("{id} is the group of a team; use an id such as {id}/web"),
         ));
     }
-    let kept = old.and_then(App::role).unwrap_or(team);
+    let kept = old.and_then(ServiceSpec::role).unwrap_or(team);
     match service.role() {
-        None => service.role = Some(kept.to_owned()),
+        None => service.template.role = Some(kept.to_owned()),
         Some(role) if role == team || role == kept => {}
         Some(_) => {
-            return Err(Invalid::value("/role", format!("must be {team}, the role of its team, or omitted")));
+            return Err(Invalid::value(
+                "/template/role",
+                format!("must be {team}, the role of its team, or omitted"),
+            ));
         }
     }
     Ok(())
 }
 
 /// Limits the checks that the scheduler runs to the instance's own host ports. These checks come from a master's
-/// machine and report the response, so neither the definition nor the task's executor may choose their target.
-fn check_probes(app: &App) -> Result<(), Invalid> {
-    let ports = app.ports();
-    let is_on_host = |index: usize| ports.get(index).is_some_and(|port| port.host.is_some());
-    let mut health = app.health_checks.iter().filter(|check| !check.is_on_agent());
-    if health.any(|check| check.port.is_some() || !is_on_host(check.port_index.unwrap_or(0))) {
-        let why = "HTTP, HTTPS and TCP checks need the portIndex of a host port; use MESOS_HTTP, MESOS_HTTPS or MESOS_TCP";
-        return Err(Invalid::value("/healthChecks", why));
+/// machine and report the response, so neither the spec nor the task's executor may choose their target.
+fn check_probes(template: &TaskTemplate) -> Result<(), Invalid> {
+    let is_on_host = |port| match port {
+        PortRef::Index(n) => template.network.ports.get(n).is_some_and(|it| it.host != HostPort::None),
+        PortRef::Number(_) => false,
+    };
+    let mut health =
+        template.health_checks.iter().filter(|it| it.from_scheduler).filter_map(|it| it.probe.port());
+    if !health.all(is_on_host) {
+        let why = "a check that the scheduler runs needs the index of a host port; use a check that the agent runs, such as MESOS_HTTP";
+        return Err(Invalid::value("/template/health_checks", why));
     }
-    let index = |name: &str| ports.iter().position(|port| port.name == Some(name)).unwrap_or(0);
-    if app.readiness_checks.iter().any(|check| !is_on_host(index(&check.port_name))) {
-        return Err(Invalid::value("/readinessChecks", "need the portName of a port with a hostPort"));
+    if template.readiness_check.as_ref().is_some_and(|it| !is_on_host(it.http.port)) {
+        return Err(Invalid::value("/template/readiness_check", "needs a port that has a host port"));
     }
     Ok(())
 }

@@ -10,9 +10,9 @@ use serde_json::{Map, Value, json};
 
 use super::{ApiError, ApiResult, Call, ok};
 use crate::core::{ManagedService, Phase, Task, Timestamp};
-use crate::definition::{App, PathId};
 use crate::responses::AppRow;
-use crate::scheduler::Marathon;
+use crate::scheduler::ServiceScheduler;
+use crate::spec::{PathId, ServiceSpec};
 use crate::stacks;
 
 const ROWS: usize = 100;
@@ -44,7 +44,7 @@ impl Call<'_, '_> {
         let (mut total, mut rows) = (0, Vec::new());
         for (id, managed) in apps {
             total += 1;
-            let row = serde_json::to_value(row(self.marathon, id, managed, self.now));
+            let row = serde_json::to_value(row(self.scheduler, id, managed, self.now));
             let Ok(Value::Object(row)) = row else { continue };
             if matches(&row, &filter).map_err(|why| ApiError::new(400, why.to_string()))? {
                 rows.push(row);
@@ -75,8 +75,8 @@ impl Call<'_, '_> {
     }
 }
 
-fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestamp) -> AppRow {
-    let (services, is_held) = (&marathon.services, marathon.is_held());
+fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now: Timestamp) -> AppRow {
+    let (services, is_held) = (&scheduler.services, scheduler.is_held());
     let running = || managed.instances.values().filter(|it| !is_held && services.is_up(it));
     let disconnected = managed.instances.values().filter(|it| services.is_disconnected(it));
     let disconnected_agents: BTreeSet<_> = disconnected.map(|it| it.agent_id.clone()).collect();
@@ -123,11 +123,11 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestam
         pull_progress: services.pull_progress(id),
         instances: if managed.is_global() { managed.wanted } else { service.instances },
         running: running().count(),
-        healthy: (!service.health_checks.is_empty()).then(|| is_alive(true)),
+        healthy: (!service.template.health_checks.is_empty()).then(|| is_alive(true)),
         disconnected_agents,
         is_held,
-        cpus: service.cpus,
-        mem: service.mem,
+        cpus: service.template.resources.cpus,
+        mem: service.template.resources.mem,
         // The latest version does not run until the service has moved to it.
         runs: runs(managed.enforced()),
         blocked_by,
@@ -136,12 +136,10 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestam
     }
 }
 
-fn runs(app: &App) -> String {
-    let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
-    let args = || app.args.as_ref().map(|args| args.join(" "));
+fn runs(ServiceSpec { template, .. }: &ServiceSpec) -> String {
     // `mesos apps show` has the digest.
-    let name = |image: &str| image.split('@').next().unwrap_or_default().to_owned();
-    docker.map(|it| name(&it.image)).or_else(|| app.cmd.clone()).or_else(args).unwrap_or_default()
+    let image = template.image.as_ref().and_then(|it| it.name.split('@').next()).map(str::to_owned);
+    image.or_else(|| template.process.command.as_ref().map(ToString::to_string)).unwrap_or_default()
 }
 
 /// Why the `filter` of a list of apps is invalid.

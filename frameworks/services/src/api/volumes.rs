@@ -5,7 +5,7 @@ use libprocess::quoted;
 
 use super::{ApiError, ApiResult, Call, response};
 use crate::access;
-use crate::definition::extensions::volumes::parse_persistence_id;
+use crate::spec::parse_persistence_id;
 
 impl Call<'_, '_> {
     pub(super) fn volumes(&mut self) -> ApiResult {
@@ -21,14 +21,14 @@ impl Call<'_, '_> {
         };
         let (group, name) = parse_persistence_id(&id).ok_or_else(invalid)?;
         self.check_change(&group)?;
-        let Some(volume) = self.marathon.services.named_volume(&id) else {
+        let Some(volume) = self.scheduler.services.named_volume(&id) else {
             return Ok(Response::new(StatusCode::NO_CONTENT));
         };
         access::check_run(&self.permissions, Some(&volume.role), volume.user.as_deref())?;
-        if let Some(limits) = &self.marathon.services.settings.limits {
+        if let Some(limits) = &self.scheduler.services.settings.limits {
             limits.check_deletion(&format!("the volume {name}"))?;
         }
-        let destroyed = self.marathon.services.destroy_named_volume(&group, name, self.now);
+        let destroyed = self.scheduler.services.destroy_named_volume(&group, name, self.now);
         destroyed.map_err(|why| ApiError::new(409, why.to_string()))?;
         Ok(response(StatusCode::ACCEPTED, &serde_json::json!({"id": id})))
     }

@@ -7,7 +7,7 @@ use mesos_discovery::{PublishedPort, Subnet};
 use serde::{Deserialize, Serialize};
 
 use super::{ManagedService, Services};
-use crate::definition::{App, Invalid, Network, PathId};
+use crate::spec::{Invalid, NetworkMode, PathId, ServiceSpec};
 
 /// A service's virtual IP. It records its subnet, which cannot change while an address is in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,13 +16,13 @@ pub(crate) struct VirtualIp {
     subnet: Subnet,
 }
 
-fn is_in_stack(service: &App) -> bool {
-    service.extensions.network.stack
+fn is_in_stack(service: &ServiceSpec) -> bool {
+    service.template.network.stack
 }
 
 impl ManagedService {
-    /// Returns the definitions that are enforced or still run, newest first.
-    pub(crate) fn live_definitions(&self) -> impl Iterator<Item = &App> {
+    /// Returns the specs that are enforced or still run, newest first.
+    pub(crate) fn live_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         let running = self.instances.values().filter(|it| !it.is_waiting()).map(|it| it.version);
         let versions: BTreeSet<_> = running.chain([self.enforced]).collect();
         versions.into_iter().rev().filter_map(|version| self.versions.get(&version)).map(|it| &**it)
@@ -31,7 +31,8 @@ impl ManagedService {
     /// Returns the ports that must answer. An upgrade closes a port only when its last instance has stopped.
     pub(crate) fn live_ports(&self) -> Vec<PublishedPort> {
         let mut seen = BTreeSet::new();
-        let all = self.live_definitions().flat_map(App::published_ports).map(|(port, _)| port);
+        let all =
+            self.live_specs().flat_map(|it| it.template.network.published_ports()).map(|(port, _)| port);
         all.filter(|it| seen.insert((it.port, it.protocol))).collect()
     }
 }
@@ -47,7 +48,7 @@ impl Services {
         self.addressed().find_map(|(_, it)| it.virtual_ip).map_or(self.settings.subnet, |it| it.subnet)
     }
 
-    fn used_addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+    pub(super) fn used_addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
         let members = self.addressed().filter_map(|(_, it)| Some((it.virtual_ip?.address, &it.instances)));
         members.flat_map(|(own, instances)| instances.values().filter_map(|it| it.overlay_ip).chain([own]))
     }
@@ -87,17 +88,20 @@ impl Services {
     }
 
     /// Rejects changes that publish another service's port, or need more addresses than are free.
-    pub(super) fn check_addresses(&self, changes: &BTreeMap<PathId, Option<App>>) -> Result<(), Invalid> {
+    pub(super) fn check_addresses(
+        &self,
+        changes: &BTreeMap<PathId, Option<ServiceSpec>>,
+    ) -> Result<(), Invalid> {
         let (mut ports, mut n_needed) = (BTreeMap::new(), 0);
         // The error does not name the other service, which the client may not be allowed to see.
         let conflict = |id: &PathId, port: PublishedPort| {
             let why = format!(
                 "{id} publishes port {port}, which another service publishes too; choose another port"
             );
-            Err(Invalid::value("/extensions/network/ports", why))
+            Err(Invalid::value("/template/network/ports/*/published", why))
         };
         for (id, service) in changes.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
-            for (port, _) in service.published_ports() {
+            for (port, _) in service.template.network.published_ports() {
                 if ports.insert((port.port, port.protocol), id).is_some() {
                     return conflict(id, port);
                 }
@@ -110,7 +114,7 @@ impl Services {
         }
         let others = self.addressed().filter(|(id, it)| !changes.contains_key(*id) && !it.is_being_deleted);
         for (_, other) in others.take_while(|_| !ports.is_empty()) {
-            let latest = other.service().published_ports().into_iter().map(|(port, _)| port);
+            let latest = other.service().template.network.published_ports().into_iter().map(|(port, _)| port);
             for port in latest.chain(other.live_ports()) {
                 if let Some(id) = ports.get(&(port.port, port.protocol)) {
                     return conflict(id, port);
@@ -127,7 +131,7 @@ impl Services {
     }
 }
 
-/// Returns whether the instances of this definition get overlay IPs.
-pub(crate) fn has_overlay(service: &App) -> bool {
-    is_in_stack(service) && service.networks.iter().any(Network::is_bridge)
+/// Returns whether the instances of this spec get overlay IPs.
+pub(crate) fn has_overlay(service: &ServiceSpec) -> bool {
+    is_in_stack(service) && service.template.network.mode == NetworkMode::Bridge
 }

@@ -2,26 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::index::service_ports;
-use super::{ChangeError, Group, Request, Services};
-use crate::definition::extensions::volumes::ROLE_OF_VOLUMES;
-use crate::definition::{App, Invalid, PathId};
+use super::{ChangeError, Request, Services};
+use crate::spec::ROLE_OF_VOLUMES;
+use crate::spec::{Invalid, PathId, ServiceSpec};
 
-/// The range from which service ports are assigned. Load balancers identify apps by these ports.
+/// The range from which service ports are assigned. Load balancers identify services by these ports.
 pub(super) const SERVICE_PORTS: std::ops::RangeInclusive<u16> = 10_000..=20_000;
-/// The maximum number of groups with settings plus their dependencies. They are all stored in one entry.
-pub(super) const GROUPS_MAX: usize = 20_000;
 
 impl Services {
     /// Validates the specs of a request, and returns them with their roles and service ports.
-    pub(super) fn admit(&self, request: &Request) -> Result<BTreeMap<PathId, Option<App>>, ChangeError> {
-        if request.services.values().any(Option::is_some) || request.groups.values().any(Option::is_some) {
-            self.check_groups(request)?;
-            self.check_distinct_ids(request)?;
-        }
+    pub(super) fn admit(
+        &self,
+        request: &Request,
+    ) -> Result<BTreeMap<PathId, Option<ServiceSpec>>, ChangeError> {
+        self.check_distinct_ids(request)?;
         let mut services = request.services.clone();
         for (id, service) in services.iter_mut().filter_map(|(id, it)| Some((id, it.as_mut()?))) {
-            self.assign_role(id, service, request)?;
+            self.assign_role(id, service)?;
             self.check_volumes(id, service)?;
         }
         self.assign_ports(&mut services)?;
@@ -29,7 +26,10 @@ impl Services {
     }
 
     /// Validates changed specs as their instances will be launched, with what their images add.
-    pub(super) fn check_effective(&self, changed: &BTreeMap<PathId, Option<App>>) -> Result<(), Invalid> {
+    pub(super) fn check_effective(
+        &self,
+        changed: &BTreeMap<PathId, Option<ServiceSpec>>,
+    ) -> Result<(), Invalid> {
         for (limits, (id, service)) in
             self.settings.limits.iter().flat_map(|it| changed.iter().map(move |of| (it, of)))
         {
@@ -38,7 +38,7 @@ impl Services {
                 (Some(service), old) if service.instances > 0 || old.is_none() => {
                     limits.check(id, service)?
                 }
-                (None, Some(old)) if old.service().has_persistent_volumes() => {
+                (None, Some(old)) if old.service().template.has_persistent_volumes() => {
                     limits.check_deletion(&format!("the volumes of {id}"))?;
                 }
                 _ => {}
@@ -48,65 +48,22 @@ impl Services {
         self.check_named_volumes(changed)
     }
 
-    fn check_groups(&self, request: &Request) -> Result<(), Invalid> {
-        let size = |group: &Group| 1 + group.dependencies.len();
-        let added: usize = request.groups.values().flatten().map(size).sum();
-        let removed: usize = request.groups.keys().filter_map(|id| self.groups.get(id)).map(size).sum();
-        if added > removed && self.groups.values().map(size).sum::<usize>() + added - removed > GROUPS_MAX {
-            let why =
-                format!("there can be at most {GROUPS_MAX} groups and dependencies of groups; delete some");
-            return Err(Invalid::value("/groups", why));
-        }
-        self.check_implied_groups(request)
-    }
-
-    /// Enforces the group limit on implicit groups: each ID segment is a group that `GET /v2/groups` lists,
-    /// even without settings.
-    fn check_implied_groups(&self, request: &Request) -> Result<(), Invalid> {
-        let of_services = request.services.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id.parent());
-        let named = request.groups.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id.clone());
-        let new: Vec<_> = of_services.chain(named).filter(|group| !self.has_group(group)).collect();
-        if new.is_empty() {
-            return Ok(());
-        }
-        let services = self.all.keys().filter(|id| !matches!(request.services.get(id), Some(None)));
-        let settings = self.groups.keys().filter(|id| !matches!(request.groups.get(id), Some(None)));
-        let parents = services.filter_map(|id| Some(id.as_str().rsplit_once('/')?.0));
-        let mut groups = BTreeSet::new();
-        for mut group in parents.chain(settings.chain(&new).map(PathId::as_str)) {
-            while group.len() > 1 && groups.insert(group) {
-                group = group.rsplit_once('/').map_or("", |(parent, _)| parent);
-            }
-            if groups.len() > GROUPS_MAX {
-                let why = format!(
-                    "there can be at most {GROUPS_MAX} groups, and each part of an id is one; delete some"
-                );
-                return Err(Invalid::value("/groups", why));
-            }
-        }
-        Ok(())
-    }
-
     /// Assigns the default role to a service without one, and validates the role.
-    fn assign_role(&self, id: &PathId, service: &mut App, request: &Request) -> Result<(), Invalid> {
-        let group = id.first(1).filter(|group| group != id);
-        let settings = group.as_ref().and_then(|group| {
-            let changed = request.groups.get(group).map(Option::as_ref);
-            changed.unwrap_or_else(|| self.groups.get(group))
-        });
-        let of_group = group.as_ref().map(|group| group.joined("/"));
-        let mut default = match &of_group {
-            Some(role) if settings.is_some_and(|it| it.enforce_role) => role.clone(),
-            _ => self.settings.role.clone(),
-        };
-        if default == "*" && (service.has_named_volumes() || service.has_persistent_volumes()) {
+    fn assign_role(&self, id: &PathId, service: &mut ServiceSpec) -> Result<(), Invalid> {
+        let of_group = id.first(1).filter(|group| group != id).map(|group| group.joined("/"));
+        let mut default = self.settings.role.clone();
+        if default == "*"
+            && (service.template.has_named_volumes() || service.template.has_persistent_volumes())
+        {
             ROLE_OF_VOLUMES.clone_into(&mut default);
         }
-        // An app that gains a named volume still has the role `*` that it was assigned before.
-        let Some(role) =
-            service.role().filter(|it| *it != "*" || !service.has_named_volumes()).map(str::to_owned)
+        // A service that gains a named volume still has the role `*` that it was assigned before.
+        let Some(role) = service
+            .role()
+            .filter(|it| *it != "*" || !service.template.has_named_volumes())
+            .map(str::to_owned)
         else {
-            service.role = Some(default);
+            service.template.role = Some(default);
             return self.check_accepted_roles(service);
         };
         let old = self.all.get(id).and_then(|managed| managed.service().role());
@@ -114,23 +71,23 @@ impl Services {
         if !allowed.contains(&Some(&*role)) {
             let allowed: BTreeSet<_> = allowed.into_iter().flatten().collect();
             let allowed = allowed.into_iter().collect::<Vec<_>>().join(", ");
-            return Err(Invalid::value("/role", format!("must be one of {allowed}")));
+            return Err(Invalid::value("/template/role", format!("must be one of {allowed}")));
         }
-        if role == "*" && service.has_persistent_volumes() {
+        if role == "*" && service.template.has_persistent_volumes() {
             return Err(Invalid::value(
-                "/role",
+                "/template/role",
                 "must not be * with persistent volumes, whose disk is reserved",
             ));
         }
         self.check_accepted_roles(service)
     }
 
-    fn check_accepted_roles(&self, service: &App) -> Result<(), Invalid> {
+    fn check_accepted_roles(&self, service: &ServiceSpec) -> Result<(), Invalid> {
         let role = service.role().unwrap_or("*");
         let is_wrong = |roles: &[String]| roles.iter().any(|it| it != "*" && it != role);
-        if service.accepted_roles().is_some_and(is_wrong) {
+        if service.template.accepted_roles.as_deref().is_some_and(is_wrong) {
             return Err(Invalid::value(
-                "/acceptedResourceRoles",
+                "/template/accepted_roles",
                 format!("may contain only * and the role {role}"),
             ));
         }
@@ -138,26 +95,26 @@ impl Services {
     }
 
     /// Rejects changes to persistent volumes, which are created once with their instances.
-    fn check_volumes(&self, id: &PathId, service: &App) -> Result<(), Invalid> {
+    fn check_volumes(&self, id: &PathId, service: &ServiceSpec) -> Result<(), Invalid> {
         let Some(managed) = self.all.get(id).filter(|managed| !managed.is_being_deleted) else {
             return Ok(());
         };
         // A spec that the service has not moved to has created nothing.
-        if !managed.service().has_persistent_volumes()
-            || !managed.enforced().has_persistent_volumes()
+        if !managed.service().template.has_persistent_volumes()
+            || !managed.enforced().template.has_persistent_volumes()
                 && managed.instances.values().all(|it| it.volumes.is_empty())
         {
             return Ok(());
         }
-        if !managed.service().persistent_volumes().eq(service.persistent_volumes()) {
+        if !managed.service().template.persistent_volumes().eq(service.template.persistent_volumes()) {
             return Err(Invalid::value(
-                "/container/volumes",
+                "/template/mounts",
                 "Persistent volumes can not be updated: delete the service, or create another one",
             ));
         }
         if managed.service().role() != service.role() {
             return Err(Invalid::value(
-                "/role",
+                "/template/role",
                 "can not change: the persistent volumes are reserved for the old one",
             ));
         }
@@ -165,21 +122,31 @@ impl Services {
     }
 
     /// Assigns a port to every service port that is 0.
-    fn assign_ports(&self, changes: &mut BTreeMap<PathId, Option<App>>) -> Result<(), ChangeError> {
-        let old_ports =
-            |id: &PathId| self.all.get(id).map(|it| service_ports(it.service())).unwrap_or_default();
+    fn assign_ports(&self, changes: &mut BTreeMap<PathId, Option<ServiceSpec>>) -> Result<(), ChangeError> {
+        let old_ports = |id: &PathId| {
+            self.all.get(id).map(|it| it.service().template.network.service_ports()).unwrap_or_default()
+        };
         let mut n_replaced: BTreeMap<u16, usize> = BTreeMap::new();
         changes.keys().flat_map(old_ports).for_each(|port| *n_replaced.entry(port).or_default() += 1);
         let has_other_user =
             |port: &u16| self.index.n_uses(*port) > n_replaced.get(port).copied().unwrap_or(0);
-        let mut taken: BTreeSet<u16> = changes.values().flatten().flat_map(service_ports).collect();
+        let mut taken: BTreeSet<u16> =
+            changes.values().flatten().flat_map(|it| it.template.network.service_ports()).collect();
         // Excludes the ports of the services being changed, which keep them.
         let mut unused = SERVICE_PORTS.filter(|port| self.index.n_uses(*port) == 0);
         for (id, service) in changes.iter_mut() {
-            let Some(app) = service else { continue };
-            // A new definition keeps the previous version's ports.
+            let Some(spec) = service else { continue };
+            // A new spec keeps the previous version's ports.
             let old = old_ports(id);
-            for (n, port) in app.service_ports_mut().into_iter().enumerate().filter(|(_, port)| **port == 0) {
+            for (n, port) in spec
+                .template
+                .network
+                .ports
+                .iter_mut()
+                .map(|it| &mut it.service)
+                .enumerate()
+                .filter(|(_, port)| **port == 0)
+            {
                 let kept = old
                     .get(n)
                     .copied()

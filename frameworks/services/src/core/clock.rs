@@ -7,7 +7,7 @@ use mesos_api::clock::{ClockStep, resume_timeout};
 use super::tasks::LAUNCH_TIMEOUT;
 use super::volumes::GIVEN_UP_AFTER;
 use super::{Phase, Services, Timestamp};
-use crate::definition::Unreachable;
+use crate::spec::Unreachable;
 
 /// An unreachable timeout that is overdue by fewer seconds than this has expired during the failover.
 const FAILOVER_SECS: u64 = 60;
@@ -53,9 +53,9 @@ impl Services {
     /// Restarts the timeouts that an earlier scheduler stored, where they do not fit this scheduler's clock.
     pub(crate) fn adopt_stored_times(&mut self, now: Timestamp) {
         for managed in self.all.values_mut() {
-            let (inactive, expunge) = match managed.enforced().unreachable_strategy {
-                Unreachable::Replace { inactive_after_seconds, expunge_after_seconds } => {
-                    (inactive_after_seconds, expunge_after_seconds)
+            let (inactive, expunge) = match managed.enforced().on_unreachable() {
+                Unreachable::Replace { after_seconds, forget_after_seconds } => {
+                    (after_seconds, forget_after_seconds)
                 }
                 _ => (u64::MAX, u64::MAX),
             };

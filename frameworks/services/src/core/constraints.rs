@@ -1,4 +1,4 @@
-//! Evaluates an app's placement constraints.
+//! Evaluates a service's placement constraints.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use mesos_host::constraints::{self, Constraint, value};
 pub(super) use mesos_host::constraints::{excludes_host, matches};
 
 use super::Instance;
-use crate::definition::App;
+use crate::spec::ServiceSpec;
 
 /// Returns the agent's value for each field that the service's constraints refer to.
-pub(super) fn fields(service: &App, offer: &Offer) -> BTreeMap<String, String> {
-    let names = service.constraints.iter().map(|constraint| &constraint.field_name);
+pub(super) fn fields(service: &ServiceSpec, offer: &Offer) -> BTreeMap<String, String> {
+    let names = service.template.constraints.iter().map(|constraint| &constraint.field_name);
     names.filter_map(|name| Some((name.clone(), value(offer, name)?))).collect()
 }
 
@@ -29,26 +29,28 @@ pub(super) fn are_satisfied<'a>(
 mod tests {
     use super::*;
     use crate::core::tests::{instance, offer};
-    use crate::definition::App;
+    use crate::spec::ServiceSpec;
 
-    fn app(constraint: &[&str]) -> App {
+    fn spec(constraint: &[&str]) -> ServiceSpec {
         let constraint = Constraint {
             field_name: constraint[0].to_owned(),
             operator: constraint[1].to_owned(),
             value: constraint.get(2).map(|it| (*it).to_owned()),
         };
-        App { constraints: vec![constraint], ..App::default() }
+        let mut spec = ServiceSpec::default();
+        spec.template.constraints.push(constraint);
+        spec
     }
 
     /// Returns whether an instance may start in `rack` while instances run in the racks `others`.
     fn may(constraint: &[&str], rack: &str, others: &[&str]) -> bool {
-        let app = app(constraint);
+        let spec = spec(constraint);
         let offer = |rack: &str| offer("h", &format!("rack:{rack}"), "cpus:1");
         let others: Vec<_> = others
             .iter()
-            .map(|rack| Instance { fields: fields(&app, &offer(rack)), ..instance("t") })
+            .map(|rack| Instance { fields: fields(&spec, &offer(rack)), ..instance("t") })
             .collect();
-        are_satisfied(&app.constraints, &offer(rack), others.iter(), None)
+        are_satisfied(&spec.template.constraints, &offer(rack), others.iter(), None)
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::managed::OfferStats;
 use super::replace::{self, Counts, Limits};
 use super::rollout::{Halt, Hold};
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
-use crate::definition::{PathId, UpgradeStrategy};
+use crate::spec::{Capacity, PathId};
 
 /// Seconds that a new version waits for a fixed host port before an old instance frees it. Longer than the offer filter.
 const PORT_WAIT_SECS: u64 = 6;
@@ -75,7 +75,8 @@ impl ManagedService {
     fn restorable_version(&self) -> Option<Timestamp> {
         let version = self.fallback_version()?;
         let (old, new) = (self.versions.get(&version)?, self.enforced());
-        (old.role() == new.role() && old.persistent_volumes().eq(new.persistent_volumes())).then_some(version)
+        (old.role() == new.role() && old.template.persistent_volumes().eq(new.template.persistent_volumes()))
+            .then_some(version)
     }
 
     fn classify(&self, instance: &Instance, needs_replacement: bool) -> Option<Class> {
@@ -124,15 +125,15 @@ impl ManagedService {
 
     fn limits(&self, wanted: usize) -> Limits {
         let service = self.enforced();
-        let parallelism = service.extensions.update.map_or(0, |it| it.parallelism);
+        let parallelism = service.update.rollout.map_or(0, |it| it.parallelism);
         Limits::new(wanted, self.strategy(), parallelism, service.stops_first())
     }
 
     /// A one-off service always stops first, because two runs of a migration must not overlap.
-    fn strategy(&self) -> UpgradeStrategy {
+    fn strategy(&self) -> Capacity {
         match self.is_once() {
-            true => UpgradeStrategy::STOP_FIRST,
-            false => self.enforced().upgrade_strategy,
+            true => Capacity::STOP_FIRST,
+            false => self.enforced().capacity(),
         }
     }
 
@@ -172,7 +173,7 @@ impl ManagedService {
     fn maintain(&self, wanted: usize, is_member: impl Fn(&Instance) -> bool) -> Actions {
         let mut limits = self.limits(wanted);
         // Start first, unless the strategy forbids extra instances, as for a program that must not run twice.
-        if self.strategy().maximum_over_capacity > 0.0 {
+        if self.strategy().max_surge > 0.0 {
             limits.keep = wanted;
         }
         self.step(limits, 0, &|it| self.classify(it, it.is_evicted).filter(|_| is_member(it)))
@@ -191,7 +192,7 @@ impl ManagedService {
         let counts = self.count(&class_of);
         let lost =
             config.map_or(0, |_| self.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
-        let room = if self.enforced().has_persistent_volumes() {
+        let room = if self.enforced().template.has_persistent_volumes() {
             // An old version must not get data that the new version has written.
             self.n_instances(|it| it.is_waiting() && it.spare_since.is_none() && it.config != self.config)
         } else if limits.has_volumes {
@@ -277,7 +278,8 @@ impl ManagedService {
         if self.hold().is_some() || self.to_restore > 0 || self.n_staying() < self.limits(self.wanted).keep {
             return None;
         }
-        let fixed: Vec<_> = self.enforced().ports().iter().filter_map(|port| port.host).collect();
+        let fixed: Vec<_> =
+            self.enforced().template.network.ports.iter().filter_map(|port| port.host_port()).collect();
         let blocks = |it: &Instance| {
             it.config != self.config
                 && it.task.iter().flat_map(|task| &task.ports).any(|port| fixed.contains(port))

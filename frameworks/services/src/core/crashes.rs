@@ -78,7 +78,7 @@ impl ManagedService {
         });
     }
 
-    /// The crashes of the current definition, unless the service has recovered.
+    /// The crashes of the current spec, unless the service has recovered.
     pub(super) fn ongoing_crashes(&self) -> Option<&Crashes> {
         self.crashes.as_ref().filter(|it| !it.has_recovered && it.config == self.config)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::definition::PathId;
+use crate::spec::PathId;
 
 /// The maximum number of dependency edges that one change may reach.
 const EDGES_MAX: usize = 500_000;
@@ -132,7 +132,7 @@ mod tests {
     }
 
     fn graph(all: &[(&str, &[&str])]) -> BTreeMap<PathId, Vec<PathId>> {
-        all.iter().map(|(app, needs)| (id(app), needs.iter().map(|it| id(it)).collect())).collect()
+        all.iter().map(|(spec, needs)| (id(spec), needs.iter().map(|it| id(it)).collect())).collect()
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::pool::Mismatch;
 use super::{Instance, Services, Timestamp};
-use crate::definition::PathId;
+use crate::spec::PathId;
 
 /// The machines on which a fixed port of one service is taken. `None` if the service has no fixed ports.
 pub(super) struct BusyMachines(Option<BTreeSet<String>>);
@@ -21,7 +21,8 @@ impl BusyMachines {
 impl Services {
     pub(super) fn busy_machines(&self, id: &PathId, version: Timestamp) -> BusyMachines {
         let service = self.all.get(id).map(|it| it.launched_as(version).0);
-        let fixed = service.as_ref().map(|it| &it.extensions.network.fixed_ports).filter(|it| !it.is_empty());
+        let fixed =
+            service.as_ref().map(|it| it.template.network.unmanaged_ports()).filter(|it| !it.is_empty());
         BusyMachines(fixed.map(|fixed| {
             let holds_one = |it: &&Instance| {
                 it.task

@@ -35,7 +35,7 @@ impl Coverage {
 
 impl ManagedService {
     pub(crate) fn is_global(&self) -> bool {
-        self.enforced().extensions.lifecycle.global
+        self.enforced().mode.is_global()
     }
 
     /// Returns the IDs of the agents that should have an instance.
@@ -72,8 +72,12 @@ impl Services {
             let Some(managed) = self.all.get_mut(&id) else { continue };
             let (service, region) = (managed.enforced().clone(), self.settings.region.as_deref());
             for offer in offers.iter().filter(|it| is_for_role(it, &service) && !is_in_maintenance(it, now)) {
-                let is_excluded =
-                    !constraints::are_satisfied(&service.constraints, offer, std::iter::empty(), region);
+                let is_excluded = !constraints::are_satisfied(
+                    &service.template.constraints,
+                    offer,
+                    std::iter::empty(),
+                    region,
+                );
                 managed
                     .coverage
                     .0

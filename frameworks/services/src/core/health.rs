@@ -1,11 +1,11 @@
 //! Applies health and readiness check results to instances.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::crashes::CrashKind;
 use super::instance::instance_of;
-use super::{Services, Timestamp};
-use crate::definition::{App, PathId};
+use super::{EventKind, InstanceEvent, Services, Timestamp};
+use crate::spec::{PathId, ServiceSpec};
 
 /// The latest result of a failing health or readiness check.
 #[derive(Debug, Clone, PartialEq)]
@@ -13,31 +13,8 @@ pub(crate) struct CheckFailure {
     /// The check's answer, or why there was none.
     pub(crate) cause: String,
     /// Whether the task answered. A task that is still starting does not. Every result from an agent counts
-    /// as an answer, because the agent has already waited for `delaySeconds`.
+    /// as an answer, because the agent has already waited for the delay.
     pub(crate) is_answer: bool,
-}
-
-/// How the results of a health check are interpreted.
-struct HealthPolicy {
-    /// Whether the agent counts the failures and kills the task.
-    is_on_agent: bool,
-    /// Failures are ignored for this long after the task starts, until the first success.
-    grace_secs: u64,
-    failures_max: u32,
-    /// The check's definition, for events.
-    check: Value,
-}
-
-/// Returns the policy of an app's `n`th health check.
-fn policy(app: &App, n: usize) -> Option<HealthPolicy> {
-    let check = app.health_checks.get(n)?;
-    let is_on_agent = check.is_on_agent();
-    Some(HealthPolicy {
-        is_on_agent,
-        grace_secs: if is_on_agent { 0 } else { check.grace_period_seconds.into() },
-        failures_max: check.max_consecutive_failures,
-        check: json!(check),
-    })
 }
 
 impl Services {
@@ -66,16 +43,22 @@ impl Services {
         let (condition, was_healthy) = (instance.condition(), instance.is_healthy());
         let is_new = !instance.has_been_healthy;
         let Some(task) = instance.task_mut(task_id) else { return };
-        let Some(policy) = policy(&service, n) else { return };
+        let Some(check) = service.template.health_checks.get(n) else { return };
+        // The agent applies the grace period to its own checks.
+        let grace_secs = if check.from_scheduler { check.grace_seconds.into() } else { 0 };
         let started = task.grace_since.or(task.started_at).unwrap_or(now);
         if is_new {
             // A check without a result has not passed. The agent reports all its checks as the first.
-            let checks =
-                service.health_checks.iter().enumerate().filter(|(n, it)| *n == 0 || !it.is_on_agent());
+            let checks = service
+                .template
+                .health_checks
+                .iter()
+                .enumerate()
+                .filter(|(n, it)| *n == 0 || it.from_scheduler);
             checks.for_each(|(n, _)| _ = task.health.entry(n).or_default());
         }
         let health = task.health.entry(n).or_default();
-        let in_grace_period = health.first_success.is_none() && now.secs_since(started) < policy.grace_secs;
+        let in_grace_period = health.first_success.is_none() && now.secs_since(started) < grace_secs;
         if failure.is_some() && in_grace_period {
             instance.awaits_check = false;
             return;
@@ -85,28 +68,17 @@ impl Services {
         let (is_alive, failures) = (health.alive, health.consecutive_failures);
         instance.awaits_check = false;
         instance.has_been_healthy |= instance.is_healthy();
-        let about = json!({
-            "appId": id, "taskId": task_id, "instanceId": instance_id, "version": instance.version,
-            "host": instance.host, "slaveId": instance.agent_id,
-        });
-        let with = |name: &str, value: Value| {
-            let mut fields = about.clone();
-            fields[name] = value;
-            fields
-        };
         if before != is_alive {
-            self.event(&id, "health_status_changed_event", now, with("alive", is_alive.into()));
+            self.instance_event(instance_id, InstanceEvent::CheckChanged { has_passed: is_alive }, now);
         }
         if has_failed {
-            self.event(&id, "failed_health_check_event", now, with("healthCheck", policy.check));
+            self.instance_event(instance_id, InstanceEvent::CheckFailed(check.clone()), now);
         }
-        let is_over = has_failed && policy.failures_max > 0 && failures >= policy.failures_max;
+        let is_over = has_failed && check.max_failures > 0 && failures >= check.max_failures;
         // An upgrade that has stopped the old instance must not wait for the agent's kill to learn of its failure.
-        let is_rejected = is_new && service.extensions.update.is_some() && !service.writes_volumes();
-        if is_over && (!policy.is_on_agent || is_rejected) {
-            let fields = with("reason", "it failed its health check too often".into());
-            self.event(&id, "unhealthy_task_kill_event", now, fields.clone());
-            self.event(&id, "unhealthy_instance_kill_event", now, fields);
+        let is_rejected = is_new && service.update.rollout.is_some() && !service.template.writes_volumes();
+        if is_over && (check.from_scheduler || is_rejected) {
+            self.instance_event(instance_id, InstanceEvent::Killed, now);
             // If the agent is absent too, the machine has failed and not the program.
             let is_absent = self.instance(instance_id).is_some_and(|(_, it)| it.is_absent());
             if let Some(managed) = self.all.get_mut(&id).filter(|_| !is_absent) {
@@ -116,7 +88,7 @@ impl Services {
             // It has never had a request, and has no data to flush.
             self.kill_within(instance_id, is_rejected.then_some(0), now);
         }
-        self.emit_instance_events(&id, instance_id, condition, was_healthy, now);
+        self.emit_instance_events(instance_id, condition, was_healthy, now);
         self.instance_changed(&id, now);
     }
 
@@ -131,22 +103,23 @@ impl Services {
         self.instance_changed(&id, now);
     }
 
-    /// Emits events for the health checks that a new definition adds and removes.
+    /// Emits events for the health checks that a new spec adds and removes.
     pub(super) fn emit_check_events(
         &mut self,
         id: &PathId,
-        old: Option<&App>,
-        new: Option<&App>,
+        old: Option<&ServiceSpec>,
+        new: Option<&ServiceSpec>,
         now: Timestamp,
     ) {
-        let checks = |service: Option<&App>| service.map(|app| app.health_checks.clone()).unwrap_or_default();
+        let checks = |service: Option<&ServiceSpec>| {
+            service.map(|spec| spec.template.health_checks.clone()).unwrap_or_default()
+        };
         let (old, new) = (checks(old), checks(new));
-        for (kind, these, others) in
-            [("remove_health_check_event", &old, &new), ("add_health_check_event", &new, &old)]
-        {
-            for check in these.iter().filter(|it| !others.contains(it)) {
-                self.event(id, kind, now, json!({"appId": id, "healthCheck": check}));
-            }
+        for check in old.iter().filter(|it| !new.contains(it)) {
+            self.event(id, EventKind::CheckRemoved(check.clone()), now);
+        }
+        for check in new.iter().filter(|it| !old.contains(it)) {
+            self.event(id, EventKind::CheckAdded(check.clone()), now);
         }
     }
 }

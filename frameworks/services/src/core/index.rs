@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ManagedService;
-use crate::definition::{App, PathId};
+use crate::spec::{PathId, ServiceSpec};
 
 /// Sets of services, by role. None of them is empty.
 #[derive(Default)]
 pub(super) struct ByRole(BTreeMap<String, BTreeSet<PathId>>);
 
 impl ByRole {
-    pub(super) fn insert(&mut self, id: &PathId, service: &App) {
+    pub(super) fn insert(&mut self, id: &PathId, service: &ServiceSpec) {
         if let Some(role) = service.role() {
             self.0.entry(role.to_owned()).or_default().insert(id.clone());
         }
@@ -27,36 +27,32 @@ impl ByRole {
 
 #[derive(Default)]
 pub(super) struct Index {
-    /// [`Services::queued`](super::Services::queued), by the role of the enforced definition.
+    /// [`Services::queued`](super::Services::queued), by the role of the enforced spec.
     pub(super) queued: ByRole,
-    /// The services whose latest or enforced definition has a role, as of the last write to the store.
+    /// The services whose latest or enforced spec has a role, as of the last write to the store.
     by_role: ByRole,
-    /// How often the latest definitions use each service port.
+    /// How often the latest specs use each service port.
     service_ports: BTreeMap<u16, usize>,
     /// A superset of the services that have a virtual IP or publish a port.
     addressed: BTreeSet<PathId>,
 }
 
-/// Returns the service ports of an app.
-pub(super) fn service_ports(service: &App) -> Vec<u16> {
-    service.ports().iter().map(|port| port.service).collect()
-}
-
 impl Index {
-    /// Adds a service that was loaded or has a new definition.
+    /// Adds a service that was loaded or has a new spec.
     pub(super) fn insert(&mut self, id: &PathId, managed: &ManagedService) {
-        for port in service_ports(managed.service()) {
+        for port in managed.service().template.network.service_ports() {
             *self.service_ports.entry(port).or_default() += 1;
         }
-        let has_address = |it: &App| it.extensions.network.stack || !it.published_ports().is_empty();
+        let has_address =
+            |it: &ServiceSpec| it.template.network.stack || !it.template.network.published_ports().is_empty();
         if managed.virtual_ip.is_some() || managed.versions.values().any(|it| has_address(it)) {
             self.addressed.insert(id.clone());
         }
     }
 
-    /// Undoes [`insert`](Self::insert), before a service is removed or gets a new definition.
+    /// Undoes [`insert`](Self::insert), before a service is removed or gets a new spec.
     pub(super) fn remove(&mut self, id: &PathId, managed: &ManagedService) {
-        for port in service_ports(managed.service()) {
+        for port in managed.service().template.network.service_ports() {
             match self.service_ports.get_mut(&port) {
                 Some(n @ 2..) => *n -= 1,
                 _ => _ = self.service_ports.remove(&port),

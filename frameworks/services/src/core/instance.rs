@@ -1,14 +1,14 @@
-//! An instance: one running copy of an app.
+//! An instance: one running copy of a service.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use mesos_api::v1::TaskState;
+use mesos_api::v1::{CheckStatusInfo, TaskState};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::{CheckFailure, Timestamp};
-use crate::definition::PathId;
+use crate::spec::PathId;
 
 /// An instance and its task. It is persisted before launch, so that no task
 /// is orphaned.
@@ -32,7 +32,7 @@ pub(crate) struct Instance {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) zone: Option<String>,
     pub(crate) role: String,
-    /// The definition version that the instance was launched with.
+    /// The spec version that the instance was launched with.
     pub(crate) version: Timestamp,
     /// See [`ManagedService::config`](super::Managed::config).
     pub(crate) config: Timestamp,
@@ -105,6 +105,14 @@ pub(crate) enum Phase {
     Waiting,
 }
 
+/// The state of an instance as its subscribers see it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Condition {
+    pub(crate) state: TaskState,
+    /// Whether it has been unreachable for long enough to get a replacement.
+    pub(crate) is_replaced: bool,
+}
+
 /// A persistent volume of an instance.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -140,7 +148,7 @@ pub(crate) struct Task {
     pub(crate) health: BTreeMap<usize, Health>,
     /// The latest result of the task's general `check`.
     #[serde(skip)]
-    pub(crate) check: Option<Value>,
+    pub(crate) check: Option<CheckStatusInfo>,
     /// The checks whose latest result was a failure, even within a grace period. The key is the index of a health
     /// check, or `None` for the readiness check.
     #[serde(skip)]
@@ -313,29 +321,9 @@ impl Instance {
         self.task.as_ref().and_then(|task| task.started_at)
     }
 
-    /// Returns the instance's condition for events, which is its worst task's condition.
-    pub(crate) fn condition(&self) -> &'static str {
-        use TaskState::*;
-        const FROM_WORST: [(TaskState, &str); 13] = [
-            (TaskError, "Error"),
-            (TaskFailed, "Failed"),
-            (TaskGoneByOperator, "Gone"),
-            (TaskGone, "Gone"),
-            (TaskLost, "Unknown"),
-            (TaskUnknown, "Unknown"),
-            (TaskDropped, "Dropped"),
-            (TaskUnreachable, "Unreachable"),
-            (TaskKilled, "Killed"),
-            (TaskKilling, "Killing"),
-            (TaskStaging, "Staging"),
-            (TaskStarting, "Starting"),
-            (TaskRunning, "Running"),
-        ];
-        if matches!(self.phase, Phase::Inactive(_)) {
-            return "UnreachableInactive";
-        }
-        let has = |state| self.task.as_ref().is_some_and(|task| task.state.unwrap_or(TaskStaging) == state);
-        FROM_WORST.into_iter().find(|(state, _)| has(*state)).map_or("Finished", |(_, name)| name)
+    pub(crate) fn condition(&self) -> Condition {
+        let state = self.task.as_ref().and_then(|it| it.state).unwrap_or(TaskState::TaskStaging);
+        Condition { state, is_replaced: matches!(self.phase, Phase::Inactive(_)) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! An app with its instances.
+//! A service with its instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use super::restart::Exits;
 use super::rollout::Rollout;
 use super::stacks::Spec;
 use super::{Instance, Timestamp};
-use crate::definition::{App, PathId};
 use crate::responses::ScheduleStatus;
+use crate::spec::{PathId, ServiceSpec};
 
 /// A service: the versions that it runs, and its instances.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -22,10 +22,10 @@ use crate::responses::ScheduleStatus;
 pub(crate) struct ManagedService {
     pub(crate) stack: PathId,
     /// The versions that are in use, as instances are launched from them. The last is the latest spec. The history is in the stack.
-    pub(super) versions: BTreeMap<Timestamp, Arc<App>>,
+    pub(super) versions: BTreeMap<Timestamp, Arc<ServiceSpec>>,
     /// The latest spec as the client wrote it, if its image has added to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    unpinned: Option<Arc<App>>,
+    unpinned: Option<Arc<ServiceSpec>>,
     /// Whether the service has moved to any of its specs. Until then it wants no instances.
     pub(super) is_started: bool,
     /// The version that instances currently converge to. It lags behind the latest until the service may move.
@@ -91,7 +91,7 @@ pub(crate) struct ManagedService {
 
 /// The launch backoff after failures.
 ///
-/// It cannot use `libprocess::Backoff`, which always doubles: Marathon's API lets each app set its `backoffFactor`.
+/// It cannot use `libprocess::Backoff`, which always doubles: each spec has its own factor.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LaunchBackoff {
     pub(crate) until: Timestamp,
@@ -99,18 +99,16 @@ pub(crate) struct LaunchBackoff {
     pub(crate) length: u64,
 }
 
-/// The most recent task failure, reported as `lastTaskFailure`.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "camelCase")]
+/// The most recent task failure.
+#[derive(Debug, Clone)]
 pub(crate) struct TaskFailure {
-    pub(crate) app_id: String,
     pub(crate) host: String,
     pub(crate) message: String,
     pub(crate) state: String,
     pub(crate) task_id: String,
     pub(crate) timestamp: Timestamp,
     pub(crate) version: Timestamp,
-    pub(crate) slave_id: String,
+    pub(crate) agent_id: String,
 }
 
 /// Offer statistics for a service that is in the launch queue.
@@ -128,10 +126,10 @@ pub(crate) struct OfferStats {
 }
 
 impl ManagedService {
-    pub(super) fn new(stack: PathId, spec: &Spec, version: Timestamp) -> ManagedService {
+    pub(super) fn new(id: &PathId, stack: PathId, spec: &Spec, version: Timestamp) -> ManagedService {
         ManagedService {
             stack,
-            versions: [(version, spec.effective())].into(),
+            versions: [(version, spec.effective(id))].into(),
             unpinned: None,
             is_started: false,
             enforced: version,
@@ -167,33 +165,28 @@ impl ManagedService {
     }
 
     /// Returns the latest spec, as the client wrote it.
-    pub(crate) fn service(&self) -> &Arc<App> {
+    pub(crate) fn service(&self) -> &Arc<ServiceSpec> {
         self.unpinned.as_ref().or(self.versions.values().next_back()).expect("a service has a version")
     }
 
     /// Returns whether the service runs to completion once for each template.
     pub(crate) fn is_once(&self) -> bool {
-        self.enforced().extensions.lifecycle.once
+        self.enforced().mode.is_once()
     }
 
-    /// Returns the latest definition, unless the app is being deleted.
-    pub(crate) fn app(&self) -> Option<&App> {
-        Some(&**self.service()).filter(|_| !self.is_being_deleted)
-    }
-
-    /// Returns the definition that instances currently converge to.
-    pub(crate) fn enforced(&self) -> &Arc<App> {
+    /// Returns the spec that instances currently converge to.
+    pub(crate) fn enforced(&self) -> &Arc<ServiceSpec> {
         self.versions.get(&self.enforced).unwrap_or_else(|| self.service())
     }
 
-    /// Returns the definition that `instance` was launched with.
-    pub(crate) fn of(&self, instance: &Instance) -> &Arc<App> {
+    /// Returns the spec that `instance` was launched with.
+    pub(crate) fn of(&self, instance: &Instance) -> &Arc<ServiceSpec> {
         self.versions.get(&instance.version).unwrap_or_else(|| self.enforced())
     }
 
     /// Returns whether volumes tie `instance` to its agent.
     pub(super) fn has_volumes(&self, instance: &Instance) -> bool {
-        !instance.volumes.is_empty() || self.of(instance).has_named_volumes()
+        !instance.volumes.is_empty() || self.of(instance).template.has_named_volumes()
     }
 
     /// Returns the configuration of the latest version.
@@ -202,10 +195,10 @@ impl ManagedService {
     }
 
     /// Sets the latest spec, and forgets the versions that are no longer in use.
-    pub(super) fn add_version(&mut self, spec: &Spec, version: Timestamp) {
+    pub(super) fn add_version(&mut self, id: &PathId, spec: &Spec, version: Timestamp) {
         self.configs.insert(version, spec.config);
-        self.versions.insert(version, spec.effective());
-        self.unpinned = spec.image.as_ref().map(|_| spec.app.clone());
+        self.versions.insert(version, spec.effective(id));
+        self.unpinned = spec.image.as_ref().map(|_| spec.written.clone());
         let launched = self.instances.values().map(|it| it.version);
         let used: BTreeSet<_> = launched.chain([version, self.enforced]).chain(self.last_healthy()).collect();
         self.versions.retain(|version, _| used.contains(version));
@@ -220,22 +213,24 @@ impl ManagedService {
     /// Increases the launch backoff after an instance has failed or finished. Outdated instances have a backoff of their
     /// own, so that neither version of an upgrade delays the other.
     pub(crate) fn record_failure(&mut self, instance_id: &str, now: Timestamp) {
-        let delays = self.enforced().backoff_policy();
+        let backoff = self.enforced().template.restart.backoff;
+        let [initial_ms, max_ms] =
+            [backoff.initial_seconds, backoff.max_seconds].map(|it| it.saturating_mul(1000));
         let is_outdated = self.instances.get(instance_id).is_some_and(|it| it.config != self.config);
-        let has_policy = self.enforced().extensions.update.is_some();
+        let has_policy = self.enforced().update.rollout.is_some();
         let delay = if is_outdated { &mut self.restore_delay } else { &mut self.delay };
-        // Marathon counts every instance. With 20 instances, the third attempt and the rollback would take minutes.
+        // If each of 20 instances counted, the third attempt and the rollback would take minutes.
         if has_policy && now < delay.until {
             return;
         }
         // Reset the backoff if nothing has failed for long enough.
-        let since = delay.until.0.saturating_add(delay.length).saturating_add(delays.max_ms);
+        let since = delay.until.0.saturating_add(delay.length).saturating_add(max_ms);
         let next = if delay.length == 0 || now.0 > since {
-            delays.initial_ms
+            initial_ms
         } else {
-            (delay.length as f64 * delays.factor) as u64
+            (delay.length as f64 * backoff.factor) as u64
         };
-        delay.length = next.min(delays.max_ms.max(delays.initial_ms));
+        delay.length = next.min(max_ms.max(initial_ms));
         delay.until = Timestamp(now.0.saturating_add(delay.length));
     }
 }

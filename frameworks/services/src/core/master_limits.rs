@@ -1,10 +1,10 @@
-//! Checks a definition against what the master lets this scheduler do.
+//! Checks a spec against what the master lets this scheduler do.
 //!
 //! The master refuses the whole framework if one of its roles is not allowed, and drops an unauthorized reservation without a reply.
 
 use mesos_auth::{Action, Permissions};
 
-use crate::definition::{App, Invalid, PathId};
+use crate::spec::{Invalid, PathId, ServiceSpec};
 
 /// What deleting a volume takes: each action with its object and the name of its ACL.
 const DELETION: [(Action, &str, &str); 2] = [
@@ -23,23 +23,23 @@ pub(crate) struct MasterLimits {
 
 impl MasterLimits {
     /// Rejects a service whose role the scheduler cannot use, or whose volumes it could not create or delete.
-    pub(super) fn check(&self, id: &PathId, service: &App) -> Result<(), Invalid> {
+    pub(super) fn check(&self, id: &PathId, service: &ServiceSpec) -> Result<(), Invalid> {
         let role = service.role().unwrap_or("*");
         if role != "*" && !self.roles.is_empty() && !self.roles.iter().any(|it| it == role) {
             let why = format!(
                 "{role}, the role of {id}, is not among the masters' --roles; add it there, or set --services_role"
             );
-            return Err(Invalid::value("/role", why));
+            return Err(Invalid::value("/template/role", why));
         }
         let mut needed = vec![(Action::RegisterFramework, role, "register_frameworks")];
-        if service.has_named_volumes() || service.has_persistent_volumes() {
+        if service.template.has_named_volumes() || service.template.has_persistent_volumes() {
             needed.extend([
                 (Action::Reserve, role, "reserve_resources"),
                 (Action::CreateVolume, role, "create_volumes"),
             ]);
             needed.extend(DELETION);
         }
-        self.require(&needed, "/role", &format!("use {role} for {id}"))
+        self.require(&needed, "/template/role", &format!("use {role} for {id}"))
     }
 
     /// Rejects the deletion of volumes that would in fact stay. `what` names them.

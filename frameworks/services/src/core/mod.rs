@@ -1,11 +1,11 @@
-//! The services state machine. It takes definitions, status updates and offers, and decides what to launch
+//! The services state machine. It takes specs, status updates and offers, and decides what to launch
 //! and kill. It does no I/O and never reads the clock.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `stacks` | revisions: planning and applying them, dependencies, image digests, rollbacks |
-//! | `admission`, `dependencies`, `groups` | the checks of a request that need the other services |
-//! | `managed`, `instance` | an app, and one running copy of it |
+//! | `admission`, `dependencies`, `lookup` | the checks of a request that need the other services |
+//! | `managed`, `instance` | a service, and one running copy of it |
 //! | `replace`, `converge` | how many instances start and stop next, and which |
 //! | `publication` | when an instance is ready, stable, published and withdrawn |
 //! | `rollout` | one service's move to its latest spec: canaries, the deadline, failure |
@@ -13,13 +13,14 @@
 //! | `global`, `restart`, `schedule` | how many instances a global, finished or scheduled service wants |
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
-//! | `named_volumes` | volumes that belong to a group, and that its apps share |
+//! | `named_volumes` | volumes that belong to a group, and that its services share |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `addresses` | virtual IPs, overlay IPs and published ports |
 //! | `problems`, `crashes` | what `mesos status` reports |
-//! | `restore` | comparing restored state with what runs |
+//! | `restore`, `receipt` | comparing restored state with what runs, and taking back unchanged tasks |
 //! | `clock` | steps of the wall clock |
 //! | `index` | services by role, and the service ports and addresses in use |
+//! | `event` | what subscribers are told |
 //! | `stored` | persistence |
 
 mod addresses;
@@ -30,14 +31,15 @@ mod constraints;
 mod converge;
 mod crashes;
 mod dependencies;
+mod event;
 mod fixed_ports;
 mod global;
-mod groups;
 mod health;
 mod host_ports;
 mod index;
 mod instance;
 mod launch;
+mod lookup;
 mod managed;
 mod master_limits;
 mod named_volumes;
@@ -47,6 +49,7 @@ mod pool;
 mod ports;
 mod problems;
 mod publication;
+mod receipt;
 mod replace;
 mod residency;
 mod restart;
@@ -67,31 +70,28 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(super) use addresses::has_overlay;
 pub(super) use agents::SEARCH_ROUND;
-pub(super) use groups::{Group, HistoryError};
+pub(super) use event::{Event, EventKind, InstanceEvent};
 pub(super) use health::CheckFailure;
-pub(super) use instance::{Instance, Phase, Task};
-pub(super) use launch::needs_of;
+pub(super) use instance::{Address, Instance, Phase, Task};
+pub(super) use launch::{ExtraVariables, needs_of, variable_name};
 pub(super) use managed::ManagedService;
 pub(super) use mesos_api::Timestamp;
 use offers::is_in_maintenance;
 pub(super) use pool::Mismatch;
-pub(super) use ports::{AssignedPort, assigned_ports, check_address, readiness_address};
-use serde_json::{Value, json};
+pub(super) use ports::{AssignedPort, assigned_ports, check_address};
+pub(super) use shares::check_shares;
 pub(super) use stacks::{
-    ChangeError, Edit, Edits, Refresh, Request, Revision, SERVICES_MAX, Stack, Transition,
+    ChangeError, Deletion, Edit, Edits, Refresh, Request, Revision, SERVICES_MAX, Spec, Stack, Transition,
 };
-pub(super) use tasks::addresses_of;
 
 use super::access::Audience;
-use super::definition::PathId;
+use super::spec::PathId;
 
 /// All stacks and their services.
 #[derive(Default)]
 pub(super) struct Services {
     pub(super) settings: Settings,
     pub(super) all: BTreeMap<PathId, ManagedService>,
-    /// Groups that have explicit settings. Other groups exist implicitly while they have members.
-    pub(super) groups: BTreeMap<PathId, Group>,
     pub(super) stacks: BTreeMap<PathId, Stack>,
     /// The stacks whose latest revision is not good, or has services left to remove.
     pub(super) unfinished: BTreeSet<PathId>,
@@ -107,10 +107,6 @@ pub(super) struct Services {
     vacating_agents: BTreeMap<String, mesos_api::vacate::VacateReason>,
     /// When each service that waits for a timer must settle again.
     wakeups: BTreeMap<PathId, Timestamp>,
-    /// Deleted definitions, retained for group rollbacks.
-    removed: Vec<groups::DeletedService>,
-    /// When the latest service that was evicted from `removed` had been deleted.
-    last_evicted_deletion: Option<Timestamp>,
     /// Maps each instance ID to its service.
     owners: HashMap<String, PathId>,
     /// A superset of the services that have instances to launch.
@@ -129,9 +125,11 @@ pub(super) struct Services {
     unreserved_since: BTreeMap<String, Timestamp>,
     /// The virtual or overlay IP that was assigned last.
     last_address: Option<std::net::Ipv4Addr>,
+    /// See `template_hash`.
+    salt: String,
     effects: Vec<Effect>,
     dirty: stored::DirtyKeys,
-    /// Services whose instances or definitions may have changed.
+    /// Services whose instances or specs may have changed.
     changed: BTreeSet<PathId>,
     transitions: Vec<Transition>,
 }
@@ -149,6 +147,7 @@ pub(super) struct Settings {
     pub(super) subnet: mesos_discovery::Subnet,
     /// `None` unless the scheduler runs in a master.
     pub(super) limits: Option<MasterLimits>,
+    pub(super) variables: ExtraVariables,
 }
 
 impl Default for Settings {
@@ -159,13 +158,14 @@ impl Default for Settings {
             region: None,
             subnet: Default::default(),
             limits: None,
+            variables: |_, _, _| Vec::new(),
         }
     }
 }
 
 /// A side effect for the scheduler to perform.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Effect {
+pub(super) enum Effect {
     Kill {
         task_id: String,
         agent_id: String,
@@ -173,15 +173,7 @@ pub enum Effect {
         grace: Option<f64>,
     },
     /// Publish an event to subscribers.
-    Event(Value, Audience),
-}
-
-fn event(kind: &str, now: Timestamp, fields: Value) -> Value {
-    let mut event = json!({"eventType": kind, "timestamp": now});
-    if let (Value::Object(event), Value::Object(fields)) = (&mut event, fields) {
-        event.extend(fields);
-    }
-    event
+    Event(Event, Audience),
 }
 
 impl Services {
@@ -199,7 +191,7 @@ impl Services {
         std::mem::take(&mut self.effects)
     }
 
-    /// Returns the services whose instances or definitions may have changed since the last call.
+    /// Returns the services whose instances or specs may have changed since the last call.
     pub(super) fn take_changed(&mut self) -> BTreeSet<PathId> {
         std::mem::take(&mut self.changed)
     }
@@ -224,11 +216,6 @@ impl Services {
     /// Returns the clients that may see the service `id`.
     pub(super) fn audience(&self, id: &PathId) -> Audience {
         Audience::of(self.all.get(id).map(|managed| &**managed.service()))
-    }
-
-    /// Publishes an event about the service `id`.
-    fn event(&mut self, id: &PathId, kind: &str, now: Timestamp, fields: Value) {
-        self.effects.push(Effect::Event(event(kind, now, fields), self.audience(id)));
     }
 
     /// Returns the starts and ends of revisions since the last call.
@@ -257,7 +244,7 @@ impl Services {
             self.retire(id, &instance, now);
         }
         if self.all.get(id).is_some_and(|managed| managed.instances.is_empty()) {
-            self.event(id, "app_terminated_event", now, json!({"appId": id}));
+            self.event(id, EventKind::Removed, now);
             self.all.remove(id).inspect(|managed| self.index.remove(id, managed));
             self.dirty.services.insert(id.clone());
         }
@@ -278,7 +265,7 @@ impl Services {
             self.effects.push(Effect::Kill {
                 task_id: instance.task_id(),
                 agent_id: instance.agent_id.clone(),
-                grace: grace_secs.or(service.task_kill_grace_period_seconds).map(f64::from),
+                grace: grace_secs.or(service.template.process.stop_grace_seconds).map(f64::from),
             });
         }
         let was_unreachable = matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_));

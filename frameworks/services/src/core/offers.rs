@@ -13,7 +13,7 @@ use super::launch::InstanceResources;
 use super::pool::{Access, Mismatch};
 use super::rollout::{Halt, Hold};
 use super::{Instance, ManagedService, Services, Settings, Timestamp, constraints, volumes};
-use crate::definition::{App, PathId};
+use crate::spec::{PathId, Port, ServiceSpec};
 
 impl Services {
     /// Returns the roles that need offers now.
@@ -22,7 +22,7 @@ impl Services {
         let roles =
             self.index.queued.iter().filter(|(_, ids)| ids.iter().any(is_waiting)).map(|(role, _)| role);
         let watching = self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.enforced().role());
-        let pulling = self.waiting_pulls().filter_map(|(.., app)| app.role());
+        let pulling = self.waiting_pulls().filter_map(|(.., spec)| spec.role());
         roles.chain(watching).chain(pulling).chain(self.roles_to_free()).map(str::to_owned).collect()
     }
 
@@ -74,7 +74,7 @@ pub(super) fn fit(
         return Err(Mismatch::UnfulfilledConstraint);
     }
     let mut waiting = Vec::new();
-    if service.has_persistent_volumes() {
+    if service.template.has_persistent_volumes() {
         // The volumes of a global service belong to their agent, however many agents there are.
         let is_due = |it: &Instance| if is_global { it.agent_id == agent } else { it.spare_since.is_none() };
         waiting.extend(managed.instances.values().filter(|it| it.is_waiting() && is_due(it)));
@@ -92,8 +92,12 @@ pub(super) fn fit(
             .instances
             .values()
             .filter(|it| it.config == config && !it.is_being_killed() && (it.is_waiting() || !it.is_evicted));
-        if !constraints::are_satisfied(&service.constraints, offer, others, settings.region.as_deref())
-            || (is_global && managed.covers(agent, config))
+        if !constraints::are_satisfied(
+            &service.template.constraints,
+            offer,
+            others,
+            settings.region.as_deref(),
+        ) || (is_global && managed.covers(agent, config))
         {
             return Err(Mismatch::UnfulfilledConstraint);
         }
@@ -123,7 +127,7 @@ pub(super) fn fit(
     Ok((instance, taken))
 }
 
-pub(super) fn is_for_role(offer: &Offer, service: &App) -> bool {
+pub(super) fn is_for_role(offer: &Offer, service: &ServiceSpec) -> bool {
     let offered_to = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
     offered_to.is_none_or(|role| role == service.role().unwrap_or("*"))
 }
@@ -140,8 +144,8 @@ fn has_volumes(pool: &OfferRemainder, instance: &Instance) -> bool {
     instance.volumes.iter().all(|volume| volumes::find(&mut pool.clone(), volume).is_some())
 }
 
-fn new_volumes(id: &PathId, service: &App, uuid: &mut impl FnMut() -> Uuid) -> Vec<LocalVolume> {
-    let volumes = service.persistent_volumes();
+fn new_volumes(id: &PathId, service: &ServiceSpec, uuid: &mut impl FnMut() -> Uuid) -> Vec<LocalVolume> {
+    let volumes = service.template.persistent_volumes();
     volumes
         .map(|(path, _)| {
             let uuid = uuid().to_string();
@@ -156,7 +160,7 @@ fn new_volumes(id: &PathId, service: &App, uuid: &mut impl FnMut() -> Uuid) -> V
 
 /// Takes an instance's resources from the offer, and sets `instance.task`.
 fn take(
-    service: &App,
+    service: &ServiceSpec,
     instance: &mut Instance,
     pool: &mut OfferRemainder,
     host_ports: &mut HostPorts,
@@ -165,8 +169,11 @@ fn take(
 ) -> Result<InstanceResources, Mismatch> {
     let is_reserving = instance.launches == 0 && !instance.volumes.is_empty();
     let (id, role) = (instance.id.clone(), instance.role.clone());
-    let access =
-        Access { roles: service.accepted_roles(), instance: Some(&id), is_unreserved_only: is_reserving };
+    let access = Access {
+        roles: service.template.accepted_roles.as_deref(),
+        instance: Some(&id),
+        is_unreserved_only: is_reserving,
+    };
     let mut amounts = |list: [(&str, f64, Mismatch); 4]| -> Result<Vec<Resource>, Mismatch> {
         let mut taken = Vec::new();
         for (name, amount, mismatch) in list {
@@ -175,12 +182,12 @@ fn take(
         Ok(taken)
     };
     let mut resources = amounts([
-        ("cpus", service.cpus, Mismatch::InsufficientCpus),
-        ("mem", service.mem, Mismatch::InsufficientMemory),
-        ("disk", service.disk, Mismatch::InsufficientDisk),
-        ("gpus", service.gpus.into(), Mismatch::InsufficientGpus),
+        ("cpus", service.template.resources.cpus, Mismatch::InsufficientCpus),
+        ("mem", service.template.resources.mem, Mismatch::InsufficientMemory),
+        ("disk", service.template.resources.disk, Mismatch::InsufficientDisk),
+        ("gpus", service.template.resources.gpus.into(), Mismatch::InsufficientGpus),
     ])?;
-    let mut executor = match service.custom_executor() {
+    let mut executor = match service.template.process.executor.as_ref().map(|it| it.resources) {
         Some(needs) => amounts([
             ("cpus", needs.cpus, Mismatch::InsufficientCpus),
             ("mem", needs.mem, Mismatch::InsufficientMemory),
@@ -190,14 +197,14 @@ fn take(
         None => Vec::new(),
     };
     let mut made = Vec::new();
-    for ((_, wanted), volume) in service.persistent_volumes().zip(&instance.volumes) {
+    for ((_, wanted), volume) in service.template.persistent_volumes().zip(&instance.volumes) {
         let found = match is_reserving {
             true => volumes::take_disk(pool, wanted, access).ok_or(Mismatch::InsufficientDisk)?,
             false => volumes::find(pool, volume).ok_or(Mismatch::NoCorrespondingReservationFound)?,
         };
         made.push(found);
     }
-    let wanted_ports: Vec<_> = service.ports().iter().filter_map(|port| port.host).collect();
+    let wanted_ports: Vec<_> = service.template.network.ports.iter().filter_map(Port::host_port).collect();
     let mut ports = Vec::new();
     for &wanted in &wanted_ports {
         let wanted = match wanted {
@@ -206,7 +213,7 @@ fn take(
         };
         match pool.take_port(wanted, |it| access.allows(it)) {
             Some((_, resource)) => resources.push(resource),
-            None if service.extensions.network.fixed_ports.contains(&wanted) => {}
+            None if service.template.network.unmanaged_ports().contains(&wanted) => {}
             None => return Err(Mismatch::InsufficientPorts),
         }
         ports.push(wanted);
@@ -220,7 +227,7 @@ fn take(
             .map(|(disk, volume)| volumes::make(disk, volume, principal))
             .collect();
     }
-    instance.task = Some(Task::new(ports, !service.health_checks.is_empty(), now));
+    instance.task = Some(Task::new(ports, !service.template.health_checks.is_empty(), now));
     Ok(InstanceResources { task: resources, executor, volumes: made })
 }
 

@@ -11,14 +11,14 @@ use mesos_driver::OfferRemainder;
 use prost::Message as _;
 use uuid::Uuid;
 
-use super::launch::InstanceResources;
+use super::launch::{ExtraVariables, InstanceResources};
 use super::managed::OfferStats;
 use super::named_volumes::Site;
 use super::offers::{Launch, fit, is_for_role};
 use super::pool::{Mismatch, remainder_of};
 use super::spread::Rank;
 use super::{Instance, ManagedService, Services, Timestamp, launch, volumes};
-use crate::definition::{App, PathId};
+use crate::spec::{PathId, ServiceSpec};
 
 /// The number of rejected offers retained per service.
 const REJECTED_MAX: usize = 50;
@@ -38,6 +38,7 @@ struct OfferPlan<'a> {
     operations: Vec<Operation>,
     tasks: Vec<TaskInfo>,
     n_bytes: usize,
+    variables: ExtraVariables,
 }
 
 /// A place for the next instance. At equal rank, an offer wins.
@@ -50,21 +51,21 @@ enum Candidate {
 }
 
 impl<'a> OfferPlan<'a> {
-    fn new(offer: &'a Offer, operations: Vec<Operation>) -> OfferPlan<'a> {
+    fn new(offer: &'a Offer, operations: Vec<Operation>, variables: ExtraVariables) -> OfferPlan<'a> {
         let pool = remainder_of(offer);
-        OfferPlan { offer, shared: None, pool, operations, tasks: Vec::new(), n_bytes: 0 }
+        OfferPlan { offer, shared: None, pool, operations, tasks: Vec::new(), n_bytes: 0, variables }
     }
 
     fn is_full(&self) -> bool {
         self.tasks.len() >= TASKS_MAX || self.n_bytes >= TASK_BYTES_MAX
     }
 
-    fn launch(&mut self, id: &PathId, service: &App, instance: &Instance, taken: InstanceResources) {
+    fn launch(&mut self, id: &PathId, service: &ServiceSpec, instance: &Instance, taken: InstanceResources) {
         if instance.launches == 1 && !taken.volumes.is_empty() {
             self.operations.push(volumes::reserve_operation(taken.reserved()));
             self.operations.push(volumes::create_operation(taken.volumes.clone()));
         }
-        let task = launch::task(id, service, instance, self.offer, taken);
+        let task = launch::task(id, service, instance, self.offer, taken, self.variables);
         self.n_bytes += task.encoded_len();
         self.tasks.push(task);
     }
@@ -98,8 +99,8 @@ impl<'a> OfferPlan<'a> {
 }
 
 impl ManagedService {
-    /// Returns the definition and the configuration of the instances that start with `version`.
-    pub(super) fn launched_as(&self, version: Timestamp) -> (Arc<App>, Timestamp) {
+    /// Returns the spec and the configuration of the instances that start with `version`.
+    pub(super) fn launched_as(&self, version: Timestamp) -> (Arc<ServiceSpec>, Timestamp) {
         let service = self.versions.get(&version).unwrap_or_else(|| self.enforced());
         let config = self.configs.get(&version).copied().filter(|_| version != self.enforced);
         (service.clone(), config.unwrap_or(self.config))
@@ -126,7 +127,7 @@ impl Services {
             self.follow_volumes(offer, now);
             self.observe_named_volumes(offer, now);
             self.forget_unreserved(offer, now);
-            let mut plan = OfferPlan::new(offer, self.clean(offer, now));
+            let mut plan = OfferPlan::new(offer, self.clean(offer, now), self.settings.variables);
             plan.tasks = self.place_pulls(offer, &mut plan.pool, now, &mut uuid);
             plans.push(plan);
         }
@@ -145,6 +146,7 @@ impl Services {
         }
         // A launch that may change data is stored together with that fact.
         self.reconcile(now);
+        self.add_receipts(plans.iter_mut().flat_map(|it| &mut it.tasks));
         plans.into_iter().map(OfferPlan::finish).collect()
     }
 
@@ -156,7 +158,7 @@ impl Services {
         plans: &[OfferPlan<'_>],
     ) -> BinaryHeap<Reverse<(Rank, Candidate)>> {
         let (service, config) = managed.launched_as(version);
-        let avoids_gpus = !managed.is_global() && service.gpus == 0;
+        let avoids_gpus = !managed.is_global() && service.template.resources.gpus == 0;
         let ranks = managed.ranks(config);
         let rank = |agent: &str| Rank {
             wastes_gpus: avoids_gpus && self.agents.by_id.get(agent).is_some_and(|it| it.has_gpus),
@@ -262,7 +264,7 @@ impl Services {
                 candidates.push(Reverse((rank.after_launch(), candidate)));
             }
         }
-        self.dirty.groups |= demand.is_some_and(|it| it.has_created);
+        self.dirty.volumes |= demand.is_some_and(|it| it.has_created);
         managed.queue.processed += tried.len();
         managed.search.iter_mut().for_each(|it| it.needs_offers |= needs_offers);
         if has_launched {

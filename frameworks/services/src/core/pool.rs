@@ -6,7 +6,7 @@ use mesos_api::v1::resource::ReservationInfo;
 use mesos_driver::OfferRemainder;
 
 /// The reservation label that holds the owning instance's ID.
-pub(super) const OWNER: &str = "marathon_instance";
+pub(super) const OWNER: &str = "service_instance";
 
 /// Returns the ID of the instance that a resource is reserved for.
 pub(super) fn owner_of(reservations: &[ReservationInfo]) -> Option<&str> {
@@ -26,12 +26,10 @@ pub(crate) enum Mismatch {
     InsufficientDisk,
     InsufficientGpus,
     InsufficientPorts,
-    /// Never the reason, but Marathon's clients expect it in the summary.
-    DeclinedScarceResources,
 }
 
 impl Mismatch {
-    pub(crate) const ALL: [Mismatch; 10] = [
+    pub(crate) const ALL: [Mismatch; 9] = [
         Mismatch::UnfulfilledRole,
         Mismatch::UnfulfilledConstraint,
         Mismatch::NoCorrespondingReservationFound,
@@ -41,7 +39,6 @@ impl Mismatch {
         Mismatch::InsufficientDisk,
         Mismatch::InsufficientGpus,
         Mismatch::InsufficientPorts,
-        Mismatch::DeclinedScarceResources,
     ];
 
     pub(crate) fn name(self) -> String {

@@ -1,4 +1,4 @@
-//! Compares each service with its definition, for `mesos status` and `mesos why`.
+//! Compares each service with its spec, for `mesos status` and `mesos why`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,8 +6,8 @@ use mesos_api::problems::{Condition, WorkloadProblem};
 
 use super::crashes::CrashKind;
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
-use crate::definition::PathId;
-use crate::definition::extensions::volumes::DEFAULT_SIZE;
+use crate::spec::DEFAULT_VOLUME_SIZE;
+use crate::spec::PathId;
 use crate::stacks::{self, RevisionState};
 
 /// Seconds that an instance may wait for an offer or take to restart. Longer than the offer filter.
@@ -45,7 +45,7 @@ impl Services {
         Some(it.problem(Condition::AddressFailing, "has an address that does not work", cause))
     }
 
-    /// Returns how each service differs from its definition.
+    /// Returns how each service differs from its spec.
     pub(crate) fn problems(&self, now: Timestamp) -> Vec<WorkloadProblem> {
         let mut problems = Vec::new();
         for (id, managed) in &self.all {
@@ -85,7 +85,7 @@ impl Diagnosis<'_> {
         let (service, id) = (self.managed.enforced(), self.id.to_string());
         let separator = if cause.is_empty() { "" } else { "; " };
         let detail = format!("{} of {} up{separator}{cause}", self.n_up, self.managed.wanted);
-        let user = service.user.clone();
+        let user = service.template.process.user.clone();
         WorkloadProblem { user, ..WorkloadProblem::new(id, condition, summary, detail) }
     }
 
@@ -154,7 +154,7 @@ impl Diagnosis<'_> {
             Some(_) => DEPLOYMENT_GRACE_SECS,
             // The first probe often comes before the task listens, so wait for the second.
             None => {
-                let check = self.managed.of(instance).readiness_checks.first();
+                let check = self.managed.of(instance).template.readiness_check.as_ref();
                 CHECK_GRACE_SECS + check.map_or(0, |it| u64::from(it.interval_seconds))
             }
         };
@@ -233,15 +233,16 @@ impl Diagnosis<'_> {
             Mismatch::UnfulfilledConstraint if self.managed.is_global() && self.n_up > 0 => {
                 "it needs room on every agent".to_owned()
             }
-            Mismatch::UnfulfilledConstraint if service.constraints.is_empty() => {
+            Mismatch::UnfulfilledConstraint if service.template.constraints.is_empty() => {
                 "agents are in another region".to_owned()
             }
             Mismatch::UnfulfilledConstraint => {
-                let constraints: Vec<_> = service.constraints.iter().map(ToString::to_string).collect();
+                let constraints: Vec<_> =
+                    service.template.constraints.iter().map(ToString::to_string).collect();
                 format!("agents do not satisfy its constraints {}", constraints.join(", "))
             }
             Mismatch::InsufficientPorts => {
-                let ports = service.ports().into_iter().filter_map(|port| port.host);
+                let ports = service.template.network.ports.iter().filter_map(|it| it.host_port());
                 let ports: Vec<_> =
                     ports.map(|port| if port == 0 { "any".to_owned() } else { port.to_string() }).collect();
                 format!("its ports ({}) are in use or outside the agents' port ranges", ports.join(", "))
@@ -254,15 +255,26 @@ impl Diagnosis<'_> {
     /// The CPUs, memory, disk and GPUs of one instance.
     fn needs(&self) -> [f64; 4] {
         let service = self.managed.enforced();
-        let task = [service.cpus, service.mem, service.disk, service.gpus.into()];
-        let executor = service.custom_executor().map(|it| [it.cpus, it.mem, it.disk, 0.0]);
+        let task = [
+            service.template.resources.cpus,
+            service.template.resources.mem,
+            service.template.resources.disk,
+            service.template.resources.gpus.into(),
+        ];
+        let executor = service
+            .template
+            .process
+            .executor
+            .as_ref()
+            .map(|it| it.resources)
+            .map(|it| [it.cpus, it.mem, it.disk, 0.0]);
         let named: BTreeMap<_, _> = service
-            .extensions
+            .template
             .volumes
             .values()
-            .map(|it| (&it.name, it.size.unwrap_or(DEFAULT_SIZE)))
+            .map(|it| (&it.name, it.size.unwrap_or(DEFAULT_VOLUME_SIZE)))
             .collect();
-        let sizes = service.persistent_volumes().map(|(_, it)| it.size).chain(named.into_values());
+        let sizes = service.template.persistent_volumes().map(|(_, it)| it.size).chain(named.into_values());
         let volumes = sizes.map(|size| [0.0, 0.0, size as f64, 0.0]);
         executor.into_iter().chain(volumes).fold(task, |sum, it| std::array::from_fn(|n| sum[n] + it[n]))
     }

@@ -10,12 +10,12 @@ use mesos_api::problems::ProblemRequest;
 use mesos_api::vacate::VacateReason;
 
 use super::{Instance, ManagedService, Services, Timestamp};
-use crate::definition::PathId;
+use crate::spec::PathId;
 
-/// `minHealthySeconds` of a service without an update policy.
-const MARATHON_MIN_HEALTHY_SECS: f64 = 2.0;
-/// `shutdownDelaySeconds` of a service without an update policy.
-const MARATHON_SHUTDOWN_DELAY_SECS: f64 = 1.0;
+/// The minimum healthy time of a service without a rollout policy.
+const UNSUPERVISED_MIN_HEALTHY_SECS: f64 = 2.0;
+/// The shutdown delay of a service without a rollout policy.
+const UNSUPERVISED_SHUTDOWN_DELAY_SECS: f64 = 1.0;
 /// Seconds after which a withdrawal counts as confirmed, so that one stalled router cannot block all upgrades.
 const CONFIRMATION_SECS: u64 = 5;
 /// The consecutive reports, one per second, after which traffic avoids an absent agent. A restart takes fewer.
@@ -33,7 +33,7 @@ impl ManagedService {
 
     /// Returns whether the instance runs and passes its checks, or `None` if a result is missing after a failover.
     pub(super) fn is_ready(&self, instance: &Instance) -> Option<bool> {
-        let has_gate = || !self.of(instance).readiness_checks.is_empty();
+        let has_gate = || self.of(instance).template.readiness_check.is_some();
         if !instance.is_running() || instance.is_withdrawn() {
             Some(false)
         } else if instance.is_checked() && instance.awaits_check {
@@ -50,17 +50,17 @@ impl ManagedService {
     fn min_healthy_secs(&self) -> f64 {
         let is_first = self.last_healthy().is_none()
             && self.instances.values().all(|it| it.config == self.config && !it.is_evicted);
-        match (self.enforced().extensions.update, is_first) {
+        match (self.enforced().update.rollout, is_first) {
             (Some(policy), _) => policy.min_healthy_seconds,
-            (None, false) => MARATHON_MIN_HEALTHY_SECS,
+            (None, false) => UNSUPERVISED_MIN_HEALTHY_SECS,
             (None, true) => 0.0,
         }
     }
 
     /// Returns when to kill an instance whose withdrawal was confirmed at `confirmed`.
     fn stop_time(&self, confirmed: Timestamp) -> Timestamp {
-        let policy = self.enforced().extensions.update;
-        after(confirmed, policy.map_or(MARATHON_SHUTDOWN_DELAY_SECS, |it| it.shutdown_delay_seconds))
+        let policy = self.enforced().update.rollout;
+        after(confirmed, policy.map_or(UNSUPERVISED_SHUTDOWN_DELAY_SECS, |it| it.shutdown_delay_seconds))
     }
 
     /// Returns when to kill an instance that is withdrawn now, if no confirmation arrives.
@@ -163,7 +163,7 @@ impl Services {
         let mut affected = Vec::new();
         for (id, managed) in &mut self.all {
             let mut has_changed = false;
-            let (is_pinned, is_once) = (managed.enforced().has_named_volumes(), managed.is_once());
+            let (is_pinned, is_once) = (managed.enforced().template.has_named_volumes(), managed.is_once());
             for instance in managed.instances.values_mut().filter(|it| !it.is_waiting()) {
                 let is_absent = self.absent_agents.contains(&instance.agent_id);
                 // An instance with volumes cannot move, so it serves for as long as possible.

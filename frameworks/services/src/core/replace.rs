@@ -1,6 +1,6 @@
 //! The replacement rule: decides how many instances to stop and launch next.
 
-use crate::definition::UpgradeStrategy;
+use crate::spec::Capacity;
 
 /// Instance counts of a service. An instance is old if it needs replacement: it is outdated, or must leave its agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -64,17 +64,12 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// A `parallelism` of 0 is no limit.
-    pub(crate) fn new(
-        wanted: usize,
-        strategy: UpgradeStrategy,
-        parallelism: usize,
-        has_volumes: bool,
-    ) -> Limits {
+    pub(crate) fn new(wanted: usize, strategy: Capacity, parallelism: usize, has_volumes: bool) -> Limits {
         let parallelism = if parallelism == 0 { usize::MAX } else { parallelism };
         let part = |of: f64| wanted as f64 * of;
         // Without the epsilon, floating-point error could round an exact product up to the next integer.
-        let keep = (part(strategy.minimum_health_capacity) - 1e-9).ceil().max(0.0) as usize;
-        let most = wanted + (part(strategy.maximum_over_capacity) + 1e-9).floor().max(0.0) as usize;
+        let keep = (part(strategy.min_available) - 1e-9).ceil().max(0.0) as usize;
+        let most = wanted + (part(strategy.max_surge) + 1e-9).floor().max(0.0) as usize;
         Limits { wanted, keep: keep.max(wanted.saturating_sub(parallelism)), most, parallelism, has_volumes }
     }
 
@@ -122,11 +117,11 @@ mod tests {
 
     use super::*;
 
-    fn strategy(minimum_health_capacity: f64, maximum_over_capacity: f64) -> UpgradeStrategy {
-        UpgradeStrategy { minimum_health_capacity, maximum_over_capacity }
+    fn strategy(min_available: f64, max_surge: f64) -> Capacity {
+        Capacity { min_available, max_surge }
     }
 
-    fn next(wanted: usize, counts: Counts, strategy: UpgradeStrategy, has_volumes: bool) -> UpgradeStep {
+    fn next(wanted: usize, counts: Counts, strategy: Capacity, has_volumes: bool) -> UpgradeStep {
         super::next(Limits::new(wanted, strategy, 0, has_volumes), counts)
     }
 
@@ -252,7 +247,7 @@ mod tests {
         ) {
             let strategy = strategy(minimum, if has_volumes { 0.0 } else { over });
             let keep = (wanted as f64 * minimum - 1e-9).ceil() as usize;
-            let most = wanted + (wanted as f64 * strategy.maximum_over_capacity + 1e-9).floor() as usize;
+            let most = wanted + (wanted as f64 * strategy.max_surge + 1e-9).floor() as usize;
             let mut counts = Counts { old, ..Counts::default() };
             let mut events = events.into_iter();
             let mut n_quiet = 0;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pool::owner_of;
 use super::{Instance, Phase, Services, Timestamp, constraints, volumes};
-use crate::definition::{App, PathId};
+use crate::spec::{PathId, ServiceSpec};
 
 /// A first launch never reached its agent if the agent's offers lack its reservation for this many seconds.
 const UNRESERVED_AFTER: u64 = 3;
@@ -23,7 +23,7 @@ pub(crate) struct DataLoss {
 
 impl Instance {
     /// Copies the agent's ID, name, address and attributes from its offer. All can change between launches.
-    pub(super) fn set_agent(&mut self, offer: &Offer, service: &App) {
+    pub(super) fn set_agent(&mut self, offer: &Offer, service: &ServiceSpec) {
         let domain = offer.domain.as_ref().and_then(|it| it.fault_domain.as_ref());
         self.agent_id = offer.agent_id.to_string();
         self.host.clone_from(&offer.hostname);
@@ -72,7 +72,7 @@ impl Services {
             |it: &Instance| it.agent_id == offer.agent_id.as_str() && role.is_none_or(|role| role == it.role);
         let queued = self.queued.iter().filter_map(|id| self.all.get_key_value(id));
         let mut unreserved = Vec::new();
-        for (id, managed) in queued.filter(|(_, it)| it.enforced().has_persistent_volumes()) {
+        for (id, managed) in queued.filter(|(_, it)| it.enforced().template.has_persistent_volumes()) {
             for instance in
                 managed.instances.values().filter(|it| it.is_waiting() && !it.has_run() && is_here(it))
             {
@@ -101,7 +101,7 @@ impl Services {
         &self,
         is_wanted: impl Fn(&Instance) -> bool,
     ) -> impl Iterator<Item = (String, &str)> {
-        let resident = self.all.values().filter(|it| it.enforced().has_persistent_volumes());
+        let resident = self.all.values().filter(|it| it.enforced().template.has_persistent_volumes());
         let instances = resident.flat_map(|it| it.instances.values()).filter(move |it| is_wanted(it));
         instances.map(|it| (it.task_id(), &*it.agent_id))
     }
@@ -111,7 +111,7 @@ impl Services {
     pub(super) fn abandon_volumes(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let Some(instance) = managed.instances.remove(instance_id) else { return };
-        tracing::warn!(app = %id, host = instance.host, "the data of an instance is lost: its agent was marked gone");
+        tracing::warn!(service = %id, host = instance.host, "the data of an instance is lost: its agent was marked gone");
         managed.data_loss = Some(DataLoss { host: instance.host, at: now, version: managed.latest() });
         self.owners.remove(instance_id);
         self.dirty.instances.insert(instance.id);

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::tasks::is_lost_with_agent;
 use super::{ManagedService, Services};
-use crate::definition::PathId;
-use crate::definition::extensions::lifecycle::Restart;
+use crate::spec::PathId;
+use crate::spec::Restart;
 use crate::stacks::Fault;
 
 /// The exits of the current configuration. They are stored, so that a failover runs nothing twice.
@@ -19,7 +19,7 @@ pub(super) struct Exits {
     failed: Vec<String>,
     /// The latest of these failures.
     pub(super) fault: Option<Fault>,
-    /// The restarts that count toward `maxRestarts`.
+    /// The restarts that count toward `max_restarts`.
     n_restarts: u64,
 }
 
@@ -59,7 +59,7 @@ impl ManagedService {
     /// Takes `wanted` as the number of instances that the spec asks for. Failed instances get another try, unless they are the
     /// result of a one-off service or of a scheduled run.
     pub(super) fn begin_lifecycle(&mut self, is_new_config: bool) {
-        let is_derived = self.is_global() || self.enforced().extensions.lifecycle.restart != Restart::Always;
+        let is_derived = self.is_global() || self.enforced().template.restart.condition != Restart::Always;
         self.requested = is_derived.then_some(self.wanted);
         if !is_new_config && (self.is_once() || self.schedule.is_some()) {
             return;
@@ -104,11 +104,11 @@ impl Services {
         let Some(managed) = self.all.get_mut(id) else { return false };
         let Some(instance) = managed.instances.get(instance_id) else { return false };
         let service = managed.enforced().clone();
-        let lifecycle = &service.extensions.lifecycle;
+        let policy = service.template.restart;
         let has_exited = matches!(status.state(), TaskState::TaskFinished | TaskState::TaskFailed)
             && status.reason() != task_status::Reason::ContainerLaunchFailed
             && !is_lost_with_agent(status);
-        if lifecycle.restart == Restart::Always || !has_exited || instance.config != managed.config {
+        if policy.condition == Restart::Always || !has_exited || instance.config != managed.config {
             return false;
         }
         let n_instances =
@@ -116,7 +116,7 @@ impl Services {
         let exits = &mut managed.exits;
         let is_finished = status.state() == TaskState::TaskFinished;
         let has_completed = is_finished && !service.is_server();
-        match (lifecycle.restart, lifecycle.max_restarts) {
+        match (policy.condition, policy.max_restarts) {
             _ if has_completed => exits.completed.push(instance.agent_id.clone()),
             (Restart::OnFailure, None) if !is_finished => return false,
             (Restart::OnFailure, Some(most))

@@ -1,9 +1,10 @@
 //! Compares restored services with the tasks and volumes that the agents report.
 //!
-//! A task does not reveal its definition, so a task that is newer than the backup is replaced. Its volumes are
-//! adopted: their reservation names the instance, and the instance ID names the service.
+//! A task that is newer than the backup keeps running if its [`Receipt`] matches the latest spec, and is replaced otherwise. Its
+//! volumes are adopted either way: their reservation names the instance, and the instance ID names the service.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use mesos_api::v1::master::response::get_agents::Agent;
 use mesos_api::v1::{self, Offer, Resource, TaskState};
@@ -11,12 +12,13 @@ use mesos_api::v1::{self, Offer, Resource, TaskState};
 use super::instance::{LocalVolume, instance_of};
 use super::named_volumes::{NamedVolume, NamedVolumes};
 use super::pool::owner_of;
+use super::receipt::Receipt;
 use super::rollout::Hold;
 use super::volumes::{is_member, persistence_id};
-use super::{Instance, ManagedService, Phase, Services, Task, Timestamp};
-use crate::definition::extensions::lifecycle::Restart;
-use crate::definition::extensions::volumes::parse_persistence_id;
-use crate::definition::{App, PathId};
+use super::{Instance, ManagedService, Phase, Services, Spec, Task, Timestamp};
+use crate::spec::Restart;
+use crate::spec::parse_persistence_id;
+use crate::spec::{PathId, ServiceSpec};
 use mesos_host::{Consequence, Difference, Inventory};
 
 /// The running tasks, by instance ID.
@@ -29,20 +31,18 @@ struct Reservation<'a> {
     volumes: Vec<LocalVolume>,
 }
 
-impl Reservation<'_> {
-    /// Assigns `instance` to the agent that has this reservation.
-    fn place(&self, instance: &mut Instance, service: &App) {
-        let info = self.agent.agent_info.clone();
-        let offer = Offer {
-            agent_id: info.id.unwrap_or_default(),
-            hostname: info.hostname,
-            attributes: info.attributes,
-            domain: info.domain,
-            ..Offer::default()
-        };
-        instance.set_agent(&offer, service);
-        instance.agent_address = libprocess::Upid::parse_ip(self.agent.pid()).map(|pid| pid.address().ip());
-    }
+/// Assigns `instance` to `agent`.
+fn place(agent: &Agent, instance: &mut Instance, service: &ServiceSpec) {
+    let info = agent.agent_info.clone();
+    let offer = Offer {
+        agent_id: info.id.unwrap_or_default(),
+        hostname: info.hostname,
+        attributes: info.attributes,
+        domain: info.domain,
+        ..Offer::default()
+    };
+    instance.set_agent(&offer, service);
+    instance.agent_address = libprocess::Upid::parse_ip(agent.pid()).map(|pid| pid.address().ip());
 }
 
 impl Services {
@@ -71,6 +71,12 @@ impl Services {
             differences.extend(objects.map(|object| consequence.of(format!("{object} on {host}"), &detail)));
         }
         self.update_instances(&running, &reservations, inventory);
+        let mut addresses = self.used_addresses().collect();
+        for tasks in running.values() {
+            if let [task] = tasks[..] {
+                self.take_back(task, &defined, &mut addresses, inventory);
+            }
+        }
         differences.extend(self.spare_replaced_instances(&running, inventory));
 
         let mut by_service: BTreeMap<Option<PathId>, RunningTasks<'_>> = BTreeMap::new();
@@ -160,7 +166,7 @@ impl Services {
             true if is_known => None,
             true => {
                 let mut mounted =
-                    self.all.iter().flat_map(|(app, it)| self.named_volumes.of(app, it.service()));
+                    self.all.iter().flat_map(|(service, it)| self.named_volumes.of(service, it.service()));
                 let detail = match mounted.any(|it| it.id == id) {
                     true => "the named volume keeps its data",
                     false => {
@@ -200,13 +206,13 @@ impl Services {
         })
     }
 
-    /// Adds a stopped instance on existing volumes. Returns `None` if they do not match the definition.
+    /// Adds a stopped instance on existing volumes. Returns `None` if they do not match the spec.
     fn adopt(&mut self, id: PathId, instance_id: &str, reservation: &Reservation<'_>) -> Option<()> {
         let managed = self.all.get_mut(&id)?;
         let service = managed.service().clone();
         let find = |path: &str| reservation.volumes.iter().find(|it| it.container_path == path).cloned();
         let volumes: Vec<_> =
-            service.persistent_volumes().map(|(path, _)| find(path)).collect::<Option<_>>()?;
+            service.template.persistent_volumes().map(|(path, _)| find(path)).collect::<Option<_>>()?;
         if volumes.is_empty() || service.role() != Some(reservation.role) {
             return None;
         }
@@ -222,9 +228,79 @@ impl Services {
             phase: Phase::Waiting,
             ..Instance::default()
         };
-        reservation.place(&mut instance, &service);
+        place(reservation.agent, &mut instance, &service);
         managed.instances.insert(instance.id.clone(), instance);
         self.owners.insert(instance_id.to_owned(), id);
+        Some(())
+    }
+
+    /// Makes a task that is newer than the backup an instance again, if it was launched from the latest spec of its service. A tag
+    /// that is not resolved yet gets the task's digest. `addresses` has the overlay IPs that are in use.
+    fn take_back(
+        &mut self,
+        task: &v1::Task,
+        defined: &BTreeSet<PathId>,
+        addresses: &mut BTreeSet<Ipv4Addr>,
+        inventory: &Inventory<'_>,
+    ) -> Option<()> {
+        let (task_id, now) = (task.task_id.as_str(), inventory.now);
+        let id = service_of(instance_of(task_id)).filter(|id| defined.contains(id))?;
+        let (receipt, agent) = (Receipt::of(task)?, inventory.agents.get(task.agent_id.as_str())?);
+        let (managed, latest) = (self.all.get(&id)?, self.spec(&id)?);
+        let pinned = receipt.image.filter(|_| !latest.is_resolved());
+        let spec = Spec { image: latest.image.clone().or(pinned.clone()), ..latest.clone() }.effective(&id);
+        let stored = managed.instances.get(instance_of(task_id)).cloned();
+        let has_its_volumes = match &stored {
+            Some(stored) => {
+                stored.is_waiting() && !stored.is_wiped && stored.agent_id == task.agent_id.as_str()
+            }
+            None => !spec.template.has_persistent_volumes(),
+        };
+        let has_its_address =
+            |ip| stored.as_ref().is_some_and(|it| it.overlay_ip == Some(ip)) || !addresses.contains(&ip);
+        let is_unchanged = self.template_hash(&spec) == receipt.template
+            && spec.mode.schedule().is_none()
+            && has_its_volumes
+            && receipt.overlay_ip.is_none_or(has_its_address)
+            && unmounted_volumes(&id, &[&spec], task, &self.named_volumes).is_empty();
+        let launches = task_id.rsplit('.').next()?.parse().ok().filter(|_| is_unchanged)?;
+        pinned.into_iter().for_each(|image| self.resolve(&id, image));
+        if !self.spec(&id)?.is_resolved() {
+            return None;
+        } else if !self.all.get(&id)?.has_moved() {
+            // Whatever the service had to wait for has happened since the backup.
+            self.move_target(&id, true, None, now);
+        }
+        let managed = self.all.get_mut(&id)?;
+        if !managed.instances.values().any(|it| it.config != managed.config && is_current(it, inventory)) {
+            // Nothing may start with the version of the backup.
+            managed.rollout.healthy = None;
+        }
+        let is_checked = !spec.template.health_checks.is_empty();
+        let mut instance = Instance {
+            id: instance_of(task_id).to_owned(),
+            launches,
+            role: spec.role()?.to_owned(),
+            version: managed.latest(),
+            config: managed.latest_config(),
+            staged_at: now,
+            sequence: managed.next_sequence(),
+            overlay_ip: receipt.overlay_ip,
+            task: Some(Task {
+                state: Some(task.state()),
+                started_at: Some(now),
+                ..Task::new(receipt.ports, is_checked, now)
+            }),
+            volumes: stored.map(|it| it.volumes).unwrap_or_default(),
+            ..Instance::default()
+        };
+        place(agent, &mut instance, &spec);
+        addresses.extend(instance.overlay_ip);
+        self.named_volumes.remove_orphan(task_id);
+        self.dirty.volumes = true;
+        self.dirty.instances.insert(instance.id.clone());
+        self.owners.insert(instance.id.clone(), id);
+        managed.instances.insert(instance.id.clone(), instance);
         Some(())
     }
 
@@ -274,7 +350,7 @@ impl Services {
                 if !inventory.agents.contains_key(instance.agent_id.as_str()) {
                     // The agent may have a new ID. The volumes must not be abandoned when the old ID is marked gone.
                     let Some(reservation) = reservations.get(id.as_str()) else { return true };
-                    reservation.place(instance, &service);
+                    place(reservation.agent, instance, &service);
                 }
                 if !reservations.contains_key(id.as_str()) {
                     self.owners.remove(id);
@@ -356,7 +432,8 @@ fn compare_tasks(
             false => (Consequence::Kill, format!("{id} is scaled to {wanted}")),
         };
         for task in tasks {
-            let unmounted = unmounted_volumes(id, managed, task, volumes).join(", ");
+            let unmounted =
+                unmounted_volumes(id, &[managed.enforced(), managed.service()], task, volumes).join(", ");
             let detail = match consequence == Consequence::Replace && !unmounted.is_empty() {
                 true => {
                     format!(
@@ -373,7 +450,7 @@ fn compare_tasks(
         differences.push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", kept.len())));
     } else if running.len() < wanted {
         let mut detail = format!("scales from {} to {wanted}, {definition}", running.len());
-        if managed.service().extensions.lifecycle.restart != Restart::Always {
+        if managed.service().template.restart.condition != Restart::Always {
             detail += "; it runs once more even if it has completed since the backup";
         }
         differences.push(Consequence::Start.of(object, detail));
@@ -387,14 +464,14 @@ fn compare_tasks(
     differences
 }
 
-/// Returns the IDs of the named volumes that `task` mounts, and that its replacement would not.
+/// Returns the IDs of the named volumes that `task` mounts, and that one of `specs` would not.
 fn unmounted_volumes<'a>(
     id: &PathId,
-    managed: &ManagedService,
+    specs: &[&ServiceSpec],
     task: &'a v1::Task,
     volumes: &NamedVolumes,
 ) -> Vec<&'a str> {
-    let mounted = [managed.enforced(), managed.service()].map(|it| volumes.of(id, it));
+    let mounted = specs.iter().map(|it| volumes.of(id, it)).collect::<Vec<_>>();
     let named =
         task.resources.iter().filter_map(persistence_id).filter(|it| parse_persistence_id(it).is_some());
     named.filter(|used| !mounted.iter().all(|all| all.iter().any(|it| it.id == *used))).collect()

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::crashes::{CrashKind, LOOP_MIN};
 use super::managed::LaunchBackoff;
 use super::restart::Exits;
-use super::{Instance, ManagedService, Services, Timestamp};
-use crate::definition::PathId;
+use super::{Deletion, Instance, ManagedService, Services, Timestamp, Transition};
+use crate::spec::PathId;
 use crate::stacks::{Failure, FailureReason, Fault};
 
 /// A limit on the replacement of outdated instances.
@@ -98,7 +98,7 @@ impl ManagedService {
     /// Applies the state of the revision, and promotes canaries that need no person. Returns whether anything changed.
     pub(super) fn set_halt(&mut self, halt: Option<Halt>) -> bool {
         let promotes = halt.is_none()
-            && self.enforced().extensions.update.is_some_and(|it| it.auto_promote)
+            && self.enforced().update.rollout.is_some_and(|it| it.auto_promote)
             && self.has_stable_canaries();
         if promotes {
             self.promote();
@@ -109,7 +109,7 @@ impl ManagedService {
     /// Returns the number of canaries, until they are promoted.
     pub(super) fn n_canaries(&self) -> Option<usize> {
         self.fallback_version().filter(|_| self.rollout.awaits_promotion)?;
-        Some(self.enforced().extensions.update?.canaries.min(self.wanted)).filter(|n| *n > 0)
+        Some(self.enforced().update.rollout?.canaries.min(self.wanted)).filter(|n| *n > 0)
     }
 
     pub(super) fn has_stable_canaries(&self) -> bool {
@@ -149,7 +149,7 @@ impl ManagedService {
             self.rollout.healthy = Some(self.enforced);
         }
         // No earlier version may run in the place of a one-off service or of a scheduled run.
-        if [&new, self.enforced()].iter().any(|it| it.extensions.lifecycle.once || it.is_scheduled()) {
+        if [&new, self.enforced()].iter().any(|it| !it.mode.is_continuous()) {
             self.rollout.healthy = None;
         }
         let healthy = self.last_healthy().and_then(|it| self.versions.get(&it));
@@ -202,7 +202,7 @@ impl ManagedService {
         if self.has_moved() && self.has_given_up() && self.schedule.is_none() {
             return Some(FailureReason::Exited);
         }
-        let (policy, progress) = (self.versions[&self.latest()].extensions.update?, self.rollout.progress?);
+        let (policy, progress) = (self.versions[&self.latest()].update.rollout?, self.rollout.progress?);
         let is_overdue = now.secs_since(progress.at) as f64 >= policy.deadline_seconds;
         if !self.has_moved() {
             need.filter(|_| is_overdue).map(|it| FailureReason::Dependency(it.to_string()))
@@ -257,7 +257,7 @@ impl ManagedService {
 }
 
 impl Services {
-    /// Lets the instances of a service converge to its latest spec. `result` is how a one-off service has ended with that
+    /// Makes the latest spec of a service the target of its instances. The caller settles it. `result` is how a one-off service has ended with that
     /// spec's template before.
     pub(super) fn move_target(
         &mut self,
@@ -272,7 +272,7 @@ impl Services {
         managed.rollout.progress = None;
         if managed.continue_run(now) {
             self.dirty.instances.extend(managed.instances.keys().cloned());
-            return self.settle(id, now);
+            return;
         }
         managed.finish_run(now);
         let (is_new_config, wanted_before) = (managed.config != managed.latest_config(), managed.wanted);
@@ -290,13 +290,15 @@ impl Services {
         let n_more = managed.wanted.saturating_sub(wanted_before);
         self.recall_spares(id, n_more);
         self.emit_check_events(id, old.as_deref(), Some(&new), now);
-        self.settle(id, now);
     }
 
     /// Kills the instances of a service, and removes it once they have terminated.
     pub(super) fn delete(&mut self, id: &PathId, now: Timestamp) {
-        self.record_deletion(id);
+        let last = self.stack_of(id).and_then(|it| Some((it.spec(id)?.clone(), it.latest().version)));
         let Some(managed) = self.all.get_mut(id) else { return };
+        let (since, created) = (managed.latest(), managed.created);
+        let deletion = last.map(|(spec, until)| Deletion { id: id.clone(), spec, since, until, created });
+        self.transitions.extend(deletion.map(|it| Transition::Deleted(Box::new(it))));
         managed.finish_run(now);
         (managed.is_being_deleted, managed.wanted, managed.requested, managed.schedule) =
             (true, 0, None, None);

@@ -1,11 +1,11 @@
-//! Scheduled apps, which want instances only during a run. A run ends when `restart` has no instance left to replace.
+//! Scheduled services, which want instances only during a run. A run ends when `restart` has no instance left to replace.
 //!
-//! Runs and revisions are independent. A revision changes the definition of later launches: it neither stops, skips nor
+//! Runs and revisions are independent. A revision changes the spec of later launches: it neither stops, skips nor
 //! awaits a run, and no run can fail it. Only a suspension or the removal of the schedule stops a run.
 
 use super::{ManagedService, Services, Timestamp};
-use crate::definition::PathId;
 use crate::responses::{Run, ScheduleStatus};
+use crate::spec::PathId;
 
 /// The number of ended runs that are kept.
 const RUNS_MAX: usize = 10;
@@ -25,7 +25,7 @@ pub(crate) enum RunError {
 }
 
 impl ManagedService {
-    /// Returns whether a run of a scheduled app has instances that have not exited.
+    /// Returns whether a run of a scheduled service has instances that have not exited.
     pub(super) fn has_active_run(&self) -> bool {
         self.schedule.is_some() && self.wanted > 0
     }
@@ -33,7 +33,7 @@ impl ManagedService {
     /// Enforces the latest version, if the active run can continue under it. Returns whether it can.
     pub(super) fn continue_run(&mut self, now: Timestamp) -> bool {
         let new = self.service();
-        if !self.has_active_run() || new.instances == 0 || new.extensions.lifecycle.schedule.is_none() {
+        if !self.has_active_run() || new.instances == 0 || new.mode.schedule().is_none() {
             return false;
         }
         (self.enforced, self.config) = (self.latest(), self.latest_config());
@@ -42,7 +42,7 @@ impl ManagedService {
         true
     }
 
-    /// Leaves a scheduled app without instances until its next run.
+    /// Leaves a scheduled service without instances until its next run.
     pub(super) fn begin_schedule(&mut self, now: Timestamp) {
         self.change_schedule(now);
         if self.schedule.is_some() {
@@ -59,7 +59,7 @@ impl ManagedService {
 
     fn plan_next_run(&mut self, now: Timestamp) {
         let (service, old) = (self.enforced().clone(), self.schedule.take());
-        let schedule = service.extensions.lifecycle.schedule.as_ref().filter(|_| !self.is_being_deleted);
+        let schedule = service.mode.schedule().filter(|_| !self.is_being_deleted);
         self.schedule = schedule.map(|schedule| ScheduleStatus {
             cron: schedule.cron.clone(),
             next_run_at: schedule
@@ -105,7 +105,7 @@ impl Services {
         }
         for id in due {
             if let Err(reason) = self.start_run(&id, now) {
-                tracing::warn!(app = %id, %reason, "skipping a scheduled run");
+                tracing::warn!(service = %id, %reason, "skipping a scheduled run");
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::{Instance, ManagedService, Timestamp};
+use crate::spec::ScaleDown;
 
 /// How well an agent suits the next instance. The lowest rank wins, and fields compare in order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +30,7 @@ struct Crowding<'a> {
 
 impl<'a> Crowding<'a> {
     fn new(managed: &'a ManagedService) -> Crowding<'a> {
-        let grouping = managed.enforced().constraints.iter().filter(|it| it.operator == "GROUP_BY");
+        let grouping = managed.enforced().template.constraints.iter().filter(|it| it.operator == "GROUP_BY");
         let mut crowding =
             Crowding { fields: grouping.map(|it| it.field_name.as_str()).collect(), counts: BTreeMap::new() };
         for instance in managed.placed_instances() {
@@ -92,7 +93,7 @@ impl ManagedService {
         if candidates.len() <= n {
             return candidates.into_iter().map(|it| it.id.clone()).collect();
         }
-        let is_youngest_first = self.enforced().is_youngest_first();
+        let is_youngest_first = self.enforced().scale_down == ScaleDown::YoungestFirst;
         candidates.sort_by_key(|it| {
             let age = [it.sequence, it.staged_at.0].map(|n| if is_youngest_first { n } else { u64::MAX - n });
             (!it.is_healthy(), age)

@@ -1,17 +1,17 @@
-//! Persistence: one store entry per stack, spec, service and instance, plus one for groups and one for the volumes to destroy.
+//! Persistence: one store entry per stack, spec, service and instance, plus one for the named volumes and one for the volumes to destroy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::named_volumes::NamedVolumes;
-use super::{Group, Instance, ManagedService, Services, Timestamp, groups};
-use crate::definition::PathId;
+use super::{Instance, ManagedService, Services, Timestamp};
+use crate::spec::PathId;
 use mesos_host::{Entry, LoadError};
 
-/// The keys of the two shared entries. Services are keyed by their path, instances by their ID.
+/// The keys of the shared entries. Services are keyed by their path, instances by their ID.
 const UNNEEDED: &str = "unneeded";
-const GROUPS: &str = "groups";
+const VOLUMES: &str = "volumes";
+const SALT: &str = "salt";
 /// Follows the ID of a stack in its key.
 const STACK_SUFFIX: &str = "#stack";
 
@@ -36,23 +36,14 @@ pub(super) struct DirtyKeys {
     /// The stack, the service and the version.
     pub(super) specs: BTreeSet<(PathId, PathId, Timestamp)>,
     pub(super) unneeded: bool,
-    pub(super) groups: bool,
+    pub(super) volumes: bool,
+    pub(super) salt: bool,
 }
 
 #[derive(Serialize, Deserialize)]
 struct StoredInstance<T> {
     service: PathId,
     instance: T,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-struct StoredGroups {
-    groups: BTreeMap<PathId, Group>,
-    removed: Vec<groups::DeletedService>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    last_evicted_deletion: Option<Timestamp>,
-    #[serde(default)]
-    named_volumes: NamedVolumes,
 }
 
 impl Services {
@@ -74,11 +65,10 @@ impl Services {
                 services.stacks.insert(id, serde_json::from_str(&value).map_err(wrong)?);
             } else if let Some(place) = parse_spec_key(&key).filter(|_| key.starts_with('/')) {
                 specs.push((place, serde_json::from_str(&value).map_err(wrong)?));
-            } else if key == GROUPS {
-                let stored: StoredGroups = serde_json::from_str(&value).map_err(wrong)?;
-                (services.groups, services.removed) = (stored.groups, stored.removed);
-                services.last_evicted_deletion = stored.last_evicted_deletion;
-                services.named_volumes = stored.named_volumes;
+            } else if key == SALT {
+                services.salt = value;
+            } else if key == VOLUMES {
+                services.named_volumes = serde_json::from_str(&value).map_err(wrong)?;
             } else if !key.starts_with('/') {
                 instances.push(serde_json::from_str::<StoredInstance<Instance>>(&value).map_err(wrong)?);
             } else if let Ok(id) = PathId::resolve(&key, &PathId::root()) {
@@ -145,14 +135,9 @@ impl Services {
         if dirty.unneeded {
             entries.push((UNNEEDED.to_owned(), serde_json::to_string(&self.unneeded).ok()));
         }
-        if dirty.groups {
-            let stored = StoredGroups {
-                groups: self.groups.clone(),
-                removed: self.removed.clone(),
-                last_evicted_deletion: self.last_evicted_deletion,
-                named_volumes: self.named_volumes.clone(),
-            };
-            entries.push((GROUPS.to_owned(), serde_json::to_string(&stored).ok()));
+        entries.extend(dirty.salt.then(|| (SALT.to_owned(), Some(self.salt.clone()))));
+        if dirty.volumes {
+            entries.push((VOLUMES.to_owned(), serde_json::to_string(&self.named_volumes).ok()));
         }
         entries
     }

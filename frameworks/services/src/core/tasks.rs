@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 
 use mesos_api::pull_progress;
 use mesos_api::v1::{TaskState, TaskStatus, task_status};
-use serde_json::{Value, json};
 
 use super::crashes::CrashKind;
-use super::instance::{Address, has_terminated, instance_of};
+use super::instance::{Address, Condition, has_terminated, instance_of};
 use super::managed::TaskFailure;
-use super::{CheckFailure, Effect, Instance, Phase, Services, Timestamp};
-use crate::access::Audience;
-use crate::definition::{PathId, Unreachable};
+use super::{CheckFailure, Effect, EventKind, InstanceEvent, Phase, Services, Timestamp};
+use crate::spec::{PathId, Unreachable};
 
 /// An instance that is still staging after this many seconds is killed and relaunched.
 pub(super) const LAUNCH_TIMEOUT: u64 = 5 * 60;
@@ -105,16 +103,10 @@ impl Services {
             ips.map(|ip| Address { network: network.name.clone(), ip })
         });
         task.addresses = addresses.collect();
-        task.check = status.check_status.as_ref().map(check_result);
+        task.check = status.check_status;
         let known_cause = task.failing_checks.get(&Some(0)).map(|it| it.cause.clone());
-        let (ports, addresses) = (task.ports.clone(), addresses_of(&task.addresses));
         if is_new {
-            let fields = json!({
-                "slaveId": instance.agent_id, "taskId": task_id, "taskStatus": state.as_str_name(),
-                "message": status.message(), "appId": id, "host": instance.host, "ports": ports,
-                "version": instance.version, "ipAddresses": addresses,
-            });
-            self.event(&id, "status_update_event", now, fields);
+            self.instance_event(&instance_id, InstanceEvent::TaskChanged, now);
         }
         // Other updates repeat the health, but their message is about something else.
         let is_result = status.reason() == task_status::Reason::TaskHealthCheckStatusUpdated;
@@ -133,7 +125,7 @@ impl Services {
             self.note_check(task_id, Some(0), Some(CheckFailure { cause, is_answer: true }));
         }
         self.advance(&id, &instance_id, state, status, now);
-        self.emit_instance_events(&id, &instance_id, condition, was_healthy, now);
+        self.emit_instance_events(&instance_id, condition, was_healthy, now);
         self.instance_changed(&id, now);
     }
 
@@ -175,14 +167,8 @@ impl Services {
         let task_id = status.task_id.to_string();
         let state = status.state();
         if has_terminated(state) {
-            let instance = instance_of(&task_id).to_owned();
-            let service = instance.split(".instance-").next().unwrap_or_default().replace('_', "/");
-            let condition = state.as_str_name().trim_start_matches("TASK_").to_lowercase();
-            let condition = condition[..1].to_uppercase() + &condition[1..];
-            let fields =
-                json!({"instanceId": instance, "runSpecId": format!("/{service}"), "condition": condition});
-            let event = super::event("unknown_instance_terminated_event", now, fields);
-            self.effects.push(Effect::Event(event, Audience::Unrestricted));
+            let kind = EventKind::OrphanTerminated { instance_id: instance_of(&task_id).to_owned(), state };
+            self.event(&PathId::root(), kind, now);
         } else if state != TaskState::TaskUnreachable
             && let Some(agent) = &status.agent_id
         {
@@ -193,24 +179,18 @@ impl Services {
     /// Emits events for changes in an instance's condition or health.
     pub(super) fn emit_instance_events(
         &mut self,
-        id: &PathId,
         instance_id: &str,
-        condition: &'static str,
+        before: Condition,
         was_healthy: bool,
         now: Timestamp,
     ) {
-        let Some(instance) = self.all.get(id).and_then(|it| it.instances.get(instance_id)) else { return };
-        let (is_healthy, is_checked) = (instance.is_healthy(), instance.is_checked());
-        let changed = (instance.condition() != condition).then(|| changed(id, instance));
-        let version = instance.version;
-        if let Some(fields) = changed {
-            self.event(id, "instance_changed_event", now, fields);
+        let Some((_, instance)) = self.instance(instance_id) else { return };
+        let has_new_health = instance.is_checked() && instance.is_healthy() != was_healthy;
+        if instance.condition() != before {
+            self.instance_event(instance_id, InstanceEvent::ConditionChanged, now);
         }
-        if is_checked && was_healthy != is_healthy {
-            let fields = json!({
-                "instanceId": instance_id, "runSpecId": id, "runSpecVersion": version, "healthy": is_healthy,
-            });
-            self.event(id, "instance_health_changed_event", now, fields);
+        if has_new_health {
+            self.instance_event(instance_id, InstanceEvent::HealthChanged, now);
         }
     }
 
@@ -227,7 +207,7 @@ impl Services {
 
     fn unreachable(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let strategy = managed.enforced().unreachable_strategy.clone();
+        let strategy = managed.enforced().on_unreachable();
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         let before = instance.phase;
         let since = match before {
@@ -235,12 +215,12 @@ impl Services {
             _ => now,
         };
         instance.phase = Phase::Unreachable(since);
-        if let Unreachable::Replace { inactive_after_seconds, expunge_after_seconds } = strategy {
+        if let Unreachable::Replace { after_seconds, forget_after_seconds } = strategy {
             let away = now.secs_since(since);
-            if away >= inactive_after_seconds {
+            if away >= after_seconds {
                 instance.phase = Phase::Inactive(since);
             }
-            if away >= expunge_after_seconds {
+            if away >= forget_after_seconds {
                 return self.retire(id, instance_id, now);
             }
         }
@@ -260,14 +240,13 @@ impl Services {
         let Some(managed) = self.all.get_mut(id) else { return };
         let Some(instance) = managed.instances.get(instance_id) else { return };
         managed.last_failure = Some(TaskFailure {
-            app_id: id.to_string(),
             host: instance.host.clone(),
             message: status.message().to_owned(),
             state: state.as_str_name().to_owned(),
             task_id: status.task_id.to_string(),
             timestamp: now,
             version: instance.version,
-            slave_id: instance.agent_id.clone(),
+            agent_id: instance.agent_id.clone(),
         });
         // The backoff is for programs that fail. It must not grow with the number of instances on a machine.
         if !is_lost_with_agent(status) {
@@ -307,11 +286,10 @@ impl Services {
         };
         // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
         instance.is_wiped |= !instance.has_run() && has_never_started(status);
-        let fields = changed(id, instance);
         if !instance.is_being_killed() && has_failed(status) && !self.record_exit(id, instance_id, status) {
             self.record_failure(id, instance_id, state, status, now);
         }
-        self.event(id, "instance_changed_event", now, fields);
+        self.instance_event(instance_id, InstanceEvent::ConditionChanged, now);
         self.retire(id, instance_id, now);
     }
 
@@ -331,7 +309,7 @@ impl Services {
         }
         if let Some(instance) = managed.instances.remove(instance_id) {
             self.owners.remove(instance_id);
-            self.dirty.groups |= self.named_volumes.add_orphans(id, managed.of(&instance), &instance);
+            self.dirty.volumes |= self.named_volumes.add_orphans(id, managed.of(&instance), &instance);
             if has_volumes {
                 self.free(&instance, now);
             }
@@ -421,28 +399,4 @@ pub(super) fn is_lost_with_agent(status: &TaskStatus) -> bool {
         }
         _ => false,
     }
-}
-
-fn changed(id: &PathId, instance: &Instance) -> Value {
-    json!({
-        "instanceId": instance.id, "condition": instance.condition(), "runSpecId": id, "agentId": instance.agent_id,
-        "host": instance.host, "runSpecVersion": instance.version,
-    })
-}
-
-/// Renders the result of an agent-side check for the API.
-fn check_result(status: &mesos_api::v1::CheckStatusInfo) -> Value {
-    if let Some(http) = &status.http {
-        return json!({"http": {"statusCode": http.status_code}});
-    }
-    if let Some(tcp) = &status.tcp {
-        return json!({"tcp": {"succeeded": tcp.succeeded}});
-    }
-    json!({"command": {"exitCode": status.command.and_then(|it| it.exit_code)}})
-}
-
-/// Renders IP addresses for the API.
-pub(crate) fn addresses_of(addresses: &[Address]) -> Vec<Value> {
-    let protocol = |ip: &str| if ip.contains(':') { "IPv6" } else { "IPv4" };
-    addresses.iter().map(|it| json!({"ipAddress": it.ip, "protocol": protocol(&it.ip)})).collect()
 }

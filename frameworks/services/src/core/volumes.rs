@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::instance::LocalVolume;
 use super::pool::{Access, OWNER, owner_of};
 use super::{Instance, Phase, Services, Timestamp};
-use crate::definition::{PathId, Persistent};
+use crate::spec::{DiskKind, PathId, PersistentVolume};
 
 /// Volumes that are missing from their agent's offers for this many seconds are considered destroyed.
 const FREED_AFTER: u64 = 60;
@@ -33,15 +33,15 @@ pub(super) struct UnneededVolumes {
 /// Takes the disk for a new volume.
 pub(super) fn take_disk(
     pool: &mut OfferRemainder,
-    volume: &Persistent,
+    volume: &PersistentVolume,
     access: Access<'_>,
 ) -> Option<Resource> {
-    if volume.kind() == "root" {
+    if volume.disk == DiskKind::Root {
         let mut taken = pool.take_scalar("disk", volume.size as f64, |it| access.allows(it))?;
         // A volume must come from a single disk resource with a single reservation.
         return (taken.len() == 1).then(|| taken.remove(0));
     }
-    let kind = if volume.kind() == "path" { source::Type::Path } else { source::Type::Mount };
+    let kind = if volume.disk == DiskKind::Path { source::Type::Path } else { source::Type::Mount };
     let fits = |resource: &Entry| {
         let source =
             resource.disk().filter(|disk| disk.persistence.is_none()).and_then(|it| it.source.as_ref());
@@ -54,12 +54,12 @@ pub(super) fn take_disk(
     pool.take_one(Some(Scalar::from_f64(volume.size as f64).ok()?), fits)
 }
 
-fn is_wanted(source: &Source, volume: &Persistent) -> bool {
+fn is_wanted(source: &Source, volume: &PersistentVolume) -> bool {
     let root = match source.r#type() {
         source::Type::Path => source.path.as_ref().and_then(|it| it.root.as_deref()),
         _ => source.mount.as_ref().and_then(|it| it.root.as_deref()),
     };
-    let has_profile = volume.profile_name.as_ref().is_none_or(|it| source.profile.as_ref() == Some(it));
+    let has_profile = volume.profile.as_ref().is_none_or(|it| source.profile.as_ref() == Some(it));
     let mut constraints = volume.constraints.iter();
     has_profile
         && constraints.all(|it| {

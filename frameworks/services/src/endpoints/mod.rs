@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use super::access::Audience;
 use super::core::{AssignedPort, Instance, ManagedService, Services, assigned_ports};
-use super::definition::{self, App, Network, PathId};
+use super::spec::{self, NetworkMode, PathId, ServiceSpec};
 
 /// An app with the addresses of its instances.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -64,9 +64,9 @@ struct Endpoints {
 
 impl AppEndpoints {
     fn of(id: &PathId, managed: &ManagedService) -> AppEndpoints {
-        let port = |port: definition::Port<'_>| Port {
-            name: port.name.map(str::to_owned),
-            protocol: port.protocol.to_owned(),
+        let port = |port: &spec::Port| Port {
+            name: port.name.clone(),
+            protocol: port.protocol.joined(),
             service_port: port.service,
             labels: port.labels.clone(),
         };
@@ -74,8 +74,8 @@ impl AppEndpoints {
         AppEndpoints {
             app: id.clone(),
             audience: Audience::of([&**managed.service()]),
-            labels: managed.service().labels.clone(),
-            ports: managed.service().ports().into_iter().map(port).collect(),
+            labels: managed.service().template.labels.clone(),
+            ports: managed.service().template.network.ports.iter().map(port).collect(),
             instances: instances.map(|it| endpoints(it, managed.of(it))).collect(),
         }
     }
@@ -92,12 +92,12 @@ impl AppEndpoints {
 }
 
 /// `service` is the definition that the instance was launched with.
-fn endpoints(instance: &Instance, service: &App) -> Endpoints {
+fn endpoints(instance: &Instance, service: &ServiceSpec) -> Endpoints {
     let mut addresses = instance.task.iter().flat_map(|task| &task.addresses);
     let own = addresses.find_map(|address| address.ip.parse().ok());
     // Addresses on a bridge network are not reachable from other hosts.
-    let is_container = service.networks.iter().any(|network| network.mode == "container");
-    let is_host = service.networks.iter().all(Network::is_host);
+    let is_container = service.template.network.mode == NetworkMode::Named;
+    let is_host = service.template.network.is_host();
     let agent = instance.agent_address.or_else(|| instance.host.parse().ok()).or(own.filter(|_| is_host));
     let endpoint = |port: AssignedPort<'_>| match port.host {
         Some(host) => Some(SocketAddr::new(agent?, host)),
@@ -110,7 +110,7 @@ fn endpoints(instance: &Instance, service: &App) -> Endpoints {
         agent,
         address: own.filter(|_| is_container).or(agent),
         endpoints: tasks
-            .flat_map(|task| assigned_ports(service.ports(), &task.ports))
+            .flat_map(|task| assigned_ports(&service.template.network, &task.ports))
             .map(endpoint)
             .collect(),
     }

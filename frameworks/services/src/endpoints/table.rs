@@ -6,8 +6,8 @@ use mesos_discovery as table;
 use mesos_discovery::{Protocol, PublishedPort, Revision, StackMember, TableStatus, Target, VersionedTable};
 
 use crate::core::{Instance, ManagedService, Services, assigned_ports, has_overlay};
-use crate::definition::PathId;
 use crate::responses::ServiceAddresses;
+use crate::spec::PathId;
 
 /// The original of the service table.
 #[derive(Default)]
@@ -107,12 +107,12 @@ impl Publication {
 
 fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<PublishedPort>) -> table::Service {
     // The names exist before a deployment reaches the service, because other services resolve them when they start.
-    let definitions = [&**managed.service()].into_iter().chain(managed.live_definitions());
-    let networks: Vec<_> = definitions.map(|it| &it.extensions.network).collect();
+    let definitions = [&**managed.service()].into_iter().chain(managed.live_specs());
+    let networks: Vec<_> = definitions.map(|it| &it.template.network).collect();
     let name = id.parts().next_back().unwrap_or_default();
     let aliases: BTreeSet<_> =
         networks.iter().flat_map(|it| &it.aliases).map(String::as_str).filter(|it| *it != name).collect();
-    let ports = managed.service().ports().into_iter();
+    let ports = managed.service().template.network.ports.iter();
     let instances = managed.instances.values().filter(|it| !it.is_waiting());
     table::Service {
         stack: managed.virtual_ip.filter(|_| networks.iter().any(|it| it.stack)).map(|it| StackMember {
@@ -122,7 +122,7 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
         }),
         extra_hosts: networks.iter().rev().flat_map(|it| it.extra_hosts.clone()).collect(),
         ports: ports
-            .map(|it| table::Port { name: it.name.map(str::to_owned), protocols: it.protocols().collect() })
+            .map(|it| table::Port { name: it.name.clone(), protocols: it.protocol.iter().collect() })
             .collect(),
         published,
         instances: instances.map(|it| (it.id.clone(), instance_entry(it, managed))).collect(),
@@ -132,7 +132,8 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
 fn instance_entry(instance: &Instance, managed: &ManagedService) -> table::Instance {
     let service = managed.of(instance);
     let tasks = instance.task.iter();
-    let ports: Vec<_> = tasks.flat_map(|task| assigned_ports(service.ports(), &task.ports)).collect();
+    let ports: Vec<_> =
+        tasks.flat_map(|task| assigned_ports(&service.template.network, &task.ports)).collect();
     let target = |(it, index): (PublishedPort, usize)| {
         let port = ports.get(index)?;
         Some(Target {
@@ -151,7 +152,7 @@ fn instance_entry(instance: &Instance, managed: &ManagedService) -> table::Insta
         overlay_ip: instance.overlay_ip.filter(|_| has_overlay(service)),
         address: endpoints.address,
         endpoints: endpoints.endpoints.into(),
-        targets: service.published_ports().into_iter().filter_map(target).collect(),
+        targets: service.template.network.published_ports().into_iter().filter_map(target).collect(),
         is_published: managed.is_published(instance),
     }
 }

@@ -15,7 +15,7 @@ const SUBSCRIBE_SECS: f64 = 8.0;
 /// The workloads of the scheduler of apps.
 const SERVICES: &str = "services";
 /// The label that the scheduler of services puts on its reservations.
-const INSTANCE_LABEL: &str = "marathon_instance";
+const INSTANCE_LABEL: &str = "service_instance";
 
 /// Everything that the schedulers report and the client may view, even within its grace period.
 pub(in crate::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {

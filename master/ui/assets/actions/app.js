@@ -89,7 +89,7 @@ export function AppActions({ app, row, status }) {
       run=${({ instances }) => apply({ scale: { service: id, instances: Number(instances) } }, `Scaling ${id}.`)} command=${({ instances }) => `mesos apps scale ${name} ${instances}`}
       preview=${({ instances }) => instances >= 0 && instances !== '' && html`<${Differences} old=${old} now=${{ ...old, instances: Number(instances) }} />`} />
     <${Change} button="Change" does="Deploy" title="Change ${id}" fields=${[{ name: 'text', label: 'Definition', type: 'area', value: JSON.stringify(old, null, 2) }]}
-      run=${({ text }) => apply({ update: { service: { ...read(text), id } } }, `Deploying ${id}.`)} command=${() => `mesos deploy ${quoted(`${id.slice(1).replaceAll('/', '-')}.json`)}`}
+      run=${({ text }) => apply({ import: { apps: [{ ...read(text), id }] } }, `Deploying ${id}.`)} command=${() => `mesos deploy ${quoted(`${id.slice(1).replaceAll('/', '-')}.json`)}`}
       preview=${({ text }) => html`<${Preview} old=${old} text=${text} />`} />
     ${app.instances > 0 && html`<${Change} button="Restart" title="Restart ${id}?" run=${() => apply({ restart: [id] }, `${id} is restarting.`)} command=${() => `mesos apps restart ${name}`}
       preview=${() => html`<${Plan} change=${{ restart: [id] }} />`} />`}

@@ -135,7 +135,7 @@ impl<'a> Generator<'a> {
             10 => (Method::DELETE, self.pick(&["/v2/groups/g", "/v2/apps/db"]), Value::Null),
             11 => (Method::POST, "/v2/tasks/delete", json!({"ids": ["a"]})),
             12 | 13 => apply(
-                json!({"deploy": {"stack": "/g", "services": [app("/g/a"), scheduled], "prune": true, "source": "x"}}),
+                json!({"deploy": {"stack": "/g", "services": specs([app("/g/a"), scheduled]), "prune": true, "source": "x"}}),
             ),
             14 => apply(json!({"rollback": {"stack": "/g", "revision": 1}})),
             15 => apply(json!({"scale": {"service": "/g/a", "instances": 1}})),
@@ -202,4 +202,10 @@ fn numbered(original: &Value, n: usize, is_chain: bool) -> Value {
         }
     }
     copy
+}
+
+/// Converts the valid ones among Marathon's definitions to the specs of a deploy.
+pub(super) fn specs(definitions: impl IntoIterator<Item = Value>) -> Value {
+    let read = |it| mesos_services::marathon::read(serde_json::from_value(it).ok()?).ok();
+    json!(definitions.into_iter().filter_map(read).collect::<std::collections::BTreeMap<_, _>>())
 }

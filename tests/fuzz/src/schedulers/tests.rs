@@ -85,7 +85,7 @@ fn oversized_requests_are_rejected_and_not_stored() {
         ("POST /v2/apps", with(app("/a"), json!({"healthChecks": [{"timeoutSeconds": 601}]})), 422, "600"),
         (
             "POST /v1/apply",
-            json!({"change": {"deploy": {"stack": "/s", "services": many}}}),
+            json!({"change": {"deploy": {"stack": "/s", "services": super::requests::specs(many.clone())}}}),
             422,
             "at most 1000",
         ),
@@ -298,7 +298,7 @@ fn the_longest_chain_of_a_stack_is_deployed() {
     let mut api = Api::new();
     api.check(
         "POST /v1/apply",
-        json!({"change": {"deploy": {"stack": "/s", "services": Vec::from_iter((0..1000).map(link))}}}),
+        json!({"change": {"deploy": {"stack": "/s", "services": super::requests::specs((0..1000).map(link))}}}),
         200,
     );
     api.restart();

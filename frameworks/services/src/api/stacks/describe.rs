@@ -6,10 +6,8 @@ use std::path::Path;
 use serde_json::json;
 
 use super::diff;
-use crate::core::{Edit, Edits, Group, Request, Services};
-use crate::definition::extensions::update::UpdatePolicy;
-use crate::definition::extensions::volumes::name_label;
-use crate::definition::{App, Limit};
+use crate::core::{Edit, Edits, Request, Services};
+use crate::spec::{Limit, PathId, RolloutPolicy, ServiceSpec, TaskTemplate, name_label};
 use crate::stacks::{Action, Plan, ServicePlan, StackPlan};
 
 pub(super) fn plan(services: &Services, request: &Request, edits: &Edits) -> Plan {
@@ -18,61 +16,56 @@ pub(super) fn plan(services: &Services, request: &Request, edits: &Edits) -> Pla
     for (stack, edits) in edits {
         let base = services.stacks.get(stack).map_or(0, |it| it.latest().number);
         let revision = base + u64::from(services.revises(stack, edits, request.cause));
-        let described = edits.iter().map(|(id, edit)| (id.to_string(), service(edit)));
+        let described = edits.iter().map(|(id, edit)| (id.to_string(), service(id, edit)));
         plan.stacks.insert(stack.to_string(), StackPlan { base, revision, services: described.collect() });
         for (id, edit) in edits {
-            let new = edit.new.as_ref().map(|it| &*it.app);
+            let new = edit.new.as_ref().map(|it| &*it.written);
             // The new image is not known yet, and is taken to have the volumes of the old image.
             let risks = edit.old.as_ref().zip(new).map(|(old, new)| match &old.image {
-                Some(image) => risks_to_data(&old.effective(), &new.with_image(image)),
-                None => risks_to_data(&old.app, new),
+                Some(image) => risks_to_data(&old.effective(id), &new.with_image(id, image)),
+                None => risks_to_data(&old.written, new),
             });
             let risks = risks.unwrap_or_default();
             plan.needs_confirmation |= edit.action == Action::Remove || !risks.is_empty();
             n_changed += usize::from(matches!(edit.action, Action::Replace | Action::Scale | Action::Update));
-            let is_new = edit.old.as_ref().zip(new).is_none_or(|(old, new)| !old.app.has_same_template(new));
+            let is_new =
+                edit.old.as_ref().zip(new).is_none_or(|(old, new)| !old.written.has_same_template(new));
             let advice = new.filter(|_| is_new).into_iter().flat_map(advice);
             plan.warnings.extend(risks.into_iter().chain(advice).map(|it| format!("{id}: {it}")));
         }
     }
     plan.needs_confirmation |= n_changed > 1;
-    for (id, new) in &request.groups {
-        let document = |it: Option<&Group>| {
-            let Group { dependencies, enforce_role, .. } = it.cloned().unwrap_or_default();
-            json!({"dependencies": dependencies, "enforceRole": enforce_role})
-        };
-        let lines = plan.groups.entry(id.to_string()).or_default();
-        diff::compare("", &document(services.groups.get(id)), &document(new.as_ref()), lines);
-    }
     plan
 }
 
-fn service(Edit { action, old, new }: &Edit) -> ServicePlan {
+fn service(id: &PathId, Edit { action, old, new }: &Edit) -> ServicePlan {
     let (summary, details) = match (old.as_ref(), new.as_ref()) {
-        (None, Some(new)) => (created(&new.app), provisions(&new.app)),
+        (None, Some(new)) => (created(&new.written), provisions(&new.written)),
         (Some(old), Some(new)) => {
-            let mut details = diff::between(&old.app, &new.app);
+            let mut details = diff::between(&old.written, &new.written);
             if let (Some(old), Some(new)) = (&old.image, &new.image) {
                 diff::compare("digest", &json!(old.digest), &json!(new.digest), &mut details);
             }
-            (changed(*action, &old.effective(), &new.app), details)
+            (changed(*action, &old.effective(id), &new.written), details)
         }
         (Some(old), None) => {
-            let deleted = persistent_volumes(&old.app).map(|it| {
+            let deleted = persistent_volumes(&old.written).map(|it| {
                 format!("the data in its persistent volumes will be deleted: {it} of each instance")
             });
-            (format!("removed, with {}", instances(&old.app)), deleted.into_iter().collect())
+            (format!("removed, with {}", instances(&old.written)), deleted.into_iter().collect())
         }
         (None, None) => ("is being removed".to_owned(), Vec::new()),
     };
     ServicePlan { action: *action, summary, details }
 }
 
-fn changed(action: Action, old: &App, new: &App) -> String {
-    let replaces = match new.upgrade_strategy.maximum_over_capacity == 0.0 || old.stops_first() {
-        _ if old.is_scheduled() && new.is_scheduled() => "changes its later runs".to_owned(),
+fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec) -> String {
+    let replaces = match new.capacity().max_surge == 0.0 || old.stops_first() {
+        _ if old.mode.schedule().is_some() && new.mode.schedule().is_some() => {
+            "changes its later runs".to_owned()
+        }
         _ if old.instances == 0 || new.instances == 0 => "changes".to_owned(),
-        _ if new.extensions.lifecycle.once => "runs, unless it has a result for this spec".to_owned(),
+        _ if new.mode.is_once() => "runs, unless it has a result for this spec".to_owned(),
         true if has_downtime(old, new) => {
             format!("replaces {}, with downtime: it stops first", instances(old))
         }
@@ -88,85 +81,91 @@ fn changed(action: Action, old: &App, new: &App) -> String {
 }
 
 /// Returns whether an upgrade that stops first stops all instances at once.
-fn has_downtime(old: &App, new: &App) -> bool {
-    let parallelism = new.extensions.update.map_or(0, |it| it.parallelism);
-    let may_stop_all = new.upgrade_strategy.minimum_health_capacity == 0.0
-        && (parallelism == 0 || parallelism >= new.instances);
+fn has_downtime(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let parallelism = new.update.rollout.map_or(0, |it| it.parallelism);
+    let may_stop_all =
+        new.capacity().min_available == 0.0 && (parallelism == 0 || parallelism >= new.instances);
     let must_stop = old.instances == 1 && (old.stops_first() || new.stops_first());
     (may_stop_all || must_stop)
-        && new.extensions.update.is_none_or(|it| it.canaries == 0)
-        && !new.extensions.lifecycle.global
+        && new.update.rollout.is_none_or(|it| it.canaries == 0)
+        && !new.mode.is_global()
 }
 
-fn instances(app: &App) -> String {
-    let plural = if app.instances == 1 { "" } else { "s" };
-    let scope = if app.extensions.lifecycle.global { " on every agent" } else { "" };
-    format!("{} instance{plural}{scope}", app.instances)
+fn instances(spec: &ServiceSpec) -> String {
+    let plural = if spec.instances == 1 { "" } else { "s" };
+    let scope = if spec.mode.is_global() { " on every agent" } else { "" };
+    format!("{} instance{plural}{scope}", spec.instances)
 }
 
 /// `3 instances of nginx:1, each with cpus 0.5 and 128 MB`
-fn created(app: &App) -> String {
-    let image = app.docker().map(|it| format!(" of {}", it.image)).unwrap_or_default();
-    let is_unlimited =
-        matches!(app.resource_limits.as_ref().and_then(|it| it.mem.as_ref()), Some(Limit::Word(_)));
+fn created(spec: &ServiceSpec) -> String {
+    let (template, image) = (&spec.template, spec.template.image.as_ref());
+    let image = image.map(|it| format!(" of {}", it.name)).unwrap_or_default();
+    let is_unlimited = template.limits.mem == Some(Limit::Unlimited);
     let least = if is_unlimited { "at least " } else { "" };
-    format!("{}{image}, each with {least}cpus {} and {} MB", instances(app), app.cpus, app.mem)
+    format!(
+        "{}{image}, each with {least}cpus {} and {} MB",
+        instances(spec),
+        spec.template.resources.cpus,
+        spec.template.resources.mem
+    )
 }
 
 /// Lists what a new service may use, opens, keeps and uploads.
-fn provisions(app: &App) -> Vec<String> {
-    let (extensions, limits) = (&app.extensions, app.resource_limits.clone().unwrap_or_default());
+fn provisions(spec: &ServiceSpec) -> Vec<String> {
+    let TaskTemplate { limits, network, volumes, files, .. } = &spec.template;
     let amount = |limit: Option<Limit>| limit.map(|it| it.amount()).filter(|it| it.is_finite());
     let amounts =
         [amount(limits.cpus).map(|it| format!("cpus {it}")), amount(limits.mem).map(|it| format!("{it} MB"))];
     let rates = limits.rates.iter().map(|(rate, n)| format!("{rate} {n}"));
-    let per_agent = persistent_volumes(app).filter(|_| extensions.lifecycle.global);
+    let per_agent = persistent_volumes(spec).filter(|_| spec.mode.is_global());
+    let gpus = spec.template.resources.gpus;
     let lists: [(&str, Vec<String>); 8] = [
         ("limits", amounts.into_iter().flatten().chain(rates).collect()),
-        ("gpus", (app.gpus > 0).then(|| app.gpus.to_string()).into_iter().collect()),
-        ("schedule", extensions.lifecycle.schedule.iter().map(|it| it.cron.clone()).collect()),
-        ("ports", extensions.network.ports.iter().map(|it| it.published.to_string()).collect()),
-        (
-            "host ports",
-            extensions.network.fixed_ports.iter().filter(|it| **it > 0).map(u16::to_string).collect(),
-        ),
-        ("volumes", extensions.volumes.iter().map(|(path, it)| format!("{} at {path}", it.name)).collect()),
+        ("gpus", (gpus > 0).then(|| gpus.to_string()).into_iter().collect()),
+        ("schedule", spec.mode.schedule().iter().map(|it| it.cron.clone()).collect()),
+        ("ports", network.ports.iter().flat_map(|it| &it.published).map(|it| it.port.to_string()).collect()),
+        ("host ports", network.unmanaged_ports().iter().map(u16::to_string).collect()),
+        ("volumes", volumes.iter().map(|(path, it)| format!("{} at {path}", it.name)).collect()),
         ("volumes on each agent, deleted with the service", per_agent.into_iter().collect()),
-        ("files", extensions.process.files.keys().cloned().collect()),
+        ("files", files.keys().cloned().collect()),
     ];
     let lists = lists.iter().filter(|(_, items)| !items.is_empty());
     lists.map(|(name, items)| format!("{name}: {}", items.join(", "))).collect()
 }
 
 /// Lists the volumes of each instance, such as `logs at /var/log (10 MB)`. `None` if there are none.
-fn persistent_volumes(app: &App) -> Option<String> {
-    let shown = app.persistent_volumes().map(|(path, volume)| match app.labels.get(&name_label(path)) {
-        Some(name) => format!("{name} at {path} ({} MB)", volume.size),
-        None => format!("{path} ({} MB)", volume.size),
+fn persistent_volumes(spec: &ServiceSpec) -> Option<String> {
+    let shown = spec.template.persistent_volumes().map(|(path, volume)| {
+        match spec.template.labels.get(&name_label(path)) {
+            Some(name) => format!("{name} at {path} ({} MB)", volume.size),
+            None => format!("{path} ({} MB)", volume.size),
+        }
     });
     shown.reduce(|all, one| format!("{all}, {one}"))
 }
 
-/// Returns each relative `hostPath`, which is in the sandbox, with the path at which the program sees it.
-fn sandbox_mounts(app: &App) -> impl Iterator<Item = (&str, &str)> {
-    let volumes = app.container.iter().flat_map(|it| &it.volumes);
-    let sources = volumes.filter_map(|it| Some((it.host_path.as_deref()?, it.container_path.as_str())));
+/// Returns each relative host path, which is in the sandbox, with the path at which the program sees it.
+fn sandbox_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
+    let sources = spec.template.mounts.iter().filter_map(|it| Some((it.host_path()?, it.target.as_str())));
     sources
         .filter(|(source, _)| !source.starts_with('/'))
         .map(|(source, target)| (source.trim_start_matches("./"), target))
 }
 
-fn is_persistent(app: &App, path: &str) -> bool {
-    app.persistent_volumes().any(|(volume, _)| Path::new(path).starts_with(volume.trim_start_matches("./")))
+fn is_persistent(spec: &ServiceSpec, path: &str) -> bool {
+    spec.template
+        .persistent_volumes()
+        .any(|(volume, _)| Path::new(path).starts_with(volume.trim_start_matches("./")))
 }
 
 /// Returns the name, the target and the subpath of each mount whose data is kept.
-fn mounts(app: &App) -> BTreeSet<(&str, &str, Option<&str>)> {
-    let own = sandbox_mounts(app)
-        .filter(|(source, _)| is_persistent(app, source))
+fn mounts(spec: &ServiceSpec) -> BTreeSet<(&str, &str, Option<&str>)> {
+    let own = sandbox_mounts(spec)
+        .filter(|(source, _)| is_persistent(spec, source))
         .map(|(name, path)| (name, path, None));
-    let named = app
-        .extensions
+    let named = spec
+        .template
         .volumes
         .iter()
         .map(|(path, it)| (it.name.as_str(), path.as_str(), it.subpath.as_deref()));
@@ -174,7 +173,7 @@ fn mounts(app: &App) -> BTreeSet<(&str, &str, Option<&str>)> {
 }
 
 /// Returns the ways in which a change hides data from a program, or gives a volume its second writer.
-fn risks_to_data(old: &App, new: &App) -> Vec<String> {
+fn risks_to_data(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
     let (before, after) = (mounts(old), mounts(new));
     let mut lost: BTreeSet<_> = before.difference(&after).map(|&(name, path, _)| (name, path)).collect();
     for &(name, path, _) in before.intersection(&after) {
@@ -187,7 +186,7 @@ fn risks_to_data(old: &App, new: &App) -> Vec<String> {
     });
     // A database's lock file does not protect it, because each container has its own process IDs.
     let is_scaled_out = old.instances <= 1 && new.instances > 1 && new.stops_first();
-    let shared = new.extensions.volumes.values().find(|it| is_scaled_out && !it.read_only).map(|it| {
+    let shared = new.template.volumes.values().find(|it| is_scaled_out && !it.read_only).map(|it| {
         format!(
             "all instances will write to the same files in the volume `{}`, which corrupts a database",
             it.name
@@ -197,45 +196,46 @@ fn risks_to_data(old: &App, new: &App) -> Vec<String> {
 }
 
 /// Returns what a spec is likely to get wrong.
-fn advice(app: &App) -> impl Iterator<Item = String> {
-    [unchecked_port(app), unplaced_writer(app), outside_the_image(app)].into_iter().flatten()
+fn advice(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    [unchecked_port(spec), unplaced_writer(spec), outside_the_image(spec)].into_iter().flatten()
 }
 
-fn unchecked_port(app: &App) -> Option<String> {
-    let default = UpdatePolicy::default();
-    let secs = app.extensions.update.unwrap_or(default).min_healthy_seconds;
-    let is_checked = !app.health_checks.is_empty() || !app.readiness_checks.is_empty();
-    let has_fallback = app.instances > 1 || app.upgrade_strategy.maximum_over_capacity > 0.0;
-    (!app.extensions.network.ports.is_empty() && !is_checked && has_fallback && secs <= default.min_healthy_seconds).then(|| {
+fn unchecked_port(spec: &ServiceSpec) -> Option<String> {
+    let default = RolloutPolicy::default();
+    let secs = spec.update.rollout.unwrap_or(default).min_healthy_seconds;
+    let is_checked = !spec.template.health_checks.is_empty() || spec.template.readiness_check.is_some();
+    let has_fallback = spec.instances > 1 || spec.capacity().max_surge > 0.0;
+    (!spec.template.network.published_ports().is_empty() && !is_checked && has_fallback && secs <= default.min_healthy_seconds).then(|| {
         format!("no health check, so an upgrade loses requests if it takes over {secs} s to listen; add `healthcheck` or --check")
     })
 }
 
-fn unplaced_writer(app: &App) -> Option<String> {
-    let is_placed = app.constraints.iter().any(|it| matches!(&*it.operator, "IS" | "LIKE" | "CLUSTER"))
-        || app.extensions.lifecycle.global
-        || app.has_named_volumes()
-        || app.has_persistent_volumes();
-    let path = app.sole_writers_host_path().filter(|_| !is_placed)?;
+fn unplaced_writer(spec: &ServiceSpec) -> Option<String> {
+    let is_placed =
+        spec.template.constraints.iter().any(|it| matches!(&*it.operator, "IS" | "LIKE" | "CLUSTER"))
+            || spec.mode.is_global()
+            || spec.template.has_named_volumes()
+            || spec.template.has_persistent_volumes();
+    let path = spec.sole_writers_host_path().filter(|_| !is_placed)?;
     Some(format!(
         "a replacement may start on another agent, without the data in {path}. Unless all agents share that path, use a named volume or a constraint"
     ))
 }
 
-fn outside_the_image(app: &App) -> Option<String> {
-    app.docker()?;
-    let relative = app.persistent_volumes().map(|(path, _)| path).filter(|it| !it.starts_with('/'));
+fn outside_the_image(spec: &ServiceSpec) -> Option<String> {
+    spec.template.image.as_ref()?;
+    let relative = spec.template.persistent_volumes().map(|(path, _)| path).filter(|it| !it.starts_with('/'));
     let mut unmapped = relative.filter(|path| {
-        !sandbox_mounts(app).any(|(source, _)| Path::new(source).starts_with(path.trim_start_matches("./")))
+        !sandbox_mounts(spec).any(|(source, _)| Path::new(source).starts_with(path.trim_start_matches("./")))
     });
     if let Some(path) = unmapped.next() {
         return Some(format!(
-            "the volume `{path}` is mounted at $MESOS_SANDBOX/{path}. If the image keeps its data elsewhere, that data is lost at each restart: use the absolute path as containerPath"
+            "the volume `{path}` is mounted at $MESOS_SANDBOX/{path}. If the image keeps its data elsewhere, that data is lost at each restart: use the absolute path as its target"
         ));
     }
-    let (path, _) = sandbox_mounts(app).find(|(source, _)| !is_persistent(app, source))?;
+    let (path, _) = sandbox_mounts(spec).find(|(source, _)| !is_persistent(spec, source))?;
     Some(format!(
-        "the hostPath `{path}` is in the sandbox and not in a persistent volume, so changes to it are lost at each restart"
+        "the host path `{path}` is in the sandbox and not in a persistent volume, so changes to it are lost at each restart"
     ))
 }
 
@@ -244,22 +244,20 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::spec::Capacity;
 
-    fn app(fields: Value) -> App {
+    fn spec(fields: Value) -> ServiceSpec {
         serde_json::from_value(fields).unwrap()
     }
 
     #[test]
     fn a_change_that_hides_data_or_adds_a_writer_is_a_risk() {
-        let with = |n: usize, volumes: Value| App {
-            upgrade_strategy: crate::definition::UpgradeStrategy::STOP_FIRST,
-            ..app(json!({"instances": n, "extensions": {"volumes": volumes}}))
-        };
+        let with = |n: usize, volumes: Value| spec(json!({"instances": n, "template": {"volumes": volumes}}));
         let db = json!({"/a": {"name": "db"}});
         for (n, volumes, n_risks) in [
             (1, db.clone(), 0),
             (3, db.clone(), 1),
-            (3, json!({"/a": {"name": "db", "readOnly": true}}), 0),
+            (3, json!({"/a": {"name": "db", "read_only": true}}), 0),
             (1, json!({"/b": {"name": "db"}}), 1),
             (1, json!({"/a": {"name": "other"}}), 1),
             (1, json!({"/a": {"name": "db", "subpath": "x"}}), 1),
@@ -275,37 +273,40 @@ mod tests {
 
     #[test]
     fn data_that_would_miss_its_volume_gets_a_warning() {
-        let at = |path| json!({"containerPath": path, "persistent": {"size": 1}});
-        let mapped = json!({"containerPath": "/data", "hostPath": "./data/db"});
-        let on_host = |mode| json!({"containerPath": "/data", "hostPath": "/srv", "mode": mode});
-        for (volumes, n) in [
+        let at = |path| json!({"target": path, "source": {"persistent": {"size": 1}}});
+        let mapped = json!({"target": "/data", "source": {"host": "./data/db"}});
+        let on_host =
+            |read_only| json!({"target": "/data", "source": {"host": "/srv"}, "read_only": read_only});
+        for (mounts, n) in [
             (json!([at("data")]), 1),
             (json!([at("/data")]), 0),
             (json!([at("data"), mapped]), 0),
             (json!([mapped]), 1),
-            (json!([on_host("RW")]), 1),
-            (json!([on_host("RO")]), 0),
+            (json!([on_host(false)]), 1),
+            (json!([on_host(true)]), 0),
         ] {
-            let app = app(json!({"container": {"docker": {"image": "a"}, "volumes": volumes}}));
-            assert_eq!(advice(&app).count(), n, "{volumes}");
+            assert_eq!(
+                advice(&spec(json!({"template": {"image": {"name": "a"}, "mounts": mounts}}))).count(),
+                n,
+                "{mounts}"
+            );
         }
     }
 
     #[test]
     fn the_plan_says_when_stopping_first_means_downtime() {
         let stops_first = |n: usize, parallelism: usize| {
-            let strategy = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0});
-            app(
-                json!({"instances": n, "upgradeStrategy": strategy, "extensions": {"update": {"parallelism": parallelism}}}),
+            spec(
+                json!({"instances": n, "update": {"capacity": Capacity::STOP_FIRST, "rollout": {"parallelism": parallelism}}}),
             )
         };
-        for (app, is_down) in [
+        for (spec, is_down) in [
             (stops_first(1, 1), true),
             (stops_first(3, 1), false),
             (stops_first(3, 0), true),
-            (App::default(), false),
+            (ServiceSpec::default(), false),
         ] {
-            assert_eq!(changed(Action::Replace, &app, &app).contains("downtime"), is_down, "{app:?}");
+            assert_eq!(changed(Action::Replace, &spec, &spec).contains("downtime"), is_down, "{spec:?}");
         }
     }
 }

@@ -4,15 +4,29 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use crate::definition::{App, is_blank};
+use crate::api::is_blank;
+use crate::spec::ServiceSpec;
 
 /// Longer values are truncated.
 const VALUE_MAX: usize = 60;
-const FILES: &str = "extensions.process.files.";
+const FILES: &str = "files.";
 
-/// Returns a line for each field that differs, such as `mem: 128 → 256`.
-pub(super) fn between(old: &App, new: &App) -> Vec<String> {
-    let document = |app: &App| json!(App { version: String::new(), version_info: None, ..app.clone() });
+/// Returns a line for each field that differs, such as `resources.mem: 128 → 256`. The prefixes `template.` and `process.` are
+/// left out.
+pub(super) fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+    let document = |spec: &ServiceSpec| {
+        let mut document = json!(ServiceSpec { annotations: Default::default(), ..spec.clone() });
+        (document["update"]["capacity"], document["unreachable"]) =
+            (json!(spec.capacity()), json!(spec.on_unreachable()));
+        for name in ["template", "process"] {
+            if let Value::Object(fields) = &mut document
+                && let Some(Value::Object(inner)) = fields.remove(name)
+            {
+                fields.extend(inner);
+            }
+        }
+        document
+    };
     let mut lines = Vec::new();
     compare("", &document(old), &document(new), &mut lines);
     lines
@@ -59,7 +73,7 @@ fn line(path: &str, old: &Value, new: &Value) -> String {
     }
     if let Some(file) = path.strip_prefix(FILES) {
         let file = file.replacen(".entries.", "/", 1);
-        return match file.strip_suffix(".mode").or(file.strip_suffix(".readOnly")) {
+        return match file.strip_suffix(".mode").or(file.strip_suffix(".read_only")) {
             Some(file) => format!("{}: new permissions", file.trim_end_matches('/')),
             None => format!("{}: {verb}", file.strip_suffix(".data").unwrap_or(&file).trim_end_matches('/')),
         };
@@ -67,6 +81,7 @@ fn line(path: &str, old: &Value, new: &Value) -> String {
     let [old, new] = [old, new].map(|value| match value {
         Value::String(text) => text.replace('\n', "\\n"),
         Value::Null => "–".to_owned(),
+        Value::Number(number) => number.as_f64().unwrap_or_default().to_string(),
         value => value.to_string(),
     });
     // Keep the first difference in view.
@@ -88,15 +103,15 @@ mod tests {
     use super::*;
 
     fn lines(old: Value, new: Value) -> Vec<String> {
-        between(&serde_json::from_value(old).unwrap(), &serde_json::from_value(new).unwrap())
+        let [old, new] = [old, new].map(|it| serde_json::from_value(json!({"template": it})).unwrap());
+        between(&old, &new)
     }
 
     #[test]
     fn variables_and_files_are_named_without_their_values() {
-        let file =
-            |data| json!({"process": {"files": {"/key": {"entries": {"": {"data": data, "mode": 256}}}}}});
-        let old = json!({"env": {"A": "one", "B": "two"}, "extensions": file("b25l")});
-        let new = json!({"env": {"A": {"secret": "a"}, "C": ""}, "extensions": file("dHdv")});
+        let file = |data| json!({"/key": {"entries": {"": {"data": data, "mode": 256}}}});
+        let old = json!({"process": {"env": {"A": "one", "B": "two"}}, "files": file("b25l")});
+        let new = json!({"process": {"env": {"A": {"secret": "a"}, "C": ""}}, "files": file("dHdv")});
         assert_eq!(
             lines(old, new.clone()),
             ["env.A: changed", "env.B: removed", "env.C: added", "/key: changed"]
@@ -106,8 +121,11 @@ mod tests {
 
     #[test]
     fn a_change_takes_one_line_that_shows_the_difference() {
-        assert_eq!(lines(json!({"cmd": "a\nb"}), json!({"cmd": "a\nc"})), [r"cmd: a\nb → a\nc"]);
-        let long = |end: &str| json!({"cmd": "é".repeat(99) + end});
+        assert_eq!(
+            lines(json!({"process": {"command": "a\nb"}}), json!({"process": {"command": "a\nc"}})),
+            [r"command: a\nb → a\nc"]
+        );
+        let long = |end: &str| json!({"process": {"command": "é".repeat(99) + end}});
         let [line] = &lines(long("1"), long("2"))[..] else { panic!("one field differs") };
         assert!(line.contains("é1 → …é") && line.ends_with("é2"), "{line}");
     }

@@ -7,22 +7,29 @@
 //! | `GET specs/{id}?revision=N` | the specs and the source file of a revision |
 //! | `POST promote/{id}?force=true` | lets a service's upgrade continue past its canaries |
 //! | `POST run/{id}` | starts a run of a scheduled service |
+//! | `GET openapi.json` | describes these requests |
 
 mod changes;
 mod describe;
 mod diff;
+mod openapi;
+
+use std::collections::BTreeSet;
 
 use libprocess::http::{Method, Response, StatusCode};
 use mesos_host::Parameter::{self, Flag, Number};
 
-use super::apps::path_id;
-use super::{ApiError, ApiResult, Call, ok};
+use self::changes::Proposal;
+use super::marathon::Group;
+use super::{ApiError, ApiResult, Call, ok, path_id};
 use crate::core::{Revision, Stack};
-use crate::definition::{App, Invalid, PathId};
-use crate::stacks::{Apply, Outcome, RevisionSummary, StackSpecs, StackStatus};
+use crate::spec::{Invalid, PathId, ServiceSpec};
+use crate::stacks::{
+    Apply, Cause, Change, Outcome, Phase, RevisionSummary, ServiceStatus, StackSpecs, StackStatus,
+};
 
 /// Returns the query parameters that `path`, relative to `/v1`, supports.
-pub(super) fn parameters(path: &[&str]) -> &'static [Parameter] {
+fn parameters(path: &[&str]) -> &'static [Parameter] {
     match path {
         ["stacks" | "specs", ..] => &[Number("revision")],
         ["promote", ..] => &[Flag("force")],
@@ -32,19 +39,23 @@ pub(super) fn parameters(path: &[&str]) -> &'static [Parameter] {
 
 impl Call<'_, '_> {
     pub(super) fn stacks_api(&mut self, path: &[&str]) -> ApiResult {
+        self.check_query(parameters(path))?;
         match (path, &self.request.method) {
+            (["openapi.json"], &Method::GET) => ok(&openapi::document()),
             (["apply"], &Method::POST) => self.apply(),
             (["stacks", id @ ..], &Method::GET) => self.stack_status(&path_id(id)?),
             (["specs", id @ ..], &Method::GET) => self.specs(&path_id(id)?),
             (["promote", id @ ..], &Method::POST) => {
                 let (id, force) = (self.changeable(id)?, self.has("force"));
-                accepted(&id, self.marathon.services.promote(&id, force, self.now))
+                accepted(&id, self.scheduler.services.promote(&id, force, self.now))
             }
             (["run", id @ ..], &Method::POST) => {
                 let id = self.changeable(id)?;
-                accepted(&id, self.marathon.services.start_run(&id, self.now))
+                accepted(&id, self.scheduler.services.start_run(&id, self.now))
             }
-            (["apply"] | ["stacks" | "specs" | "promote" | "run", ..], _) => self.method_not_allowed(),
+            (["apply" | "openapi.json"] | ["stacks" | "specs" | "promote" | "run", ..], _) => {
+                self.method_not_allowed()
+            }
             _ => Err(self.no_such_path()),
         }
     }
@@ -52,22 +63,34 @@ impl Call<'_, '_> {
     fn changeable(&self, id: &[&str]) -> Result<PathId, ApiError> {
         let id = path_id(id)?;
         self.check_change(&id)?;
-        self.app(&id)?;
+        self.service(&id)?;
         Ok(id)
     }
 
     fn apply(&mut self) -> ApiResult {
         let body: Apply = serde_path_to_error::deserialize(self.body()?)
             .map_err(|error| Invalid::json(format!("/{}", error.path()), error.inner().to_string()))?;
+        match body.change {
+            Change::Import { .. } => self.apply_change(body).map_err(ApiError::with_marathons_paths),
+            _ => self.apply_change(body),
+        }
+    }
+
+    fn apply_change(&mut self, body: Apply) -> ApiResult {
         if body.dry_run {
             self.planned_secrets = body.planned_secrets;
         }
-        let (mut request, warnings) = self.request_for(body.change)?;
-        self.check(&mut request)?;
-        let services = &self.marathon.services;
-        let edits = services.plan(&request)?;
-        let mut plan = describe::plan(services, &request, &edits);
+        let Proposal { mut request, groups, warnings } = self.proposal_for(body.change)?;
+        self.check(&mut request, &groups)?;
+        let services = &self.scheduler.services;
+        let mut plan = describe::plan(services, &request, &services.plan(&request)?);
         plan.warnings.extend(warnings);
+        for (id, new) in &groups {
+            let lines = plan.groups.entry(id.to_string()).or_default();
+            let [old, new] =
+                [self.scheduler.adapter.groups.settings.get(id), new.as_ref()].map(Group::effect);
+            diff::compare("", &old, &new, lines);
+        }
         let bases = plan.stacks.iter().map(|(id, it)| (id, &it.base));
         if !body.if_revisions.is_empty() && !bases.eq(&body.if_revisions) {
             let is_changed =
@@ -85,14 +108,14 @@ impl Call<'_, '_> {
             return Err(ApiError::new(409, why));
         }
         if !body.dry_run {
-            self.submit(&request)?;
+            self.submit(&request, &groups)?;
         }
         ok(&plan)
     }
 
     /// Finds the stack `id`, or the stack of the service `id`. A stack without a visible service does not exist.
     fn stack(&self, id: &PathId) -> Result<(&PathId, &Stack), ApiError> {
-        let services = &self.marathon.services;
+        let services = &self.scheduler.services;
         let found = services.stacks.get_key_value(services.all.get(id).map_or(id, |it| &it.stack));
         let is_visible = |stack: &Stack| stack.latest().members().any(|it| self.find(it).is_some());
         let missing = || ApiError::new(404, format!("there is no stack {id}, or you may not view it"));
@@ -104,17 +127,17 @@ impl Call<'_, '_> {
         self.request.query.get("revision").and_then(|it| it.parse().ok()).unwrap_or(stack.latest().number)
     }
 
-    fn stack_status(&mut self, id: &PathId) -> ApiResult {
+    fn stack_status(&mut self, asked: &PathId) -> ApiResult {
         // A client asks right after its change, whose addresses must not appear confirmed.
-        self.marathon.directory.publish(&self.marathon.services);
-        let ((id, stack), services) = (self.stack(id)?, &self.marathon.services);
+        self.scheduler.directory.publish(&self.scheduler.services);
+        let ((id, stack), services) = (self.stack(asked)?, &self.scheduler.services);
         let number = self.revision_number(stack);
         if number > stack.latest().number {
             return Err(no_revision(id, number));
         }
         let mut status = StackStatus {
             id: id.to_string(),
-            outcome: if self.marathon.is_held() {
+            outcome: if self.scheduler.is_held() {
                 Some(Outcome::AwaitingRestore)
             } else {
                 services.outcome(stack, number)
@@ -125,13 +148,25 @@ impl Call<'_, '_> {
         };
         for member in stack.latest().members().filter(|it| self.find(it).is_some()) {
             let Some(mut service) = services.service_status(member) else { continue };
-            service.addresses = self.marathon.directory.table.addresses_of(member);
+            service.addresses = self.scheduler.directory.table.addresses_of(member);
             if service.addresses.as_ref().is_some_and(|it| it.is_pending)
                 && status.outcome == Some(Outcome::Good)
             {
                 status.outcome = None;
             }
             status.services.insert(member.to_string(), service);
+        }
+        let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
+        let down: BTreeSet<_> = status
+            .services
+            .iter()
+            .filter(|(id, it)| is_meant(id) && is_down(it))
+            .map(|(id, _)| id.clone())
+            .collect();
+        // A removal is complete whatever the other services do.
+        let is_removal = stack.revision(number).is_some_and(|it| it.cause == Cause::Remove);
+        if status.outcome == Some(Outcome::Good) && !down.is_empty() && !is_removal {
+            status.outcome = Some(Outcome::Degraded(down));
         }
         ok(&status)
     }
@@ -143,12 +178,18 @@ impl Call<'_, '_> {
         self.check_change(id)?;
         for (service, spec) in stack.specs_of(revision) {
             self.check_change(service)?;
-            self.check_users(&spec.app)?;
+            self.check_users(&spec.written)?;
         }
-        let services = stack.specs_of(revision).map(|(id, spec)| (id.to_string(), App::clone(&spec.app)));
+        let services =
+            stack.specs_of(revision).map(|(id, spec)| (id.to_string(), ServiceSpec::clone(&spec.written)));
         let source = revision.source.clone();
         ok(&StackSpecs { id: id.to_string(), revision: number, services: services.collect(), source })
     }
+}
+
+fn is_down(service: &ServiceStatus) -> bool {
+    matches!(service.phase, Phase::Degraded | Phase::Failed(_))
+        || service.addresses.as_ref().is_some_and(|it| it.failure.is_some())
 }
 
 fn accepted(id: &PathId, result: Result<(), impl std::error::Error>) -> ApiResult {

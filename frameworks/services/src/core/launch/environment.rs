@@ -5,24 +5,22 @@ use std::collections::BTreeMap;
 use mesos_api::v1::Environment;
 use mesos_api::v1::environment::{Variable, variable};
 
-use super::super::{Instance, Task};
+use super::super::{Instance, Task, Timestamp};
 use super::{AssignedPort, secret};
-use crate::definition::{Env, EnvValue, Labels, PathId, Secrets};
+use crate::spec::{EnvValue, PathId, TaskTemplate};
 
-/// Labels with a longer key or value are not exported as variables.
-const LABEL_MAX: usize = 512;
+/// Returns the variables that an adapter adds to the tasks of a service with this ID, version and template.
+pub(crate) type ExtraVariables = fn(&PathId, Timestamp, &TaskTemplate) -> Vec<(String, String)>;
 
 #[derive(Default)]
 pub(super) struct Variables(BTreeMap<String, Variable>);
 
 impl Variables {
     /// Returns the variables that every task gets.
-    pub(super) fn of(id: &PathId, instance: &Instance, task: &Task) -> Variables {
+    pub(super) fn of(instance: &Instance, task: &Task) -> Variables {
         let mut variables = Variables::default();
         variables.set("HOST", instance.host.clone());
         variables.set("MESOS_TASK_ID", instance.task_id());
-        variables.set("MARATHON_APP_ID", id.to_string());
-        variables.set("MARATHON_APP_VERSION", instance.version.to_string());
         if task.is_checked {
             variables.set(mesos_driver::HEALTH_DETAILS_VARIABLE, 1);
         }
@@ -38,18 +36,9 @@ impl Variables {
         self.0.remove(name);
     }
 
-    pub(super) fn labels(&mut self, labels: &Labels) {
-        let short = labels.iter().filter(|(key, value)| key.len().max(value.len()) <= LABEL_MAX);
-        let names: Vec<_> = short.clone().map(|(key, _)| variable_name(key)).collect();
-        self.set("MARATHON_APP_LABELS", names.join(" "));
-        for (key, value) in short {
-            self.set(&format!("MARATHON_APP_LABEL_{}", variable_name(key)), value);
-        }
-    }
-
     /// Sets `PORT0`, `PORT_<NAME>` and so on to the host ports, or to the container ports if they are not
     /// mapped.
-    pub(super) fn ports(&mut self, ports: &[AssignedPort<'_>]) {
+    pub(super) fn ports(&mut self, ports: &[AssignedPort<'_>], is_host: bool) {
         let mut all = Vec::new();
         for port in ports {
             let Some(number) = port.host.or(port.internal_port()) else { continue };
@@ -57,11 +46,12 @@ impl Variables {
                 self.set("PORT", number);
             }
             self.set(&format!("PORT{}", all.len()), number);
-            if let Some(name) = port.port.name {
+            if let Some(name) = &port.port.name {
                 self.set(&format!("PORT_{}", variable_name(name)), number);
             }
             // On the host network, the declared port is the service port.
-            if let declared @ 1.. = port.port.container.unwrap_or(port.port.service) {
+            let declared = if is_host { port.port.service } else { port.port.target };
+            if declared > 0 {
                 self.set(&format!("PORT_{declared}"), number);
             }
             all.push(number.to_string());
@@ -72,7 +62,7 @@ impl Variables {
     }
 
     /// Adds the user-defined variables.
-    pub(super) fn add(&mut self, env: &Env, secrets: &Secrets) {
+    pub(super) fn add(&mut self, env: &BTreeMap<String, EnvValue>) {
         for (name, value) in env {
             match value {
                 EnvValue::Text(text) => self.set(name, text),
@@ -80,7 +70,7 @@ impl Variables {
                     let variable = Variable {
                         name: name.clone(),
                         r#type: Some(variable::Type::Secret as i32),
-                        secret: Some(secret(source, secrets)),
+                        secret: Some(secret(source)),
                         value: None,
                     };
                     self.0.insert(name.clone(), variable);
@@ -94,6 +84,7 @@ impl Variables {
     }
 }
 
-pub(super) fn variable_name(text: &str) -> String {
+/// Returns `text` in capitals, with `_` for everything but letters and digits.
+pub(crate) fn variable_name(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }).collect()
 }

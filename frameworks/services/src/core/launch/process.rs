@@ -1,29 +1,25 @@
-//! Applies `extensions.process` and `extensions.volumes` to an app's task.
+//! Adds what needs the agent to start the process itself: the entrypoint, options, limits, files and named volumes.
 
 use mesos_api::process_options::{self, ProcessOptions};
 use mesos_api::v1::environment::Variable;
 use mesos_api::v1::r_limit_info::RLimit;
-use mesos_api::v1::{
-    CommandInfo, ContainerInfo, RLimitInfo, Secret, TaskInfo, Volume, container_info, secret, volume,
-};
+use mesos_api::v1::{ContainerInfo, RLimitInfo, Secret, TaskInfo, Volume, container_info, secret, volume};
 use prost::Message as _;
 
-use crate::definition::extensions::Extensions;
-use crate::definition::extensions::process::{ShippedMount, Ulimit};
-use crate::definition::extensions::volumes::{VolumeMount, sandbox_path};
+use crate::spec::{ShippedMount, TaskTemplate, Ulimit, VolumeMount, sandbox_path};
 
-pub(super) fn apply(extensions: &Extensions, mut task: TaskInfo) -> TaskInfo {
-    let Extensions { process, volumes, .. } = extensions;
+pub(super) fn apply(template: &TaskTemplate, mut task: TaskInfo) -> TaskInfo {
+    let TaskTemplate { process, volumes, files, network, .. } = template;
     let command = task.command.get_or_insert_default();
     if let Some(entrypoint) = &process.entrypoint {
-        let arguments = [&entrypoint[..], &command.arguments].concat();
-        set_program(command, arguments);
+        command.arguments.splice(..0, entrypoint.iter().cloned());
+        (command.shell, command.value) = (Some(false), command.arguments.first().cloned());
     }
     let options = ProcessOptions {
         working_dir: process.working_dir.clone(),
         stop_signal: process.stop_signal_number(),
         init: process.init,
-        file_trees: process.files.keys().cloned().collect(),
+        file_trees: files.keys().cloned().collect(),
         seeded_volumes: volumes.iter().filter(|(_, it)| !it.no_copy).map(|(path, _)| path.clone()).collect(),
         has_named_volumes: !volumes.is_empty(),
         resolves_image: false,
@@ -37,26 +33,16 @@ pub(super) fn apply(extensions: &Extensions, mut task: TaskInfo) -> TaskInfo {
             ..Variable::default()
         });
     }
-    if let Some(arguments) = &process.health_command
-        && let Some(check) = task.health_check.as_mut().and_then(|it| it.command.as_mut())
-    {
-        set_program(check, arguments.clone());
-    }
-    let mounts: Vec<_> = process.files.iter().map(shipped).chain(volumes.iter().map(named)).collect();
+    let mounts: Vec<_> = files.iter().map(shipped).chain(volumes.iter().map(named)).collect();
     let rlimits: Vec<_> = process.ulimits.iter().map(rlimit).collect();
-    if !mounts.is_empty() || !rlimits.is_empty() || process.hostname.is_some() {
+    if !mounts.is_empty() || !rlimits.is_empty() || network.hostname.is_some() {
         let plain = ContainerInfo { r#type: container_info::Type::Mesos as i32, ..ContainerInfo::default() };
         let container = task.container.get_or_insert(plain);
         container.volumes.extend(mounts);
-        container.hostname.clone_from(&process.hostname);
+        container.hostname.clone_from(&network.hostname);
         container.rlimit_info = (!rlimits.is_empty()).then_some(RLimitInfo { rlimits });
     }
     task
-}
-
-fn set_program(command: &mut CommandInfo, arguments: Vec<String>) {
-    (command.shell, command.value) = (Some(false), arguments.first().cloned());
-    command.arguments = arguments;
 }
 
 fn mount(target: &str, read_only: bool) -> Volume {

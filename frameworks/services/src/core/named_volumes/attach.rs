@@ -14,21 +14,21 @@ use crate::core::launch::InstanceResources;
 use crate::core::offers::is_for_role;
 use crate::core::pool::{Access, owner_of};
 use crate::core::{Instance, ManagedService, Mismatch, Services, Settings, Timestamp, constraints, volumes};
-use crate::definition::extensions::volumes::{DEFAULT_SIZE, persistence_id, sandbox_path};
-use crate::definition::{App, PathId};
+use crate::spec::{DEFAULT_VOLUME_SIZE, persistence_id, sandbox_path};
+use crate::spec::{PathId, ServiceSpec};
 
 /// A volume's creation never reached its agent if the agent's offers lack it for this many seconds.
 const MISSING_AFTER_SECS: u64 = 3;
 
-/// What the next instances of an app need of the named volumes.
+/// What the next instances of a service need of the named volumes.
 pub(in crate::core) struct VolumeDemand {
     group: PathId,
-    service: Arc<App>,
+    service: Arc<ServiceSpec>,
     /// The size of each volume by name, in MB.
     sizes: BTreeMap<String, u64>,
-    /// The apps that must run on the same agent, because a chain of shared volumes connects them.
-    peers: Vec<Arc<App>>,
-    /// The agent that has volumes of the app or of its peers.
+    /// The services that must run on the same agent, because a chain of shared volumes connects them.
+    peers: Vec<Arc<ServiceSpec>>,
+    /// The agent that has volumes of the service or of its peers.
     agent: Option<String>,
     /// How many instances may start before an earlier instance has terminated.
     room: usize,
@@ -57,11 +57,11 @@ impl VolumeDemand {
         let has_gpus = offer.resources.iter().any(|it| it.name == "gpus");
         self.peers.iter().all(|peer| {
             constraints::are_satisfied(
-                &peer.constraints,
+                &peer.template.constraints,
                 offer,
                 std::iter::empty(),
                 settings.region.as_deref(),
-            ) && (has_gpus || peer.gpus == 0)
+            ) && (has_gpus || peer.template.resources.gpus == 0)
         })
     }
 }
@@ -75,14 +75,18 @@ impl Services {
         uuid: impl FnOnce() -> Uuid,
     ) -> Option<VolumeDemand> {
         let managed = self.all.get(id)?;
-        let service = Some(managed.launched_as(version).0).filter(|it| it.has_named_volumes())?;
+        let service = Some(managed.launched_as(version).0).filter(|it| it.template.has_named_volumes())?;
         let (group, own) = (id.parent(), mounted(id, &service));
         let (connected, peers) = self.connected(id, &own);
-        let mounts = || peers.iter().chain([&service]).flat_map(|it| it.extensions.volumes.values());
+        let mounts = || peers.iter().chain([&service]).flat_map(|it| it.template.volumes.values());
         let size = |name: &str| {
-            mounts().filter(|it| it.name == name).filter_map(|it| it.size).max().unwrap_or(DEFAULT_SIZE)
+            mounts()
+                .filter(|it| it.name == name)
+                .filter_map(|it| it.size)
+                .max()
+                .unwrap_or(DEFAULT_VOLUME_SIZE)
         };
-        let sizes = service.extensions.volumes.values().map(|it| (it.name.clone(), size(&it.name))).collect();
+        let sizes = service.template.volumes.values().map(|it| (it.name.clone(), size(&it.name))).collect();
         let agent = own
             .iter()
             .chain(&connected)
@@ -102,12 +106,12 @@ impl Services {
         })
     }
 
-    /// Returns the volumes and the other apps that are connected to the `own` volumes of the app `id`.
-    fn connected(&self, id: &PathId, own: &BTreeSet<String>) -> (BTreeSet<String>, Vec<Arc<App>>) {
+    /// Returns the volumes and the other services that are connected to the `own` volumes of the service `id`.
+    fn connected(&self, id: &PathId, own: &BTreeSet<String>) -> (BTreeSet<String>, Vec<Arc<ServiceSpec>>) {
         let group = id.parent();
-        let others = self
-            .within(&group)
-            .filter(|(other, it)| *other != id && !it.is_being_deleted && it.service().has_named_volumes());
+        let others = self.within(&group).filter(|(other, it)| {
+            *other != id && !it.is_being_deleted && it.service().template.has_named_volumes()
+        });
         let mut others: Vec<_> =
             others.map(|(id, it)| (mounted(id, it.service()), it.service().clone())).collect();
         let (mut connected, mut peers) = (own.clone(), Vec::new());
@@ -120,10 +124,10 @@ impl Services {
     }
 
     /// A shared volume is offered while it is in use, so only this count keeps a second database off the same files.
-    fn room_for_writers(&self, id: &PathId, managed: &ManagedService, service: &App) -> usize {
+    fn room_for_writers(&self, id: &PathId, managed: &ManagedService, service: &ServiceSpec) -> usize {
         let (group, own) = (id.parent(), mounted(id, service));
         let has_orphans = self.named_volumes.of(id, service).iter().any(|it| !it.orphans.is_empty());
-        // A deleted app may be this app under its former name.
+        // A deleted service may be this service under its former name.
         let mut deleted = self.within(&group).filter(|(_, it)| it.is_being_deleted);
         if has_orphans || deleted.any(|(id, it)| own.iter().any(|path| it.mounts(id, path))) {
             return 0;
@@ -132,7 +136,7 @@ impl Services {
             .instances
             .values()
             .filter(|it| it.task.as_ref().is_some_and(|task| !task.has_terminated()));
-        managed.wanted.saturating_sub(alive.filter(|it| managed.of(it).has_named_volumes()).count())
+        managed.wanted.saturating_sub(alive.filter(|it| managed.of(it).template.has_named_volumes()).count())
     }
 }
 
@@ -177,7 +181,7 @@ impl NamedVolumes {
                     agent_id: offer.agent_id.to_string(),
                     host: offer.hostname.clone(),
                     role: demand.service.role().unwrap_or("*").to_owned(),
-                    user: demand.service.user.clone(),
+                    user: demand.service.template.process.user.clone(),
                     size: *size,
                     ..NamedVolume::default()
                 },

@@ -1,4 +1,4 @@
-//! Named volumes. Each is a shared persistent volume that belongs to a group, and outlives the apps that mount it.
+//! Named volumes. Each is a shared persistent volume that belongs to a group, and outlives the services that mount it.
 //!
 //! Only a request that names a volume destroys it. `attach` places the instances that mount volumes.
 
@@ -14,8 +14,8 @@ use super::instance::has_terminated;
 use super::residency::DataLoss;
 use super::volumes::{UnneededVolumes, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints};
-use crate::definition::extensions::volumes::parse_persistence_id;
-use crate::definition::{App, Invalid, PathId};
+use crate::spec::parse_persistence_id;
+use crate::spec::{Invalid, PathId, ServiceSpec};
 
 /// The maximum number of named volumes below a top-level group. All volumes are in one store entry.
 const VOLUMES_MAX: usize = 1_000;
@@ -35,7 +35,7 @@ pub(crate) struct NamedVolume {
     pub(super) agent_id: String,
     pub(super) host: String,
     pub(crate) role: String,
-    /// The user of the app that mounted the volume first.
+    /// The user of the service that mounted the volume first.
     pub(crate) user: Option<String>,
     /// In MB.
     pub(super) size: u64,
@@ -56,8 +56,8 @@ fn path_of(group: &PathId, name: &str) -> String {
 }
 
 /// Returns the paths of the volumes that the service `id` mounts.
-fn mounted(id: &PathId, service: &App) -> BTreeSet<String> {
-    service.extensions.volumes.values().map(|it| path_of(&id.parent(), &it.name)).collect()
+fn mounted(id: &PathId, service: &ServiceSpec) -> BTreeSet<String> {
+    service.template.volumes.values().map(|it| path_of(&id.parent(), &it.name)).collect()
 }
 
 impl NamedVolume {
@@ -69,12 +69,17 @@ impl NamedVolume {
 }
 
 impl NamedVolumes {
-    pub(super) fn of(&self, id: &PathId, service: &App) -> Vec<&NamedVolume> {
+    /// Notes that a task belongs to an instance again.
+    pub(super) fn remove_orphan(&mut self, task_id: &str) {
+        self.0.values_mut().for_each(|volume| volume.orphans.retain(|it| it != task_id));
+    }
+
+    pub(super) fn of(&self, id: &PathId, service: &ServiceSpec) -> Vec<&NamedVolume> {
         mounted(id, service).iter().filter_map(|path| self.0.get(path)).collect()
     }
 
     /// Records the task of a removed instance, if its termination was never confirmed. Returns whether it did.
-    pub(super) fn add_orphans(&mut self, id: &PathId, service: &App, instance: &Instance) -> bool {
+    pub(super) fn add_orphans(&mut self, id: &PathId, service: &ServiceSpec, instance: &Instance) -> bool {
         let mut is_changed = false;
         for path in mounted(id, service) {
             let Some(volume) = self.0.get_mut(&path).filter(|it| it.agent_id == instance.agent_id) else {
@@ -92,7 +97,7 @@ impl ManagedService {
     /// Returns whether `instance` mounts a named volume on an unreachable agent.
     pub(super) fn is_stranded_with_named_volume(&self, instance: &Instance) -> bool {
         matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_))
-            && self.of(instance).has_named_volumes()
+            && self.of(instance).template.has_named_volumes()
     }
 
     /// Returns whether the service `id` mounts the volume `path`, will mount it, or would after a rollback.
@@ -107,18 +112,18 @@ impl ManagedService {
 }
 
 impl Services {
-    /// Rejects definitions that could never mount their volumes.
+    /// Rejects specs that could never mount their volumes.
     pub(super) fn check_named_volumes(
         &self,
-        services: &BTreeMap<PathId, Option<App>>,
+        services: &BTreeMap<PathId, Option<ServiceSpec>>,
     ) -> Result<(), Invalid> {
-        let refuse = |why: String| Err(Invalid::value("/extensions/volumes", why));
+        let refuse = |why: String| Err(Invalid::value("/template/volumes", why));
         let mut new: BTreeMap<PathId, BTreeSet<String>> = BTreeMap::new();
         for (id, service) in services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
             let mut first = None;
-            for (target, mount) in &service.extensions.volumes {
-                let is_alone = service.instances <= 1 && !service.extensions.lifecycle.global;
-                if mount.anonymous && (!is_alone || service.has_persistent_volumes()) {
+            for (target, mount) in &service.template.volumes {
+                let is_alone = service.instances <= 1 && !service.mode.is_global();
+                if mount.anonymous && (!is_alone || service.template.has_persistent_volumes()) {
                     return refuse(format!(
                         "{id} has an anonymous volume at {target}, which only a single instance without other persistent volumes can have; mount a volume or a tmpfs there"
                     ));
@@ -161,10 +166,11 @@ impl Services {
     }
 
     /// Returns whether `service` adds a constraint against `host`. Earlier constraints pass, so no rollback is refused.
-    fn newly_excludes(&self, id: &PathId, service: &App, host: &str) -> bool {
+    fn newly_excludes(&self, id: &PathId, service: &ServiceSpec, host: &str) -> bool {
         let versions = || self.all.get(id).into_iter().flat_map(|it| it.versions.values());
-        let mut excluding = service.constraints.iter().filter(|it| constraints::excludes_host(it, host));
-        excluding.any(|constraint| !versions().any(|it| it.constraints.contains(constraint)))
+        let mut excluding =
+            service.template.constraints.iter().filter(|it| constraints::excludes_host(it, host));
+        excluding.any(|constraint| !versions().any(|it| it.template.constraints.contains(constraint)))
     }
 
     /// Notes which volumes `offer` has, and follows them to a new agent ID.
@@ -184,7 +190,7 @@ impl Services {
                 volume.orphans.clear();
                 volume.host.clone_from(&offer.hostname);
                 volume.agent_id = offer.agent_id.to_string();
-                self.dirty.groups = true;
+                self.dirty.volumes = true;
             }
             groups.insert(group);
         }
@@ -208,7 +214,7 @@ impl Services {
         }
     }
 
-    /// Returns the task IDs and agent IDs to reconcile for the apps that wait for a volume. A persistence ID stands in
+    /// Returns the task IDs and agent IDs to reconcile for the services that wait for a volume. A persistence ID stands in
     /// for a task, because reconciliation is the only way to learn that an agent was marked gone.
     pub(crate) fn named_volume_probes(&self, now: Timestamp) -> BTreeSet<(String, &str)> {
         let mut probes = BTreeSet::new();
@@ -230,7 +236,10 @@ impl Services {
         let task = status.task_id.as_str();
         let Some((group, name)) = parse_persistence_id(task) else {
             if has_terminated(status.state()) && self.instance(task).is_none() {
-                self.named_volumes.0.values_mut().for_each(|it| self.dirty.groups |= it.orphans.remove(task));
+                self.named_volumes
+                    .0
+                    .values_mut()
+                    .for_each(|it| self.dirty.volumes |= it.orphans.remove(task));
             }
             return false;
         };
@@ -242,11 +251,11 @@ impl Services {
         true
     }
 
-    /// Forgets a volume whose agent is gone, so that its apps start with an empty volume. Nothing is destroyed.
+    /// Forgets a volume whose agent is gone, so that its services start with an empty volume. Nothing is destroyed.
     fn abandon_named_volume(&mut self, path: &str, now: Timestamp) {
         let Some(NamedVolume { host, .. }) = self.named_volumes.0.remove(path) else { return };
         tracing::warn!(volume = path, host, "the data of a named volume is lost: its agent was marked gone");
-        self.dirty.groups = true;
+        self.dirty.volumes = true;
         for (id, managed) in self.all.iter_mut().filter(|(id, it)| it.mounts(id, path)) {
             managed.data_loss = Some(DataLoss { host: host.clone(), at: now, version: managed.latest() });
             self.dirty.services.insert(id.clone());
@@ -276,7 +285,7 @@ impl Services {
             found.user.clone_from(&known.user);
         }
         self.named_volumes.0.insert(path, found);
-        self.dirty.groups = true;
+        self.dirty.volumes = true;
         true
     }
 
@@ -293,7 +302,7 @@ impl Services {
         }
         if let Some(NamedVolume { id, agent_id, role, .. }) = self.named_volumes.0.remove(&path) {
             self.unneeded.insert(id, UnneededVolumes { agent_id, role, since: now, missing_since: None });
-            (self.dirty.groups, self.dirty.unneeded) = (true, true);
+            (self.dirty.volumes, self.dirty.unneeded) = (true, true);
         }
         Ok(())
     }

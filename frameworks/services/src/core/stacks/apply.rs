@@ -1,13 +1,12 @@
 //! Stores a plan as new revisions.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::{ChangeError, Edit, Edits, Removal, Request, Revision, Spec, Transition};
 use crate::access::Audience;
 use crate::core::rollout::Rollout;
-use crate::core::{Group, ManagedService, Services, Timestamp};
-use crate::definition::{PathId, VersionInfo};
+use crate::core::{ManagedService, Services, Timestamp};
+use crate::spec::PathId;
 use crate::stacks::{Action, Cause, RevisionState};
 
 /// What the revisions of one request have in common.
@@ -52,20 +51,10 @@ impl Services {
         now: Timestamp,
     ) -> Timestamp {
         let previous = edits.keys().filter_map(|id| self.stacks.get(id)).map(|it| it.latest().version.0 + 1);
-        // A group's versions span stacks, so requests in the same millisecond need an order too. A wrong clock must not spread.
+        // Versions order the changes of different stacks too, even in the same millisecond. A wrong clock must not spread.
         let after_last = Some(self.last_version.0 + 1).filter(|it| *it < now.after_secs(1).0);
         let version = Timestamp(previous.chain(after_last).fold(now.0, Ord::max));
         self.last_version = version;
-        for (group, settings) in &request.groups {
-            self.dirty.groups = true;
-            match settings {
-                Some(settings) => {
-                    _ = self.groups.insert(group.clone(), Group { version, ..settings.clone() })
-                }
-                None => _ = self.groups.remove(group),
-            }
-        }
-        self.remove_replaced_groups(request);
         for (stack, edits) in edits {
             if self.revises(&stack, &edits, request.cause) {
                 self.revise(stack, edits, &Stamp { request, request_id, version, now });
@@ -149,13 +138,14 @@ impl Services {
         version: Timestamp,
         action: Action,
     ) {
-        let new = || ManagedService::new(stack.clone(), spec, version);
+        let new = || ManagedService::new(id, stack.clone(), spec, version);
         self.all.get(id).inspect(|managed| self.index.remove(id, managed));
         let managed = self.all.entry(id.clone()).or_insert_with(new);
         if std::mem::take(&mut managed.is_being_deleted) {
             (managed.is_started, managed.rollout) = (false, Rollout::default());
             // A deleted service's data must not be mounted into different volumes of its successor.
-            if !managed.service().persistent_volumes().eq(spec.app.persistent_volumes()) {
+            if !managed.service().template.persistent_volumes().eq(spec.written.template.persistent_volumes())
+            {
                 managed.instances.values_mut().for_each(|it| it.is_wiped = true);
                 self.dirty.instances.extend(managed.instances.keys().cloned());
             }
@@ -164,7 +154,7 @@ impl Services {
         if action != Action::Scale || !managed.is_upgrading() {
             managed.retry();
         }
-        managed.add_version(spec, version);
+        managed.add_version(id, spec, version);
         self.index.insert(id, managed);
         self.dirty.services.insert(id.clone());
         self.changed.insert(id.clone());
@@ -176,13 +166,7 @@ impl Spec {
         if self.config == Timestamp::default() {
             self.config = version;
         }
-        let unchanged = old.filter(|it| it.app.has_same_template(&self.app));
-        let last_change =
-            unchanged.and_then(|it| it.app.version_info.clone()).map(|it| it.last_config_change_at);
-        let info = VersionInfo {
-            last_scaling_at: version.to_string(),
-            last_config_change_at: last_change.unwrap_or_else(|| version.to_string()),
-        };
-        Arc::make_mut(&mut self.app).set_version(version.to_string(), Some(info));
+        let unchanged = old.filter(|it| it.written.has_same_template(&self.written));
+        self.changed_at = unchanged.map_or(version, |it| it.changed_at);
     }
 }

@@ -38,7 +38,7 @@ pub(super) use self::reconcile::PromoteError;
 use super::Timestamp;
 use super::restart::Exits;
 use crate::access::Audience;
-use crate::definition::{App, PathId, length_of};
+use crate::spec::{PathId, ServiceSpec, length_of};
 use crate::stacks::{Action, Cause, RevisionState};
 
 /// The number of revisions that are kept, besides the last good revision.
@@ -95,13 +95,15 @@ struct Removal {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Spec {
     /// As the client wrote it, with its role and service ports assigned.
-    pub(crate) app: Arc<App>,
+    pub(crate) written: Arc<ServiceSpec>,
     /// Identifies the template by the version that introduced it. Specs with the same template share instances.
     pub(crate) config: Timestamp,
     pub(crate) image: Option<ResolvedImage>,
+    /// The version that last changed the template. Unlike `config`, it ignores restarts and does not return to an earlier time.
+    pub(crate) changed_at: Timestamp,
 }
 
-/// The start or the end of a stack's latest revision.
+/// The start or the end of a stack's latest revision, or the deletion of a service.
 #[derive(Debug, Clone)]
 pub(crate) enum Transition {
     Started {
@@ -115,6 +117,19 @@ pub(crate) enum Transition {
         stack: PathId,
         is_good: bool,
     },
+    Deleted(Box<Deletion>),
+}
+
+/// The last spec of a deleted service.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Deletion {
+    pub(crate) id: PathId,
+    pub(crate) spec: Spec,
+    /// The version of that spec, and the version that removed it.
+    pub(crate) since: Timestamp,
+    pub(crate) until: Timestamp,
+    /// The service's first version.
+    pub(crate) created: Timestamp,
 }
 
 impl Revision {
@@ -134,17 +149,20 @@ impl Revision {
 
 impl Spec {
     pub(crate) fn is_resolved(&self) -> bool {
-        self.image.is_some() || self.app.pinned_reference().is_none()
+        self.image.is_some() || self.written.pinned_reference().is_none()
     }
 
     /// Returns what instances are launched from.
-    pub(crate) fn effective(&self) -> Arc<App> {
-        self.image.as_ref().map_or_else(|| self.app.clone(), |image| Arc::new(self.app.with_image(image)))
+    pub(crate) fn effective(&self, id: &PathId) -> Arc<ServiceSpec> {
+        self.image
+            .as_ref()
+            .map_or_else(|| self.written.clone(), |image| Arc::new(self.written.with_image(id, image)))
     }
 
     /// Returns whether the instances of one spec would do for the other. That a restart was requested does not matter.
     fn has_same_template(&self, other: &Spec) -> bool {
-        self.config == other.config || self.image == other.image && self.app.has_same_template(&other.app)
+        self.config == other.config
+            || self.image == other.image && self.written.has_same_template(&other.written)
     }
 }
 
@@ -207,7 +225,9 @@ impl Stack {
     /// Returns the template of a kept spec whose instances can run `spec`. `preferred` is tried first.
     fn known_config(&self, id: &PathId, spec: &Spec, preferred: Option<&Spec>) -> Option<Timestamp> {
         let mut known = preferred.into_iter().chain(self.versions(id).rev().map(|(_, it)| it));
-        known.find(|it| it.image == spec.image && it.app.has_same_template(&spec.app)).map(|it| it.config)
+        known
+            .find(|it| it.image == spec.image && it.written.has_same_template(&spec.written))
+            .map(|it| it.config)
     }
 
     /// Returns the revision that a rollback without a number restores. After a rollback that is the current revision, so that
@@ -223,13 +243,13 @@ impl Stack {
 
     fn have_same_content(&self, one: &Revision, other: &Revision) -> bool {
         let is_same = |((_, one), (_, other)): ((_, &Spec), (_, &Spec))| {
-            one.app.instances == other.app.instances && one.has_same_template(other)
+            one.written.instances == other.written.instances && one.has_same_template(other)
         };
         one.services.keys().eq(other.services.keys())
             && self.specs_of(one).zip(self.specs_of(other)).all(is_same)
     }
 
-    pub(super) fn spec_at(&self, id: &PathId, version: Timestamp) -> Option<&Spec> {
+    pub(in crate::core) fn spec_at(&self, id: &PathId, version: Timestamp) -> Option<&Spec> {
         self.specs.get(id)?.get(&version)
     }
 

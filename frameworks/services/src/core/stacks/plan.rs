@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use super::{SERVICES_MAX, Spec, Stack};
 use crate::core::dependencies::OrderError;
-use crate::core::{Group, ManagedService, Services, Timestamp};
-use crate::definition::{App, Invalid, PathId};
+use crate::core::{ManagedService, Services, Timestamp};
+use crate::spec::{Invalid, PathId, ServiceSpec};
 use crate::stacks::{Action, Cause, FailureReason};
 
-/// A requested change to services and groups.
+/// A requested change to services.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Request {
-    /// New specs. `None` removes the service. In a rollback, the `version` of each spec names a kept spec.
-    pub(crate) services: BTreeMap<PathId, Option<App>>,
-    /// New group settings. `None` deletes the settings.
-    pub(crate) groups: BTreeMap<PathId, Option<Group>>,
+    /// New specs. `None` removes the service.
+    pub(crate) services: BTreeMap<PathId, Option<ServiceSpec>>,
+    /// In a rollback, the kept versions whose images the specs get again.
+    pub(crate) restored: BTreeMap<PathId, Timestamp>,
     /// The stacks that new services create. Any other new service joins its parent's stack, or is a stack of its own.
     pub(crate) new_stacks: BTreeSet<PathId>,
     pub(crate) cause: Cause,
@@ -31,7 +31,7 @@ pub(crate) struct Request {
 pub(crate) enum Refresh {
     #[default]
     None,
-    /// See [`App::always_pulls`].
+    /// See [`ServiceSpec::always_pulls`].
     ByPolicy,
     All,
 }
@@ -62,11 +62,11 @@ pub(crate) type Edits = BTreeMap<PathId, BTreeMap<PathId, Edit>>;
 impl Request {
     /// Returns the image references to resolve again, for all of the request's services that have them.
     fn refreshed_tags(&self) -> BTreeSet<&str> {
-        let is_wanted = |app: &App| {
-            self.refresh == Refresh::All || self.refresh == Refresh::ByPolicy && app.always_pulls()
+        let is_wanted = |written: &ServiceSpec| {
+            self.refresh == Refresh::All || self.refresh == Refresh::ByPolicy && written.always_pulls()
         };
-        let apps = self.services.values().flatten().filter(|it| it.has_movable_tag() && is_wanted(it));
-        apps.filter_map(App::pinned_reference).collect()
+        let specs = self.services.values().flatten().filter(|it| it.has_movable_tag() && is_wanted(it));
+        specs.filter_map(ServiceSpec::pinned_reference).collect()
     }
 }
 
@@ -79,26 +79,29 @@ impl Cause {
 impl Services {
     /// Validates a request, and returns what it would change.
     pub(crate) fn plan(&self, request: &Request) -> Result<Edits, ChangeError> {
-        let apps = self.admit(request)?;
+        let specs = self.admit(request)?;
         let (mut edits, refreshed) = (Edits::new(), request.refreshed_tags());
-        for (id, app) in apps.into_iter().filter(|(id, app)| app.is_some() || self.all.contains_key(id)) {
-            let edit = match app {
-                Some(app) => self.edit(&id, app, request, &refreshed),
+        for (id, written) in
+            specs.into_iter().filter(|(id, written)| written.is_some() || self.all.contains_key(id))
+        {
+            let edit = match written {
+                Some(written) => self.edit(&id, written, request, &refreshed),
                 None => Edit { action: Action::Remove, old: self.spec(&id).cloned(), new: None },
             };
             edits.entry(self.stack_for(&id, request)).or_default().insert(id, edit);
         }
         let all = || edits.values().flatten();
         let changed = all().filter(|(_, edit)| edit.action != Action::Unchanged);
-        let changed =
-            changed.map(|(id, edit)| (id.clone(), edit.new.as_ref().map(|it| App::clone(&it.effective()))));
+        let changed = changed.map(|(id, edit)| {
+            (id.clone(), edit.new.as_ref().map(|it| ServiceSpec::clone(&it.effective(id))))
+        });
         let changed: BTreeMap<_, _> = changed.collect();
         self.check_effective(&changed)?;
         if !request.cause.is_rollback() {
             all().try_for_each(|(id, edit)| check_seeds(id, edit))?;
         }
         self.check_stacks(&edits, request)?;
-        self.check_needs(&edits, &changed, request)?;
+        self.check_needs(&edits, &changed)?;
         Ok(edits)
     }
 
@@ -151,11 +154,11 @@ impl Services {
         }
     }
 
-    fn edit(&self, id: &PathId, app: App, request: &Request, refreshed: &BTreeSet<&str>) -> Edit {
+    fn edit(&self, id: &PathId, written: ServiceSpec, request: &Request, refreshed: &BTreeSet<&str>) -> Edit {
         let stack = self.stacks.get(&self.stack_for(id, request));
         let old = self.spec(id);
-        let is_refreshed = app.pinned_reference().is_some_and(|it| refreshed.contains(it));
-        let new = new_spec(id, app, old, stack, request.cause, is_refreshed);
+        let is_refreshed = written.pinned_reference().is_some_and(|it| refreshed.contains(it));
+        let new = new_spec(id, written, old, stack, request, is_refreshed);
         let action = match old.zip(self.all.get(id)) {
             None => Action::Create,
             Some((old, managed)) => {
@@ -173,26 +176,31 @@ impl Services {
     }
 }
 
-/// Gives `app` the image and the template that it shares with a kept spec.
+/// Gives `service` the image and the template that it shares with a kept spec.
 fn new_spec(
     id: &PathId,
-    app: App,
+    written: ServiceSpec,
     old: Option<&Spec>,
     stack: Option<&Stack>,
-    cause: Cause,
+    request: &Request,
     is_refreshed: bool,
 ) -> Spec {
-    let version = Timestamp::parse(&app.version).filter(|_| cause.is_rollback());
+    let version = request.restored.get(id).copied();
     let restored = stack.zip(version).and_then(|(stack, version)| stack.specs.get(id)?.get(&version));
-    let reference = app.pinned_reference().filter(|_| !is_refreshed);
+    let reference = written.pinned_reference().filter(|_| !is_refreshed);
     // A new service runs the same code as the others with its tag.
     let known = reference.and_then(|reference| {
         let others = stack.into_iter().flat_map(|it| it.specs_of(it.latest())).map(|(_, it)| it);
-        old.into_iter().chain(others).find(|it| it.app.pinned_reference() == Some(reference))
+        old.into_iter().chain(others).find(|it| it.written.pinned_reference() == Some(reference))
     });
     let image = restored.or(known).and_then(|it| it.image.clone());
-    let mut spec = Spec { app: Arc::new(app), config: Timestamp::default(), image };
-    if let Some(stack) = stack.filter(|_| cause != Cause::Restart) {
+    let mut spec = Spec {
+        written: Arc::new(written),
+        config: Timestamp::default(),
+        image,
+        changed_at: Timestamp::default(),
+    };
+    if let Some(stack) = stack.filter(|_| request.cause != Cause::Restart) {
         // After a failed restart, the last good revision's instances still serve.
         let good = stack.last_good().and_then(|it| stack.spec_in(it, id)).filter(|_| restored.is_some());
         spec.config = stack.known_config(id, &spec, good.or(old)).unwrap_or_default();
@@ -203,15 +211,15 @@ fn new_spec(
 /// Refuses new contents for a volume that shipped files have already filled. They would never arrive.
 fn check_seeds(id: &PathId, edit: &Edit) -> Result<(), Invalid> {
     let Some((old, new)) = edit.old.as_ref().zip(edit.new.as_ref()) else { return Ok(()) };
-    let (old, new) = (&old.app.extensions, &new.app.extensions);
-    for (target, files) in &new.process.files {
+    let (old, new) = (&old.written.template, &new.written.template);
+    for (target, files) in &new.files {
         let volume = new.volumes.get(target).map(|it| &it.name);
         let is_filled = volume.is_some() && volume == old.volumes.get(target).map(|it| &it.name);
-        if is_filled && old.process.files.get(target) != Some(files) {
+        if is_filled && old.files.get(target) != Some(files) {
             let why = format!(
                 "the local files for {target} have changed, but {id} writes there, so it keeps its own. To deploy the local files, mount them with `:ro`; to keep the service's, empty the local directory"
             );
-            return Err(Invalid::value("/extensions/process/files", why));
+            return Err(Invalid::value("/template/files", why));
         }
     }
     Ok(())
@@ -219,13 +227,13 @@ fn check_seeds(id: &PathId, edit: &Edit) -> Result<(), Invalid> {
 
 fn compare(old: &Spec, new: &Spec, request: &Request) -> Action {
     let is_pulled = !new.is_resolved() && old.is_resolved();
-    if is_pulled && request.cause != Cause::Restart && old.app.has_same_template(&new.app) {
+    if is_pulled && request.cause != Cause::Restart && old.written.has_same_template(&new.written) {
         Action::Pull
     } else if old.config != new.config {
         Action::Replace
-    } else if !old.app.has_same_config(&new.app) || old.app.extensions.update != new.app.extensions.update {
+    } else if old.written.with_instances(new.written.instances) != *new.written {
         Action::Update
-    } else if old.app.instances != new.app.instances {
+    } else if old.written.instances != new.written.instances {
         Action::Scale
     } else {
         Action::Unchanged

@@ -16,7 +16,7 @@ use crate::core::offers::is_for_role;
 use crate::core::pool::Access;
 use crate::core::tasks::is_lost_with_agent;
 use crate::core::{Services, Timestamp, constraints, launch};
-use crate::definition::{App, PathId};
+use crate::spec::{PathId, ServiceSpec};
 use crate::stacks::{Action, FailureReason, RevisionState};
 
 /// Seconds that a pull waits for a better agent: one that runs the service, or one that has not failed. Longer than the offer
@@ -49,15 +49,15 @@ impl Services {
         let revision = stack.latest();
         let (mut references, mut failures) = (BTreeSet::new(), Vec::new());
         let resolved = stack.specs_of(revision).filter_map(|(id, it)| {
-            Some(((revision.services[id], it.app.pinned_reference()?), it.image.as_ref()?))
+            Some(((revision.services[id], it.written.pinned_reference()?), it.image.as_ref()?))
         });
         let resolved: BTreeMap<_, _> = resolved.collect();
         for (id, spec) in stack.unresolved().filter(|_| revision.state == RevisionState::Deploying) {
             let (version, reference) =
-                (revision.services[id], spec.app.pinned_reference().unwrap_or_default());
+                (revision.services[id], spec.written.pinned_reference().unwrap_or_default());
             // Services with the same tag get the same digest, so only the first of them asks for the tag.
             let name = match resolved.get(&(version, reference)) {
-                Some(image) => crate::definition::extensions::image::pinned_name(reference, image),
+                Some(image) => crate::spec::pinned_name(reference, image),
                 None if references.insert(reference) => reference.to_owned(),
                 None => continue,
             };
@@ -68,7 +68,7 @@ impl Services {
             pull.task.take_if(|(_, agent)| self.absent_agents.contains(agent));
             let waited = now.secs_since(pull.since);
             let has_tried_all = self.agents.responsive().all(|it| pull.failed_agents.contains(it));
-            let deadline = spec.app.extensions.update.unwrap_or_default().deadline_seconds;
+            let deadline = spec.written.update.rollout.unwrap_or_default().deadline_seconds;
             match &pull.error {
                 Some(error) if pull.task.is_none() && (has_tried_all || waited >= AGENT_WAIT_SECS) => {
                     failures.push((id.clone(), FailureReason::Pull(error.clone())));
@@ -98,9 +98,9 @@ impl Services {
     }
 
     /// Returns the specs whose pulls wait for an offer.
-    pub(in crate::core) fn waiting_pulls(&self) -> impl Iterator<Item = (&PathId, &Pull, &App)> {
+    pub(in crate::core) fn waiting_pulls(&self) -> impl Iterator<Item = (&PathId, &Pull, &ServiceSpec)> {
         let waiting = self.pulls.iter().filter(|(_, it)| it.task.is_none());
-        waiting.filter_map(|(id, pull)| Some((id, pull, &*self.pulled_spec(id, pull)?.app)))
+        waiting.filter_map(|(id, pull)| Some((id, pull, &*self.pulled_spec(id, pull)?.written)))
     }
 
     /// Returns the tasks that pull on the agent of `offer`. They take a token amount, so that a full agent can still pull.
@@ -113,25 +113,30 @@ impl Services {
     ) -> Vec<TaskInfo> {
         let agent = offer.agent_id.as_str();
         let mut tasks = Vec::new();
-        for (id, pull, app) in self.waiting_pulls() {
+        for (id, pull, written) in self.waiting_pulls() {
             let instances = self.all.get(id).into_iter().flat_map(|it| it.instances.values());
-            let volumes = self.named_volumes.of(id, app).into_iter().map(|it| it.agent_id.as_str());
+            let volumes = self.named_volumes.of(id, written).into_iter().map(|it| it.agent_id.as_str());
             let own = instances.map(|it| it.agent_id.as_str()).chain(volumes);
             let own: Vec<_> = own.filter(|it| !pull.failed_agents.contains(*it)).collect();
             let region = self.settings.region.as_deref();
             let is_best =
                 own.is_empty() || own.contains(&agent) || now.secs_since(pull.since) >= AGENT_WAIT_SECS;
-            let suits = is_for_role(offer, app)
+            let suits = is_for_role(offer, written)
                 && !pull.failed_agents.contains(agent)
-                && constraints::are_satisfied(&app.constraints, offer, std::iter::empty(), region);
-            let access = Access { roles: app.accepted_roles(), ..Access::default() };
+                && constraints::are_satisfied(
+                    &written.template.constraints,
+                    offer,
+                    std::iter::empty(),
+                    region,
+                );
+            let access = Access { roles: written.template.accepted_roles.as_deref(), ..Access::default() };
             let mut take = |name, amount| pool.take_scalar(name, amount, |it| access.allows(it));
             if is_best
                 && suits
                 && let Some(resources) = take("mem", 1.0).or_else(|| take("cpus", 0.01))
             {
                 let task_id = format!("{}{TASK_INFIX}{}", id.joined("_"), uuid());
-                let task = launch::pull_task(id, app, &pull.name);
+                let task = launch::pull_task(id, written, &pull.name);
                 tasks.push((
                     id.clone(),
                     TaskInfo { task_id: task_id.into(), agent_id: agent.into(), resources, ..task },
@@ -197,19 +202,19 @@ impl Services {
     }
 
     /// Pins the image of a service's latest spec.
-    fn resolve(&mut self, id: &PathId, image: ResolvedImage) {
-        let Some(Pull { version, .. }) = self.pulls.remove(id) else { return };
+    pub(in crate::core) fn resolve(&mut self, id: &PathId, image: ResolvedImage) {
+        self.pulls.remove(id);
         let (Some(managed), Some(stack), Some(spec)) = (self.all.get(id), self.stack_of(id), self.spec(id))
         else {
             return;
         };
-        let mut spec = Spec { image: Some(image), ..spec.clone() };
+        let (mut spec, version) = (Spec { image: Some(image), ..spec.clone() }, managed.latest());
         let current = stack.versions(id).rev().map(|(_, it)| it).find(|it| it.config == managed.config);
         spec.config = stack.known_config(id, &spec, current).unwrap_or(version);
         let stack_id = managed.stack.clone();
         // It may take the ports of a service that it replaces.
         let leaving = stack.latest().removals.keys().map(|it| (it.clone(), None));
-        let changed = leaving.chain([(id.clone(), Some(App::clone(&spec.effective())))]).collect();
+        let changed = leaving.chain([(id.clone(), Some(ServiceSpec::clone(&spec.effective(id))))]).collect();
         if let Err(invalid) = self.check_effective(&changed) {
             return self.fail_service(id, FailureReason::Image(invalid.describe()));
         }

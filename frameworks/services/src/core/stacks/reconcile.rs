@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Request, Stack, Transition};
 use crate::core::rollout::Halt;
 use crate::core::{ManagedService, Services, Timestamp};
-use crate::definition::extensions::update::FailureAction;
-use crate::definition::{App, PathId};
+use crate::spec::FailureAction;
+use crate::spec::{PathId, ServiceSpec};
 use crate::stacks::{Action, Cause, Failure, FailureReason, NoRollback, RevisionState};
 
 /// Services that are deployed together often crash until their peers listen. Unless a rollback could end the outage, their
@@ -96,6 +96,7 @@ impl Services {
             }
             let result = stack.results.get(service).and_then(|it| it.get(&managed.latest_config())).cloned();
             self.move_target(service, stack.latest().cause.is_rollback(), result, now);
+            self.settle(service, now);
             has_moved = true;
         }
         has_moved
@@ -110,7 +111,7 @@ impl Services {
     pub(super) fn waits_for(&self, stack: &Stack, id: &PathId) -> Option<&PathId> {
         let managed = self.all.get(id).filter(|it| !it.is_started || it.config != it.latest_config())?;
         // A rollback must not wait for a dependency that is down, or the failed spec would keep running.
-        let must_be_up = managed.service().extensions.update.is_some() && !stack.latest().cause.is_rollback();
+        let must_be_up = managed.service().update.rollout.is_some() && !stack.latest().cause.is_rollback();
         self.unmet_need(id, must_be_up)
     }
 
@@ -211,7 +212,7 @@ impl Services {
                 spec.zip(stack.spec_in(good, service))
                     .is_some_and(|(spec, good)| good.has_same_template(spec))
             };
-            let writes = |app: &App| app.extensions.lifecycle.once || app.writes_volumes();
+            let writes = |written: &ServiceSpec| written.mode.is_once() || written.template.writes_volumes();
             managed.instances.values().any(|it| writes(managed.of(it)) && !is_as_good(it.config))
         };
         let found = stack.latest().members().find(has_changed_data).cloned();
@@ -243,7 +244,7 @@ impl Services {
     /// Returns what the update policy of the failed service asks for. A service without a policy keeps trying.
     fn action_on(&self, failure: &Failure) -> FailureAction {
         let failed = PathId::resolve(&failure.service, &PathId::root()).ok().and_then(|it| self.all.get(&it));
-        match failed.and_then(|it| it.service().extensions.update) {
+        match failed.and_then(|it| it.service().update.rollout) {
             _ if failure.reason == FailureReason::Cancelled => FailureAction::Pause,
             Some(policy) => policy.on_failure,
             None => FailureAction::Continue,
@@ -289,12 +290,12 @@ impl Services {
             stack.revisions().iter().filter(|it| it.number > good.number && it.cause == Cause::Scale)
         {
             for service in scaling.changes.keys() {
-                let apps = request.services.get_mut(service).and_then(Option::as_mut);
-                if let Some((app, scaled)) = apps.zip(stack.spec_in(scaling, service)) {
-                    app.instances = stack
+                let specs = request.services.get_mut(service).and_then(Option::as_mut);
+                if let Some((written, scaled)) = specs.zip(stack.spec_in(scaling, service)) {
+                    written.instances = stack
                         .spec_in(good, service)
-                        .map_or(0, |it| it.app.instances)
-                        .min(scaled.app.instances);
+                        .map_or(0, |it| it.written.instances)
+                        .min(scaled.written.instances);
                 }
             }
         }
@@ -302,8 +303,9 @@ impl Services {
         let is_as_good = |(service, spec): (&PathId, &super::Spec)| {
             let restored =
                 request.services.get(service).and_then(Option::as_ref).zip(stack.spec_in(good, service));
-            restored
-                .is_some_and(|(app, good)| (good.config, app.instances) == (spec.config, spec.app.instances))
+            restored.is_some_and(|(written, good)| {
+                (good.config, written.instances) == (spec.config, spec.written.instances)
+            })
         };
         if matches!(stack.latest().cause, Cause::AutomaticRollback(_))
             || stack.specs_of(stack.latest()).all(is_as_good)
@@ -329,10 +331,19 @@ impl Services {
             .map(|it| (it.clone(), None))
             .collect();
         services.extend(
-            stack.specs_of(revision).map(|(service, it)| (service.clone(), Some(App::clone(&it.app)))),
+            stack
+                .specs_of(revision)
+                .map(|(service, it)| (service.clone(), Some(ServiceSpec::clone(&it.written)))),
         );
-        let source = revision.source.clone();
-        Some(Request { services, cause: Cause::Rollback, prunes: true, source, ..Request::default() })
+        let (source, restored) = (revision.source.clone(), revision.services.clone());
+        Some(Request {
+            services,
+            restored,
+            cause: Cause::Rollback,
+            prunes: true,
+            source,
+            ..Request::default()
+        })
     }
 
     fn due_removals<'a>(&'a self, id: &PathId) -> impl Iterator<Item = &'a PathId> + use<'a> {
@@ -349,9 +360,9 @@ impl Services {
         let due: BTreeSet<_> = self.unfinished.iter().flat_map(|it| self.due_removals(it)).collect();
         let mut dependents: BTreeMap<PathId, Vec<&PathId>> = BTreeMap::new();
         for (id, managed) in self.all.iter().filter(|(id, it)| it.is_being_deleted || due.contains(id)) {
-            let needs = self.effective_dependencies(id, managed.service(), &Request::default());
+            let needs = managed.service().needs.keys().cloned();
             // A service without instances needs nothing, which also ends any cycle.
-            for path in needs.into_iter().filter(|_| !managed.instances.is_empty()) {
+            for path in needs.filter(|_| !managed.instances.is_empty()) {
                 dependents.entry(path).or_default().push(id);
             }
         }
@@ -361,7 +372,6 @@ impl Services {
         };
         let free: Vec<_> = due.into_iter().filter(|id| !is_needed(id)).cloned().collect();
         free.iter().for_each(|id| self.delete(id, now));
-        self.trim_removed();
     }
 
     /// Returns whether the latest revision is good, and its removals are complete.

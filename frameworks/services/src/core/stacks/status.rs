@@ -2,7 +2,7 @@
 
 use super::Stack;
 use crate::core::{ManagedService, Services};
-use crate::definition::PathId;
+use crate::spec::PathId;
 use crate::stacks::{Cause, FailureReason, Outcome, Phase, RevisionState, ServiceStatus};
 
 /// The number of instances whose endpoints a status lists.
@@ -60,8 +60,9 @@ impl Services {
         let current =
             || managed.instances.values().filter(|it| it.config == managed.config && it.is_active());
         // In a stack, the host port behind a loopback-only port is closed.
-        let network = &managed.enforced().extensions.network;
-        let is_private = network.stack && network.ports.iter().any(|it| it.loopback_only);
+        let network = &managed.enforced().template.network;
+        let is_private =
+            network.stack && network.ports.iter().flat_map(|it| &it.published).any(|it| it.loopback_only);
         let serving = managed.instances.values().filter(|it| !is_private && self.is_up(it));
         let endpoints =
             serving.filter_map(|it| Some(format!("{}:{}", it.host, it.task.as_ref()?.ports.first()?)));
@@ -72,7 +73,7 @@ impl Services {
             healthy: current().filter(|it| it.is_healthy()).count(),
             stable: managed.counts().new,
             outdated: managed.outdated_instances().count(),
-            is_checked: !managed.enforced().health_checks.is_empty(),
+            is_checked: !managed.enforced().template.health_checks.is_empty(),
             digest: self.spec(id).and_then(|it| Some(it.image.as_ref()?.digest.clone())),
             pull_progress: self.pull_progress(id),
             fault: managed.fault(),

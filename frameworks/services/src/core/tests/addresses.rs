@@ -113,7 +113,7 @@ fn invalid_addresses_are_refused() {
     ] {
         let mut app = member("/shop/web", "one", 80);
         app["extensions"]["network"] = network.clone();
-        let invalid = definition::read(app.as_object().unwrap().clone(), &PathId::root()).unwrap_err();
+        let invalid = marathon::read(app.as_object().unwrap().clone()).unwrap_err();
         assert!(invalid.details[0].path.starts_with("/extensions/network"), "{network}");
     }
 }
@@ -125,7 +125,7 @@ fn service_ports_and_roles_are_in_use_until_their_last_app_is_removed() {
         let app = json!({"id": name, "cmd": "x", "role": role, "portDefinitions": [{"port": port}]});
         world.update(json!([app])).unwrap();
         world.settle();
-        index::service_ports(world.services.all[&id(name)].service())[0]
+        world.services.all[&id(name)].service().template.network.service_ports()[0]
     };
     assert_eq!(deploy(&mut world, "/team/a", "team", 0), 10_000);
     assert_eq!(deploy(&mut world, "/team/a", "team", 0), 10_000, "an app keeps its port");

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::marathon::{Group, HistoryError};
 
 #[test]
 fn an_app_is_started_scaled_replaced_and_deleted() {
@@ -22,7 +23,7 @@ fn an_app_is_started_scaled_replaced_and_deleted() {
     world.settle();
     assert_eq!(world.tasks.len(), 0);
     assert_eq!(world.services.all.len(), 0);
-    let transitions = world.services.take_transitions();
+    let transitions = world.transitions;
     assert_eq!(
         transitions.iter().filter(|it| matches!(it, Transition::Ended { is_good: true, .. })).count(),
         4
@@ -195,8 +196,7 @@ fn a_group_rollback_restores_deleted_apps() {
     world.settle();
     world.update(json!([{"id": "/shop/web", "cmd": "c"}, {"id": "/shop/new", "cmd": "d"}])).unwrap();
     world.settle();
-    let services = world.services.rollback_to(&id("/shop"), before).unwrap();
-    world.request(Request { services, ..Request::default() }).unwrap();
+    world.request(world.groups.rollback_to(&world.services, &id("/shop"), before).unwrap()).unwrap();
     world.settle();
     assert_eq!(world.commands(), ["b", "a"]);
 }
@@ -214,24 +214,26 @@ fn a_group_rollback_is_refused_if_it_cannot_restore_a_deleted_app() {
         world.remove(name);
         world.settle();
     };
+    let everyone = Default::default();
     let db_evicted = HistoryError::DefinitionEvicted(db.clone());
     let without_db = put(&mut world, "/shop/web", "a");
     let [first, second] = ["b", "c"].map(|command| put(&mut world, "/shop/db", command));
     remove(&mut world, "/shop/db");
-    assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db_evicted);
-    assert!(world.services.versions_of_group(&shop, &Default::default()).contains(&second));
+    assert_eq!(world.groups.rollback_to(&world.services, &shop, first).unwrap_err(), db_evicted);
+    assert!(world.groups.versions(&world.services, &shop, &Default::default()).contains(&second));
     let recreated = put(&mut world, "/shop/db", "d");
-    assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db_evicted);
-    assert_eq!(world.services.definitions_at(&shop, first, |_| true).unwrap_err(), db_evicted);
-    let has_db = |time| world.services.rollback_to(&shop, time).unwrap()[&db].is_some();
+    assert_eq!(world.groups.rollback_to(&world.services, &shop, first).unwrap_err(), db_evicted);
+    assert_eq!(world.groups.members_at(&world.services, &shop, first, &everyone).unwrap_err(), db_evicted);
+    let has_db =
+        |time| world.groups.rollback_to(&world.services, &shop, time).unwrap().services[&db].is_some();
     assert_eq!([without_db, second].map(has_db), [false, true]);
 
     for _ in 0..100 {
-        assert!(world.services.rollback_to(&shop, second).is_ok());
+        assert!(world.groups.rollback_to(&world.services, &shop, second).is_ok());
         put(&mut world, "/other", "e");
         remove(&mut world, "/other");
     }
-    let error_at = |time| world.services.definitions_at(&shop, time, |_| true).err();
+    let error_at = |time| world.groups.members_at(&world.services, &shop, time, &everyone).err();
     assert_eq!([second, recreated].map(error_at), [Some(HistoryError::DeletionsEvicted), None]);
 }
 
@@ -239,7 +241,7 @@ fn a_group_rollback_is_refused_if_it_cannot_restore_a_deleted_app() {
 fn a_service_has_the_role_of_its_group_or_of_the_scheduler() {
     let mut world = ServicesFixture::new(&["a"]);
     let group = Group { enforce_role: true, ..Group::default() };
-    world.request(Request { groups: [(id("/shop"), Some(group))].into(), ..Request::default() }).unwrap();
+    world.groups.store(&[(id("/shop"), Some(group))].into(), world.now);
     world.update(json!([{"id": "/shop/web", "cmd": "a"}, {"id": "/web", "cmd": "a"}])).unwrap();
     assert_eq!(world.services.all[&id("/shop/web")].service().role(), Some("shop"));
     assert_eq!(world.services.all[&id("/web")].service().role(), Some("*"));

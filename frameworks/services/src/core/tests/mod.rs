@@ -27,8 +27,8 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::*;
-use crate::definition;
-use crate::definition::App;
+use crate::marathon::{self, Groups};
+use crate::spec::ServiceSpec;
 use crate::stacks::Cause;
 
 pub(crate) fn offer(host: &str, attributes: &str, resources: &str) -> Offer {
@@ -59,11 +59,11 @@ pub(super) fn id(text: &str) -> PathId {
     PathId::resolve(text, &PathId::root()).unwrap()
 }
 
-fn specs(definitions: Value) -> BTreeMap<PathId, Option<App>> {
+fn specs(definitions: Value) -> BTreeMap<PathId, Option<ServiceSpec>> {
     let Value::Array(definitions) = definitions else { panic!("a list") };
     let read = |definition| {
         let Value::Object(object) = definition else { panic!("an object") };
-        let (id, app) = definition::read(object, &PathId::root()).unwrap();
+        let (id, app) = marathon::read(object).unwrap();
         (id, Some(app))
     };
     definitions.into_iter().map(read).collect()
@@ -98,6 +98,8 @@ struct Running {
 /// A cluster with unlimited resources.
 struct ServicesFixture {
     services: Services,
+    groups: Groups,
+    transitions: Vec<Transition>,
     /// The persisted entries.
     stored: BTreeMap<String, String>,
     now: Timestamp,
@@ -118,6 +120,8 @@ impl ServicesFixture {
         let resources = || offer("h", "", "cpus:100;mem:100000;disk:100000;ports:[1-60000]").resources;
         ServicesFixture {
             services: Services::default(),
+            groups: Groups::default(),
+            transitions: Vec::new(),
             stored: BTreeMap::new(),
             now: Timestamp(1),
             n_ids: 0,
@@ -135,7 +139,8 @@ impl ServicesFixture {
         Uuid::from_u128(self.n_ids)
     }
 
-    fn request(&mut self, request: Request) -> Result<Timestamp, ChangeError> {
+    fn request(&mut self, mut request: Request) -> Result<Timestamp, ChangeError> {
+        self.groups.pass_down(&self.services, &mut request, &Default::default());
         let id = self.uuid().to_string();
         let version = self.services.update(&request, &id, self.now);
         self.act();
@@ -159,8 +164,8 @@ impl ServicesFixture {
     }
 
     /// Makes a request about one service that keeps its spec, except for what `edit` changes.
-    fn change(&mut self, service: &str, cause: Cause, edit: impl Fn(&mut App)) -> Option<Timestamp> {
-        let mut app = App::clone(&self.services.spec(&id(service))?.app);
+    fn change(&mut self, service: &str, cause: Cause, edit: impl Fn(&mut ServiceSpec)) -> Option<Timestamp> {
+        let mut app = ServiceSpec::clone(&self.services.spec(&id(service))?.written);
         edit(&mut app);
         let services = [(id(service), Some(app))].into();
         self.request(Request { services, cause, ..Request::default() }).ok()
@@ -221,6 +226,9 @@ impl ServicesFixture {
 
     /// Persists the changes, then runs their side effects.
     fn act(&mut self) {
+        let transitions = self.services.take_transitions();
+        self.groups.follow(&transitions);
+        self.transitions.extend(transitions);
         for (key, value) in self.services.take_dirty() {
             match value {
                 Some(value) => _ = self.stored.insert(key, value),

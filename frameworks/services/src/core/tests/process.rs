@@ -3,7 +3,7 @@
 use mesos_api::process_options::ProcessOptions;
 
 use super::*;
-use crate::definition::extensions::process::SHIPPED_BYTES_MAX;
+use crate::spec::SHIPPED_BYTES_MAX;
 
 fn app(process: Value) -> Value {
     json!({"id": "/web", "args": ["x"], "extensions": {"process": process}})
@@ -37,8 +37,7 @@ fn a_setting_that_cannot_apply_is_refused_by_name() {
         (file("x", "?"), "files"),
         (file("x", &"AAAA".repeat(SHIPPED_BYTES_MAX / 3 + 1)), "files"),
     ] {
-        let invalid =
-            definition::read(app(process).as_object().unwrap().clone(), &PathId::root()).unwrap_err();
+        let invalid = marathon::read(app(process).as_object().unwrap().clone()).unwrap_err();
         assert_eq!(invalid.details[0].path, format!("/extensions/process/{field}"));
     }
 }
@@ -60,7 +59,7 @@ fn files_whose_changes_would_be_lost_are_refused() {
     let read = |entry: Value| {
         let process = json!({"files": {"/data": {"entries": {"": entry}}}});
         let spec = json!({"id": "/a", "cmd": "x", "extensions": {"process": process}});
-        definition::read(spec.as_object().unwrap().clone(), &PathId::root())
+        marathon::read(spec.as_object().unwrap().clone())
     };
     assert!(read(json!({"data": "eA==", "mode": 0o644})).unwrap_err().describe().contains("would be lost"));
     assert!(read(json!({"mode": 0o1777})).is_ok());

@@ -14,6 +14,9 @@ fn differences(world: &mut ServicesFixture) -> Vec<Difference> {
     let task = |Running { info, .. }: &Running| v1::Task {
         task_id: info.task_id.clone(),
         resources: info.resources.clone(),
+        agent_id: info.agent_id.clone(),
+        labels: info.labels.clone(),
+        state: TaskState::TaskRunning as i32,
         ..v1::Task::default()
     };
     let tasks: Vec<_> = world.tasks.values().map(task).collect();
@@ -67,14 +70,53 @@ fn a_redeployed_app_never_starts_the_version_of_the_backup() {
     deploy(&mut world, web("v2"));
     world.stored = backup;
     compare(&mut world);
-    world.update(web("v2")).unwrap();
+    world.update(web("v3")).unwrap();
     assert_eq!(compare(&mut world), [Replace, Replace]);
     assert_eq!(world.services.all[&id("/web")].last_healthy(), None);
     world.restart();
     world.offer();
     assert!(!world.commands().contains(&"v1"), "{:?}", world.commands());
     world.settle();
-    assert_eq!(world.commands(), ["v2", "v2"]);
+    assert_eq!(world.commands(), ["v3", "v3"]);
+}
+
+#[test]
+fn tasks_that_match_the_redeployed_stack_keep_running() {
+    let stack = |version: &str| {
+        let image = json!({"type": "MESOS", "docker": {"image": format!("web:{version}")}});
+        let data = json!({"type": "MESOS", "volumes": [{"containerPath": "d", "mode": "RW", "persistent": {"size": 1}}]});
+        json!([
+            {"id": "/s/db", "cmd": format!("db {version}"), "extensions": {"volumes": {"/data": {"name": "data"}}}},
+            {"id": "/s/own", "cmd": format!("own {version}"), "container": data},
+            {"id": "/s/web", "cmd": "web", "instances": 2, "container": image, "networks": [{"mode": "container/bridge"}],
+                "dependencies": ["/s/db"], "extensions": {"image": {}, "update": {}, "network": {"stack": true}}},
+        ])
+    };
+    let addresses = |world: &ServicesFixture| BTreeSet::from_iter(world.services.used_addresses());
+    let mut world = ServicesFixture::new(&["a"]);
+    world.deploy(stack("1"), false).unwrap();
+    world.run(60);
+    let backup = world.stored.clone();
+    world.digest = Some(2);
+    world.deploy(stack("2"), false).unwrap();
+    world.run(60);
+    let before = (world.task_ids(), addresses(&world), world.launched.len());
+    world.services = Services::load(backup.clone()).unwrap();
+    (world.stored, world.digest) = (backup, None);
+    world.deploy(stack("2"), false).unwrap();
+    assert_eq!(compare(&mut world), []);
+    world.restart();
+    world.run(60);
+    assert_eq!(
+        (world.task_ids(), addresses(&world), world.launched.len()),
+        before,
+        "{:?}",
+        Vec::from_iter(world.launched.iter().map(|it| &it.task_id))
+    );
+    assert_eq!(
+        world.services.outcome(&world.services.stacks[&id("/s")], 2),
+        Some(crate::stacks::Outcome::Good)
+    );
 }
 
 #[test]
@@ -125,7 +167,7 @@ fn an_app_that_left_a_gone_agent_after_the_backup_stays_on_its_new_volume() {
     world.settle();
     let resources = world.agents.clone();
     world.stored = backup;
-    assert_eq!(compare(&mut world), [Replace, Adopt, Adopt, Keep]);
+    assert_eq!(compare(&mut world), [Adopt, Adopt, Keep]);
     world.restart();
     world.settle();
     assert_eq!((world.commands(), &world.agents), (vec!["a"], &resources));
@@ -181,7 +223,7 @@ fn a_return_to_an_older_named_volume_is_listed() {
     );
 
     world.update(json!([app("db", "2", &["new", "logs"])])).unwrap();
-    assert!(!replacement(&mut world).contains("volume"));
+    assert_eq!(compare(&mut world), []);
 }
 
 #[test]

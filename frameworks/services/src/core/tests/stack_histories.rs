@@ -148,7 +148,7 @@ impl History {
         self.latest = stack.latest().number;
         assert!(stack.revisions().iter().rev().skip(1).all(|it| it.state != RevisionState::Deploying));
         if let Some(good) = stack.last_good().filter(|it| Some(it.number) != self.last_good) {
-            self.good_commands = stack.specs_of(good).filter_map(|(_, it)| it.app.cmd.clone()).collect();
+            self.good_commands = stack.specs_of(good).map(|(_, it)| command_in(it)).collect();
             (self.last_good, self.has_changed_data) = (Some(good.number), false);
         }
     }
@@ -164,10 +164,10 @@ impl History {
         if revision.state != RevisionState::Good {
             return;
         }
-        let image = |it: &Spec| it.effective().docker().map(|it| it.image.clone());
-        let wanted = stack.specs_of(revision).flat_map(|(_, it)| {
-            std::iter::repeat_n((it.app.cmd.clone().unwrap(), image(it)), it.app.instances)
-        });
+        let image = |it: &Spec| it.effective(&id("/s/any")).template.image.clone().map(|it| it.name);
+        let wanted = stack
+            .specs_of(revision)
+            .flat_map(|(_, it)| std::iter::repeat_n((command_in(it), image(it)), it.written.instances));
         let image = |task: &TaskInfo| Some(task.container.clone()?.mesos?.image?.docker?.name);
         let running = self.world.tasks.values().map(|it| (command_of(&it.info).to_owned(), image(&it.info)));
         let serves = |(command, _): &(String, _)| command.starts_with("serve");
@@ -199,4 +199,8 @@ proptest! {
         history.check_end();
         prop_assert_eq!(&history.world.services.stacks[&id("/s")].latest().state, &RevisionState::Good);
     }
+}
+
+fn command_in(spec: &Spec) -> String {
+    spec.written.template.process.command.as_ref().unwrap().to_string()
 }

@@ -63,7 +63,7 @@ fn volumes_of_a_running_app_cannot_change() {
     world.settle();
     let refused = world.update(json!([{"id": "/db", "cmd": "a"}]));
     assert!(
-        matches!(&refused, Err(ChangeError::Invalid(why)) if why.details[0].path == "/container/volumes"),
+        matches!(&refused, Err(ChangeError::Invalid(why)) if why.details[0].path == "/template/mounts"),
         "{refused:?}"
     );
 }

@@ -1,0 +1,72 @@
+//! The error for an invalid request.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The body of an error response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, thiserror::Error)]
+#[error("{message}")]
+pub struct Invalid {
+    /// The HTTP status code.
+    #[serde(skip)]
+    pub status: u16,
+    /// What went wrong.
+    pub(crate) message: String,
+    /// The invalid fields, each with its errors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub details: Vec<Problem>,
+}
+
+/// The errors of one field.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct Problem {
+    /// The field's path, such as `/template/resources/cpus`.
+    pub path: String,
+    /// What is wrong with it, and what would be right.
+    pub errors: Vec<String>,
+}
+
+impl Problem {
+    pub(crate) fn new(path: impl Into<String>, error: impl Into<String>) -> Problem {
+        Problem { path: path.into(), errors: vec![error.into()] }
+    }
+}
+
+impl Invalid {
+    /// Returns a 400 error for a field that has the wrong type, or is missing.
+    pub(crate) fn json(path: impl Into<String>, error: impl Into<String>) -> Invalid {
+        Invalid { status: 400, message: "Invalid JSON".to_owned(), details: vec![Problem::new(path, error)] }
+    }
+
+    /// Returns a 422 error for a field with an invalid value.
+    pub(crate) fn value(path: impl Into<String>, error: impl Into<String>) -> Invalid {
+        Invalid::values(vec![Problem::new(path, error)])
+    }
+
+    /// Returns the error for an ID that would name both a service and a group.
+    pub(crate) fn same_id(id: &super::PathId) -> Invalid {
+        let why = format!(
+            "Groups and Applications may not have the same identifier. Delete the existing {id}, or choose another id"
+        );
+        Invalid::value("/id", why)
+    }
+
+    pub(crate) fn values(details: Vec<Problem>) -> Invalid {
+        Invalid { status: 422, message: "Object is not valid".to_owned(), details }
+    }
+
+    /// Returns the problems in one line, or else the message.
+    pub fn describe(&self) -> String {
+        if self.details.is_empty() {
+            return self.message.clone();
+        }
+        let problems = self.details.iter().map(|it| format!("{}: {}", it.path, it.errors.join(", ")));
+        problems.collect::<Vec<_>>().join("; ")
+    }
+
+    /// Prefixes all field paths with `outer`.
+    pub(crate) fn within(mut self, outer: &str) -> Invalid {
+        self.details.iter_mut().for_each(|it| it.path = format!("{outer}{}", it.path));
+        self
+    }
+}

@@ -1,0 +1,207 @@
+//! What a service should run. These types are the bodies of the stacks API, and the core works on nothing else.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `template` | what each instance runs, and its resources |
+//! | `image`, `process`, `network`, `mounts`, `checks` | the parts of a template |
+//! | `lifecycle` | modes, restarts and dependencies |
+//! | `update` | how instances are replaced |
+//! | `validate`, `limits`, `invalid` | the rules of a valid spec, and the error that names what breaks them |
+//! | `id` | the IDs of services and stacks |
+//!
+//! In JSON, an omitted field has its default, and an unknown field is an error.
+
+mod checks;
+mod id;
+mod image;
+mod invalid;
+mod lifecycle;
+mod limits;
+mod mounts;
+mod network;
+mod process;
+mod template;
+mod update;
+mod validate;
+
+use std::collections::BTreeMap;
+
+pub use checks::{Check, HealthCheck, HttpProbe, PortRef, Probe, ReadinessCheck};
+pub use id::{PathId, PathIdError};
+pub(crate) use image::pinned_name;
+pub use image::{DockerOptions, HealthTiming, Image, ImageMode, PullPolicy};
+pub use invalid::{Invalid, Problem};
+pub use lifecycle::{Backoff, Condition, Mode, Restart, RestartPolicy, ScaleDown, Schedule, Unreachable};
+pub use limits::LONG_LIST_MAX;
+pub(crate) use limits::{
+    Budget, CHECK_TIMEOUT_MAX, INSTANCES_MAX, SHORT_LIST_MAX, check_count, check_length, length_of,
+};
+pub use mesos_host::constraints::Constraint;
+pub use mounts::{
+    DEFAULT_VOLUME_SIZE, DiskKind, ExternalVolume, Mount, MountSource, PersistentVolume, SHIPPED_BYTES_MAX,
+    SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount, VolumeMount, anonymous_name, name_label,
+    parse_persistence_id,
+};
+pub(crate) use mounts::{ROLE_OF_VOLUMES, persistence_id, sandbox_path};
+pub use network::{Attachment, HostPort, Network, NetworkMode, Port, Protocols, Published};
+pub use process::{Command, EnvValue, Executor, Ipc, Process, Seccomp, Ulimit};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+pub use template::{Download, Limit, Limits, Resources, TaskTemplate};
+pub use update::{Capacity, FailureAction, RolloutPolicy, UpdatePolicy};
+
+/// Free-form metadata as key-value pairs.
+pub type Labels = BTreeMap<String, String>;
+
+/// The wanted state of one service. Only a change of `template` or `mode` replaces its instances.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ServiceSpec {
+    /// What each instance runs.
+    pub template: TaskTemplate,
+    /// When and where instances run.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mode: Mode,
+    /// The number of instances, or 1 in a global mode. 0 suspends the service.
+    pub instances: usize,
+    /// How the image is pulled.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pull: PullPolicy,
+    /// How instances are replaced.
+    #[serde(skip_serializing_if = "is_default")]
+    pub update: UpdatePolicy,
+    /// What other services must reach before this service moves to a new template, by their IDs. They may be in other stacks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub needs: BTreeMap<PathId, Condition>,
+    /// What happens to an instance on an unreachable agent. By default it is replaced at once, unless its data is on that agent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unreachable: Option<Unreachable>,
+    /// Which instances stop first when there are too many.
+    #[serde(skip_serializing_if = "is_default")]
+    pub scale_down: ScaleDown,
+    /// Notes of clients and adapters. Unlike labels, they do not reach the tasks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub annotations: Labels,
+}
+
+impl Default for ServiceSpec {
+    fn default() -> ServiceSpec {
+        ServiceSpec {
+            template: TaskTemplate::default(),
+            mode: Mode::default(),
+            instances: 1,
+            pull: PullPolicy::default(),
+            update: UpdatePolicy::default(),
+            needs: BTreeMap::new(),
+            unreachable: None,
+            scale_down: ScaleDown::default(),
+            annotations: Labels::new(),
+        }
+    }
+}
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl ServiceSpec {
+    pub(crate) fn with_instances(&self, instances: usize) -> ServiceSpec {
+        ServiceSpec { instances, ..self.clone() }
+    }
+
+    /// Returns whether the instances of one spec would do for the other.
+    pub(crate) fn has_same_template(&self, other: &ServiceSpec) -> bool {
+        self.template == other.template && self.mode == other.mode
+    }
+
+    /// Returns whether two specs ask for the same privileges and secrets.
+    pub(crate) fn has_same_access(&self, other: &ServiceSpec) -> bool {
+        self.template == other.template && self.pull == other.pull
+    }
+
+    pub(crate) fn role(&self) -> Option<&str> {
+        self.template.role.as_deref()
+    }
+
+    /// Returns the names of all secrets that the service uses.
+    pub fn secrets(&self) -> impl Iterator<Item = &str> {
+        let variables = self.template.process.env.values().filter_map(EnvValue::secret);
+        variables
+            .chain(self.template.mounts.iter().filter_map(Mount::secret))
+            .chain(self.pull.secret.as_deref())
+    }
+
+    /// Returns `update.capacity`, or its default for this spec.
+    pub fn capacity(&self) -> Capacity {
+        self.update.capacity.unwrap_or_else(|| match self.template.has_data_on_agent() {
+            true => Capacity::WITH_VOLUMES,
+            false if self.sole_writers_host_path().is_some() => Capacity::STOP_FIRST,
+            false => Capacity::START_FIRST,
+        })
+    }
+
+    /// Returns `unreachable`, or its default for this spec.
+    pub(crate) fn on_unreachable(&self) -> Unreachable {
+        self.unreachable.unwrap_or(match self.template.has_data_on_agent() {
+            true => Unreachable::Wait,
+            false => Unreachable::Replace { after_seconds: 0, forget_after_seconds: 0 },
+        })
+    }
+
+    /// Returns whether an instance must terminate before its replacement starts, because both would write the same data.
+    pub(crate) fn stops_first(&self) -> bool {
+        self.template.has_persistent_volumes()
+            || (self.template.writes_named_volumes() && self.capacity().max_surge == 0.0)
+    }
+
+    /// Returns a host path to which the only instance can write. Sockets hold no data, and do not count.
+    pub(crate) fn sole_writers_host_path(&self) -> Option<&str> {
+        let writable = self.template.mounts.iter().filter(|it| self.instances == 1 && !it.read_only);
+        writable.filter_map(Mount::host_path).find(|it| it.starts_with('/') && !it.ends_with(".sock"))
+    }
+
+    /// Returns whether the service has ports or a health check of its own, so that even an exit with status 0 is a failure.
+    pub(crate) fn is_server(&self) -> bool {
+        let listens = |it: &Port| {
+            it.target > 0 || !it.published.is_empty() || matches!(it.host, HostPort::Unmanaged(_))
+        };
+        let has_check = !self.template.health_checks.is_empty() && self.image_check_timing().is_none();
+        (self.template.network.ports.iter().any(listens) || has_check) && self.mode.is_continuous()
+    }
+
+    /// Returns the spec without the values of its environment variables and the contents of its files.
+    pub(crate) fn redacted(&self) -> ServiceSpec {
+        let mut spec = self.clone();
+        for value in spec.template.process.env.values_mut().filter(|it| it.secret().is_none()) {
+            *value = EnvValue::Text("(hidden)".to_owned());
+        }
+        let files = spec.template.files.values_mut().flat_map(|it| it.entries.values_mut());
+        files.flat_map(|it| &mut it.data).for_each(String::clear);
+        spec
+    }
+
+    /// Returns a spec that runs once in this service's environment, and takes none of its traffic.
+    pub(crate) fn as_one_off(&self, command: Vec<String>) -> ServiceSpec {
+        let mut template = self.template.clone();
+        if !command.is_empty() {
+            template.process.command = Some(Command::Argv(command));
+        }
+        (template.health_checks, template.readiness_check, template.check) = (Vec::new(), None, None);
+        let network = &mut template.network;
+        (network.ports, network.aliases, network.hostname) = (Vec::new(), Vec::new(), None);
+        // These decide whether the container can start at all.
+        template.labels.retain(|key, _| key.starts_with("mesos."));
+        template.restart = RestartPolicy { condition: Restart::No, ..RestartPolicy::default() };
+        // The name already has the digest.
+        let pinned = template.image.iter_mut().filter(|it| matches!(it.mode, ImageMode::Pinned { .. }));
+        pinned.for_each(|it| it.mode = ImageMode::Unpinned);
+        ServiceSpec {
+            template,
+            mode: Mode::Once,
+            pull: self.pull.clone(),
+            update: UpdatePolicy { rollout: Some(RolloutPolicy::default()), ..self.update },
+            unreachable: self.unreachable,
+            ..ServiceSpec::default()
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! The networks, ports and names of a service.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use mesos_discovery::{Protocol, PublishedPort};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Labels, is_default};
+
+/// How instances are connected, and how clients reach them.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Network {
+    /// Whether an instance has a network namespace of its own.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mode: NetworkMode,
+    /// The networks to join in the mode `named`. In the mode `bridge`, one can replace the agent's default bridge.
+    #[serde(skip_serializing_if = "is_default")]
+    pub attachments: Vec<Attachment>,
+    /// The ports on which an instance listens. Outside a stack's network, `$PORT0` and so on have their host ports.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ports: Vec<Port>,
+    /// Whether the service joins the network of its stack, where services reach each other by the last segment of their IDs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stack: bool,
+    /// Additional names within the stack.
+    #[serde(skip_serializing_if = "is_default")]
+    pub aliases: Vec<String>,
+    /// Additional entries for `/etc/hosts`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub extra_hosts: BTreeMap<String, IpAddr>,
+    /// The container's hostname.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hostname: Option<String>,
+}
+
+/// The network namespace of an instance.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum NetworkMode {
+    /// The agent's.
+    #[default]
+    Host,
+    /// Its own, behind a bridge on the agent.
+    Bridge,
+    /// Its own, with an address in each of the `attachments`.
+    Named,
+}
+
+/// A CNI or Docker network that instances join.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Attachment {
+    /// The network's name on the agents.
+    pub name: String,
+    /// Passed to the CNI plugin.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub labels: Labels,
+}
+
+impl Attachment {
+    /// Returns the agent's default bridge.
+    pub(crate) fn bridge() -> Attachment {
+        Attachment { name: "mesos-bridge".to_owned(), labels: Labels::new() }
+    }
+}
+
+/// A port on which an instance listens.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Port {
+    /// Names its SRV record, and the variable `PORT_<NAME>`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: Option<String>,
+    /// TCP, UDP or both.
+    #[serde(skip_serializing_if = "is_default")]
+    pub protocol: Protocols,
+    /// The port inside the container. 0 is the same number as the host port, and the only choice on the host network.
+    #[serde(skip_serializing_if = "is_default")]
+    pub target: u16,
+    /// The port on the instance's agent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub host: HostPort,
+    /// The ports that answer on every agent, and reach this port of a ready instance.
+    #[serde(skip_serializing_if = "is_default")]
+    pub published: Vec<Published>,
+    /// The number by which external load balancers know the port. The server replaces 0 with a free number.
+    pub service: u16,
+    /// The attachments on which the port is exposed. Empty means all.
+    #[serde(skip_serializing_if = "is_default")]
+    pub networks: Vec<String>,
+    /// Metadata for load balancers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub labels: Labels,
+}
+
+/// The transport protocols of a port.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "the names say it all")]
+pub enum Protocols {
+    #[default]
+    Tcp,
+    Udp,
+    Both,
+}
+
+impl Protocols {
+    pub(crate) fn iter(self) -> impl Iterator<Item = Protocol> {
+        let (udp, tcp) = (self != Protocols::Tcp, self != Protocols::Udp);
+        udp.then_some(Protocol::Udp).into_iter().chain(tcp.then_some(Protocol::Tcp))
+    }
+
+    /// Returns `tcp`, `udp` or `udp,tcp`.
+    pub(crate) fn joined(self) -> String {
+        self.iter().map(|it| it.to_string()).collect::<Vec<_>>().join(",")
+    }
+}
+
+/// The port of an instance on its agent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HostPort {
+    /// Any port that the agent offers.
+    #[default]
+    Dynamic,
+    /// No port. Only on named networks, where clients connect to the instance's own address.
+    None,
+    /// This port, which the agent must offer. Not on the host network.
+    Offered(u16),
+    /// The service port, which the agent must offer. Only on the host network, and for all ports or none.
+    Service,
+    /// This port, even if the agent does not offer it. Only on the host network. A machine runs one instance with that port.
+    Unmanaged(u16),
+}
+
+/// A port that answers on every agent.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Published {
+    /// The port that clients connect to.
+    pub port: u16,
+    /// Whether it answers only on each agent's loopback address.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub loopback_only: bool,
+}
+
+impl Port {
+    /// Returns the host port to ask for, where 0 is any.
+    pub(crate) fn host_port(&self) -> Option<u16> {
+        match self.host {
+            HostPort::Dynamic => Some(0),
+            HostPort::None => None,
+            HostPort::Service => Some(self.service),
+            HostPort::Offered(port) | HostPort::Unmanaged(port) => Some(port),
+        }
+    }
+}
+
+impl Network {
+    pub(crate) fn is_host(&self) -> bool {
+        self.mode == NetworkMode::Host
+    }
+
+    /// Returns the networks that instances join.
+    pub(crate) fn joined(&self) -> Vec<Attachment> {
+        match (self.mode, &self.attachments[..]) {
+            (NetworkMode::Bridge, []) => vec![Attachment::bridge()],
+            _ => self.attachments.clone(),
+        }
+    }
+
+    /// Returns each published port once per protocol, with the index of its target in `ports`.
+    pub(crate) fn published_ports(&self) -> Vec<(PublishedPort, usize)> {
+        let mut all = Vec::new();
+        for (index, target) in self.ports.iter().enumerate() {
+            for &Published { port, loopback_only } in &target.published {
+                all.extend(
+                    target
+                        .protocol
+                        .iter()
+                        .map(|protocol| (PublishedPort { port, protocol, loopback_only }, index)),
+                );
+            }
+        }
+        all
+    }
+
+    pub(crate) fn unmanaged_ports(&self) -> Vec<u16> {
+        let number = |it: &Port| if let HostPort::Unmanaged(port) = it.host { Some(port) } else { None };
+        self.ports.iter().filter_map(number).collect()
+    }
+
+    pub(crate) fn service_ports(&self) -> Vec<u16> {
+        self.ports.iter().map(|it| it.service).collect()
+    }
+}
