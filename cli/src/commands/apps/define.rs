@@ -206,7 +206,6 @@ impl DefinitionFlags {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use mesos_services::spec::Capacity;
     use serde_json::{Value, json};
 
     use super::*;
@@ -226,14 +225,6 @@ mod tests {
         let mut spec = flags(run).create().unwrap();
         flags(update).apply(&mut spec).unwrap();
         json!(spec.template)
-    }
-
-    #[test]
-    fn the_only_writer_of_a_host_path_stops_first() {
-        let capacity = |words: &[&str]| flags(words).create().unwrap().capacity();
-        assert_eq!(capacity(&["--volume=/srv:/data"]), Capacity::STOP_FIRST);
-        assert_eq!(capacity(&["--volume=/srv:/data:ro"]), Capacity::START_FIRST);
-        assert_eq!(capacity(&["--volume=/srv:/data", "--instances=2"]), Capacity::START_FIRST);
     }
 
     #[test]

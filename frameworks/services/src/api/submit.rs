@@ -23,24 +23,26 @@ impl Call<'_, '_> {
         self.assign_owners(request)?;
         request.author = self.permissions.name().map(str::to_owned);
         self.authorize_groups(groups)?;
-        let mut needed = Size::default();
         for (id, service) in &request.services {
             self.check_change(id)?;
             let Some(service) = service else { continue };
             self.admit(id, service)?;
             self.check_users(service)?;
+        }
+        self.check_isolation(request)?;
+        self.scheduler.adapter.apply_rules(&self.scheduler.services, request, groups)?;
+        let mut needed = Size::default();
+        for (id, service) in request.services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
             let length = length_of(service);
             // A large change is staged next to the old entries. The stack and the service each store the spec.
             let old = self.scheduler.services.all.get(id).map_or(0, length_of);
             needed = Size { entries: needed.entries + 3, bytes: needed.bytes + 2 * (length + old) as u64 };
         }
         needed.bytes += request.source.as_ref().map_or(0, |it| it.len() as u64);
-        self.check_isolation(request)?;
         if needed.entries > 0 && !self.scheduler.pending_writes().has_room_for(needed) {
             return Err(ApiError::new(507, FULL));
         }
-        self.check_shares(request, groups, needed).map_err(|error| ApiError::new(507, error.to_string()))?;
-        self.scheduler.adapter.apply_rules(&self.scheduler.services, request, groups).map_err(Into::into)
+        self.check_shares(request, groups, needed).map_err(|error| ApiError::new(507, error.to_string()))
     }
 
     /// Keeps each team that the request adds to within its share. `needed` is what the request takes of the store.

@@ -57,12 +57,7 @@ impl Services {
         {
             ROLE_OF_VOLUMES.clone_into(&mut default);
         }
-        // A service that gains a named volume still has the role `*` that it was assigned before.
-        let Some(role) = service
-            .role()
-            .filter(|it| *it != "*" || !service.template.has_named_volumes())
-            .map(str::to_owned)
-        else {
+        let Some(role) = service.role().filter(|_| !service.needs_role()).map(str::to_owned) else {
             service.template.role = Some(default);
             return self.check_accepted_roles(service);
         };

@@ -71,10 +71,11 @@ impl Services {
             differences.extend(objects.map(|object| consequence.of(format!("{object} on {host}"), &detail)));
         }
         self.update_instances(&running, &reservations, inventory);
+        let ambiguous = self.with_several_new_digests(inventory);
         let mut addresses = self.used_addresses().collect();
         for tasks in running.values() {
             if let [task] = tasks[..] {
-                self.take_back(task, &defined, &mut addresses, inventory);
+                self.take_back(task, &defined, &ambiguous, &mut addresses, inventory);
             }
         }
         differences.extend(self.spare_replaced_instances(&running, inventory));
@@ -90,7 +91,10 @@ impl Services {
             // version may no longer fit the data.
             if !running.is_empty()
                 && managed.fallback_version().is_some()
-                && !managed.instances.values().any(|it| is_current(it, inventory))
+                && !managed
+                    .instances
+                    .values()
+                    .any(|it| it.config != managed.config && is_current(it, inventory))
             {
                 managed.rollout.healthy = None;
                 self.dirty.services.insert(id.clone());
@@ -234,12 +238,27 @@ impl Services {
         Some(())
     }
 
+    /// Returns the services whose tasks have got more than one digest since the backup.
+    fn with_several_new_digests(&self, inventory: &Inventory<'_>) -> BTreeSet<PathId> {
+        let mut digests = BTreeMap::<_, BTreeSet<_>>::new();
+        for (id, task) in inventory
+            .tasks
+            .iter()
+            .filter(|(id, _)| !self.instance(id).is_some_and(|(_, it)| is_current(it, inventory)))
+        {
+            let digest = Receipt::of(task).and_then(|it| it.image).map(|it| it.digest);
+            digests.entry(service_of(instance_of(id))).or_default().extend(digest);
+        }
+        digests.into_iter().filter(|(_, it)| it.len() > 1).filter_map(|(id, _)| id).collect()
+    }
+
     /// Makes a task that is newer than the backup an instance again, if it was launched from the latest spec of its service. A tag
-    /// that is not resolved yet gets the task's digest. `addresses` has the overlay IPs that are in use.
+    /// that is not resolved yet gets the task's digest, unless the service is `ambiguous`. `addresses` has the overlay IPs that are in use.
     fn take_back(
         &mut self,
         task: &v1::Task,
         defined: &BTreeSet<PathId>,
+        ambiguous: &BTreeSet<PathId>,
         addresses: &mut BTreeSet<Ipv4Addr>,
         inventory: &Inventory<'_>,
     ) -> Option<()> {
@@ -247,7 +266,7 @@ impl Services {
         let id = service_of(instance_of(task_id)).filter(|id| defined.contains(id))?;
         let (receipt, agent) = (Receipt::of(task)?, inventory.agents.get(task.agent_id.as_str())?);
         let (managed, latest) = (self.all.get(&id)?, self.spec(&id)?);
-        let pinned = receipt.image.filter(|_| !latest.is_resolved());
+        let pinned = receipt.image.filter(|_| !latest.is_resolved() && !ambiguous.contains(&id));
         let spec = Spec { image: latest.image.clone().or(pinned.clone()), ..latest.clone() }.effective(&id);
         let stored = managed.instances.get(instance_of(task_id)).cloned();
         let has_its_volumes = match &stored {
@@ -269,13 +288,9 @@ impl Services {
             return None;
         } else if !self.all.get(&id)?.has_moved() {
             // Whatever the service had to wait for has happened since the backup.
-            self.move_target(&id, true, None, now);
+            self.move_target(&id, false, None, now);
         }
         let managed = self.all.get_mut(&id)?;
-        if !managed.instances.values().any(|it| it.config != managed.config && is_current(it, inventory)) {
-            // Nothing may start with the version of the backup.
-            managed.rollout.healthy = None;
-        }
         let is_checked = !spec.template.health_checks.is_empty();
         let mut instance = Instance {
             id: instance_of(task_id).to_owned(),

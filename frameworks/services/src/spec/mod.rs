@@ -79,7 +79,7 @@ pub struct ServiceSpec {
     /// Which instances stop first when there are too many.
     #[serde(skip_serializing_if = "is_default")]
     pub scale_down: ScaleDown,
-    /// Notes of clients and adapters. Unlike labels, they do not reach the tasks.
+    /// Notes of the server about a service that came from another API. A client can only leave them out, or send them back.
     #[serde(skip_serializing_if = "is_default")]
     pub annotations: Labels,
 }
@@ -116,11 +116,16 @@ impl ServiceSpec {
 
     /// Returns whether two specs ask for the same privileges and secrets.
     pub(crate) fn has_same_access(&self, other: &ServiceSpec) -> bool {
-        self.template == other.template && self.pull == other.pull
+        self.has_same_template(other) && self.pull == other.pull
     }
 
     pub(crate) fn role(&self) -> Option<&str> {
         self.template.role.as_deref()
+    }
+
+    /// Returns whether the server chooses the role. A service that gains a named volume may still have the `*` that it got before.
+    pub(crate) fn needs_role(&self) -> bool {
+        self.role().is_none_or(|it| it == "*" && self.template.has_named_volumes())
     }
 
     /// Returns the names of all secrets that the service uses.
@@ -133,11 +138,9 @@ impl ServiceSpec {
 
     /// Returns `update.capacity`, or its default for this spec.
     pub fn capacity(&self) -> Capacity {
-        self.update.capacity.unwrap_or_else(|| match self.template.has_data_on_agent() {
-            true => Capacity::WITH_VOLUMES,
-            false if self.sole_writers_host_path().is_some() => Capacity::STOP_FIRST,
-            false => Capacity::START_FIRST,
-        })
+        let default =
+            if self.template.has_data_on_agent() { Capacity::WITH_VOLUMES } else { Capacity::START_FIRST };
+        self.update.capacity.unwrap_or(default)
     }
 
     /// Returns `unreachable`, or its default for this spec.

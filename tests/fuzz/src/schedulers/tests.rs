@@ -89,6 +89,30 @@ fn oversized_requests_are_rejected_and_not_stored() {
             422,
             "at most 1000",
         ),
+        (
+            "POST /v1/apply",
+            json!({"change": {"create": {"service": "/a", "spec": {"annotations": {"marathon.inherited": "/b"}}}}}),
+            422,
+            "cannot be set",
+        ),
+        (
+            "POST /v2/apps",
+            with(
+                app("/a"),
+                json!({"secrets": {"s": {"source": "s".repeat(30_000)}}, "env": {"A": {"secret": "s"}}}),
+            ),
+            422,
+            "at most 1024 bytes",
+        ),
+        (
+            "PUT /v2/groups/g",
+            json!({
+                "dependencies": Vec::from_iter((0..300).map(|n| format!("/{n:0170}"))),
+                "apps": Vec::from_iter((0..400).map(|n| app(&format!("/g/a{n}")))),
+            }),
+            422,
+            "cannot inherit",
+        ),
         ("PUT /v2/apps", (0..1100).map(pattern).collect(), 422, "together exceed"),
         ("PUT /v2/apps", json!(vec![json!([]); 200_001]), 413, "200000 objects"),
     ] {

@@ -84,8 +84,7 @@ impl Adapter {
             }
         }
         self.groups.check(services, request, groups)?;
-        self.groups.pass_down(services, request, groups);
-        Ok(())
+        self.groups.pass_down(services, request, groups)
     }
 }
 

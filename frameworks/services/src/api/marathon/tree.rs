@@ -13,7 +13,7 @@ use super::definition::{inherited, set_inherited};
 use super::history::Deletions;
 use crate::access::may_view_group;
 use crate::core::{Request, Services, Timestamp, Transition, check_shares};
-use crate::spec::{Invalid, PathId, ServiceSpec};
+use crate::spec::{Budget, Invalid, PathId, ServiceSpec};
 use crate::stacks::Action;
 
 /// The key of the store entry that has all of [`Groups`].
@@ -210,19 +210,33 @@ impl Groups {
 
     /// Gives the specs of `request` the role and the dependencies of their groups. Adds the other services whose dependencies
     /// `edits` change.
-    pub(crate) fn pass_down(&self, services: &Services, request: &mut Request, edits: &GroupEdits) {
+    pub(crate) fn pass_down(
+        &self,
+        services: &Services,
+        request: &mut Request,
+        edits: &GroupEdits,
+    ) -> Result<(), Invalid> {
         let settings =
             |group: &PathId| edits.get(group).map_or_else(|| self.settings.get(group), Option::as_ref);
-        let inherit = |id: &PathId, spec: &mut ServiceSpec| {
+        let mut budget = Budget::default();
+        // Each member has a copy of the dependencies, so the limits of specs and requests apply.
+        let mut inherit = |id: &PathId, spec: &mut ServiceSpec| {
             let needs = id.ancestors().filter_map(|it| settings(&it)).flat_map(|it| &it.dependencies);
             set_inherited(spec, needs.filter(|need| !id.is_within(need)));
+            let valid =
+                if inherited(spec).is_empty() { Ok(()) } else { spec.validate_within(id, &mut budget) };
+            valid.map_err(|why| {
+                Invalid::value(
+                    "/dependencies",
+                    format!("{id} cannot inherit those of its groups: {}", why.describe()),
+                )
+            })
         };
         for (id, spec) in request.services.iter_mut().filter_map(|(id, it)| Some((id, it.as_mut()?))) {
-            inherit(id, spec);
-            if let Some(group) =
-                id.first(1).filter(|it| it != id && settings(it).is_some_and(|it| it.enforce_role))
-            {
-                spec.template.role.get_or_insert(group.joined("/"));
+            inherit(id, spec)?;
+            let group = id.first(1).filter(|it| it != id && settings(it).is_some_and(|it| it.enforce_role));
+            if let Some(group) = group.filter(|_| spec.needs_role()) {
+                spec.template.role = Some(group.joined("/"));
             }
         }
         let dependencies =
@@ -230,12 +244,17 @@ impl Groups {
         let changed = edits
             .iter()
             .filter(|(id, new)| dependencies(new.as_ref()) != dependencies(self.settings.get(*id)));
-        for (id, managed) in changed.flat_map(|(group, _)| services.within(group)) {
+        let members: BTreeMap<_, _> = changed.flat_map(|(group, _)| services.within(group)).collect();
+        for (id, managed) in members {
+            if request.services.contains_key(id) {
+                continue;
+            }
             let mut spec = ServiceSpec::clone(managed.service());
-            inherit(id, &mut spec);
-            if inherited(&spec) != inherited(managed.service()) {
-                request.services.entry(id.clone()).or_insert(Some(spec));
+            inherit(id, &mut spec)?;
+            if spec != **managed.service() {
+                request.services.insert(id.clone(), Some(spec));
             }
         }
+        Ok(())
     }
 }

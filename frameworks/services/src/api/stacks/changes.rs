@@ -6,7 +6,7 @@ use super::no_revision;
 use crate::api::marathon::GroupEdits;
 use crate::api::{ApiError, Call};
 use crate::core::{Refresh, Request};
-use crate::spec::{Budget, Invalid, PathId, RolloutPolicy, ServiceSpec, length_of};
+use crate::spec::{Budget, Capacity, Invalid, PathId, RolloutPolicy, ServiceSpec, length_of};
 use crate::stacks::{Cause, Change};
 
 /// The maximum size of a revision's source file, as a JSON string.
@@ -88,6 +88,15 @@ impl Call<'_, '_> {
         let (mut accepted, mut budget) = (Specs::new(), Budget::default());
         for (id, mut spec) in specs {
             self.check_change(&id)?;
+            let stored = self.service(&id).map(|(_, it)| it.annotations.clone()).unwrap_or_default();
+            if !spec.annotations.is_empty() && spec.annotations != stored {
+                return Err(Invalid::value(
+                    format!("{id}: /annotations"),
+                    "cannot be set; leave the field out",
+                )
+                .into());
+            }
+            spec.annotations = stored;
             self.complete(&id, &mut spec);
             spec.validate_within(&id, &mut budget).map_err(|invalid| invalid.within(&format!("{id}: ")))?;
             accepted.insert(id, Some(spec));
@@ -95,7 +104,7 @@ impl Call<'_, '_> {
         Ok(accepted)
     }
 
-    /// Gives a spec the defaults of this API: the role that its service has, and a rollout policy.
+    /// Gives a spec the defaults of this API: the role that its service has, and an update policy.
     fn complete(&self, id: &PathId, spec: &mut ServiceSpec) {
         let old = self.service(id).ok().map(|(_, it)| it);
         spec.template.role = spec.template.role.take().or_else(|| old?.template.role.clone());
@@ -104,6 +113,7 @@ impl Call<'_, '_> {
         if spec.update.rollout.is_none() && !stays_unsupervised {
             spec.update.rollout = Some(default_policy(spec));
         }
+        protect_sole_writer(spec);
     }
 
     fn current(&self, name: &str) -> Result<(PathId, ServiceSpec), ApiError> {
@@ -243,6 +253,15 @@ impl Call<'_, '_> {
     }
 }
 
+/// Keeps two versions of a single instance from writing to one host path at the same time, unless the client has chosen.
+fn protect_sole_writer(spec: &mut ServiceSpec) {
+    if spec.update.capacity.is_none() && spec.sole_writers_host_path().is_some() {
+        spec.update.capacity = Some(Capacity::STOP_FIRST);
+        // If the service is scaled out later, an upgrade must not stop all its instances at once.
+        spec.update.rollout.iter_mut().for_each(|it| it.parallelism = it.parallelism.max(1));
+    }
+}
+
 /// Compares with a spec that does not have its user and its service ports yet.
 fn keeps_template(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let mut new = new.clone();
@@ -259,5 +278,26 @@ fn default_policy(service: &ServiceSpec) -> RolloutPolicy {
     RolloutPolicy {
         deadline_seconds: grace.fold(policy.deadline_seconds, f64::max).min(RolloutPolicy::SECONDS_MAX),
         ..policy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_only_writer_of_a_host_path_stops_first() {
+        let update = |instances: usize, read_only: bool| {
+            let mounts = json!([{"target": "/data", "source": {"host": "/srv"}, "read_only": read_only}]);
+            let spec =
+                json!({"instances": instances, "template": {"mounts": mounts}, "update": {"rollout": {}}});
+            let mut spec = serde_json::from_value(spec).unwrap();
+            protect_sole_writer(&mut spec);
+            (spec.capacity(), spec.update.rollout.unwrap().parallelism)
+        };
+        assert_eq!(update(1, false), (Capacity::STOP_FIRST, 1));
+        assert_eq!([update(1, true), update(2, false)], [(Capacity::START_FIRST, 0); 2]);
     }
 }

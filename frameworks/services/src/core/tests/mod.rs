@@ -140,7 +140,7 @@ impl ServicesFixture {
     }
 
     fn request(&mut self, mut request: Request) -> Result<Timestamp, ChangeError> {
-        self.groups.pass_down(&self.services, &mut request, &Default::default());
+        self.groups.pass_down(&self.services, &mut request, &Default::default())?;
         let id = self.uuid().to_string();
         let version = self.services.update(&request, &id, self.now);
         self.act();

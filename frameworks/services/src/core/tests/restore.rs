@@ -63,21 +63,46 @@ fn the_differences_predict_what_the_scheduler_does() {
 
 #[test]
 fn a_redeployed_app_never_starts_the_version_of_the_backup() {
-    let web = |cmd: &str| json!([{"id": "/web", "cmd": cmd, "instances": 2}]);
+    let web = |cmd: &str, n: usize| json!([{"id": "/web", "cmd": cmd, "instances": n}]);
+    for (cmd, expected) in [("v2", &[Start][..]), ("v3", &[Replace, Replace, Start])] {
+        let mut world = ServicesFixture::new(&["a"]);
+        deploy(&mut world, web("v1", 3));
+        let backup = world.stored.clone();
+        deploy(&mut world, web("v2", 2));
+        world.services = Services::load(backup.clone()).unwrap();
+        world.stored = backup;
+        world.update(web(cmd, 3)).unwrap();
+        assert_eq!(compare(&mut world), expected);
+        world.restart();
+        assert_eq!(world.services.all[&id("/web")].last_healthy(), None);
+        world.offer();
+        assert!(!world.commands().contains(&"v1"), "{:?}", world.commands());
+        world.settle();
+        assert_eq!(world.commands(), [cmd; 3]);
+    }
+}
+
+#[test]
+fn a_canary_that_keeps_running_is_not_promoted() {
+    let web = |cmd: &str| {
+        let image = json!({"type": "MESOS", "docker": {"image": format!("web:{cmd}")}});
+        json!([{"id": "/s/web", "cmd": cmd, "instances": 2, "container": image, "extensions": {"image": {}, "update": {"canaries": 1}}}])
+    };
     let mut world = ServicesFixture::new(&["a"]);
-    deploy(&mut world, web("v1"));
+    world.deploy(web("v1"), false).unwrap();
+    world.run(30);
     let backup = world.stored.clone();
-    deploy(&mut world, web("v2"));
+    world.deploy(web("v2"), false).unwrap();
+    world.run(30);
+    let tasks = world.task_ids();
+    world.services = Services::load(backup.clone()).unwrap();
     world.stored = backup;
-    compare(&mut world);
-    world.update(web("v3")).unwrap();
-    assert_eq!(compare(&mut world), [Replace, Replace]);
-    assert_eq!(world.services.all[&id("/web")].last_healthy(), None);
+    world.deploy(web("v2"), false).unwrap();
+    assert_eq!(compare(&mut world), []);
     world.restart();
-    world.offer();
-    assert!(!world.commands().contains(&"v1"), "{:?}", world.commands());
-    world.settle();
-    assert_eq!(world.commands(), ["v3", "v3"]);
+    world.run(60);
+    assert_eq!(tasks.len(), 3);
+    assert_eq!(world.task_ids(), tasks);
 }
 
 #[test]

@@ -18,7 +18,7 @@ pub(in crate::api::marathon) fn set_inherited<'a>(
     needs: impl Iterator<Item = &'a PathId>,
 ) {
     let old = inherited(spec);
-    spec.needs.retain(|id, _| !old.contains(id));
+    spec.needs.retain(|id, it| !old.contains(id) || *it != Condition::HealthyIfPresent);
     spec.annotations.remove(ANNOTATION);
     let new: BTreeSet<_> = needs.filter(|it| !spec.needs.contains_key(*it)).collect();
     spec.needs.extend(new.iter().map(|it| ((*it).clone(), Condition::HealthyIfPresent)));

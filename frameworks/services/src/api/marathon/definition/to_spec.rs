@@ -170,7 +170,14 @@ impl App {
     fn secret(&self, name: &str, path: impl Display) -> Result<String> {
         let missing =
             || Invalid::value(format!("{path}/secret"), format!("`{name}` is not defined in `secrets`"));
-        Ok(self.secrets.get(name).ok_or_else(missing)?.source.clone())
+        let source = &self.secrets.get(name).ok_or_else(missing)?.source;
+        // The spec has a copy for each reference.
+        refuse_if(
+            source.len() > 1024,
+            format_args!("/secrets/{name}/source"),
+            "must have at most 1024 bytes",
+        )?;
+        Ok(source.clone())
     }
 
     fn image(&self) -> Result<Option<Image>> {
