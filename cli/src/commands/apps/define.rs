@@ -176,7 +176,14 @@ impl DefinitionFlags {
         }
         let host = if network.mode == NetworkMode::Named { HostPort::None } else { HostPort::Dynamic };
         let is_host = network.mode == NetworkMode::Host;
+        let keeps_published = self.publish.is_empty() && !self.unpublish;
         for port in network.ports.iter_mut().filter(|_| network.mode != before) {
+            if is_host && keeps_published && port.target > 0 && !port.published.is_empty() {
+                return Err(CommandError::Usage(format!(
+                    "on the host network, an app must listen on $PORT0 and not on {}; pass --publish if it does, or --unpublish",
+                    port.target
+                )));
+            }
             (port.host, port.target) = (host, if is_host { 0 } else { port.target });
         }
         if !self.ports.is_empty() {
@@ -193,13 +200,13 @@ impl DefinitionFlags {
                     ..spec::Port::default()
                 });
             }
-            if published.any(|it| !it.is_empty()) && self.publish.is_empty() && !self.unpublish {
+            if published.any(|it| !it.is_empty()) && keeps_published {
                 return Err(CommandError::Usage(
                     "--port would drop a published port; pass --publish or --unpublish too".to_owned(),
                 ));
             }
         }
-        if self.unpublish || !self.publish.is_empty() { publish(&self.publish, network) } else { Ok(()) }
+        if keeps_published { Ok(()) } else { publish(&self.publish, network) }
     }
 }
 

@@ -87,6 +87,30 @@ impl Services {
         }
     }
 
+    /// After a restore, gives each service the virtual IP that its running tasks know. Whatever else holds one of the `live`
+    /// addresses, which are given with the IDs of their services or instances, gets another.
+    pub(super) fn reclaim_addresses(&mut self, live: &BTreeMap<Ipv4Addr, String>) {
+        let used: BTreeSet<_> = self.used_addresses().collect();
+        let mut free = self.subnet().hosts().rev().filter(|it| !used.contains(it) && !live.contains_key(it));
+        let by_holder: BTreeMap<_, _> =
+            live.iter().map(|(address, holder)| (holder.as_str(), *address)).collect();
+        let mut correct = |holder: &str, address: &mut Ipv4Addr| {
+            let right =
+                by_holder.get(holder).copied().or_else(|| live.get(address).and_then(|_| free.next()));
+            right.is_some_and(|it| std::mem::replace(address, it) != it)
+        };
+        for (id, managed) in &mut self.all {
+            if managed.virtual_ip.as_mut().is_some_and(|it| correct(id.as_str(), &mut it.address)) {
+                self.dirty.services.insert(id.clone());
+            }
+            for (id, instance) in &mut managed.instances {
+                if instance.overlay_ip.as_mut().is_some_and(|it| correct(id, it)) {
+                    self.dirty.instances.insert(id.clone());
+                }
+            }
+        }
+    }
+
     /// Rejects changes that publish another service's port, or need more addresses than are free.
     pub(super) fn check_addresses(
         &self,

@@ -363,8 +363,11 @@ impl Services {
         });
         if !is_upgrading {
             managed.capacity = n_stable;
-        } else if n_stable.min(managed.wanted) > managed.capacity {
-            managed.capacity = n_stable.min(managed.wanted);
+            return;
+        }
+        // A place that the upgrade has taken is not the old version's again, even after a scale-up.
+        let capacity = managed.capacity.max(n_stable).min(managed.limits(managed.wanted).restorable());
+        if std::mem::replace(&mut managed.capacity, capacity) != capacity {
             self.dirty.services.insert(id.clone());
         }
     }

@@ -27,6 +27,9 @@ pub(super) struct Receipt {
     pub(super) ports: Vec<u16>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) overlay_ip: Option<Ipv4Addr>,
+    /// The service's address, which other tasks may have resolved.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) virtual_ip: Option<Ipv4Addr>,
 }
 
 impl Receipt {
@@ -71,6 +74,7 @@ impl Services {
                 image: self.stack_of(id).and_then(|it| it.spec_at(id, instance.version)?.image.clone()),
                 ports: instance.task.iter().flat_map(|it| &it.ports).copied().collect(),
                 overlay_ip: instance.overlay_ip,
+                virtual_ip: self.all.get(id).and_then(|it| it.virtual_ip).map(|it| it.address),
             };
             let labels = &mut task.labels.get_or_insert_default().labels;
             labels.retain(|it| it.key != LABEL);

@@ -72,10 +72,10 @@ impl Services {
         }
         self.update_instances(&running, &reservations, inventory);
         let ambiguous = self.with_several_new_digests(inventory);
-        let mut addresses = self.used_addresses().collect();
+        self.reclaim_addresses(&live_addresses(inventory));
         for tasks in running.values() {
             if let [task] = tasks[..] {
-                self.take_back(task, &defined, &ambiguous, &mut addresses, inventory);
+                self.take_back(task, &defined, &ambiguous, inventory);
             }
         }
         differences.extend(self.spare_replaced_instances(&running, inventory));
@@ -99,10 +99,23 @@ impl Services {
                 managed.rollout.healthy = None;
                 self.dirty.services.insert(id.clone());
             }
+            let writes = |it: &ServiceSpec| it.mode.is_once() || it.template.writes_volumes();
+            let has_new_data = !running.is_empty()
+                && !managed.instances.values().any(|it| is_current(it, inventory))
+                && writes(managed.service());
+            if has_new_data && let Some(stack) = self.stacks.get_mut(&managed.stack) {
+                // A revision that was deployed after the restore must neither start with nor return to the backup's version.
+                stack.note_changed_data(id);
+                if managed.config != managed.latest_config() {
+                    (managed.is_started, managed.wanted, managed.requested) = (false, 0, None);
+                }
+                self.dirty.stacks.insert(managed.stack.clone());
+                self.dirty.services.insert(id.clone());
+            }
             differences.extend(compare_tasks(id, managed, &running, &self.named_volumes, inventory));
         }
         for (instance, tasks) in by_service.into_values().flatten() {
-            let detail = format!("{} is not defined; deploy it to have the task replaced", name_of(instance));
+            let detail = format!("{} is not defined; deploy it before you accept", name_of(instance));
             differences
                 .extend(tasks.iter().map(|task| Consequence::Kill.of(inventory.describe(task), &detail)));
         }
@@ -253,13 +266,12 @@ impl Services {
     }
 
     /// Makes a task that is newer than the backup an instance again, if it was launched from the latest spec of its service. A tag
-    /// that is not resolved yet gets the task's digest, unless the service is `ambiguous`. `addresses` has the overlay IPs that are in use.
+    /// that is not resolved yet gets the task's digest, unless the service is `ambiguous`.
     fn take_back(
         &mut self,
         task: &v1::Task,
         defined: &BTreeSet<PathId>,
         ambiguous: &BTreeSet<PathId>,
-        addresses: &mut BTreeSet<Ipv4Addr>,
         inventory: &Inventory<'_>,
     ) -> Option<()> {
         let (task_id, now) = (task.task_id.as_str(), inventory.now);
@@ -275,12 +287,9 @@ impl Services {
             }
             None => !spec.template.has_persistent_volumes(),
         };
-        let has_its_address =
-            |ip| stored.as_ref().is_some_and(|it| it.overlay_ip == Some(ip)) || !addresses.contains(&ip);
         let is_unchanged = self.template_hash(&spec) == receipt.template
             && spec.mode.schedule().is_none()
             && has_its_volumes
-            && receipt.overlay_ip.is_none_or(has_its_address)
             && unmounted_volumes(&id, &[&spec], task, &self.named_volumes).is_empty();
         let launches = task_id.rsplit('.').next()?.parse().ok().filter(|_| is_unchanged)?;
         pinned.into_iter().for_each(|image| self.resolve(&id, image));
@@ -310,7 +319,6 @@ impl Services {
             ..Instance::default()
         };
         place(agent, &mut instance, &spec);
-        addresses.extend(instance.overlay_ip);
         self.named_volumes.remove_orphan(task_id);
         self.dirty.volumes = true;
         self.dirty.instances.insert(instance.id.clone());
@@ -433,10 +441,10 @@ fn compare_tasks(
     let mut differences = Vec::new();
     for (n, (_, tasks)) in others.into_iter().enumerate() {
         let (consequence, detail) = match kept.len() + n < wanted {
-            true if managed.enforced != version => (
+            true if managed.is_started && managed.enforced != version => (
                 Consequence::Replace,
                 format!(
-                    "runs {id} as defined at {}, and as defined at {version} only after its dependencies have been deployed",
+                    "runs {id} as defined at {}, and as defined at {version} only once the images and its dependencies are ready",
                     managed.enforced
                 ),
             ),
@@ -449,14 +457,14 @@ fn compare_tasks(
         for task in tasks {
             let unmounted =
                 unmounted_volumes(id, &[managed.enforced(), managed.service()], task, volumes).join(", ");
-            let detail = match consequence == Consequence::Replace && !unmounted.is_empty() {
-                true => {
-                    format!(
-                        "{detail}; it then runs without the data in the volume {unmounted}, which is kept"
-                    )
-                }
-                false => detail.clone(),
-            };
+            let mut detail = detail.clone();
+            if consequence == Consequence::Replace && !unmounted.is_empty() {
+                detail +=
+                    &format!("; it then runs without the data in the volume {unmounted}, which is kept");
+            }
+            if consequence == Consequence::Replace && has_other_digest(managed, task) {
+                detail += "; it then runs another image, so deploy with --pull if its tag has moved";
+            }
             differences.push(consequence.of(inventory.describe(task), detail));
         }
     }
@@ -465,7 +473,7 @@ fn compare_tasks(
         differences.push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", kept.len())));
     } else if running.len() < wanted {
         let mut detail = format!("scales from {} to {wanted}, {definition}", running.len());
-        if managed.service().template.restart.condition != Restart::Always {
+        if managed.service().template.restart.condition != Restart::Always && !managed.service().is_server() {
             detail += "; it runs once more even if it has completed since the backup";
         }
         differences.push(Consequence::Start.of(object, detail));
@@ -477,6 +485,26 @@ fn compare_tasks(
         differences.push(Consequence::Start.of(object, detail));
     }
     differences
+}
+
+fn has_other_digest(managed: &ManagedService, task: &v1::Task) -> bool {
+    let pinned = managed.enforced().template.image.as_ref().and_then(|it| it.name.split_once('@'));
+    Receipt::of(task)
+        .and_then(|it| it.image)
+        .zip(pinned)
+        .is_some_and(|(image, (_, digest))| image.digest != digest)
+}
+
+/// Returns the addresses that the running tasks have or know, each with the ID of its instance or service.
+fn live_addresses(inventory: &Inventory<'_>) -> BTreeMap<Ipv4Addr, String> {
+    let mut live = BTreeMap::new();
+    for (id, receipt) in
+        inventory.tasks.iter().filter_map(|(id, task)| Some((instance_of(id), Receipt::of(task)?)))
+    {
+        live.extend(receipt.virtual_ip.map(|it| (it, name_of(id))));
+        live.extend(receipt.overlay_ip.map(|it| (it, id.to_owned())));
+    }
+    live
 }
 
 /// Returns the IDs of the named volumes that `task` mounts, and that one of `specs` would not.

@@ -218,6 +218,27 @@ impl Stack {
         self.spec_in(self.latest(), id).or_else(leaving)
     }
 
+    /// Returns whether the latest revision has only suspended a template that has failed since the last good revision. That is
+    /// nothing to go back to.
+    fn hides_failure(&self) -> bool {
+        let mut since_good = self.revisions.iter().filter(|it| Some(it.number) > self.last_good);
+        since_good.any(|revision| {
+            let RevisionState::Failed(failure, _) = &revision.state else { return false };
+            let mut suspended = self.specs_of(self.latest()).filter(|(_, it)| it.written.instances == 0);
+            suspended.any(|(id, spec)| {
+                id.as_str() == failure.service
+                    && self.spec_in(revision, id).is_some_and(|it| it.config == spec.config)
+            })
+        })
+    }
+
+    /// Notes that the instances of `service` may have changed data, unless the latest revision is good.
+    pub(in crate::core) fn note_changed_data(&mut self, service: &PathId) {
+        if self.latest().state != RevisionState::Good {
+            self.changed_data.get_or_insert_with(|| service.clone());
+        }
+    }
+
     fn unresolved(&self) -> impl Iterator<Item = (&PathId, &Spec)> {
         self.specs_of(self.latest()).filter(|(_, spec)| !spec.is_resolved())
     }
@@ -234,7 +255,7 @@ impl Stack {
     /// `deploy || rollback` does not go back twice.
     pub(crate) fn rollback_target(&self) -> Option<&Revision> {
         let latest = self.latest();
-        if latest.state != RevisionState::Good || matches!(latest.cause, Cause::AutomaticRollback(_)) {
+        if self.last_good != Some(latest.number) || matches!(latest.cause, Cause::AutomaticRollback(_)) {
             return self.last_good();
         }
         let mut good = self.revisions.iter().rev().filter(|it| it.state == RevisionState::Good);

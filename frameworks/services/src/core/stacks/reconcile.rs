@@ -232,9 +232,9 @@ impl Services {
 
     fn end_revision(&mut self, id: &PathId, state: RevisionState) {
         let Some(stack) = self.stacks.get_mut(id) else { return };
-        if state == RevisionState::Good {
+        if state == RevisionState::Good && !stack.hides_failure() {
             (stack.last_good, stack.changed_data) = (Some(stack.latest().number), None);
-        } else {
+        } else if state != RevisionState::Good {
             self.transitions.push(Transition::Ended { stack: id.clone(), is_good: false });
         }
         stack.latest_mut().state = state;

@@ -82,6 +82,59 @@ fn a_redeployed_app_never_starts_the_version_of_the_backup() {
     }
 }
 
+fn in_stack(name: &str, cmd: &str) -> Value {
+    let mut app = super::stacks::service(name, cmd, &[]);
+    (app["networks"], app["extensions"]["network"]) =
+        (json!([{"mode": "container/bridge"}]), json!({"stack": true}));
+    app
+}
+
+#[test]
+fn addresses_stay_with_the_tasks_whatever_the_order_of_deploys() {
+    let addresses = |world: &ServicesFixture, name: &str| {
+        let managed = &world.services.all[&id(name)];
+        (
+            managed.virtual_ip,
+            Vec::from_iter(managed.instances.values().map(|it| (it.task_id(), it.overlay_ip))),
+        )
+    };
+    let mut world = ServicesFixture::new(&["a"]);
+    for name in ["x", "y"] {
+        world.deploy(json!([in_stack(name, name)]), false).unwrap();
+        world.run(30);
+    }
+    let before = ["/s/x", "/s/y"].map(|it| addresses(&world, it));
+    (world.services, world.stored) = Default::default();
+    for name in ["new", "y", "x"] {
+        world.deploy(json!([in_stack(name, name)]), false).unwrap();
+    }
+    assert_eq!(compare(&mut world), [Start]);
+    world.restart();
+    world.run(30);
+    assert_eq!(["/s/x", "/s/y"].map(|it| addresses(&world, it)), before);
+    assert_eq!(BTreeSet::from_iter(world.services.used_addresses()).len(), 6);
+}
+
+#[test]
+fn a_failed_deploy_after_a_restore_never_starts_the_database_of_the_backup() {
+    for cmd in ["v2", "v3"] {
+        let mut world = ServicesFixture::new(&["a"]);
+        world.deploy(json!([in_stack("db", "v1")]), false).unwrap();
+        world.run(30);
+        let backup = world.stored.clone();
+        world.deploy(json!([in_stack("db", "v2")]), false).unwrap();
+        world.run(30);
+        world.services = Services::load(backup.clone()).unwrap();
+        (world.stored, world.digest) = (backup, None);
+        world.deploy(json!([in_stack("db", cmd), in_stack("image", "x")]), false).unwrap();
+        compare(&mut world);
+        world.restart();
+        world.run(90);
+        assert_eq!(world.launched.iter().filter(|it| command_of(it) == "v1").count(), 1);
+        assert_eq!(world.commands().contains(&"v2"), cmd == "v2");
+    }
+}
+
 #[test]
 fn a_canary_that_keeps_running_is_not_promoted() {
     let web = |cmd: &str| {

@@ -237,3 +237,20 @@ fn no_store_entry_grows_with_the_specs_of_a_stack_and_none_outlives_it() {
     (0..40).for_each(|n| world.remove(&format!("/s/a{n}")));
     assert_eq!(world.stored.keys().find(|it| it.starts_with("/s")), None);
 }
+
+#[test]
+fn no_scaling_brings_back_the_old_version_on_changed_data() {
+    for counts in [[2, 1], [0, 1]] {
+        let mut world = running(&[service("db", "old", &[])]);
+        assert!(matches!(
+            kept_because(world.outcome_of(&[service("db", "crash", &[])])),
+            NoRollback::ChangedData(_)
+        ));
+        for n in counts {
+            world.change("/s/db", Cause::Scale, |it| it.instances = n).unwrap();
+            world.run(60);
+            assert_eq!(world.stack().rollback_target().map(|it| it.number), Some(1));
+        }
+        assert_eq!((world.n_launches("old"), world.services.all[&id("/s/db")].wanted), (1, 1));
+    }
+}

@@ -45,12 +45,16 @@ impl Validator<'_> {
     }
 
     fn amounts(&mut self, Resources { cpus, mem, disk, .. }: Resources, path: &str) {
-        self.reject_if(!(0.001..1e6).contains(&cpus), format_args!("{path}/cpus"), "must be at least 0.001");
+        self.reject_if(
+            !(0.001..1e6).contains(&cpus),
+            format_args!("{path}/cpus"),
+            "must be from 0.001 to 1000000",
+        );
         for (name, value) in [("mem", mem), ("disk", disk)] {
             self.reject_if(
                 !(0.0..1e12).contains(&value),
                 format_args!("{path}/{name}"),
-                "must not be less than 0",
+                "must not be less than 0, or more than 10^12",
             );
         }
     }

@@ -227,6 +227,17 @@ pub(in crate::api::marathon) fn read_within(
             .map_err(|why| Invalid::value("/dependencies", why.to_string()))?;
         *need = resolved.to_string();
     }
+    let lacks_mappings =
+        app.container.as_ref().is_some_and(|it| it.docker.is_some() && it.port_mappings.is_none());
+    if lacks_mappings
+        && !app.networks.iter().all(Network::is_host)
+        && !app.extensions.network.ports.is_empty()
+    {
+        return Err(Invalid::value(
+            "/container/portMappings",
+            "must have the targets of the app's published ports",
+        ));
+    }
     normalize::app(&mut app, budget);
     let mut spec = app.to_spec()?;
     as_written::record(&app, &mut spec);
