@@ -22,7 +22,7 @@ pub(crate) struct DeploymentFlags {
 
     /// Wait for the revision to end. --no-wait returns once it is stored.
     #[arg(long = "wait", default_value_t = true, action = ArgAction::Set)]
-    wait: bool,
+    pub(super) wait: bool,
 
     /// Apply the change even if someone else changes the stack after the plan was shown.
     #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]

@@ -24,6 +24,10 @@ pub(super) fn run(name: &str, command: Vec<String>, go: &DeploymentFlags) -> any
     }
     let id = services.apply(&change)?.stacks.into_keys().next().context(NOT_A_SCHEDULER)?;
     eprintln!("running as {id}");
+    if !go.wait {
+        eprintln!("`mesos logs app:{id}` shows its output, and `mesos apps remove {id}` removes it");
+        return Ok(ExitCode::SUCCESS);
+    }
     let result = attend(&services, &id, go);
     services
         .apply(&request(Change::Remove(vec![id.clone()])))

@@ -85,33 +85,9 @@ impl Services {
             let service = service_of(instance).filter(|id| defined.contains(id));
             by_service.entry(service).or_default().insert(instance, tasks);
         }
-        for (id, managed) in self.all.iter_mut().filter(|(id, _)| defined.contains(id)) {
+        defined.iter().for_each(|id| self.distrust_backup(id, inventory));
+        for (id, managed) in self.all.iter().filter(|(id, _)| defined.contains(id)) {
             let running = by_service.remove(&Some(id.clone())).unwrap_or_default();
-            // An upgrade fills gaps with the last healthy version, and rolls back to it. If only newer tasks run, the backup's
-            // version may no longer fit the data.
-            if !running.is_empty()
-                && managed.fallback_version().is_some()
-                && !managed
-                    .instances
-                    .values()
-                    .any(|it| it.config != managed.config && is_current(it, inventory))
-            {
-                managed.rollout.healthy = None;
-                self.dirty.services.insert(id.clone());
-            }
-            let writes = |it: &ServiceSpec| it.mode.is_once() || it.template.writes_volumes();
-            let has_new_data = !running.is_empty()
-                && !managed.instances.values().any(|it| is_current(it, inventory))
-                && writes(managed.service());
-            if has_new_data && let Some(stack) = self.stacks.get_mut(&managed.stack) {
-                // A revision that was deployed after the restore must neither start with nor return to the backup's version.
-                stack.note_changed_data(id);
-                if managed.config != managed.latest_config() {
-                    (managed.is_started, managed.wanted, managed.requested) = (false, 0, None);
-                }
-                self.dirty.stacks.insert(managed.stack.clone());
-                self.dirty.services.insert(id.clone());
-            }
             differences.extend(compare_tasks(id, managed, &running, &self.named_volumes, inventory));
         }
         for (instance, tasks) in by_service.into_values().flatten() {
@@ -249,6 +225,29 @@ impl Services {
         managed.instances.insert(instance.id.clone(), instance);
         self.owners.insert(instance_id.to_owned(), id);
         Some(())
+    }
+
+    /// Keeps an unfinished revision from starting the backup's version of a service, unless that version still runs. Nobody knows
+    /// what else has written to its data meanwhile.
+    fn distrust_backup(&mut self, id: &PathId, inventory: &Inventory<'_>) {
+        let Some(managed) = self.all.get_mut(id).filter(|it| self.unfinished.contains(&it.stack)) else {
+            return;
+        };
+        let configs: Vec<_> =
+            managed.instances.values().filter(|it| is_current(it, inventory)).map(|it| it.config).collect();
+        if managed.fallback_version().is_some() && configs.iter().all(|it| *it == managed.config) {
+            managed.rollout.healthy = None;
+        }
+        if configs.is_empty() && (managed.service().may_change_data() || managed.enforced().may_change_data())
+        {
+            self.stacks.entry(managed.stack.clone()).and_modify(|it| it.note_changed_data(id));
+            self.dirty.stacks.insert(managed.stack.clone());
+            if managed.config != managed.latest_config() {
+                (managed.is_started, managed.wanted, managed.requested) = (false, 0, None);
+                managed.schedule.iter_mut().for_each(|it| it.next_run_at = None);
+            }
+        }
+        self.dirty.services.insert(id.clone());
     }
 
     /// Returns the services whose tasks have got more than one digest since the backup.

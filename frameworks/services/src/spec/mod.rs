@@ -24,7 +24,7 @@ mod template;
 mod update;
 mod validate;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use checks::{Check, HealthCheck, HttpProbe, PortRef, Probe, ReadinessCheck};
 pub use id::{PathId, PathIdError};
@@ -151,10 +151,21 @@ impl ServiceSpec {
         })
     }
 
+    /// Returns whether starting an instance may change data: it is a one-off service, or has a writable volume.
+    pub(crate) fn may_change_data(&self) -> bool {
+        self.mode.is_once() || self.template.writes_volumes()
+    }
+
     /// Returns whether an instance must terminate before its replacement starts, because both would write the same data.
     pub(crate) fn stops_first(&self) -> bool {
         self.template.has_persistent_volumes()
             || (self.template.writes_named_volumes() && self.capacity().max_surge == 0.0)
+    }
+
+    /// Returns the name and the target of each named volume that its instances write to, unless it is suspended.
+    pub(crate) fn written_volumes(&self) -> BTreeSet<(&str, &str)> {
+        let mounts = self.template.volumes.iter().filter(|(_, it)| !it.read_only && self.instances > 0);
+        mounts.map(|(target, it)| (it.name.as_str(), target.as_str())).collect()
     }
 
     /// Returns a host path to which the only instance can write. Sockets hold no data, and do not count.

@@ -174,16 +174,11 @@ impl Call<'_, '_> {
     /// Refuses a new service that writes to a volume where `old`, which has left the files, still does. The new service would
     /// start first, and two databases on the same files corrupt them.
     fn check_rename(&self, old_id: &PathId, old: &ServiceSpec, request: &Request) -> Result<(), ApiError> {
-        let written = |service: &ServiceSpec| -> BTreeSet<_> {
-            let mounts =
-                service.template.volumes.iter().filter(|(_, it)| !it.read_only && service.instances > 0);
-            mounts.map(|(path, it)| (it.name.clone(), path.clone())).collect()
-        };
-        let old = written(old);
+        let old = old.written_volumes();
         let specs = request.services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?)));
         for (id, new) in specs.take_while(|_| !old.is_empty()) {
             let starts = |_: &_| self.scheduler.services.spec(id).is_none_or(|it| it.written.instances == 0);
-            if let Some((name, _)) = old.intersection(&written(new)).next().filter(starts) {
+            if let Some((name, _)) = old.intersection(&new.written_volumes()).next().filter(starts) {
                 let why = format!(
                     "{id} and {old_id} would both write to the volume `{name}`. First run `mesos apps scale {old_id} 0`. If they can safely share files, which databases cannot, deploy them together"
                 );
@@ -247,9 +242,10 @@ impl Call<'_, '_> {
                 format!("the volumes of {id} belong to its instances; use `mesos exec`"),
             ));
         }
+        let beside = Some(id.clone());
         let id = parse_id(&format!("{id}-run-{:08x}", self.calls.uuid().as_u128() as u32))?;
         let (new_stacks, services) = ([id.clone()].into(), self.accept([(id, service.as_one_off(command))])?);
-        Ok(Request { services, new_stacks, cause: Cause::Deploy, ..Request::default() })
+        Ok(Request { services, new_stacks, beside, cause: Cause::Deploy, ..Request::default() })
     }
 }
 

@@ -25,7 +25,10 @@ pub(super) fn plan(services: &Services, request: &Request, edits: &Edits) -> Pla
                 Some(image) => risks_to_data(&old.effective(id), &new.with_image(id, image)),
                 None => risks_to_data(&old.written, new),
             });
-            let risks = risks.unwrap_or_default();
+            let mut risks = risks.unwrap_or_default();
+            if let Some(new) = new.filter(|_| edit.old.as_ref().is_some_and(|it| it.written.instances == 0)) {
+                risks.extend(other_writer(services, request, id, new));
+            }
             plan.needs_confirmation |= edit.action == Action::Remove || !risks.is_empty();
             n_changed += usize::from(matches!(edit.action, Action::Replace | Action::Scale | Action::Update));
             let is_new =
@@ -193,6 +196,20 @@ fn risks_to_data(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
         )
     });
     lost.chain(shared).collect()
+}
+
+/// Finds a service that writes to the same place in a volume as `spec`, such as the one that has taken over under another name.
+fn other_writer(services: &Services, request: &Request, id: &PathId, spec: &ServiceSpec) -> Option<String> {
+    let (own, parent) = (spec.written_volumes(), id.parent());
+    let others = services.within(&parent).take_while(|_| !own.is_empty());
+    let mut others =
+        others.filter(|(other, _)| other.parent() == parent && !request.services.contains_key(*other));
+    others.find_map(|(other, it)| {
+        let (name, _) = own.intersection(&it.service().written_volumes()).next().copied()?;
+        Some(format!(
+            "{other} also writes to the volume `{name}`; two databases on the same files corrupt them"
+        ))
+    })
 }
 
 /// Returns what a spec is likely to get wrong.

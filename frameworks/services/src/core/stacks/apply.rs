@@ -26,6 +26,7 @@ impl Services {
         now: Timestamp,
     ) -> Result<Timestamp, ChangeError> {
         let edits = self.plan(request)?;
+        request.beside.iter().for_each(|it| self.lend_template(it));
         let version = self.store(request, edits, id, now);
         self.reconcile(now);
         Ok(version)

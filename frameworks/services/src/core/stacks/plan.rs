@@ -18,6 +18,8 @@ pub(crate) struct Request {
     pub(crate) restored: BTreeMap<PathId, Timestamp>,
     /// The stacks that new services create. Any other new service joins its parent's stack, or is a stack of its own.
     pub(crate) new_stacks: BTreeSet<PathId>,
+    /// The service whose template a one-off command runs with.
+    pub(crate) beside: Option<PathId>,
     pub(crate) cause: Cause,
     /// Whether removals wait until the revision is good.
     pub(crate) prunes: bool,

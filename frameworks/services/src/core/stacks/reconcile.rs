@@ -212,13 +212,23 @@ impl Services {
                 spec.zip(stack.spec_in(good, service))
                     .is_some_and(|(spec, good)| good.has_same_template(spec))
             };
-            let writes = |written: &ServiceSpec| written.mode.is_once() || written.template.writes_volumes();
-            managed.instances.values().any(|it| writes(managed.of(it)) && !is_as_good(it.config))
+            managed.instances.values().any(|it| managed.of(it).may_change_data() && !is_as_good(it.config))
         };
         let found = stack.latest().members().find(has_changed_data).cloned();
         if found.is_some() {
             stack.changed_data = found;
             self.dirty.stacks.insert(id.clone());
+        }
+    }
+
+    /// Records that a one-off command gets the template that the service `id` runs, and its volumes.
+    pub(super) fn lend_template(&mut self, id: &PathId) {
+        let Some(managed) = self.all.get(id).filter(|it| it.enforced().may_change_data()) else { return };
+        let Some(stack) = self.stacks.get_mut(&managed.stack) else { return };
+        if stack.last_good().and_then(|it| stack.spec_in(it, id)).is_none_or(|it| it.config != managed.config)
+        {
+            stack.note_changed_data(id);
+            self.dirty.stacks.insert(managed.stack.clone());
         }
     }
 

@@ -117,7 +117,7 @@ fn addresses_stay_with_the_tasks_whatever_the_order_of_deploys() {
 
 #[test]
 fn a_failed_deploy_after_a_restore_never_starts_the_database_of_the_backup() {
-    for cmd in ["v2", "v3"] {
+    for (cmd, has_crashed) in [("v2", false), ("v3", false), ("v2", true)] {
         let mut world = ServicesFixture::new(&["a"]);
         world.deploy(json!([in_stack("db", "v1")]), false).unwrap();
         world.run(30);
@@ -125,13 +125,14 @@ fn a_failed_deploy_after_a_restore_never_starts_the_database_of_the_backup() {
         world.deploy(json!([in_stack("db", "v2")]), false).unwrap();
         world.run(30);
         world.services = Services::load(backup.clone()).unwrap();
+        world.tasks.retain(|_, _| !has_crashed);
         (world.stored, world.digest) = (backup, None);
         world.deploy(json!([in_stack("db", cmd), in_stack("image", "x")]), false).unwrap();
         compare(&mut world);
         world.restart();
         world.run(90);
         assert_eq!(world.launched.iter().filter(|it| command_of(it) == "v1").count(), 1);
-        assert_eq!(world.commands().contains(&"v2"), cmd == "v2");
+        assert_eq!(world.commands().contains(&"v2"), cmd == "v2" && !has_crashed);
     }
 }
 

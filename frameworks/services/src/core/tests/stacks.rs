@@ -254,3 +254,21 @@ fn no_scaling_brings_back_the_old_version_on_changed_data() {
         assert_eq!((world.n_launches("old"), world.services.all[&id("/s/db")].wanted), (1, 1));
     }
 }
+
+#[test]
+fn a_command_with_a_changed_template_and_its_volume_prevents_the_rollback() {
+    let job = |cmd: &str| {
+        let mut job = service("job", cmd, &[]);
+        job["extensions"]["volumes"] = json!({"/data": {"name": "data"}});
+        job["extensions"]["lifecycle"]["schedule"] = json!({"cron": "@yearly"});
+        job
+    };
+    let mut world = running(&[job("finish 1"), service("web", "old", &[])]);
+    world.deploy(json!([job("finish 2"), service("web", "crash", &[])]), false).unwrap();
+    world.request(Request { beside: Some(id("/s/job")), ..Request::default() }).unwrap();
+    world.run(60);
+    assert_eq!(
+        kept_because(world.services.outcome(world.stack(), 2).unwrap()),
+        NoRollback::ChangedData("/s/job".to_owned())
+    );
+}
