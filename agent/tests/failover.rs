@@ -159,6 +159,25 @@ fn agent_reregisters_after_the_leader_crashes() {
 }
 
 #[test]
+fn a_confirmation_that_arrives_after_the_master_exited_gives_only_the_id() {
+    let mut stage = FailoverFixture::new(LONG);
+    let one = &mut stage.masters[0];
+    one.get(|it| it.silent = true);
+    one.reports_leader(1, Some(one));
+    one.until("an attempt", |it| it.registrations == 1);
+    let agent = one.get(|it| it.agent.clone());
+    one.node.terminate(&one.master);
+    one.node.wait(&one.master).wait(DEADLINE).unwrap();
+    one.master = one.node.spawn("master", FakeMaster { agent, ..FakeMaster::default() }).unwrap();
+    // Stands for the predecessor's response, which travels on another connection than the one that breaks.
+    one.send(SlaveRegisteredMessage { slave_id: "S0".into(), connection: None });
+    one.send(RetryAfter { after_ms: 1 });
+    one.until("the successor learns of the agent", |it| it.reregistrations.len() == 1);
+    assert_eq!(one.get(|it| it.reregistrations[0].slave.id.clone()), Some("S0".into()));
+    until_registered(&stage.node, true);
+}
+
+#[test]
 fn an_unregistered_agent_obeys_only_the_leader() {
     let stage = FailoverFixture::new(LONG);
     let [one, two] = &stage.masters;
