@@ -1,4 +1,4 @@
-//! The earlier versions of a group, reconstructed from the kept specs of its members and from those of deleted services.
+//! The earlier versions of a group, reconstructed from the kept specs of its members, including deleted ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -228,7 +228,7 @@ impl Groups {
             valid.map_err(|why| {
                 Invalid::value(
                     "/dependencies",
-                    format!("{id} cannot inherit those of its groups: {}", why.describe()),
+                    format!("{id} cannot inherit its groups' dependencies: {}", why.describe()),
                 )
             })
         };
