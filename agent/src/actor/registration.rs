@@ -63,9 +63,6 @@ pub(crate) struct Registration {
     /// The executors that have exited since the agent sent a reregistration, which may list them. `None` unless a
     /// reregistration awaits its confirmation.
     unreported_exits: Option<Vec<ExitedExecutorMessage>>,
-    /// Whether a registration has been sent since the link to the leader last broke. If not, a confirmation may come from a
-    /// master that has exited, and its successor at the same address does not know this agent.
-    awaits_confirmation: bool,
     /// Identifies the latest authentication attempt.
     n_authentications: u64,
     pub(super) attempt: Option<Timer>,
@@ -89,7 +86,6 @@ impl Registration {
             accepts_batches: false,
             authenticated_with: None,
             unreported_exits: None,
-            awaits_confirmation: false,
             n_authentications: 0,
             attempt: None,
             ping: None,
@@ -204,7 +200,7 @@ impl Agent {
         {
             return self.authenticate_and_register(account, master, backoff, ctx);
         }
-        self.registration.awaits_confirmation = true;
+        self.registration.follower.registration_sent();
         let (version, resource_version_uuid) = self.version();
         if self.workload.info.id.is_none() {
             let message = RegisterSlaveMessage {
@@ -299,7 +295,7 @@ impl Agent {
         self.checkpoint_agent_info();
         journal::run(self, ctx);
         // Otherwise the next attempt reregisters with this ID, which is in the registry.
-        if self.registration.awaits_confirmation {
+        if self.registration.follower.awaits_confirmation() {
             self.connected(from, message.connection.unwrap_or_default(), ctx);
         }
     }
@@ -312,7 +308,7 @@ impl Agent {
     ) {
         // An agent without an ID never asked to reregister, so the response is for a previous agent at this
         // address.
-        let is_late = self.workload.info.id.is_none() || !self.registration.awaits_confirmation;
+        let is_late = self.workload.info.id.is_none() || !self.registration.follower.awaits_confirmation();
         if !self.accept_from_master(from, "re-registered", ctx)
             || is_late
             || !self.accept_id(&message.slave_id, ctx)
@@ -489,7 +485,7 @@ impl Agent {
     pub(super) fn master_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         self.master_responsive(pid, ctx);
         if self.registration.master() == Some(pid) {
-            self.registration.awaits_confirmation = false;
+            self.registration.follower.link_broke();
         }
         if self.registration.leader() == Some(pid) && self.state == AgentState::Disconnected {
             self.registration.authenticated_with = None;

@@ -21,6 +21,8 @@ pub struct Follower {
     leader: Option<Leader>,
     /// The target and time of the last registration attempt.
     last_attempt: Option<(Leader, Time)>,
+    /// See [`awaits_confirmation`](Self::awaits_confirmation).
+    awaits_confirmation: bool,
     initial_lineage: Option<Lineage>,
     on_lineage: Option<Deferred<Lineage>>,
 }
@@ -33,6 +35,7 @@ impl Follower {
             detector: None,
             leader: None,
             last_attempt: None,
+            awaits_confirmation: false,
             initial_lineage: None,
             on_lineage: None,
         }
@@ -89,6 +92,24 @@ impl Follower {
     /// Records a registration attempt with the current leader.
     pub fn attempted(&mut self, now: Time) {
         self.last_attempt = self.leader.clone().map(|leader| (leader, now));
+    }
+
+    /// Records that the registration message itself has been sent, after any authentication.
+    pub fn registration_sent(&mut self) {
+        self.awaits_confirmation = true;
+    }
+
+    /// Records that the link to the master has broken.
+    pub fn link_broke(&mut self) {
+        self.awaits_confirmation = false;
+    }
+
+    /// Returns whether a confirmation means that the process is registered: a registration has been sent since the link last broke.
+    ///
+    /// A confirmation travels on another connection than the link, so it can arrive after its sender has exited. A successor at the
+    /// same address does not know the process.
+    pub fn awaits_confirmation(&self) -> bool {
+        self.awaits_confirmation
     }
 
     /// Returns the minimum delay before the next registration attempt.

@@ -90,8 +90,11 @@ impl<S: Scheduler> Process for SchedulerProcess<S> {
         if self.follower.detector() == Some(pid) {
             return self.fail("the driver's leader detector terminated".to_owned(), ctx);
         }
-        if self.session.master() == Some(pid) && self.disconnected(ctx) {
-            self.register_soon(ctx);
+        if self.session.master() == Some(pid) {
+            self.follower.link_broke();
+            if self.disconnected(ctx) {
+                self.register_soon(ctx);
+            }
         }
     }
 
@@ -241,6 +244,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
             return self.authenticate_and_subscribe(account, master, ctx);
         }
         ctx.send(&master, self.session.subscribe());
+        self.follower.registration_sent();
         let wait = self.backoff.next_equal_jitter(ctx.rng());
         self.retry_after(wait, ctx);
     }
@@ -333,6 +337,9 @@ impl<S: Scheduler> SchedulerProcess<S> {
     }
 
     fn registered(&mut self, from: &Upid, id: FrameworkId, master: MasterInfo, ctx: &mut Context<Self>) {
+        if !self.follower.awaits_confirmation() {
+            return;
+        }
         self.answered(from, ctx);
         let registration = self.session.registered(from, id);
         if registration == Registration::Ignored {

@@ -293,6 +293,27 @@ fn the_driver_reregisters_with_a_restarted_master() {
 }
 
 #[test]
+fn a_confirmation_that_arrives_after_the_master_exited_is_ignored() {
+    let options = SchedulerOptions { registration_backoff: Duration::from_secs(30), ..Default::default() };
+    let setup = Setup::with(FakeMaster::registering(), options);
+    setup.waits_for("registered f-0000 with m");
+    let (framework, clock) = (ask(&setup.master, |it, _| it.framework.clone()), setup.node.clock());
+    clock.pause();
+    setup.node.terminate(&setup.master);
+    clock.settle();
+    let successor =
+        setup.node.spawn("master", FakeMaster { framework, ..FakeMaster::registering() }).unwrap();
+    // Stands for the predecessor's response, which travels on another connection than the one that breaks.
+    let late = FrameworkRegisteredMessage { framework_id: "f-0000".into(), ..Default::default() };
+    ask(&successor, |master, ctx| master.send(late, ctx));
+    clock.settle();
+    assert_eq!(setup.events(), ["registered f-0000 with m", "disconnected"]);
+    clock.advance(Duration::from_secs(60));
+    setup.waits_for("reregistered with m");
+    clock.resume();
+}
+
+#[test]
 fn the_driver_follows_a_detected_master() {
     let setup = Setup::registered();
     let other = setup.node.spawn("master(2)", FakeMaster::registering()).unwrap();
