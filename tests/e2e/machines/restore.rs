@@ -83,7 +83,9 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
     {
         assert!(diff.contains(line), "{line}: {diff}");
     }
-    deploy(db);
+    fs::write(dir.join("app.json"), db.to_string()).expect("written");
+    let stored = run(port, &dir, &["deploy", "app.json", "--yes"], 6);
+    assert!(stored.contains("not deployed until the restore is accepted"), "{stored}");
     let unconfirmed = run(port, &dir, &["masters", "accept"], 2);
     assert!(unconfirmed.contains("adopt    volume db#data"), "{unconfirmed}");
     assert_eq!(running(), [0, 1, 1, 0, 1]);

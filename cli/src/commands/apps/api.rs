@@ -192,6 +192,20 @@ impl Services {
         App::parse(self.find_json(name)?)
     }
 
+    /// Finds the stack or group with this ID, or else the only one with this name.
+    pub(crate) fn find_group(&self, name: &str) -> anyhow::Result<String> {
+        let apps = self.apps()?;
+        let above =
+            apps.iter().map(id).flat_map(|id| id.match_indices('/').map(|(end, _)| &id[..end.max(1)]));
+        let groups: Vec<_> = BTreeSet::from_iter(above).into_iter().map(|id| json!({ "id": id })).collect();
+        match Services::select(&groups, name) {
+            // The scheduler may know it, and says if it does not.
+            Err(error) if is_missing(&error) => Ok(name.to_owned()),
+            _ if name.starts_with('/') => Ok(name.to_owned()),
+            group => Ok(id(&group?).to_owned()),
+        }
+    }
+
     /// Like [`Services::find`], for the app's JSON.
     pub(crate) fn find_json(&self, name: &str) -> anyhow::Result<Value> {
         Services::select(&self.apps()?, name)

@@ -161,8 +161,9 @@ pub(crate) fn run(flags: AppsFlags) -> anyhow::Result<ExitCode> {
             Ok(Change::Restart(names.iter().map(|name| find(services, name)).collect::<anyhow::Result<_>>()?))
         }),
         AppsCommand::Remove { names, go } => apply(&go, |services| {
-            let find =
-                |name: &String| if name.ends_with('/') { Ok(name.clone()) } else { find(services, name) };
+            let find = |name: &String| {
+                if name.ends_with('/') { services.find_group(name) } else { find(services, name) }
+            };
             Ok(Change::Remove(names.iter().map(find).collect::<anyhow::Result<_>>()?))
         }),
         AppsCommand::Rollback { name, revision, go } => {

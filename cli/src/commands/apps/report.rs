@@ -35,9 +35,10 @@ pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatu
             );
         }
         Some(Outcome::AwaitingRestore) => {
-            eprintln!(
-                "{id}: stored, but not deployed until the restore is accepted; see `mesos masters diff`"
+            let why = format!(
+                "{id}: stored, but not deployed until the restore is accepted; see `mesos masters diff`. With --no-wait, this is no error"
             );
+            return Err(CommandError::Conflict(why).into());
         }
         Some(Outcome::Superseded) => {
             let why =

@@ -1,4 +1,5 @@
-//! Compares restored services with the tasks and volumes that the agents report.
+//! Compares restored services with the tasks and volumes that the agents report. It adopts what it can, and then asks
+//! [`ManagedService::plan`] what becomes of the tasks, as a deploy does.
 //!
 //! A task that is newer than the backup keeps running if its [`Receipt`] matches the latest spec, and is replaced otherwise. Its
 //! volumes are adopted either way: their reservation names the instance, and the instance ID names the service.
@@ -14,6 +15,7 @@ use super::named_volumes::{NamedVolume, NamedVolumes};
 use super::pool::owner_of;
 use super::receipt::Receipt;
 use super::rollout::Hold;
+use super::stacks::Turnover;
 use super::volumes::{is_member, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Spec, Task, Timestamp};
 use crate::spec::Restart;
@@ -87,8 +89,11 @@ impl Services {
         }
         defined.iter().for_each(|id| self.distrust_backup(id, inventory));
         for (id, managed) in self.all.iter().filter(|(id, _)| defined.contains(id)) {
+            let Some(spec) = self.stack_of(id).and_then(|it| it.spec(id)) else { continue };
             let running = by_service.remove(&Some(id.clone())).unwrap_or_default();
-            differences.extend(compare_tasks(id, managed, &running, &self.named_volumes, inventory));
+            let known = |instance| managed.instances.get(instance).filter(|it| is_current(it, inventory));
+            let turnover = managed.plan(spec, running.keys().map(|&instance| (instance, known(instance))));
+            differences.extend(describe(id, managed, &turnover, &running, &self.named_volumes, inventory));
         }
         for (instance, tasks) in by_service.into_values().flatten() {
             let detail = format!("{} is not defined; deploy it before you accept", name_of(instance));
@@ -407,29 +412,17 @@ fn is_current(instance: &Instance, inventory: &Inventory<'_>) -> bool {
     !instance.is_waiting() && inventory.tasks.contains_key(instance.task_id().as_str())
 }
 
-fn compare_tasks(
+/// Puts the plan for a service into words.
+fn describe(
     id: &PathId,
     managed: &ManagedService,
+    turnover: &Turnover,
     running: &RunningTasks<'_>,
     volumes: &NamedVolumes,
     inventory: &Inventory<'_>,
 ) -> Vec<Difference> {
+    let (wanted, version) = (turnover.wanted, managed.latest());
     let hold = managed.hold().filter(|_| managed.latest_config() == managed.config);
-    let stays = |it: &Instance| {
-        is_current(it, inventory)
-            && !it.is_being_killed()
-            && (hold.is_some() || it.config == managed.latest_config())
-    };
-    let (kept, others): (Vec<_>, Vec<_>) =
-        running.iter().partition(|(instance, _)| managed.instances.get(**instance).is_some_and(stays));
-    let wanted = match managed.requested {
-        Some(1..) if managed.is_global() => running.len().max(managed.wanted),
-        // A completed service runs again with a new configuration.
-        Some(_) if managed.latest_config() == managed.config => managed.wanted,
-        _ => managed.service().instances,
-    };
-    let n_canaries = if let Some(Hold::Canaries(n)) = hold { n } else { 0 };
-    let (wanted, version) = (wanted + n_canaries, managed.latest());
     let definition = match (hold, managed.last_healthy()) {
         (Some(Hold::Canaries(_)), Some(old)) => {
             format!("as defined at {old}, with its unpromoted canaries as defined at {version}")
@@ -437,39 +430,36 @@ fn compare_tasks(
         (Some(Hold::Halted(_)), Some(old)) => format!("as defined at {old}, because its upgrade is paused"),
         _ => format!("as defined at {version}"),
     };
-    let mut differences = Vec::new();
-    for (n, (_, tasks)) in others.into_iter().enumerate() {
-        let (consequence, detail) = match kept.len() + n < wanted {
-            true if managed.is_started && managed.enforced != version => (
-                Consequence::Replace,
-                format!(
-                    "runs {id} as defined at {}, and as defined at {version} only once the images and its dependencies are ready",
-                    managed.enforced
-                ),
-            ),
-            true => (Consequence::Replace, format!("restarts with, or rolls back to, {id} {definition}")),
-            false if managed.schedule.is_some() => {
-                (Consequence::Kill, "its run is not in the backup".to_owned())
-            }
-            false => (Consequence::Kill, format!("{id} is scaled to {wanted}")),
-        };
-        for task in tasks {
-            let unmounted =
-                unmounted_volumes(id, &[managed.enforced(), managed.service()], task, volumes).join(", ");
-            let mut detail = detail.clone();
-            if consequence == Consequence::Replace && !unmounted.is_empty() {
-                detail +=
-                    &format!("; it then runs without the data in the volume {unmounted}, which is kept");
-            }
-            if consequence == Consequence::Replace && has_other_digest(managed, task) {
-                detail += "; it then runs another image, so deploy with --pull if its tag has moved";
-            }
-            differences.push(consequence.of(inventory.describe(task), detail));
+    let replacement = match managed.enforced {
+        enforced if managed.is_started && enforced != version => format!(
+            "runs {id} as defined at {enforced}, and as defined at {version} only once the images and its dependencies are ready"
+        ),
+        _ => format!("restarts with, or rolls back to, {id} {definition}"),
+    };
+    let end = match managed.schedule {
+        Some(_) => "its run is not in the backup".to_owned(),
+        None => format!("{id} is scaled to {wanted}"),
+    };
+    let tasks = |instance: &String| running.get(instance.as_str()).into_iter().flatten();
+    let stopped = turnover.stopped.iter().flat_map(tasks);
+    let mut differences: Vec<_> =
+        stopped.map(|it| Consequence::Kill.of(inventory.describe(it), &end)).collect();
+    for task in turnover.replaced.iter().flat_map(tasks) {
+        let unmounted =
+            unmounted_volumes(id, &[managed.enforced(), managed.service()], task, volumes).join(", ");
+        let mut detail = replacement.clone();
+        if !unmounted.is_empty() {
+            detail += &format!("; it then runs without the data in the volume {unmounted}, which is kept");
         }
+        if has_other_digest(managed, task) {
+            detail += "; it then runs another image, so deploy with --pull if its tag has moved";
+        }
+        differences.push(Consequence::Replace.of(inventory.describe(task), detail));
     }
     let object = format!("app {id}");
-    if kept.len() > wanted {
-        differences.push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", kept.len())));
+    if turnover.current > wanted {
+        differences
+            .push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", turnover.current)));
     } else if running.len() < wanted {
         let mut detail = format!("scales from {} to {wanted}, {definition}", running.len());
         if managed.service().template.restart.condition != Restart::Always && !managed.service().is_server() {

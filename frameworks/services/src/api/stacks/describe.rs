@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::diff;
-use crate::core::{Edit, Edits, Request, Services};
+use crate::core::{Edit, Edits, Request, Services, Turnover};
 use crate::spec::{Limit, PathId, RolloutPolicy, ServiceSpec, TaskTemplate, name_label};
 use crate::stacks::{Action, Plan, ServicePlan, StackPlan};
 
@@ -41,7 +41,7 @@ pub(super) fn plan(services: &Services, request: &Request, edits: &Edits) -> Pla
     plan
 }
 
-fn service(id: &PathId, Edit { action, old, new }: &Edit) -> ServicePlan {
+fn service(id: &PathId, Edit { action, old, new, turnover }: &Edit) -> ServicePlan {
     let (summary, details) = match (old.as_ref(), new.as_ref()) {
         (None, Some(new)) => (created(&new.written), provisions(&new.written)),
         (Some(old), Some(new)) => {
@@ -49,7 +49,7 @@ fn service(id: &PathId, Edit { action, old, new }: &Edit) -> ServicePlan {
             if let (Some(old), Some(new)) = (&old.image, &new.image) {
                 diff::compare("digest", &json!(old.digest), &json!(new.digest), &mut details);
             }
-            (changed(*action, &old.effective(id), &new.written), details)
+            (changed(*action, &old.effective(id), &new.written, turnover), details)
         }
         (Some(old), None) => {
             let deleted = persistent_volumes(&old.written).map(|it| {
@@ -62,17 +62,25 @@ fn service(id: &PathId, Edit { action, old, new }: &Edit) -> ServicePlan {
     ServicePlan { action: *action, summary, details }
 }
 
-fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec) -> String {
-    let replaces = match new.capacity().max_surge == 0.0 || old.stops_first() {
-        _ if old.mode.schedule().is_some() && new.mode.schedule().is_some() => {
-            "changes its later runs".to_owned()
-        }
-        _ if old.instances == 0 || new.instances == 0 => "changes".to_owned(),
-        _ if new.mode.is_once() => "runs, unless it has a result for this spec".to_owned(),
-        true if has_downtime(old, new) => {
-            format!("replaces {}, with downtime: it stops first", instances(old))
-        }
-        _ => format!("replaces {}", instances(old)),
+fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turnover) -> String {
+    let (n_replaced, n_running) = (turnover.replaced.len(), turnover.running());
+    let stops_first = new.capacity().max_surge == 0.0 || old.stops_first();
+    let replaces = if old.mode.schedule().is_some() && new.mode.schedule().is_some() {
+        "changes its later runs".to_owned()
+    } else if old.instances == 0 || new.instances == 0 {
+        "changes".to_owned()
+    } else if new.mode.is_once() {
+        "runs, unless it has a result for this spec".to_owned()
+    } else if n_replaced == 0 && turnover.current == 0 {
+        format!("starts {}", counted(turnover.wanted))
+    } else if n_replaced == 0 {
+        format!("keeps {}, already with this spec", counted(turnover.current.min(turnover.wanted)))
+    } else if turnover.current > 0 {
+        format!("replaces {n_replaced} of {}", counted(n_running))
+    } else if stops_first && has_downtime(old, new) {
+        format!("replaces {}, with downtime: it stops first", counted(n_running))
+    } else {
+        format!("replaces {}", counted(n_running))
     };
     match action {
         Action::Replace => replaces,
@@ -94,10 +102,12 @@ fn has_downtime(old: &ServiceSpec, new: &ServiceSpec) -> bool {
         && !new.mode.is_global()
 }
 
+fn counted(n: usize) -> String {
+    format!("{n} instance{}", if n == 1 { "" } else { "s" })
+}
+
 fn instances(spec: &ServiceSpec) -> String {
-    let plural = if spec.instances == 1 { "" } else { "s" };
-    let scope = if spec.mode.is_global() { " on every agent" } else { "" };
-    format!("{} instance{plural}{scope}", spec.instances)
+    counted(spec.instances) + if spec.mode.is_global() { " on every agent" } else { "" }
 }
 
 /// `3 instances of nginx:1, each with cpus 0.5 and 128 MB`
@@ -323,7 +333,28 @@ mod tests {
             (stops_first(3, 0), true),
             (ServiceSpec::default(), false),
         ] {
-            assert_eq!(changed(Action::Replace, &spec, &spec).contains("downtime"), is_down, "{spec:?}");
+            let replaced = vec![String::new(); spec.instances];
+            let turnover = Turnover { wanted: spec.instances, replaced, ..Turnover::default() };
+            assert_eq!(
+                changed(Action::Replace, &spec, &spec, &turnover).contains("downtime"),
+                is_down,
+                "{spec:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_plan_counts_the_instances_that_run() {
+        let spec = spec(json!({"instances": 3}));
+        for (current, n_replaced, summary) in [
+            (0, 3, "replaces 3 instances"),
+            (2, 1, "replaces 1 of 3 instances"),
+            (3, 0, "keeps 3 instances, already with this spec"),
+            (0, 0, "starts 3 instances"),
+        ] {
+            let replaced = vec![String::new(); n_replaced];
+            let turnover = Turnover { wanted: 3, current, replaced, stopped: Vec::new() };
+            assert_eq!(changed(Action::Replace, &spec, &spec, &turnover), summary);
         }
     }
 }

@@ -143,7 +143,7 @@ impl Call<'_, '_> {
                 services.outcome(stack, number)
             },
             services: Default::default(),
-            history: stack.revisions().iter().map(summary).collect(),
+            history: stack.revisions().iter().map(|it| self.summary(it)).collect(),
             last_good: stack.last_good().map(|it| it.number),
         };
         for member in stack.latest().members().filter(|it| self.find(it).is_some()) {
@@ -169,6 +169,19 @@ impl Call<'_, '_> {
             status.outcome = Some(Outcome::Degraded(down));
         }
         ok(&status)
+    }
+
+    fn summary(&self, revision: &Revision) -> RevisionSummary {
+        let is_hidden = |id: &PathId| self.scheduler.services.all.contains_key(id) && self.find(id).is_none();
+        let changes = revision.changes.iter().filter(|(id, _)| !is_hidden(id));
+        RevisionSummary {
+            number: revision.number,
+            at: revision.at,
+            author: revision.author.clone(),
+            cause: revision.cause,
+            state: revision.state.clone(),
+            changes: changes.map(|(id, action)| (id.to_string(), *action)).collect(),
+        }
     }
 
     fn specs(&self, id: &PathId) -> ApiResult {
@@ -202,15 +215,4 @@ fn no_revision(stack: &PathId, number: u64) -> ApiError {
         404,
         format!("{stack} has no revision {number}; `mesos apps history {stack}` lists those that are kept"),
     )
-}
-
-fn summary(revision: &Revision) -> RevisionSummary {
-    RevisionSummary {
-        number: revision.number,
-        at: revision.at,
-        author: revision.author.clone(),
-        cause: revision.cause,
-        state: revision.state.clone(),
-        changes: revision.changes.iter().map(|(id, action)| (id.to_string(), *action)).collect(),
-    }
 }

@@ -89,7 +89,7 @@ impl Services {
             removal.is_pruned = false;
             !stays && self.all.contains_key(id)
         });
-        for (id, Edit { action, old, new }) in
+        for (id, Edit { action, old, new, .. }) in
             edits.into_iter().filter(|(_, it)| it.action != Action::Unchanged)
         {
             revision.changes.insert(id.clone(), action);

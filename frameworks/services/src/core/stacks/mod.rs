@@ -31,7 +31,7 @@ use std::sync::Arc;
 use mesos_api::process_options::ResolvedImage;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::plan::{ChangeError, Edit, Edits, Refresh, Request};
+pub(crate) use self::plan::{ChangeError, Edit, Edits, Refresh, Request, Turnover};
 pub(super) use self::pulls::Pull;
 #[cfg(test)]
 pub(super) use self::reconcile::PromoteError;

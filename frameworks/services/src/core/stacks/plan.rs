@@ -1,11 +1,13 @@
-//! Compares a request with the stacks. The result answers a dry run, and is what `apply` stores.
+//! Compares a request with the stacks, and specs with the tasks that run. The result answers a dry run and the review after a
+//! restore, and is what `apply` stores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{SERVICES_MAX, Spec, Stack};
 use crate::core::dependencies::OrderError;
-use crate::core::{ManagedService, Services, Timestamp};
+use crate::core::rollout::Hold;
+use crate::core::{Instance, ManagedService, Services, Timestamp};
 use crate::spec::{Invalid, PathId, ServiceSpec};
 use crate::stacks::{Action, Cause, FailureReason};
 
@@ -56,6 +58,27 @@ pub(crate) struct Edit {
     pub(crate) old: Option<Spec>,
     /// Its `config` is the default timestamp if the template is new.
     pub(crate) new: Option<Spec>,
+    pub(crate) turnover: Turnover,
+}
+
+/// What becomes of a service's tasks on the way to a spec. See [`ManagedService::plan`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Turnover {
+    /// The number of tasks in the end, with unpromoted canaries.
+    pub(crate) wanted: usize,
+    /// The number of tasks that are up to date. It exceeds `wanted` if the service is scaled down.
+    pub(crate) current: usize,
+    /// The instance IDs of the outdated tasks that get a replacement.
+    pub(crate) replaced: Vec<String>,
+    /// The instance IDs of the other outdated tasks.
+    pub(crate) stopped: Vec<String>,
+}
+
+impl Turnover {
+    /// Returns the number of tasks that run now.
+    pub(crate) fn running(&self) -> usize {
+        self.current + self.replaced.len() + self.stopped.len()
+    }
 }
 
 /// The edits of a request, by stack and service.
@@ -88,7 +111,12 @@ impl Services {
         {
             let edit = match written {
                 Some(written) => self.edit(&id, written, request, &refreshed),
-                None => Edit { action: Action::Remove, old: self.spec(&id).cloned(), new: None },
+                None => Edit {
+                    action: Action::Remove,
+                    old: self.spec(&id).cloned(),
+                    new: None,
+                    turnover: Turnover::default(),
+                },
             };
             edits.entry(self.stack_for(&id, request)).or_default().insert(id, edit);
         }
@@ -174,7 +202,10 @@ impl Services {
                 }
             }
         };
-        Edit { action, old: old.cloned(), new: Some(new) }
+        let turnover = self.all.get(id).map(|managed| {
+            managed.plan(&new, managed.placed_instances().map(|it| (it.id.as_str(), Some(it))))
+        });
+        Edit { action, old: old.cloned(), new: Some(new), turnover: turnover.unwrap_or_default() }
     }
 }
 
@@ -243,6 +274,32 @@ fn compare(old: &Spec, new: &Spec, request: &Request) -> Action {
 }
 
 impl ManagedService {
+    /// Returns what `spec` does to the tasks that run. Each is given by its instance ID, and by its instance unless the scheduler
+    /// has not launched it, as after a restore.
+    pub(in crate::core) fn plan<'a>(
+        &self,
+        spec: &Spec,
+        tasks: impl Iterator<Item = (&'a str, Option<&'a Instance>)>,
+    ) -> Turnover {
+        let hold = self.hold().filter(|_| spec.config == self.config);
+        let is_current =
+            |it: &Instance| !it.is_being_killed() && (hold.is_some() || it.config == spec.config);
+        let (current, outdated): (Vec<_>, Vec<_>) = tasks.partition(|(_, it)| it.is_some_and(is_current));
+        let instances = spec.written.instances;
+        let wanted = match self.requested.filter(|_| instances == self.enforced().instances) {
+            Some(1..) if self.is_global() && spec.written.mode.is_global() => {
+                self.wanted.max(current.len() + outdated.len())
+            }
+            // A completed service runs again only with a new template.
+            Some(_) if spec.config == self.config => self.wanted,
+            _ => instances,
+        };
+        let wanted = wanted + if let Some(Hold::Canaries(n)) = hold { n } else { 0 };
+        let mut replaced: Vec<_> = outdated.into_iter().map(|(id, _)| id.to_owned()).collect();
+        let stopped = replaced.split_off(wanted.saturating_sub(current.len()).min(replaced.len()));
+        Turnover { wanted, current: current.len(), replaced, stopped }
+    }
+
     /// Returns whether the service has failed in a way that applying its spec again undoes. The result of a one-off service
     /// or of a scheduled run stands.
     fn may_retry(&self) -> bool {
