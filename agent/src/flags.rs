@@ -141,7 +141,8 @@ pub struct Flags {
     #[arg(long, default_value = "1weeks")]
     pub gc_delay: Duration,
     /// Fraction of the disk's bytes and inodes to keep free, from 0 to 1. The fuller the disk, the earlier
-    /// directories are garbage collected.
+    /// directories are garbage collected. Below it, and below 5 GB, unused images are deleted and tasks above their disk
+    /// request are evicted. 0 turns that off.
     #[arg(long, default_value_t = 0.1)]
     pub gc_disk_headroom: f64,
     /// Maximum number of directories that wait for --gc_delay; beyond it, the oldest are deleted. A task leaves up

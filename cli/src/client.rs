@@ -250,7 +250,7 @@ fn response_of<T>(reply: Result<Reply<T>, Error>) -> anyhow::Result<Option<T>> {
     })
 }
 
-pub(crate) const NO_ACCOUNT: &str = "authentication is required, or the credential was rejected: run `mesos login`, pass --credential, \
+pub(crate) const NO_ACCOUNT: &str = "authentication is required, or the credential is wrong or has expired: run `mesos login`, pass --credential, \
                           or add a credential to the context (`mesos contexts add --help`)";
 
 const NO_KEYS: &str = "this cluster requires TLS: run `mesos login`, pass --keys, or add the keys to the context (`mesos contexts add --help`). \

@@ -65,11 +65,12 @@ pub(crate) fn describe(client: &Client, problems: &[Problem], with_commands: boo
 }
 
 fn entry(problem: &Problem, stderr: &[String], with_command: bool) -> String {
-    let when = problem.since.map(|at| span(now() - at)).map(|since| match problem.happened {
+    let since = problem.since.filter(|_| problem.state != Problem::NOTICE);
+    let when = since.map(|at| span(now() - at)).map(|since| match problem.happened {
         Some(_) => format!("  {since} ago"),
         None => format!("  for {since}"),
     });
-    let mark = if problem.state == Problem::PAST { '-' } else { '!' };
+    let mark = if Problem::counts(&problem.state) { '!' } else { '-' };
     let mut lines = vec![format!("{mark} {}{}", facts(problem), when.unwrap_or_default())];
     lines.extend(stderr.iter().map(|line| format!("stderr: {line}")));
     lines.extend(with_command.then(|| problem.command.to_string()));

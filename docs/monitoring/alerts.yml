@@ -10,6 +10,22 @@ groups:
           summary: No master is the leader. Tasks keep running, but no new task starts, and frameworks get no offers.
           description: A quorum of masters must be running and connected. `mesos masters` shows their states.
 
+      - alert: MesosHasAProblem
+        expr: master_problems > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "`mesos status` reports {{ $value }} problems of the kind {{ $labels.kind }}."
+          description: "`mesos status kind:{{ $labels.kind }}` has the details, and names the runbook."
+
+      - alert: MesosHasANotice
+        expr: master_notices > 0
+        for: 30m
+        labels: {severity: info}
+        annotations:
+          summary: "`mesos status` has a notice of the kind {{ $labels.kind }}."
+          description: "`mesos status kind:{{ $labels.kind }}` has the details, and names the runbook."
+
       - alert: MesosMasterIsDown
         expr: up{job="mesos-master"} == 0
         for: 1m
@@ -34,13 +50,6 @@ groups:
           summary: The master {{ $labels.instance }} takes {{ $value }} ms to write the registry.
           description: Disk writes are slow on this master, or on a quorum of the masters.
 
-      - alert: MesosAgentsAreLost
-        expr: increase(master_slave_unreachable_completed[10m]) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value | printf \"%.0f\" }} agents do not answer any more."
-          description: Their tasks are reported as unreachable. `mesos agents state:unreachable`
-
       - alert: MesosAgentIsNotRegistered
         expr: slave_registered == 0
         for: 2m
@@ -48,22 +57,6 @@ groups:
         annotations:
           summary: The agent {{ $labels.instance }} runs, but is not registered with a master.
           description: Run `systemctl status mesos-agent` and `journalctl -u mesos-agent` on that host.
-
-      - alert: MesosAgentCannotCheckpoint
-        expr: slave_cannot_checkpoint == 1
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: The disk of the agent {{ $labels.instance }} is full or broken. New tasks fail there.
-          description: "`curl {{ $labels.instance }}/health` has the error."
-
-      - alert: MesosAgentsUnhealthy
-        expr: master_slaves_unhealthy > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} agents get no tasks, because their disks or launches fail."
-          description: "`mesos status` names the agents and their faults."
 
       - alert: MesosContainersDoNotStart
         expr: increase(slave_container_launch_errors[15m]) > 5

@@ -16,6 +16,8 @@ mod membership;
 mod program_relay;
 #[path = "../src/relay/mod.rs"]
 mod relay;
+#[path = "../src/self_check.rs"]
+mod self_check;
 #[path = "../src/service_table/mod.rs"]
 mod service_table;
 

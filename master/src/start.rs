@@ -27,6 +27,7 @@ use crate::lists::Lists;
 use crate::membership::Membership;
 use crate::program_relay::ProgramRelay;
 use crate::relay::{self, Relay};
+use crate::self_check::{self, SelfCheck};
 use crate::service_table::ServiceTable;
 
 /// Timeout for the master's processes to start.
@@ -149,6 +150,7 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     let policy = security.clone();
     node.metrics()
         .hide(move |client| crate::actor::metrics::hidden_from(&policy.permissions(client.cloned())));
+    crate::actor::metrics::LABELS.into_iter().for_each(|pattern| node.metrics().label(pattern));
     security.start_audit_log(node, work_dir.as_deref())?;
     node.spawn("files", Files::new(files::one(LOG, log), may_read, || vec![LOG.to_owned()]))?;
     let contender = node.spawn(mesos_detector::CONTENDER, contender)?;
@@ -217,6 +219,11 @@ pub fn prepare_with(
             "with its registry in memory, a master that restarts has to be added to its group again"
         );
     }
+    let subject = self_check::Subject {
+        registry: if let Storage::Directory(path) = &storage { Some(path.clone()) } else { None },
+        keyring: security.managed.as_ref().and_then(|it| it.keyring().cloned()),
+        has_backups: flags.backups.backup_dir.is_some(),
+    };
     let directory = security.managed.as_ref().map(|it| it.directory.clone()).unwrap_or_default();
     let registrar =
         Registrar::new(storage, initial_group, *flags.registry_fetch_timeout, *flags.registry_store_timeout)
@@ -256,7 +263,8 @@ pub fn prepare_with(
     let (fatal, failed) = Promise::new();
     let info = template.announce(id);
     let contender =
-        with_built_in_actors(Contender::new(template, registrar, id, fatal), &flags, &config, &security);
+        with_built_in_actors(Contender::new(template, registrar, id, fatal), &flags, &config, &security)
+            .beside("self-check", move |master| SelfCheck::new(master, subject.clone()));
     Ok(Prepared { contender, info, fatal: failed, guard, may_read, security })
 }
 

@@ -23,7 +23,7 @@ pub use self::layout::{ExecutorPath, LATEST, Layout, is_mount};
 pub use self::log::{Damage, Log};
 pub use self::mount::{DiskMatch, MountDisk};
 pub use self::space::{Capacity, DiskSpace};
-pub use self::tree::{allocated_bytes, for_each_entry, remove_tree};
+pub use self::tree::{Allocated, allocated, for_each_entry, remove_tree};
 
 /// An error reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]

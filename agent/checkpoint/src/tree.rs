@@ -32,14 +32,23 @@ pub fn remove_tree(path: impl AsRef<Path>) -> io::Result<()> {
     fs::remove_dir(path)
 }
 
-/// Returns the bytes allocated below these directories, like `du -x`. Hard-linked files count once, and unreadable
-/// directories count as empty.
-pub fn allocated_bytes(roots: &[PathBuf]) -> u64 {
+/// What some directories take of their file system.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Allocated {
+    /// The bytes of the allocated blocks.
+    pub bytes: u64,
+    /// Files, directories and symlinks.
+    pub inodes: u64,
+}
+
+/// Measures what is below these directories, like `du -x`. Hard-linked files count once, and unreadable directories count as
+/// empty.
+pub fn allocated(roots: &[PathBuf]) -> Allocated {
     let mut usage = Usage::default();
     for root in roots {
         let _ = walk(root, &mut usage);
     }
-    usage.bytes
+    usage.allocated
 }
 
 /// Calls `visit` with the parent directory, name and status of each entry below `root`.
@@ -85,14 +94,15 @@ impl Visitor for Removal {
 
 #[derive(Default)]
 struct Usage {
-    bytes: u64,
+    allocated: Allocated,
     hard_links: HashSet<(u64, u64)>,
 }
 
 impl Visitor for Usage {
     fn visit(&mut self, _: &OwnedFd, _: &CStr, stat: &Stat) -> Result<()> {
         if stat.st_nlink == 1 || is_directory(stat) || self.hard_links.insert(file_id(stat)) {
-            self.bytes += stat.st_blocks as u64 * 512;
+            self.allocated.bytes += stat.st_blocks as u64 * 512;
+            self.allocated.inodes += 1;
         }
         Ok(())
     }
@@ -192,10 +202,11 @@ mod tests {
             rustix::fs::mkdirat(&deepest, "d", Mode::RWXU).unwrap();
             deepest = openat(&deepest, "d", DIRECTORY, Mode::empty()).unwrap();
         }
-        let empty = allocated_bytes(&roots);
+        let empty = allocated(&roots);
         let file = openat(deepest, "file", OFlags::CREATE | OFlags::WRONLY, Mode::RUSR).unwrap();
         fs::File::from(file).write_all(&vec![1; 1 << 20]).unwrap();
-        assert!(allocated_bytes(&roots) > empty);
+        assert!(allocated(&roots).bytes > empty.bytes);
+        assert_eq!(allocated(&roots).inodes, empty.inodes + 1);
         let removal = std::thread::Builder::new().stack_size(64 << 10).spawn(move || remove_tree(&roots[0]));
         removal.unwrap().join().unwrap().unwrap();
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
@@ -244,7 +255,7 @@ mod tests {
         fs::write(other.join("file"), vec![1; 1 << 20]).unwrap();
         fs::hard_link(sandbox.join("deep/file"), sandbox.join("again")).unwrap();
         std::os::unix::fs::symlink(&other, sandbox.join("link")).unwrap();
-        let used = allocated_bytes(&[sandbox, directory.path().join("none")]);
+        let used = allocated(&[sandbox, directory.path().join("none")]).bytes;
         assert!((1 << 20..1_200_000).contains(&used), "{used}");
     }
 }

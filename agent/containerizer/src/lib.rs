@@ -38,5 +38,6 @@ pub use mesos_supervisor::Cause;
 pub use self::isolators::Usage;
 pub use self::plan::{ContainerConfig, ResourceLimits, Stdio, TaskConfig};
 pub use self::runtime::{
-    Containerizer, ContainerizerSettings, MesosContainerizer, ProgramEnd, Report, ReportKind, Termination,
+    Containerizer, ContainerizerSettings, Footprint, MesosContainerizer, ProgramEnd, Report, ReportKind,
+    Termination,
 };

@@ -53,7 +53,7 @@ use self::oversubscription::Oversubscription;
 use self::registration::Registration;
 pub(crate) use self::registration::capabilities;
 use crate::flags::{Flags, Security};
-use crate::health::{HealthMonitor, Links};
+use crate::health::{Evictor, HealthMonitor, Links};
 use crate::identity::{Fingerprint, Identity};
 use crate::recovery::RecoveredState;
 use crate::resources::Machine;
@@ -145,6 +145,7 @@ struct Helpers {
     containerizer: Arc<dyn Containerizer>,
     updates: Pid<StatusUpdateManager>,
     collector: Pid<GarbageCollector>,
+    evictor: Pid<Evictor>,
     monitor: Pid<HealthMonitor>,
     routes: Pid<Routes>,
 }
@@ -379,22 +380,26 @@ impl Agent {
         let containerizer = containerizer(ctx)?;
         let updates = ctx.spawn(Id::prefix("status-update-manager"), updates)?;
         let collector = ctx.spawn(Id::prefix("gc"), collector)?;
+        let evictor = Evictor::new(containerizer.clone(), collector.clone(), self.flags.gc_disk_headroom);
+        let evictor = ctx.spawn(Id::prefix("evictor"), evictor)?;
         let monitor = HealthMonitor::new(Links {
             agent: ctx.defer(Self::health_event),
             disk,
             layout: self.workload.settings.layout.clone(),
             containerizer: containerizer.clone(),
-            collector: collector.clone(),
+            evictor: evictor.clone(),
         });
         let info = AgentInfo {
             id: self.recovered.info.as_ref().and_then(|it| it.id.clone()),
             ..self.workload.info.clone()
         };
-        let routes =
-            Routes::new(self.router.take().unwrap_or_default(), info, ctx.defer(Self::report_routes));
+        let router = self.router.take().unwrap_or_default();
+        // Before anything deletes the images that the stored table pins.
+        containerizer.keep_images(router.images());
+        let routes = Routes::new(router, info, containerizer.clone(), ctx.defer(Self::report_routes));
         let (monitor, routes) =
             (ctx.spawn(Id::prefix("health"), monitor)?, ctx.spawn(Id::prefix("routes"), routes)?);
-        Ok(Helpers { containerizer, updates, collector, monitor, routes })
+        Ok(Helpers { containerizer, updates, collector, evictor, monitor, routes })
     }
 }
 
@@ -482,11 +487,12 @@ impl Process for Agent {
 }
 
 impl Helpers {
-    fn upids(&self) -> [&Upid; 5] {
+    fn upids(&self) -> [&Upid; 6] {
         [
             self.containerizer.upid(),
             self.updates.as_ref(),
             self.collector.as_ref(),
+            self.evictor.as_ref(),
             self.monitor.as_ref(),
             self.routes.as_ref(),
         ]

@@ -1,5 +1,7 @@
-//! The actor that checks whether the machine can run tasks. `verdict.rs` decides what the results mean.
+//! The actor that checks whether the machine can run tasks. `verdict.rs` decides what the results mean, and `pressure.rs`
+//! frees disk space.
 
+mod pressure;
 mod verdict;
 
 use std::collections::BTreeSet;
@@ -14,9 +16,9 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::{AgentId, CommandInfo, ContainerId, ContainerInfo, container_info};
 use mesos_checkpoint::{Disk, Layout};
 use mesos_containerizer::host::environment::DEFAULT_PATH;
-use mesos_containerizer::sandbox::gc::GarbageCollector;
 use mesos_containerizer::{ContainerConfig, Containerizer, Report, ReportKind, Termination};
 
+pub(crate) use self::pressure::Evictor;
 use self::verdict::{DiskProbe, Health, TICK, shortage};
 
 /// How long a test launch may take before it is destroyed and counts as failed.
@@ -51,7 +53,7 @@ pub(crate) struct Links {
     pub disk: Arc<dyn Disk>,
     pub layout: Layout,
     pub containerizer: Arc<dyn Containerizer>,
-    pub collector: Pid<GarbageCollector>,
+    pub evictor: Pid<Evictor>,
 }
 
 /// Checks the machine every [`TICK`].
@@ -126,12 +128,10 @@ impl HealthMonitor {
     fn disk_probed(&mut self, mut probe: DiskProbe, ctx: &mut Context<Self>) {
         // The probe misses a write that keeps failing on a data disk, such as the erasure of a volume.
         probe.error = probe.error.or_else(|| self.subject.write_error.clone());
-        let usage = probe.spaces.iter().map(|space| space.usage()).fold(0.0, f64::max);
-        self.update(|health| health.probe_finished(probe));
-        if self.health.is_disk_full() {
-            // The collector's own check may be a whole `--disk_watch_interval` away.
-            self.links.collector.call(move |collector, ctx| collector.prune(usage, ctx));
+        if let Some(&of_sandboxes) = probe.spaces.last() {
+            self.links.evictor.call(move |evictor, ctx| evictor.measured(of_sandboxes, ctx));
         }
+        self.update(|health| health.probe_finished(probe));
         if self.health.is_disk_hung() {
             // The disk has responded at last. The next probe shows whether it is fast again.
             self.probe_disk(ctx);

@@ -96,7 +96,7 @@ impl Health {
         self.writes.record(unexplained);
     }
 
-    pub(crate) fn is_disk_full(&self) -> bool {
+    fn is_disk_full(&self) -> bool {
         self.low_bytes.is_some() || self.low_inodes.is_some()
     }
 

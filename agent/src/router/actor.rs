@@ -1,10 +1,12 @@
 //! The actor that drives the [`Router`]: applies the master's updates on a blocking thread, and reports the result.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use libprocess::{Context, Deferred, Message, Process, Timer};
 use mesos_api::v1::AgentInfo;
+use mesos_containerizer::Containerizer;
 use mesos_discovery::{RouterStatus, TableUpdate};
 
 use super::Router;
@@ -22,12 +24,19 @@ pub(crate) struct Routes {
     status: RouterStatus,
     has_services: bool,
     recheck: Option<Timer>,
+    /// Keeps the images that the table pins.
+    containerizer: Arc<dyn Containerizer>,
     /// Sends a status to the master.
     report: Deferred<RouterStatus>,
 }
 
 impl Routes {
-    pub(crate) fn new(router: Router, agent: AgentInfo, report: Deferred<RouterStatus>) -> Routes {
+    pub(crate) fn new(
+        router: Router,
+        agent: AgentInfo,
+        containerizer: Arc<dyn Containerizer>,
+        report: Deferred<RouterStatus>,
+    ) -> Routes {
         let (has_services, status) = (router.has_services(), RouterStatus::default());
         Routes {
             router: Some(Box::new(router)),
@@ -36,6 +45,7 @@ impl Routes {
             status,
             has_services,
             recheck: None,
+            containerizer,
             report,
         }
     }
@@ -87,6 +97,9 @@ impl Routes {
     ) {
         for it in status.failures.iter().filter(|it| !self.status.failures.contains(it)) {
             tracing::warn!(service = it.service, reason = it.reason, "an address of a service does not work");
+        }
+        if status.applied != self.status.applied {
+            self.containerizer.keep_images(router.images());
         }
         if needs_reply || status != self.status {
             self.report.call(status.clone());

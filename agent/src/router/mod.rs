@@ -4,6 +4,7 @@ mod actor;
 mod ports;
 mod proxy;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -66,6 +67,11 @@ impl Router {
 
     pub(crate) fn has_services(&self) -> bool {
         !self.replica.table().services.is_empty()
+    }
+
+    /// Returns the digests of the images that the services have pinned.
+    pub(crate) fn images(&self) -> BTreeSet<String> {
+        self.replica.table().services.values().flat_map(|it| &it.images).cloned().collect()
     }
 
     /// Applies the update, if any, then makes the machine match the table, and saves the table.

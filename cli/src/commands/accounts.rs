@@ -36,7 +36,8 @@ static ACCOUNTS: List<AccountRow> = List {
         column("ADMIN", |row| if row.admin { "yes" } else { "no" }.to_owned()),
         column("PASSWORD", |row| if row.has_password { "yes" } else { "no" }.to_owned()),
         column("TEAMS", |row| {
-            row.teams.iter().map(|(team, level)| format!("{team} ({level})")).collect::<Vec<_>>().join(", ")
+            let teams = row.teams.iter().map(|(team, level)| format!("{team} ({level})"));
+            teams.chain(row.monitor.then(|| "all (monitor)".to_owned())).collect::<Vec<_>>().join(", ")
         }),
     ],
 };
@@ -145,6 +146,9 @@ struct AddFlags {
     /// Make the account a cluster admin.
     #[arg(long = "admin", default_value_t = false, action = ArgAction::Set)]
     admin: bool,
+    /// Let the account read all metrics, and nothing else, as Prometheus needs.
+    #[arg(long = "monitor", default_value_t = false, action = ArgAction::Set, conflicts_with = "admin")]
+    monitor: bool,
     /// Add the account to this team. May be repeated.
     #[arg(long = "team", value_name = "TEAM")]
     teams: Vec<String>,
@@ -231,7 +235,7 @@ pub(crate) fn run(AccountsFlags { command, form, cluster }: AccountsFlags) -> an
 }
 
 fn add(
-    AddFlags { name, admin, teams, level, password_file, tokens_only, reuse_name, change }: AddFlags,
+    AddFlags { name, admin, monitor, teams, level, password_file, tokens_only, reuse_name, change }: AddFlags,
 ) -> anyhow::Result<()> {
     check_name(&name).map_err(|error| CommandError::Usage(error.to_string()))?;
     let client = change.client()?;
@@ -243,7 +247,7 @@ fn add(
     client.request(
         "POST",
         &path_of(&name),
-        &NewAccount { admin, teams, password: given.or(generated.clone()), reuse_name },
+        &NewAccount { admin, monitor, teams, password: given.or(generated.clone()), reuse_name },
     )?;
     outln!("added the account {name}");
     if let Some(password) = generated {

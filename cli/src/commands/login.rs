@@ -9,17 +9,20 @@ use clap::Args;
 use mesos_auth::AccountToken;
 use mesos_auth::authority::fingerprint;
 use mesos_auth::directory::accounts::{AccountRow, IssuedToken, NewAccount, NewToken, SignIn};
+use mesos_auth::directory::nodes::NodeRole;
 use mesos_client::{Error, HttpClient};
 use mesos_detector::Masters;
 
 use crate::client::{Client, classify};
 use crate::contexts::{self, Cluster, Config, context_name, login_dir};
 use crate::error::CommandError;
+use crate::keys::NodeKeys;
 use crate::output::outln;
 use crate::output_file::{self, OutputFile};
+use crate::setup::layout::Layout;
 use crate::{change, discovery, flags, http, keys, prompt};
 
-/// The lifetime of the token that `mesos init` stores. The admin has no password with which to get another one.
+/// The lifetime of the token that `mesos init` stores. On a master's machine, `mesos login` gets another one.
 const ADMIN_TOKEN_SECS: u64 = 365 * 86_400;
 
 #[derive(Args, Debug, Clone)]
@@ -28,7 +31,8 @@ const ADMIN_TOKEN_SECS: u64 = 365 * 86_400;
   mesos login                                                sign in again
   mesos login m1:5050 --ca authority.crt --token-file ci.token
 
-The context stores a token that is valid for 30 days, and never the password.")]
+The context stores a token that is valid for 30 days, and never the password.
+Root on a master's machine signs in as admin without a password.")]
 pub(crate) struct LoginFlags {
     /// Master addresses. Defaults to the masters of the context, then to /etc/mesos/masters.
     #[arg(value_name = "HOST:PORT,…", value_parser = flags::masters)]
@@ -76,6 +80,14 @@ pub(crate) fn login(flags: LoginFlags) -> anyhow::Result<ExitCode> {
         cluster.master.parse::<Masters>().is_ok_and(|it| it.to_string() == masters.to_string())
     };
     let known = selected.into_iter().chain(config.contexts.values()).find(has_masters);
+    if let Some(keys) = own_master_keys(&flags, &masters, known) {
+        let token = admin_token(&keys.client()?, &masters)?;
+        let (context, account) = store(flags.context, &masters, &keys.read("authority.crt")?, &token)?;
+        outln!(
+            "signed in as {account}, with the keys of this machine's master; the current context is {context}"
+        );
+        return Ok(ExitCode::SUCCESS);
+    }
     let all = known
         .and_then(|it| it.keys.as_ref())
         .map_or_else(|| masters.clone(), |dir| discovery::known_masters(dir, &masters));
@@ -107,6 +119,16 @@ pub(crate) fn login(flags: LoginFlags) -> anyhow::Result<ExitCode> {
     discovery::refresh(&login_dir(&context)?, &masters, http);
     outln!("signed in as {account}; the current context is {context}");
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the keys of this machine's master, if the user can read them, and wants to be the admin of its cluster.
+fn own_master_keys(flags: &LoginFlags, masters: &Masters, known: Option<&Cluster>) -> Option<NodeKeys> {
+    let account = flags.account.as_ref().or(known.and_then(|it| it.principal.as_ref()));
+    let has_credential = flags.token_file.is_some() || flags.password_file.is_some();
+    let is_own_cluster = flags.masters.is_none() && *masters == Masters::File(Layout::System.masters_file());
+    let keys = Layout::System.keys(NodeRole::Master);
+    (is_own_cluster && !has_credential && account.is_none_or(|it| it == "admin") && keys.has_certificate())
+        .then_some(keys)
 }
 
 /// Returns the CA certificate in PEM format. No credential is sent before the user has vouched for it.

@@ -29,7 +29,7 @@ const SETTLING_QUIET_SECS: f64 = 2.0;
 
 Exits with 0 if the cluster is healthy, with 8 if it has problems, and with 5 if no master answers or leads.
 Exits with 3 if the filter names an app that does not exist.
-An event that is more than a minute old is listed with `-`, and does not count.
+Notices, and events that are more than a minute old, are listed with `-`, and do not count.
 Right after an election, the answer can take up to 15 seconds.")]
 pub(crate) struct StatusFlags {
     /// Filter problems by words and terms such as app:web, state:unreachable or not:state:failed.
@@ -133,7 +133,7 @@ impl Report {
 
     /// The problems that make the cluster unhealthy.
     fn current(&self) -> Vec<Problem> {
-        self.found.iter().filter(|it| it.state != Problem::PAST).cloned().collect()
+        self.found.iter().filter(|it| Problem::counts(&it.state)).cloned().collect()
     }
 
     fn text(&self, client: &Client, is_json: bool) -> anyhow::Result<String> {

@@ -19,7 +19,7 @@ use libprocess::Tls;
 use mesos_auth::Managed;
 use mesos_auth::authority::{Anchor, Authority, NodeCertificate, NodeKey};
 use mesos_auth::directory::nodes::{KeyFiles, NodeRole};
-use mesos_auth::keyring::{AgentKeys, ClusterKeys, DaemonKeys, Keyring};
+use mesos_auth::keyring::{AgentKeys, ClusterKeys, DaemonKeys, KeyStore, Keyring};
 use mesos_client::HttpClient;
 use nix::ifaddrs::getifaddrs;
 use rcgen::KeyPair;
@@ -137,12 +137,7 @@ impl NodeKeys {
         );
         let keys = match role {
             NodeRole::Agent => DaemonKeys::Agent(AgentKeys::new(&self.read("node.key")?, self.anchor()?)),
-            NodeRole::Master => {
-                let dir = self.clone();
-                let store =
-                    move |files: &KeyFiles| dir.store_cluster_keys(files).map_err(std::io::Error::other);
-                DaemonKeys::Master(Keyring::new(self.cluster_keys(lifetime)?, store))
-            }
+            NodeRole::Master => DaemonKeys::Master(Keyring::new(self.cluster_keys(lifetime)?, self.clone())),
         };
         Ok(Managed { name, keys, directory: Default::default() })
     }
@@ -227,6 +222,18 @@ impl NodeKeys {
     /// A client of the masters that presents the node's certificate.
     pub(crate) fn client(&self) -> anyhow::Result<HttpClient> {
         client_of_masters(self.tls())
+    }
+}
+
+impl KeyStore for NodeKeys {
+    fn store(&mut self, files: &KeyFiles) -> std::io::Result<()> {
+        self.store_cluster_keys(files).map_err(std::io::Error::other)
+    }
+
+    fn load(&self) -> std::io::Result<Option<ClusterKeys>> {
+        // A master signs its own certificate when it starts.
+        let keys = self.cluster_keys(None).and_then(|keys| self.csr(keys.authority.anchor()).map(|_| keys));
+        keys.map(Some).map_err(|error| std::io::Error::other(format!("{error:#}")))
     }
 }
 

@@ -48,8 +48,8 @@ pub(crate) fn start_for_master(
     spawn(keys, is_due, has_new_ca, move |keys| keys.sign_own(&keyring.get().authority, &hosts))
 }
 
-/// Blocks on DNS.
-fn is_local(master: &HostPort) -> bool {
+/// Returns whether `master` is an address of this machine. Blocks on DNS.
+pub(crate) fn is_local(master: &HostPort) -> bool {
     master.resolve().is_ok_and(|all| all.iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok()))
 }
 

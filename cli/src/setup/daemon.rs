@@ -64,7 +64,9 @@ impl Daemon {
         // lock, and keep the agent from restarting.
         let work_mode = if role == NodeRole::Agent { 0o711 } else { 0o700 };
         let keys = layout.keys(role).dir().to_owned();
-        for (dir, mode) in [(layout.work_dir(role), work_mode), (layout.log_dir(role), 0o700), (keys, 0o700)]
+        let dirs = [(layout.work_dir(role), work_mode), (layout.log_dir(role), 0o700), (keys, 0o700)];
+        for (dir, mode) in
+            dirs.into_iter().chain((role == NodeRole::Master).then(|| (layout.backup_dir(), 0o700)))
         {
             fs::create_dir_all(&dir)
                 .and_then(|()| fs::set_permissions(&dir, fs::Permissions::from_mode(mode)))
@@ -108,7 +110,6 @@ impl Daemon {
         let keys = self.layout.keys(self.role);
         let before = keys.joined_at();
         let started = self.start();
-        // A removed master usually fails to start, because the agent has deleted it from the masters file.
         if self.role == NodeRole::Master || started.is_err() {
             self.stop_if_removed()?;
         }

@@ -19,8 +19,8 @@ use crate::keys::enroll::send_to_any;
 const SKEW_MAX_SECS: u64 = 300;
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// The flags that are expected to differ between masters, besides [`RESERVED`].
-const PER_MACHINE: [&str; 6] =
-    ["work_dir", "log_dir", "external_log_file", "services_port", "allowed_hosts", "domain"];
+const PER_MACHINE: [&str; 7] =
+    ["work_dir", "log_dir", "backup_dir", "external_log_file", "services_port", "allowed_hosts", "domain"];
 
 /// Explains why no verified connection succeeded to `masters`, which have just served their CA certificate.
 pub(crate) fn explain_handshake(error: anyhow::Error, masters: &[HostPort]) -> anyhow::Error {

@@ -83,6 +83,8 @@ impl SetupFlags {
             NodeRole::Master => {
                 settings.set("masters", masters);
                 settings.set("services", true);
+                settings.set("backup_dir", layout.backup_dir().display());
+                settings.set("backup_interval", "1days");
                 self.services_port(layout)?.iter().for_each(|port| settings.set("services_port", port));
                 &self.master_flag
             }

@@ -71,6 +71,11 @@ impl Layout {
         }
     }
 
+    /// Outside the master's work directory, which a restore replaces.
+    pub(super) fn backup_dir(&self) -> PathBuf {
+        self.work_dir(NodeRole::Master).with_file_name("backups")
+    }
+
     pub(super) fn log_dir(&self, role: NodeRole) -> PathBuf {
         match self {
             Layout::System => format!("/var/log/mesos/{role}").into(),

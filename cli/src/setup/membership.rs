@@ -6,6 +6,7 @@ use std::time::Duration;
 use mesos_detector::{HostPort, Masters};
 
 use crate::keys::NodeKeys;
+use crate::keys::renewal::is_local;
 use crate::output_file::write_durably;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -17,6 +18,18 @@ pub(super) fn write(file: &Path, masters: &[HostPort]) -> anyhow::Result<()> {
         0o644,
         format!("# The cluster's masters. The agent updates this file when they change.\n{lines}"),
     )
+}
+
+/// Adds the entries of `listed` by which a master on this machine finds itself. After a change of address, the operator's list
+/// has them before the group does.
+fn with_own_master(members: &[HostPort], listed: &Masters, agent_keys: &NodeKeys) -> Vec<HostPort> {
+    let has_master = NodeKeys::at(&agent_keys.dir().with_file_name("master-keys")).has_certificate();
+    let own = listed.hosts().unwrap_or_default().into_iter().filter(|it| has_master && is_local(it));
+    let mut all = members.to_vec();
+    if !members.iter().any(is_local) {
+        all.extend(own);
+    }
+    all
 }
 
 /// Starts a thread that marks the agent as joined once it has registered, and then records each membership change.
@@ -40,7 +53,7 @@ pub(crate) fn watch(agent: mesos_agent::Handle, keys: NodeKeys, masters: Masters
             let mut members = agent.masters().wait(POLL_INTERVAL).unwrap_or_default();
             members.sort();
             if !members.is_empty() && members != recorded {
-                match write(&file, &members) {
+                match write(&file, &with_own_master(&members, &masters, &keys)) {
                     Ok(()) => recorded = members,
                     Err(error) => tracing::warn!("could not update the list of masters: {error:#}"),
                 }

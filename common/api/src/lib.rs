@@ -26,6 +26,7 @@ pub mod byte_size;
 pub mod clock;
 pub mod duration;
 pub mod error;
+pub mod expiry;
 pub mod flag;
 pub mod hooks;
 pub mod ids;

@@ -59,6 +59,11 @@ impl Directory {
         Ok(IssuedToken { token, id, principal })
     }
 
+    /// Returns whether the token with this ID is neither revoked nor expired at the wall time `now`.
+    pub fn is_token_valid(&self, id: &str, now: Time) -> bool {
+        self.tokens.get(id).is_some_and(|it| !it.has_expired(now))
+    }
+
     /// Verifies a token, and returns its principal.
     ///
     /// # Errors
@@ -78,7 +83,7 @@ impl Directory {
         if !bool::from(sha256_hex(token.text.as_bytes()).as_bytes().ct_eq(record.hash.as_bytes())) {
             return Err(InvalidToken::Forged);
         }
-        if record.expires_at <= now {
+        if record.has_expired(wall_time) {
             return Err(InvalidToken::Expired);
         }
         let claims = [

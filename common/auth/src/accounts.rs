@@ -190,10 +190,11 @@ impl Accounts {
         self.managed.is_some() && self.secret_of(principal).is_none()
     }
 
-    /// Returns true unless a credential that was once verified has since been changed, removed or revoked.
-    pub fn is_current(&self, verified: &Account) -> bool {
+    /// Returns true unless a credential that was once verified has since been changed, removed or revoked, or has
+    /// expired.
+    pub fn is_current(&self, verified: &Account, wall_time: Time) -> bool {
         match (&self.managed, AccountToken::parse(&verified.secret.0)) {
-            (Some(managed), Some(token)) => managed.directory.get().tokens.contains_key(token.id),
+            (Some(managed), Some(token)) => managed.directory.get().is_token_valid(token.id, wall_time),
             _ => self.secrets.read().get(&verified.principal) == Some(&verified.secret),
         }
     }
@@ -316,7 +317,7 @@ mod tests {
         {
             fs::write(&file, text).unwrap();
             assert_eq!(reload(file.path(), &accounts.secrets).is_ok(), is_valid, "{text}");
-            assert_eq!(accounts.is_current(&alice), !is_valid, "{text}");
+            assert_eq!(accounts.is_current(&alice, Time::EPOCH), !is_valid, "{text}");
         }
     }
 

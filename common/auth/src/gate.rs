@@ -95,6 +95,11 @@ impl AuthPolicy {
         Permissions::new(self.acls.clone(), client)
     }
 
+    /// Returns the [fingerprint](crate::keyring::ClusterKeys::fingerprint) of the keys, on a master of a managed cluster.
+    pub fn keys_fingerprint(&self) -> Option<String> {
+        Some(self.managed.as_ref()?.keyring()?.get().fingerprint())
+    }
+
     /// Returns true if `client` may access `realm`. For routes that enforce authentication themselves.
     pub fn permits_realm(&self, realm: Realm, client: Option<&Principal>) -> bool {
         client.is_some() || !self.closed.contains_key(&realm)

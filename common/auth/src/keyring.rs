@@ -35,6 +35,10 @@ pub enum KeyError {
     Length(usize),
     #[error("could not store the new keys: {0}")]
     Store(#[from] io::Error),
+    #[error("{0}")]
+    Load(io::Error),
+    #[error("its stored keys are not the keys that it uses")]
+    Changed,
 }
 
 /// The secrets that the masters share.
@@ -95,6 +99,12 @@ impl ClusterKeys {
         Ok(ClusterKeys { authority: self.authority.successor(now)?, first: self.first.clone(), later })
     }
 
+    /// Returns a hash that is equal for equal keys, and reveals nothing of them.
+    pub fn fingerprint(&self) -> String {
+        let ca = self.authority.anchor().fingerprint().to_owned();
+        self.newest_first().fold(ca, |hash, key| key.for_purpose("fingerprint").tag(&hash))
+    }
+
     /// The number of the newest cluster key. It counts the rotations.
     pub fn generation(&self) -> u32 {
         self.later.len() as u32
@@ -110,14 +120,37 @@ impl ClusterKeys {
     }
 }
 
-type Store = Box<dyn FnMut(&KeyFiles) -> io::Result<()> + Send>;
+/// Where a master keeps its keys.
+pub trait KeyStore: Send + 'static {
+    /// Replaces the stored keys, and fsyncs them.
+    ///
+    /// # Errors
+    ///
+    /// Any I/O error.
+    fn store(&mut self, files: &KeyFiles) -> io::Result<()>;
+
+    /// Reads the keys as a starting master would. `None` if they are only in memory.
+    ///
+    /// # Errors
+    ///
+    /// Whatever would keep a master from starting.
+    fn load(&self) -> io::Result<Option<ClusterKeys>> {
+        Ok(None)
+    }
+}
+
+impl<F: FnMut(&KeyFiles) -> io::Result<()> + Send + 'static> KeyStore for F {
+    fn store(&mut self, files: &KeyFiles) -> io::Result<()> {
+        self(files)
+    }
+}
 
 /// A master's current [`ClusterKeys`], readable from any thread.
 #[derive(Clone)]
 pub struct Keyring {
     /// The keys, and whether every master was last seen with them.
     current: Arc<RwLock<(Arc<ClusterKeys>, bool)>>,
-    store: Arc<Mutex<Store>>,
+    store: Arc<Mutex<dyn KeyStore>>,
 }
 
 impl fmt::Debug for Keyring {
@@ -127,14 +160,11 @@ impl fmt::Debug for Keyring {
 }
 
 impl Keyring {
-    /// `store` must fsync the keys that replace `keys`.
-    pub fn new(
-        keys: ClusterKeys,
-        store: impl FnMut(&KeyFiles) -> io::Result<()> + Send + 'static,
-    ) -> Keyring {
+    /// `store` has `keys`.
+    pub fn new(keys: ClusterKeys, store: impl KeyStore) -> Keyring {
         Keyring {
             current: Arc::new(RwLock::new((Arc::new(keys), false))),
-            store: Arc::new(Mutex::new(Box::new(store))),
+            store: Arc::new(Mutex::new(store)),
         }
     }
 
@@ -151,10 +181,23 @@ impl Keyring {
     pub fn advance(&self, keys: ClusterKeys) -> Result<(), KeyError> {
         let mut store = self.store.lock();
         if keys.generation() > self.get().generation() {
-            store(&keys.files())?;
+            store.store(&keys.files())?;
             *self.current.write() = (Arc::new(keys), false);
         }
         Ok(())
+    }
+
+    /// Checks that a restart would come back with the current keys. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// `Load` or `Changed`.
+    pub fn check_store(&self) -> Result<(), KeyError> {
+        let store = self.store.lock();
+        match store.load().map_err(KeyError::Load)? {
+            Some(stored) if stored.fingerprint() != self.get().fingerprint() => Err(KeyError::Changed),
+            _ => Ok(()),
+        }
     }
 
     /// Records whether every master of the Raft group has answered with the CA of `keys`.

@@ -96,7 +96,7 @@ pub(crate) mod tests {
         }
         directory.set(records.into());
         static KEYRING: std::sync::LazyLock<Keyring> =
-            std::sync::LazyLock::new(|| Keyring::new(crate::keyring::tests::keys(), |_| Ok(())));
+            std::sync::LazyLock::new(|| Keyring::new(crate::keyring::tests::keys(), |_: &_| Ok(())));
         let keys = if is_master(Some(name)) {
             DaemonKeys::Master(KEYRING.clone())
         } else {

@@ -139,6 +139,13 @@ impl Permissions {
             && self.allow(Action::DeployService, Some("/"))
     }
 
+    /// Returns true if the client's account is meant for monitoring, and so may read all metrics.
+    pub fn is_monitor(&self) -> bool {
+        let of_account =
+            |(name, directory): (&str, Arc<Directory>)| Some(directory.accounts.get(name)?.monitor);
+        self.name().zip(self.directory()).and_then(of_account).unwrap_or(false)
+    }
+
     /// Returns true if the client has at least `level` in `team`, or is a cluster admin.
     pub fn has_level(&self, team: &str, level: Level) -> bool {
         let own = self.directory().and_then(|directory| directory.level(self.name()?, team));

@@ -35,6 +35,8 @@ pub struct Service {
     pub ports: Vec<Port>,
     /// The ports that answer on every agent.
     pub published: Vec<PublishedPort>,
+    /// The digests of its images in the latest and the last good revision. Agents do not delete them.
+    pub images: BTreeSet<String>,
     /// Its instances from before their launch until their termination, by instance ID.
     pub instances: BTreeMap<String, Instance>,
 }

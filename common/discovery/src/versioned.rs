@@ -264,6 +264,7 @@ fn differences(service: &str, old: Option<&Service>, new: Option<&Service>) -> V
         extra_hosts: it.extra_hosts.clone(),
         ports: it.ports.clone(),
         published: it.published.clone(),
+        images: it.images.clone(),
         instances: BTreeMap::new(),
     };
     let mut changes = Vec::new();

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use libprocess::metrics::GaugeSet;
 use mesos_api::clock::StepDetector;
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::framework_info::capability::Type;
@@ -38,6 +39,8 @@ const SHORT_FILTER: Duration = Duration::from_secs(5);
 const UNREACHABLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay that batches endpoint changes into one publication.
 const PUBLISH_AFTER: Duration = Duration::from_millis(100);
+/// The interval between updates of the metrics.
+const METRICS_INTERVAL: Duration = Duration::from_secs(5);
 /// The heartbeat interval of the endpoints stream.
 const HEARTBEAT_SECS: u64 = 15;
 
@@ -60,6 +63,7 @@ pub struct ServiceScheduler {
     /// Whether an update of the service table is in flight, or scheduled.
     pub(super) is_syncing: bool,
     pub(super) checks: health::Checks,
+    gauges: GaugeSet,
 }
 
 /// What the scheduler does once its changes are stored.
@@ -114,6 +118,7 @@ impl Hosted for ServiceScheduler {
             is_wake_scheduled: false,
             is_search_scheduled: false,
             checks: health::Checks::default(),
+            gauges: GaugeSet::default(),
         })
     }
 
@@ -229,6 +234,7 @@ impl Scheduler for ServiceScheduler {
         self.after_change(calls);
         calls.after(TICK, Self::tick);
         calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
+        self.publish_metrics(calls);
     }
 
     fn reregistered(&mut self, calls: &mut Calls<'_>, master: &MasterInfo) {
@@ -296,8 +302,13 @@ impl Scheduler for ServiceScheduler {
 
     fn agent_lost(&mut self, calls: &mut Calls<'_>, agent: &AgentId) {
         self.services.forget_agent(agent.as_str());
+        let now = self.now(calls);
         let resident = self.services.resident_tasks(|instance| instance.agent_id == agent.as_str());
-        calls.reconcile_tasks(resident.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
+        let volumes =
+            self.services.named_volume_probes(now).into_iter().filter(|(_, it)| *it == agent.as_str());
+        calls.reconcile_tasks(
+            resident.chain(volumes).map(|(task, agent)| (task.into(), Some(agent.into()))).collect(),
+        );
     }
 
     fn problems(&mut self, calls: &mut Calls<'_>, request: ProblemRequest) -> Vec<WorkloadProblem> {
@@ -393,6 +404,11 @@ impl ServiceScheduler {
         let tasks = self.services.unreachable_tasks().chain(self.services.named_volume_probes(now));
         calls.reconcile_tasks(tasks.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
         calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
+    }
+
+    fn publish_metrics(&mut self, calls: &mut Calls<'_>) {
+        self.gauges.replace(&calls.metrics(), self.services.gauges());
+        calls.after(METRICS_INTERVAL, Self::publish_metrics);
     }
 
     fn wake(&mut self, calls: &mut Calls<'_>) {

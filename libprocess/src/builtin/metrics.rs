@@ -68,10 +68,11 @@ impl MetricsEndpoint {
 
     fn prometheus(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         let taken = ctx.metrics().snapshot_for(request.principal.as_ref(), Some(SCRAPE_TIMEOUT));
-        let response = |snapshot: Snapshot| {
+        let metrics = ctx.metrics().clone();
+        let response = move |snapshot: Snapshot| {
             Response::ok()
                 .header("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-                .body(snapshot.to_prometheus())
+                .body(metrics.to_prometheus(&snapshot))
         };
         taken.map(response).into()
     }

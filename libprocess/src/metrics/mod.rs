@@ -6,6 +6,8 @@
 //! different kind replaces the metric and logs a warning.
 
 mod history;
+#[cfg(feature = "http")]
+mod labels;
 mod snapshot;
 
 use std::any::Any;
@@ -15,6 +17,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use history::History;
+#[cfg(feature = "http")]
+pub use labels::segment;
 use parking_lot::{Mutex, RwLock};
 pub use snapshot::{Kind, Sample, Snapshot};
 
@@ -69,6 +73,8 @@ pub(crate) struct MetricTable {
     entries: RwLock<BTreeMap<Arc<str>, Entry>>,
     #[cfg(feature = "http")]
     hidden: std::sync::OnceLock<HiddenPrefixes>,
+    #[cfg(feature = "http")]
+    labels: RwLock<Vec<&'static str>>,
 }
 
 #[cfg(feature = "http")]
@@ -81,6 +87,8 @@ impl MetricTable {
             entries: RwLock::default(),
             #[cfg(feature = "http")]
             hidden: std::sync::OnceLock::new(),
+            #[cfg(feature = "http")]
+            labels: RwLock::default(),
         })
     }
 
@@ -208,6 +216,20 @@ impl Metrics {
         let _ = self.table.hidden.set(Box::new(hidden));
     }
 
+    /// Turns parts of names into labels in the Prometheus format. With the pattern `queues/{queue}`, the metric `queues/mail/length`
+    /// is served as `queues_length{queue="mail"}`. The first pattern that matches applies. See [`segment`].
+    #[cfg(feature = "http")]
+    pub fn label(&self, pattern: &'static str) {
+        self.table.labels.write().push(pattern);
+    }
+
+    /// Renders `snapshot` in the Prometheus text exposition format. Invalid characters in names become `_`. If names collide as a
+    /// result, each sample gets its original name as a `name` label.
+    #[cfg(feature = "http")]
+    pub fn to_prometheus(&self, snapshot: &Snapshot) -> String {
+        labels::render(snapshot.samples(), &self.table.labels.read())
+    }
+
     /// Like [`snapshot`](Self::snapshot), without the metrics that are [hidden](Self::hide) from `client`.
     #[cfg(feature = "http")]
     pub fn snapshot_for(
@@ -226,6 +248,21 @@ impl Metrics {
 impl std::fmt::Debug for Metrics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Metrics").field("owner", &self.owner).finish_non_exhaustive()
+    }
+}
+
+/// Gauges whose names come and go, such as one for each queue.
+#[derive(Debug, Default)]
+pub struct GaugeSet(BTreeMap<String, f64>);
+
+impl GaugeSet {
+    /// Sets these gauges, by name, and removes those of the previous call that are not among them.
+    pub fn replace(&mut self, metrics: &Metrics, values: BTreeMap<String, f64>) {
+        self.0.keys().filter(|name| !values.contains_key(*name)).for_each(|name| _ = metrics.remove(name));
+        for (name, value) in values.iter().filter(|(name, value)| self.0.get(*name) != Some(value)) {
+            metrics.gauge(name).set(*value);
+        }
+        self.0 = values;
     }
 }
 

@@ -1,7 +1,6 @@
-//! `Snapshot`: the values of all metrics at one moment, as JSON or in Prometheus's text format.
+//! `Snapshot`: the values of all metrics at one moment.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,36 +55,6 @@ impl Snapshot {
         // Cannot fail for a map of strings to finite numbers.
         serde_json::to_vec(self).unwrap_or_default()
     }
-
-    /// Renders the snapshot in the Prometheus text exposition format. Invalid characters in names become `_`.
-    /// If names collide as a result, each sample gets its original name as a `name` label.
-    pub fn to_prometheus(&self) -> String {
-        let mut spelled: Vec<(String, &Sample)> =
-            self.0.iter().map(|sample| (prometheus_name(&sample.name), sample)).collect();
-        spelled.sort_by(|a, b| a.0.cmp(&b.0));
-        let mut out = String::with_capacity(self.0.len() * 64);
-        for alike in spelled.chunk_by(|a, b| a.0 == b.0) {
-            let (name, first) = &alike[0];
-            let kind = match first.kind {
-                Kind::Counter => "counter",
-                Kind::Gauge => "gauge",
-            };
-            // Writing to a string does not fail.
-            let _ = writeln!(out, "# TYPE {name} {kind}");
-            for (_, sample) in alike {
-                let _ = match alike.len() {
-                    1 => writeln!(out, "{name} {}", prometheus_value(sample.value)),
-                    _ => writeln!(
-                        out,
-                        "{name}{{name=\"{}\"}} {}",
-                        escaped(&sample.name),
-                        prometheus_value(sample.value)
-                    ),
-                };
-            }
-        }
-        out
-    }
 }
 
 impl Serialize for Snapshot {
@@ -96,29 +65,6 @@ impl Serialize for Snapshot {
         }
         map.end()
     }
-}
-
-fn prometheus_name(name: &str) -> String {
-    let mut spelled = String::with_capacity(name.len());
-    if name.starts_with(|c: char| c.is_ascii_digit()) {
-        spelled.push('_');
-    }
-    spelled.extend(name.chars().map(|c| if c.is_ascii_alphanumeric() || c == ':' { c } else { '_' }));
-    spelled
-}
-
-fn prometheus_value(value: f64) -> String {
-    if value == f64::INFINITY {
-        "+Inf".to_owned()
-    } else if value == f64::NEG_INFINITY {
-        "-Inf".to_owned()
-    } else {
-        value.to_string()
-    }
-}
-
-fn escaped(label: &str) -> String {
-    label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 /// A snapshot that is waiting for processes to report their gauges.
@@ -254,7 +200,7 @@ pub(super) fn take(table: &MetricTable, timeout: Option<Duration>) -> Future<Sna
     future
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "http"))]
 mod tests {
     use super::*;
 
@@ -263,7 +209,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "http")]
     fn json_numbers_have_a_fraction_and_nan_is_omitted() {
         let snapshot = Snapshot(vec![
             sample("a/count", Kind::Counter, 3.0),
@@ -272,21 +217,5 @@ mod tests {
         ]);
         let json = String::from_utf8(snapshot.to_json()).unwrap();
         assert_eq!(json, r#"{"a/count":3.0,"c \"quoted\"":0.25}"#);
-    }
-
-    #[test]
-    fn prometheus_names_are_valid_and_stay_distinct() {
-        let snapshot = Snapshot(vec![
-            sample("1st", Kind::Gauge, f64::INFINITY),
-            sample("a-b", Kind::Counter, 1.0),
-            sample("a/b", Kind::Counter, 2.5),
-            sample("master/tasks_running", Kind::Gauge, 7.0),
-        ]);
-        assert_eq!(
-            snapshot.to_prometheus(),
-            "# TYPE _1st gauge\n_1st +Inf\n\
-             # TYPE a_b counter\na_b{name=\"a-b\"} 1\na_b{name=\"a/b\"} 2.5\n\
-             # TYPE master_tasks_running gauge\nmaster_tasks_running 7\n"
-        );
     }
 }

@@ -16,8 +16,8 @@ mod simulated;
 mod state;
 
 pub use disk::{
-    Backup, BackupError, ImportError, LogError, MemoryDisk, RestoreError, RestoreOptions, import_answer,
-    import_log, read_directory, restore, write_private,
+    Backup, BackupError, ImportError, LogError, MemoryDisk, RestoreError, RestoreOptions, disk_shortage,
+    import_answer, import_log, read_directory, restore, write_private,
 };
 pub use raft::Lease;
 pub use registrar::{

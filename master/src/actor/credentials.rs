@@ -28,7 +28,10 @@ impl Master {
 
     fn disconnect_revoked_peers(&mut self, ctx: &mut Context<Self>) {
         let accounts = &self.setup.security.accounts;
-        let revoked = self.peer_credentials.iter().filter(|(_, account)| !accounts.is_current(account));
+        let revoked = self
+            .peer_credentials
+            .iter()
+            .filter(|(_, account)| !accounts.is_current(account, ctx.wall_time()));
         for pid in revoked.map(|(pid, _)| pid.clone()).collect::<Vec<_>>() {
             tracing::warn!(%pid, "disconnecting a client whose credential was revoked");
             self.peer_credentials.remove(&pid);

@@ -127,6 +127,8 @@ pub(crate) struct Cluster {
     /// A copy of the registry's quotas, weights and maintenance state.
     pub(crate) policy: Registry,
     pub(crate) recovery: Recovery,
+    /// When the unreachable and gone agents are pruned.
+    lost_agents: mesos_api::expiry::Countdowns<mesos_api::v1::AgentId>,
     /// The authenticated principals of agents and drivers.
     authenticated: AuthenticatedPeers,
     requests: OperatorRequests,

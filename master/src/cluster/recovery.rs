@@ -1,5 +1,8 @@
 //! Recovers a new leader's state from the registry, and prunes old unreachable and gone agents.
 
+use std::collections::BTreeSet;
+
+use mesos_api::expiry::{Clocks, Expiry};
 use mesos_api::v1::AgentId;
 use mesos_registry::{ByAge, InvalidRegistry, RegistryOperation, Weights};
 
@@ -46,32 +49,23 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether an agent that was `marked` unreachable or gone, by the wall clock, is old enough to be pruned.
-    fn exceeds_max_age(&self, id: &AgentId, marked: libprocess::Time) -> bool {
-        /// How long a new leader ignores the dates in the registry, since its own or its predecessor's may be wrong.
-        const GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(24 * 60 * 60);
-        let age = match (self.agents.lost_at(id), self.now - self.recovery.at()) {
-            (Some(at), _) => self.now - at,
-            (None, leading) if leading < GRACE_PERIOD => leading,
-            (None, leading) => leading.max(self.wall_time - marked),
-        };
-        age > self.config.registry_max_agent_age
-    }
-
     /// Prunes unreachable and gone agents that exceed the maximum age or count, oldest first.
     pub(crate) fn collect_registry_garbage(&mut self) {
+        let (agents, config) = (&self.agents, &self.config);
+        let lost = agents.unreachable().iter().chain(agents.gone().iter());
+        let expiries = lost.map(|(id, at)| (id.clone(), Expiry::after(*at, config.registry_max_agent_age)));
+        let old = self.lost_agents.expired(expiries, Clocks { monotonic: self.now, wall: self.wall_time });
+        let old = BTreeSet::from_iter(old);
         let expired = |lost: &ByAge<libprocess::Time>| -> Vec<AgentId> {
-            let excess = lost.len().saturating_sub(self.config.registry_max_agent_count);
-            lost.iter()
-                .enumerate()
-                .filter(|(nth, (id, at))| *nth < excess || self.exceeds_max_age(id, **at))
-                .map(|(_, (id, _))| id.clone())
-                .collect()
+            let excess = lost.len().saturating_sub(config.registry_max_agent_count);
+            let ids = lost.iter().map(|(id, _)| id).enumerate();
+            ids.filter(|(nth, id)| *nth < excess || old.contains(*id)).map(|(_, id)| id.clone()).collect()
         };
-        let (unreachable, gone) = (expired(self.agents.unreachable()), expired(self.agents.gone()));
+        let (unreachable, gone) = (expired(agents.unreachable()), expired(agents.gone()));
         if unreachable.is_empty() && gone.is_empty() {
             return;
         }
+        unreachable.iter().for_each(|id| self.remember_if_it_has_volumes(id));
         let prune = mesos_registry::Prune { unreachable: unreachable.clone(), gone: gone.clone() };
         self.write_registry(RegistryOperation::Prune(prune), Continuation::Pruned { unreachable, gone });
     }

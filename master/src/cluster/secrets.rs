@@ -81,7 +81,7 @@ mod tests {
     fn master_with(value: &[u8]) -> Managed {
         let keys = ClusterKeys::new(Authority::generate(0, std::time::Duration::ZERO).unwrap());
         let ciphertext = keys.encrypt(&Directory::default(), &name(), value.to_vec()).unwrap().into();
-        let keys = DaemonKeys::Master(Keyring::new(keys, |_| Ok(())));
+        let keys = DaemonKeys::Master(Keyring::new(keys, |_: &_| Ok(())));
         let managed = Managed { name: "master:1".into(), keys, directory: Default::default() };
         let secrets = [(name().to_string(), SecretRecord { ciphertext, ..Default::default() })].into();
         managed.directory.set(Directory { secrets, ..Directory::default() }.into());

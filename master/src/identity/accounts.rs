@@ -40,6 +40,7 @@ impl AccountRequest {
         let rows = visible.map(|(name, account)| AccountRow {
             name: name.clone(),
             admin: account.admin,
+            monitor: account.monitor,
             teams: directory
                 .teams
                 .iter()
@@ -50,10 +51,10 @@ impl AccountRequest {
         json(&rows.collect::<Vec<_>>())
     }
 
-    fn list_tokens(&self) -> Response {
+    fn list_tokens(&self, now: libprocess::Time) -> Response {
         let directory = self.managed.directory.get();
-        let mut visible: Vec<_> =
-            directory.tokens.iter().filter(|(_, it)| self.may_manage(&it.account)).collect();
+        let valid = directory.tokens.iter().filter(|(_, it)| !it.has_expired(now));
+        let mut visible: Vec<_> = valid.filter(|(_, it)| self.may_manage(&it.account)).collect();
         visible.sort_by_key(|(_, token)| token.version);
         let rows = visible.into_iter().map(|(id, token)| TokenRow {
             id: id.clone(),
@@ -95,7 +96,7 @@ impl Identity {
             Err(response) => return response.into(),
         };
         let id = match (&call.request.method, &call.request.rest[..]) {
-            (&Method::GET, []) => return call.list_tokens().into(),
+            (&Method::GET, []) => return call.list_tokens(ctx.wall_time()).into(),
             (&Method::DELETE, [id]) => id.clone(),
             _ => return unknown("GET /tokens or DELETE /tokens/ID").into(),
         };
@@ -143,7 +144,7 @@ impl Identity {
         name: String,
         ctx: &mut Context<Self>,
     ) -> Result<Answer, Response> {
-        let NewAccount { admin, teams, password, reuse_name } =
+        let NewAccount { admin, monitor, teams, password, reuse_name } =
             call.body(r#"{"admin":false,"teams":{"eng":"member"},"password":"…"}"#)?;
         if self.security.accounts.secret_of(&name).is_some() {
             return Err(refusal(AccountError::Exists(name)));
@@ -157,7 +158,7 @@ impl Identity {
                 }
                 directory.add_account(
                     &name,
-                    AccountRecord { admin, password_hash, ..Default::default() },
+                    AccountRecord { admin, monitor, password_hash, ..Default::default() },
                     &teams,
                 )?;
                 Ok(Response::ok())

@@ -14,9 +14,11 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use libprocess::{Context, Future, Pid, Process, Upid};
+use libprocess::{Context, Future, Pid, Process, Time, Upid};
+use mesos_api::expiry::{Clocks, Countdowns, Expiry};
 use mesos_auth::AuthPolicy;
 use mesos_auth::directory::Directory;
+use mesos_auth::directory::accounts::TokenRecord;
 use mesos_auth::keyring::Keyring;
 
 use self::directory::Writer;
@@ -36,6 +38,8 @@ pub(crate) struct Identity {
     passwords: PasswordQueue,
     /// The nodes whose certificate requests are being processed.
     certificate_requests: BTreeSet<String>,
+    /// By token ID.
+    tokens: Countdowns<String>,
 }
 
 impl Process for Identity {
@@ -73,7 +77,15 @@ impl Process for Identity {
 impl Identity {
     pub(crate) fn new(master: LocalMaster, security: AuthPolicy) -> Identity {
         let (passwords, certificate_requests) = (PasswordQueue::new(), BTreeSet::new());
-        Identity { master, security, writer: None, n_edits: 0, passwords, certificate_requests }
+        Identity {
+            master,
+            security,
+            writer: None,
+            n_edits: 0,
+            passwords,
+            certificate_requests,
+            tokens: Countdowns::default(),
+        }
     }
 
     /// Returns `None` if the cluster is not managed.
@@ -95,16 +107,21 @@ impl Identity {
         });
     }
 
-    /// Deleting the record also closes the token's streams and links.
+    /// A token is refused from its date on, which ends if the clock was wrong. Its deletion does not.
     fn delete_expired_tokens(
         &mut self,
         directory: &Directory,
         ctx: &mut Context<Self>,
     ) -> Option<Future<()>> {
-        let now = ctx.wall_time().as_secs_f64() as u64;
-        directory.tokens.values().find(|token| token.expires_at <= now)?;
+        let expiry = |token: &TokenRecord| Expiry {
+            date: Time::EPOCH + Duration::from_secs(token.expires_at),
+            lifetime: Duration::from_secs(token.expires_at.saturating_sub(token.created_at)),
+        };
+        let tokens = directory.tokens.iter().map(|(id, token)| (id.clone(), expiry(token)));
+        let expired = self.tokens.expired(tokens, Clocks { monotonic: ctx.now(), wall: ctx.wall_time() });
+        expired.first()?;
         let edited = self.edit_directory(ctx, move |directory| {
-            directory.tokens.retain(|_, token| token.expires_at > now);
+            expired.iter().for_each(|id| directory.revoke_token(id));
             Ok::<_, Infallible>(())
         });
         Some(edited.map(drop))

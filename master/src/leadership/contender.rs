@@ -38,10 +38,13 @@ const LEASE_CHECK: Duration = Duration::from_millis(50);
 /// How often the admitted agents are counted.
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Asks another master's contender for the name and the problem of each extension that keeps failing there.
+/// Asks another master's contender for its faults, each with its description.
 #[derive(Serialize, Deserialize, Message)]
-#[message(name = "mesos.ListFailingExtensions", reply = Vec<(String, String)>)]
-pub struct ListFailingExtensions;
+#[message(name = "mesos.ListFaults", reply = Vec<(Fault, String)>)]
+pub struct ListFaults {
+    /// The fingerprint of the leader's keys, in a managed cluster.
+    pub keys: Option<String>,
+}
 
 /// The `contender` actor. Spawns and supervises this node's registrar and master.
 pub struct Contender {
@@ -145,6 +148,18 @@ impl Contender {
         if let Some(master) = &self.master {
             master.call(|master, _| master.set_fault(fault, why));
         }
+    }
+
+    fn list_faults(
+        &mut self,
+        ListFaults { keys }: ListFaults,
+        _: &mut Context<Self>,
+    ) -> Vec<(Fault, String)> {
+        let mut faults = self.faults.clone();
+        if keys != self.template.setup.security.keys_fingerprint() {
+            faults.entry(Fault::Keys).or_insert_with(|| "they differ from the leader's".to_owned());
+        }
+        faults.into_iter().collect()
     }
 
     pub(super) fn leadership(&self) -> (MasterInfo, Leadership) {
@@ -439,7 +454,7 @@ impl Process for Contender {
             let time = ctx.wall_time().as_secs_f64();
             ctx.reply(ClockReadingMessage { nonce: message.nonce, time });
         });
-        ctx.install_ask(|this, ListFailingExtensions, _| Fault::extensions(&this.faults));
+        ctx.install_ask(Self::list_faults);
         ctx.pull_gauge("contender/watchers", |this| this.watchers.len() as f64);
         ctx.pull_gauge("contender/leads", |this| f64::from(u8::from(this.leads())));
         self.start(ctx);

@@ -90,7 +90,7 @@ impl LocalMaster {
     }
 
     /// Sets or clears the description of a problem in `mesos status`.
-    /// Of a standby's problems, only those of extensions are shown.
+    /// Of a standby's problems, those that concern only a leader are not shown.
     pub fn report(&self, fault: Fault, why: Option<String>) {
         self.0.call(|contender, _| contender.set_fault(fault, why));
     }

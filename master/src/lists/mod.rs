@@ -42,7 +42,7 @@ pub(crate) use routes::Lists;
 use summary::summary;
 use window::{Query, ROWS_MAX, Window};
 
-use crate::Snapshot;
+use crate::{Fault, Snapshot};
 
 /// All data that views are rendered from, at one point in time.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ struct ViewSnapshot {
     /// The monotonic clock at `now`.
     monotonic: libprocess::Time,
     clocks: Arc<skew::ClockOffsets>,
-    standby_extensions: FailingExtensions,
+    standby_faults: StandbyFaults,
     roles: Arc<RoleTree>,
     /// Not filtered by the client's permissions.
     all_roles: Arc<RoleTree>,
@@ -66,8 +66,8 @@ struct ViewSnapshot {
     events: Arc<Events>,
 }
 
-/// The name and the problem of each extension that keeps failing, by master.
-type FailingExtensions = imbl::OrdMap<String, Vec<(String, String)>>;
+/// The faults of the standbys with their descriptions, by master.
+type StandbyFaults = imbl::OrdMap<String, Vec<(Fault, String)>>;
 
 impl ViewSnapshot {
     /// Returns the `host:port` and the contender of each standby that the leader has heard from lately.
@@ -166,7 +166,7 @@ impl ViewQuery {
             snapshot.agents.is_empty() || all.any(|attribute| attribute.name.eq_ignore_ascii_case(name))
         };
         let (list, query) = match self {
-            ViewQuery::Summary => return Ok(ViewResult::Document(summary(seen, problems(seen).len()))),
+            ViewQuery::Summary => return Ok(ViewResult::Document(summary(seen, problems::count(seen)))),
             ViewQuery::History => return Ok(ViewResult::Document(seen.history.document())),
             ViewQuery::List(list, query) => (list, query),
         };

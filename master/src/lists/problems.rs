@@ -2,12 +2,14 @@
 
 mod capacity;
 mod kind;
+mod survival;
 mod workloads;
 
 use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use libprocess::metrics::segment;
 use mesos_api::problems::reported_workloads;
 use mesos_api::v1::{FrameworkId, TaskState};
 use mesos_api::views;
@@ -49,7 +51,7 @@ pub(super) struct Problem {
     kind: Kind,
     /// Identifies the problem. Stable for as long as the problem persists.
     key: String,
-    /// The web UI icon: `unreachable`, `failed` or `warning`.
+    /// The web UI icon: `unreachable`, `failed`, `warning`, or `notice` for what needs no action today.
     state: &'static str,
     what: String,
     detail: String,
@@ -130,8 +132,30 @@ pub(super) fn keys(seen: &ViewSnapshot) -> BTreeSet<String> {
 pub(super) fn problems(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut problems = dated(seen);
     problems.retain(|problem| problem.is_due(seen.now));
-    problems.sort_by_key(|problem| problem.state == views::ProblemRow::PAST);
+    problems.sort_by_key(|problem| !views::ProblemRow::counts(problem.state));
     problems
+}
+
+/// The number of problems to report, without notices.
+pub(super) fn count(seen: &ViewSnapshot) -> usize {
+    problems(seen).iter().filter(|it| it.state != views::ProblemRow::NOTICE).count()
+}
+
+/// The problems as metrics: how many there are of every kind, and which service has which. Past events are left out.
+pub(super) fn gauges(seen: &ViewSnapshot) -> BTreeMap<String, f64> {
+    let name = |kind: Kind| match survival::NOTICES.contains(&kind) {
+        true => format!("master/notices/{}", kind.name()),
+        false => format!("master/problems/{}", kind.name()),
+    };
+    let mut gauges: BTreeMap<_, _> = Kind::ALL.iter().map(|kind| (name(*kind), 0.0)).collect();
+    for Problem { kind, state, workload, .. } in problems(seen) {
+        if state != views::ProblemRow::PAST {
+            *gauges.entry(name(kind)).or_default() += 1.0;
+            let service = workload.as_deref().and_then(|it| it.strip_prefix("app:")).map(segment);
+            gauges.extend(service.map(|it| (format!("services/{it}/problems/{}", kind.name()), 1.0)));
+        }
+    }
+    gauges
 }
 
 /// Returns whether a new leader cannot tell yet if the cluster is healthy. It does not know how old a problem is, so every
@@ -173,6 +197,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut all = Vec::new();
     all.extend(backups_and_restores(seen));
     all.extend(unannounced_leader(seen));
+    all.extend(survival::master_faults(seen));
     all.extend(failing_extensions(seen).take(PER_KIND_MAX));
     all.extend(lost_agents(seen));
     all.extend(missing_agents(seen));
@@ -190,6 +215,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(clock_skew(seen).take(PER_KIND_MAX));
     all.extend(machines_down(seen));
     all.extend(failing_audit_log(seen));
+    all.extend(survival::notices(seen));
     all
 }
 
@@ -556,22 +582,8 @@ fn failing_audit_log(seen: &ViewSnapshot) -> Option<Problem> {
 
 fn failing_extensions(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     let snapshot = &seen.snapshot;
-    let own =
-        (format!("{}:{}", snapshot.info.hostname(), snapshot.info.port), Fault::extensions(&snapshot.faults));
-    let on_master =
-        std::iter::once(own).chain(seen.standby_extensions.clone()).flat_map(|(master, failing)| {
-            failing.into_iter().map(move |(name, why)| Problem {
-                key: format!("extension {name} {master}"),
-                what: format!("An extension keeps failing on master {master}"),
-                detail: format!("{name} {why}"),
-                link: "#/masters".to_owned(),
-                see: "Masters",
-                command: "mesos masters".to_owned(),
-                ..Problem::new(Kind::ExtensionFailing)
-            })
-        });
     let agents = snapshot.agents().take_while(|_| snapshot.sums.n_with_failing_extensions > 0);
-    on_master.chain(agents.filter(|agent| agent.connected).flat_map(|agent| {
+    agents.filter(|agent| agent.connected).flat_map(|agent| {
         agent.failing_extensions.iter().map(move |(name, why)| Problem {
             key: format!("extension {name} {}", agent.id),
             what: format!("An extension keeps failing on agent {}", agent.info.hostname),
@@ -581,7 +593,7 @@ fn failing_extensions(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
             command: format!("mesos why {}", agent.id),
             ..Problem::new(Kind::ExtensionFailing)
         })
-    }))
+    })
 }
 
 fn unannounced_leader(seen: &ViewSnapshot) -> Option<Problem> {

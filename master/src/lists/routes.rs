@@ -46,7 +46,12 @@ impl Lists {
                 self.viewer.take().into_iter().for_each(|viewer| ctx.terminate(viewer))
             }
             (ClusterEvent::Leading(cluster), None) => {
-                let viewer = Viewer::new(self.master.clone(), cluster.info.hostname(), ctx.wall_time());
+                let viewer = Viewer::new(
+                    self.master.clone(),
+                    self.security.clone(),
+                    cluster.info.hostname(),
+                    ctx.wall_time(),
+                );
                 self.viewer = ctx.spawn_child(Id::prefix("viewer"), viewer).ok();
             }
             (ClusterEvent::Changed(changes), Some(viewer)) => {

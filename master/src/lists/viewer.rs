@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use libprocess::http::{Request, Response, StatusCode, WebSocket};
+use libprocess::metrics::GaugeSet;
 use libprocess::{Context, Future, Peer, Process, Promise, Time, Upid};
 use mesos_allocator::explain::Page;
 use mesos_api::internal::ClockReadingMessage;
 use mesos_auth::directory::Directory;
-use mesos_auth::{Permissions, Scope};
+use mesos_auth::{AuthPolicy, Permissions, Scope};
 
 use super::events::{Event, Events};
 use super::history::{self, History, Point};
@@ -16,17 +17,20 @@ use super::problems::{self, ProblemStartTimes};
 use super::skew::SkewMonitor;
 use super::tabs::{RenderBatch, Sink, TICK, Tabs};
 use super::why::Subject;
-use super::{FailingExtensions, ViewQuery, ViewSnapshot, document};
-use crate::{Change, LeaderRequest, ListFailingExtensions, LocalMaster, Snapshot};
+use super::{StandbyFaults, ViewQuery, ViewSnapshot, document};
+use crate::{Change, LeaderRequest, ListFaults, LocalMaster, Snapshot};
 
 pub(super) struct Viewer {
     master: LocalMaster,
+    security: AuthPolicy,
+    /// The problems, as metrics.
+    gauges: GaugeSet,
     history: Arc<History>,
     since: Arc<ProblemStartTimes>,
     events: Arc<Events>,
     tabs: Tabs,
     skew: SkewMonitor,
-    standby_extensions: FailingExtensions,
+    standby_faults: StandbyFaults,
     /// Cached snapshots for clients with restricted permissions.
     pub(super) limited: FilteredSnapshots,
 }
@@ -39,15 +43,17 @@ impl Process for Viewer {
 }
 
 impl Viewer {
-    pub(super) fn new(master: LocalMaster, hostname: &str, now: Time) -> Viewer {
+    pub(super) fn new(master: LocalMaster, security: AuthPolicy, hostname: &str, now: Time) -> Viewer {
         Viewer {
             master,
+            security,
+            gauges: GaugeSet::default(),
             history: Arc::default(),
             since: Arc::default(),
             events: Arc::new(Events::new(hostname, now)),
             tabs: Tabs::default(),
             skew: SkewMonitor::default(),
-            standby_extensions: FailingExtensions::new(),
+            standby_faults: StandbyFaults::new(),
             limited: FilteredSnapshots::default(),
         }
     }
@@ -99,7 +105,7 @@ impl Viewer {
         let (history, since, events) = (self.history.clone(), self.since.clone(), self.events.clone());
         let (snapshot, now) = (Arc::new(snapshot), ctx.wall_time().as_secs_f64());
         let (monotonic, clocks) = (ctx.now(), self.skew.offsets.clone());
-        let standby_extensions = self.standby_extensions.clone();
+        let standby_faults = self.standby_faults.clone();
         let (promise, seen) = Promise::new();
         roles.settled(move |roles| {
             masters.settled(move |masters| {
@@ -112,7 +118,7 @@ impl Viewer {
                         now,
                         monotonic,
                         clocks,
-                        standby_extensions,
+                        standby_faults,
                         all_roles: roles.clone(),
                         roles,
                         masters,
@@ -178,11 +184,13 @@ impl Viewer {
             ctx.then(seen, |viewer, seen, ctx| {
                 let Ok(seen) = seen else { return };
                 viewer.skew.probe(&seen, ctx);
-                Self::poll_standbys(&seen, ctx);
+                viewer.poll_standbys(&seen, ctx);
                 let now = seen.monotonic;
-                let sampled = ctx.blocking(move || (Point::of(&seen), problems::keys(&seen)));
-                ctx.then(sampled, move |viewer, sampled, _| {
-                    let Ok((point, keys)) = sampled else { return };
+                let sampled =
+                    ctx.blocking(move || (Point::of(&seen), problems::keys(&seen), problems::gauges(&seen)));
+                ctx.then(sampled, move |viewer, sampled, ctx| {
+                    let Ok((point, keys, gauges)) = sampled else { return };
+                    viewer.gauges.replace(&ctx.metrics(), gauges);
                     Arc::make_mut(&mut viewer.history).push(point);
                     Arc::make_mut(&mut viewer.since).update(keys, now);
                 });
@@ -191,16 +199,17 @@ impl Viewer {
     }
 
     /// A standby that does not answer is left out. It is a problem of its own.
-    fn poll_standbys(seen: &ViewSnapshot, ctx: &mut Context<Self>) {
+    fn poll_standbys(&self, seen: &ViewSnapshot, ctx: &mut Context<Self>) {
+        let keys = self.security.keys_fingerprint();
         let answers = seen.standbys().map(|(name, pid)| {
             let name = name.to_owned();
-            ctx.ask(&pid, ListFailingExtensions, history::INTERVAL)
+            ctx.ask(&pid, ListFaults { keys: keys.clone() }, history::INTERVAL)
                 .outcome()
                 .map(|failing| Some((name, failing.ok()?)))
         });
         let answers = Future::all(Vec::from_iter(answers));
         ctx.then(answers, |viewer, answers, _| {
-            viewer.standby_extensions = answers.unwrap_or_default().into_iter().flatten().collect();
+            viewer.standby_faults = answers.unwrap_or_default().into_iter().flatten().collect();
         });
     }
 

@@ -152,7 +152,8 @@ impl Relay {
         let [id, what @ ..] = &request.rest[..] else { return Response::new(StatusCode::NOT_FOUND).into() };
         let id = AgentId::from(id.clone());
         let may_inspect = permissions.allow(Action::ViewFlags, None);
-        let may_scrape = may_inspect && permissions.allow(Action::GetEndpoint, Some("/metrics/snapshot"));
+        let may_scrape = (may_inspect || permissions.is_monitor())
+            && permissions.allow(Action::GetEndpoint, Some("/metrics/snapshot"));
         let (path, may_see) = match what.join("/").as_str() {
             "containers" => {
                 let executor = request.query.get("framework_id").zip(request.query.get("executor_id"));

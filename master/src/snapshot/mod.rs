@@ -23,7 +23,7 @@ use crate::cluster::offers::{InverseOffers, Offers};
 use crate::cluster::tasks::TaskRecord;
 
 /// Something beside the master that does not work. `mesos status` lists it as a problem.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum Fault {
     /// The scheduled backups.
@@ -32,19 +32,14 @@ pub enum Fault {
     Announcement,
     /// The extension with this name.
     Extension(String),
-}
-
-impl Fault {
-    /// Returns the name and the problem of each extension among `faults`.
-    pub fn extensions<'a>(
-        faults: impl IntoIterator<Item = (&'a Fault, &'a String)>,
-    ) -> Vec<(String, String)> {
-        let extensions = faults.into_iter().filter_map(|(fault, why)| match fault {
-            Fault::Extension(name) => Some((name.clone(), why.clone())),
-            Fault::Backups | Fault::Announcement => None,
-        });
-        extensions.collect()
-    }
+    /// The registry's disk is nearly full.
+    Disk,
+    /// The master's keys are damaged, or differ from the leader's.
+    Keys,
+    /// The certificate of the CA expires soon.
+    CaExpiry,
+    /// No backups are scheduled.
+    NoBackups,
 }
 
 /// The state of the cluster at one moment. It is cheap to take, to clone and to keep, and any thread may read it.

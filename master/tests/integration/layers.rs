@@ -11,7 +11,7 @@ const LAYERS: [&[&str]; 9] = [
     &["views"],
     &["actor"],
     &["leadership"],
-    &["admin_address"],
+    &["admin_address", "self_check"],
     &["backups", "identity", "lists", "membership", "program_relay", "relay", "service_table"],
     &["start"],
 ];

@@ -123,7 +123,7 @@ const icons = {
   connected: 'running', leader: 'running', elected: 'running', killing: 'draining', starting: 'staging', standby: 'staging', recovering: 'staging', joining: 'staging',
   disconnected: 'unreachable', lost: 'failed', error: 'failed', dropped: 'failed', gone: 'unreachable', ended: 'finished', drained: 'deactivated',
   planned: 'draining', down: 'deactivated', up: 'running', unknown: 'staging', waiting: 'staging', deploying: 'staging', canary: 'staging', paused: 'warning', blocked: 'warning', suspended: 'deactivated', scheduled: 'deactivated', crashing: 'failed',
-  succeeded: 'finished', new: 'deactivated', past: 'deactivated', removed: 'deactivated',
+  succeeded: 'finished', new: 'deactivated', past: 'deactivated', notice: 'deactivated', removed: 'deactivated',
   pending: 'staging', completing: 'draining', completed: 'finished', cancelled: 'killed', timeout: 'failed', node_fail: 'unreachable', out_of_memory: 'failed',
 }
 export const State = ({ of, children }) => html`<span class="state ${icons[of] ?? of}">${children ?? of}</span>`

@@ -96,10 +96,11 @@ fn waiting_for_a_node_with_the_data_makes_tasks_local() {
 fn preemption_restores_a_guarantee() {
     let [without, with] = ["false", "true"].map(|on| run("preemption", &[("master.preemption", on)]));
     let n_lost = |outcome: &Outcome| [0, 1].map(|n| outcome.frameworks[n].n_lost);
-    let [web, batch] = n_lost(&without);
-    assert!(web > 0, "the rack had tasks of `web`");
-    assert_eq!(n_lost(&with), [web, batch + web]);
-    assert_eq!(with.frameworks[0].waits.len() as u64, 40 + web, "all of them run again");
+    // The two runs draw different random numbers, and so place different tasks on the rack's 20 CPUs.
+    let ([web, batch], [relaunched, lost_or_preempted]) = (n_lost(&without), n_lost(&with));
+    assert!(web.min(relaunched) > 0, "the rack had tasks of `web`");
+    assert_eq!([web + batch, lost_or_preempted], [20, 20], "one task is preempted for each of `web`");
+    assert_eq!(with.frameworks[0].waits.len() as u64, 40 + relaunched, "all of them run again");
     assert_eq!([&without, &with].map(|it| it.frameworks[0].waiting.len() as u64), [web, 0]);
     assert_eq!(without.starved().count(), 0, "both frameworks have running tasks");
 }

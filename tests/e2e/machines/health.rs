@@ -12,7 +12,7 @@ use mesos_testkit::{
 use serde_json::{Value, json};
 
 #[track_caller]
-fn shell(dir: &Path, script: &str) {
+pub(super) fn shell(dir: &Path, script: &str) {
     assert!(
         Command::new("sh").args(["-ec", script]).current_dir(dir).status().expect("sh runs").success(),
         "{script}"
@@ -20,7 +20,7 @@ fn shell(dir: &Path, script: &str) {
 }
 
 /// The file system of an agent's work directory. Thawed and unmounted on drop.
-struct SmallDisk(PathBuf);
+pub(super) struct SmallDisk(pub(super) PathBuf);
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {

@@ -23,7 +23,7 @@ mod registry;
 mod stack;
 mod store;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +75,7 @@ pub struct ImageSettings {
     pub pull_timeout: Duration,
     /// The directory that holds the containers' root filesystems.
     pub provisioned: PathBuf,
-    /// `--image_gc_config`. With `None`, images are only pruned on request.
+    /// `--image_gc_config`. With `None`, images are only pruned on request, and when the disk is nearly full.
     pub gc: Option<ImageGcConfig>,
 }
 
@@ -167,7 +167,6 @@ impl Images {
         let (store, in_use) = (self.store.clone(), self.in_use.clone());
         let timer = pull_timer(ctx);
         let done = on_own_thread(ctx, move || -> PullResult {
-            let _held = in_use.hold();
             let pull = || -> Result<Image, PullError> {
                 let accounts =
                     docker.config.as_ref().map(|config| store.settings.resolve_credentials(config));
@@ -177,10 +176,19 @@ impl Images {
                 stopwatch.stop();
                 pulled
             };
-            let found = if fresh { None } else { store.find(&reference) };
-            let image = Arc::new(found.map_or_else(pull, Ok)?);
-            in_use.add(&image);
-            Ok(image)
+            let get = || -> Result<Arc<Image>, PullError> {
+                let _held = in_use.hold();
+                let found = if fresh { None } else { store.find(&reference) };
+                let image = Arc::new(found.map_or_else(pull, Ok)?);
+                in_use.add(&image);
+                Ok(image)
+            };
+            Ok(match get() {
+                Err(error) if error.is_out_of_space() && store.make_room(&in_use).is_ok_and(|n| n > 0) => {
+                    get()
+                }
+                result => result,
+            }?)
         });
         ctx.then(done, move |images, done, _| {
             // After a timeout, the key may belong to a newer pull.
@@ -212,13 +220,18 @@ impl Images {
         Some(format!("pulling {}: {}", key.0, pull.progress.summary()))
     }
 
-    /// Removes every image that is neither excluded nor used by a container.
+    /// Replaces the digests of the images that count as used.
+    pub(super) fn keep(&mut self, digests: BTreeSet<String>) {
+        self.in_use.keep(digests);
+    }
+
+    /// Removes every image that is neither excluded nor used.
     pub(super) fn prune(
         &mut self,
         excluded: &[String],
         ctx: &mut Context<Self>,
     ) -> Future<Result<(), PruneError>> {
-        let always = self.store.settings.gc.as_ref().map_or(Ok(Vec::new()), ImageGcConfig::excluded);
+        let always = self.store.excluded();
         let excluded: Result<Vec<Reference>, _> = excluded.iter().map(|name| name.parse()).collect();
         let excluded = match (always, excluded) {
             (Ok(always), Ok(excluded)) => [always, excluded].concat(),
@@ -227,7 +240,9 @@ impl Images {
         let (store, in_use) = (self.store.clone(), self.in_use.clone());
         ctx.blocking(move || {
             let n_removed = store.prune(&in_use, &excluded)?;
-            tracing::info!(images = n_removed, "removed images that no container uses");
+            if n_removed > 0 {
+                tracing::info!(images = n_removed, "removed unused images");
+            }
             Ok(())
         })
     }

@@ -111,12 +111,13 @@ pub enum PruneError {
     Io(#[from] std::io::Error),
 }
 
-/// The images that this agent's containers use or are about to use.
+/// The images that this agent's containers use or are about to use, and the images that stacks have pinned.
 #[derive(Clone, Default)]
 pub(super) struct ImagesInUse {
     /// Read-locked during a pull or lookup, write-locked during pruning.
     busy: Arc<RwLock<()>>,
     images: Arc<Mutex<Vec<Weak<Image>>>>,
+    digests: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl ImagesInUse {
@@ -129,6 +130,14 @@ impl ImagesInUse {
         let mut images = self.images.lock().unwrap_or_else(PoisonError::into_inner);
         images.retain(|image| image.strong_count() > 0);
         images.push(Arc::downgrade(image));
+    }
+
+    pub(super) fn keep(&self, digests: BTreeSet<String>) {
+        *self.digests.lock().unwrap_or_else(PoisonError::into_inner) = digests;
+    }
+
+    fn is_kept(&self, image: &Image) -> bool {
+        self.digests.lock().unwrap_or_else(PoisonError::into_inner).contains(&image.digest)
     }
 
     fn layers(&self) -> BTreeSet<String> {
@@ -160,6 +169,25 @@ impl Store {
         }
     }
 
+    /// Like [`prune`](Self::prune), but waits some time for other pulls to end. Blocks.
+    #[expect(clippy::disallowed_methods, reason = "runs on the thread of a pull")]
+    pub(super) fn make_room(&self, in_use: &ImagesInUse) -> Result<usize, PruneError> {
+        let excluded = self.excluded()?;
+        for _ in 0..300 {
+            match self.prune(in_use, &excluded) {
+                // Waiting for the lock would block the launches that only look an image up.
+                Err(PruneError::PullInProgress) => std::thread::sleep(std::time::Duration::from_millis(100)),
+                result => return result,
+            }
+        }
+        Err(PruneError::PullInProgress)
+    }
+
+    /// Returns the images that `--image_gc_config` excludes.
+    pub(super) fn excluded(&self) -> Result<Vec<Reference>, InvalidReference> {
+        self.settings.gc.as_ref().map_or(Ok(Vec::new()), ImageGcConfig::excluded)
+    }
+
     /// Removes every image that is neither excluded nor in use, and returns the count. Blocks.
     pub(super) fn prune(&self, in_use: &ImagesInUse, excluded: &[Reference]) -> Result<usize, PruneError> {
         let _alone = match in_use.busy.try_write() {
@@ -176,7 +204,11 @@ impl Store {
         for path in entries("images").map(|entry| entry.path()) {
             let image: Option<Image> = read(&path).ok();
             match image {
-                Some(image) if kept.contains(&path) || image.layers.iter().all(|it| used.contains(it)) => {
+                Some(image)
+                    if kept.contains(&path)
+                        || in_use.is_kept(&image)
+                        || image.layers.iter().all(|it| used.contains(it)) =>
+                {
                     layers.extend(image.layers);
                 }
                 _ => {
@@ -218,7 +250,7 @@ mod tests {
         let (place, store) = (settings.store.clone(), Store::new(settings.clone()));
         let add = |name: &str, layers: &[&str]| {
             let image = Image {
-                digest: String::new(),
+                digest: name.to_owned(),
                 layers: layers.iter().map(|it| (*it).to_owned()).collect(),
                 runtime: Default::default(),
             };
@@ -231,21 +263,23 @@ mod tests {
         let running = add("running:1", &["base", "running"]);
         add("old:1", &["base", "old"]);
         add("kept:1", &["kept"]);
+        add("pinned:1", &["pinned"]);
         add("recovered:1", &["recovered"]);
         let container = settings.provisioned.join("outer/containers/inner");
         fs::create_dir_all(&container).unwrap();
         fs::write(container.join(LAYERS), "recovered\n").unwrap();
         let in_use = ImagesInUse::default();
         in_use.add(&running);
+        in_use.keep(["pinned:1".to_owned()].into());
         assert_eq!(store.prune(&in_use, &["kept:1".parse().unwrap()]).unwrap(), 1);
         let left = || -> BTreeSet<_> {
             let layers = fs::read_dir(place.join("layers")).unwrap();
             layers.map(|it| it.unwrap().file_name().into_string().unwrap()).collect()
         };
-        assert_eq!(left(), ["base", "kept", "recovered", "running"].map(str::to_owned).into());
+        assert_eq!(left(), ["base", "kept", "pinned", "recovered", "running"].map(str::to_owned).into());
         drop(running);
         assert_eq!(store.prune(&in_use, &[]).unwrap(), 2);
-        assert_eq!(left(), ["recovered".to_owned()].into());
+        assert_eq!(left(), ["pinned", "recovered"].map(str::to_owned).into());
     }
 
     #[test]

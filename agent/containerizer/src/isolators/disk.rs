@@ -30,11 +30,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Directories that share one quota: the sandbox plus the container's writable image layer, or a persistent
 /// volume.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct QuotaTree {
+pub(crate) struct QuotaTree {
     /// The first directory always exists; the others may not.
-    pub(super) roots: Vec<PathBuf>,
+    pub(crate) roots: Vec<PathBuf>,
     /// In bytes. `None` means unlimited.
-    pub(super) quota: Option<u64>,
+    pub(crate) quota: Option<u64>,
 }
 
 /// A backend that measures, and optionally limits, disk usage.
@@ -127,19 +127,35 @@ impl<M: DiskMeter> DiskIsolator<M> {
     }
 }
 
-fn trees(layout: &Layout, id: &ContainerId, sandbox: &Path, resources: &[Resource]) -> Vec<QuotaTree> {
-    let bytes = |entry: &Entry| entry.scalar().map(|amount| (amount.to_f64() * MEGABYTE) as u64);
+fn bytes(entry: &Entry) -> Option<u64> {
+    entry.scalar().map(|amount| (amount.to_f64() * MEGABYTE) as u64)
+}
+
+fn disks(resources: &Resources) -> impl Iterator<Item = &Entry> {
+    resources.iter().filter(|entry| entry.name().as_str() == "disk")
+}
+
+/// Returns the directories that are deleted with a top-level container, and what it has requested for them.
+pub(crate) fn own_tree(
+    layout: &Layout,
+    id: &ContainerId,
+    sandbox: &Path,
+    resources: &[Resource],
+) -> QuotaTree {
     let resources = Resources::from_checked(resources);
-    let disks: Vec<&Entry> = resources.iter().filter(|entry| entry.name().as_str() == "disk").collect();
-    let own: u64 = disks.iter().filter(|it| !it.is_persistent_volume()).filter_map(|it| bytes(it)).sum();
-    let roots = vec![sandbox.to_owned(), layout.provisioned(id)];
-    let sandbox = QuotaTree { roots, quota: (own > 0).then_some(own) };
+    let own: u64 = disks(&resources).filter(|it| !it.is_persistent_volume()).filter_map(bytes).sum();
+    QuotaTree { roots: vec![sandbox.to_owned(), layout.provisioned(id)], quota: (own > 0).then_some(own) }
+}
+
+fn trees(layout: &Layout, id: &ContainerId, sandbox: &Path, resources: &[Resource]) -> Vec<QuotaTree> {
+    let sandbox = own_tree(layout, id, sandbox, resources);
+    let resources = Resources::from_checked(resources);
     // A `MOUNT` disk needs no quota, because its own size is the limit.
     let is_mounted = |it: &Entry| {
         let source = it.disk().and_then(|disk| disk.source.as_ref());
         source.is_some_and(|source| source.r#type() == source::Type::Mount)
     };
-    let volumes = disks.iter().filter(|it| it.is_persistent_volume() && !is_mounted(it));
+    let volumes = disks(&resources).filter(|it| it.is_persistent_volume() && !is_mounted(it));
     let volumes =
         volumes.filter_map(|it| Some(QuotaTree { roots: vec![layout.volume(it)?], quota: bytes(it) }));
     std::iter::once(sandbox).chain(volumes).collect()

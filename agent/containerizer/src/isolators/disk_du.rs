@@ -9,6 +9,6 @@ impl DiskMeter for DuMeter {
     const IS_QUICK: bool = false;
 
     fn usage(&self, tree: &QuotaTree) -> u64 {
-        mesos_checkpoint::allocated_bytes(&tree.roots)
+        mesos_checkpoint::allocated(&tree.roots).bytes
     }
 }

@@ -4,7 +4,7 @@
 
 pub mod auto;
 pub mod cgroups;
-mod disk;
+pub(crate) mod disk;
 mod disk_du;
 pub mod disk_xfs;
 pub mod docker_runtime;

@@ -1,10 +1,12 @@
 //! The Mesos containerizer, which manages all containers of an agent.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::{Context, Deferred, Future, Id, Pid, Process, Promise, SpawnError, Upid};
+use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, Resource};
 use nix::sys::signal::Signal;
 
@@ -16,12 +18,13 @@ use super::native::Native;
 use super::report::{Report, ReportKind, Termination};
 use super::settings::ContainerizerSettings;
 use super::start::Runtime;
-use super::{Containerizer, measurement, metrics};
+use super::{Containerizer, Footprint, measurement, metrics};
 use crate::docker::is_for_docker;
+use crate::host::long_wait::on_own_thread;
 use crate::images::{Images, PruneError};
-use crate::isolators::Isolation;
-use crate::isolators::Usage;
-use crate::plan::{ContainerConfig, Isolators, ResourceLimits, image_of};
+use crate::isolators::disk::own_tree;
+use crate::isolators::{Isolation, Usage};
+use crate::plan::{ContainerConfig, Isolators, Limitation, ResourceLimits, image_of};
 
 /// Runs containers as process trees. For a Docker container, the tree holds a shim and the Docker
 /// engine runs the container itself.
@@ -165,6 +168,23 @@ impl Containerizer for MesosContainerizer {
         self.with(container, |container, ctx| container.destroy(ctx));
     }
 
+    fn footprints(&self) -> Future<Vec<Footprint>> {
+        self.actor.dispatch(Containers::footprints).flatten()
+    }
+
+    fn evict(&self, container: &ContainerId, message: String) {
+        let limit = Limitation { reason: Reason::ContainerLimitationDisk, resources: Vec::new(), message };
+        self.with(container, |container, ctx| container.limited(limit, ctx));
+    }
+
+    fn keep_images(&self, digests: BTreeSet<String>) {
+        self.actor.call(|it, _| {
+            if let Some(images) = &it.images {
+                images.call(|images, _| images.keep(digests));
+            }
+        });
+    }
+
     fn acknowledge(&self, container: &ContainerId) {
         self.supervisor.acknowledge(&container.to_string());
     }
@@ -186,6 +206,7 @@ struct ContainerEntry {
     measurement: Measurement,
     runtime: Arc<dyn Runtime>,
     has_image: bool,
+    sandbox: PathBuf,
     report: Deferred<Report>,
     /// Whether the first process has been spawned.
     was_forked: bool,
@@ -224,6 +245,27 @@ impl Containers {
             }
             Request::Leave(id) => drop(self.containers.remove(&id)),
         }
+    }
+
+    fn footprints(&mut self, ctx: &mut Context<Self>) -> Future<Vec<Footprint>> {
+        let running = self.containers.iter().filter(|(id, it)| id.parent.is_none() && it.ended.is_none());
+        let ask = |(id, entry): (&ContainerId, &ContainerEntry)| {
+            let (id, sandbox) = (id.clone(), entry.sandbox.clone());
+            let resources = entry.pid.dispatch(|container, _| container.resources().to_vec());
+            resources.outcome().map(move |resources| Some((id, sandbox, resources.ok()?)))
+        };
+        let all = Future::all(running.map(ask).collect::<Vec<_>>());
+        ctx.and_then(all, |it, all, ctx| {
+            let settings = it.settings.clone();
+            on_own_thread(ctx, move || {
+                let measure = |(container, sandbox, resources): (ContainerId, PathBuf, Vec<Resource>)| {
+                    let tree = own_tree(&settings.layout, &container, &sandbox, &resources);
+                    let used = mesos_checkpoint::allocated(&tree.roots);
+                    Footprint { container, used, requested_bytes: tree.quota.unwrap_or(0) }
+                };
+                all.into_iter().flatten().map(measure).collect()
+            })
+        })
     }
 
     fn grant_permits(&mut self, ctx: &mut Context<Self>) {
@@ -268,6 +310,7 @@ impl Containers {
             images: self.images.clone(),
             parent,
         };
+        let sandbox = config.sandbox.clone();
         let container = Container::new(config, state, shared, isolation.clone(), news, Arc::new(alive));
         match ctx.spawn(Id::prefix("container"), container) {
             Ok(pid) => {
@@ -278,6 +321,7 @@ impl Containers {
                     measurement,
                     runtime,
                     has_image,
+                    sandbox,
                     report,
                     was_forked,
                     ended,

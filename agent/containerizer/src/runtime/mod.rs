@@ -17,10 +17,12 @@ mod start;
 pub mod supervision;
 pub mod volumes;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use libprocess::{Deferred, Future, Upid};
 use mesos_api::v1::{ContainerId, Resource};
+use mesos_checkpoint::Allocated;
 use nix::sys::signal::Signal;
 
 pub use self::containerizer::MesosContainerizer;
@@ -29,6 +31,17 @@ pub use self::settings::ContainerizerSettings;
 use crate::images::PruneError;
 use crate::isolators::Usage;
 use crate::plan::{ContainerConfig, ResourceLimits};
+
+/// The disk space that the end of a top-level container would free: its sandbox and its changes to its image.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Footprint {
+    /// The container.
+    pub container: ContainerId,
+    /// What it uses.
+    pub used: Allocated,
+    /// Its `disk` in bytes, without persistent volumes.
+    pub requested_bytes: u64,
+}
 
 /// Launches and destroys containers. Every method except `processes` returns immediately and works
 /// asynchronously.
@@ -89,10 +102,23 @@ pub trait Containerizer: Send + Sync + 'static {
     /// Destroys a container and its nested containers. Does nothing for an unknown container.
     fn destroy(&self, container: &ContainerId);
 
+    /// Measures the running top-level containers, by walking their files.
+    fn footprints(&self) -> Future<Vec<Footprint>> {
+        Future::ready(Vec::new())
+    }
+
+    /// Destroys a container that takes too much disk space. Its tasks fail with `REASON_CONTAINER_LIMITATION_DISK` and `message`.
+    fn evict(&self, container: &ContainerId, _message: String) {
+        self.destroy(container);
+    }
+
+    /// Replaces the digests of the images that count as used although no container has them.
+    fn keep_images(&self, _digests: BTreeSet<String>) {}
+
     /// Says that no later agent needs the exit status of a terminated container, or of its nested containers.
     fn acknowledge(&self, _container: &ContainerId) {}
 
-    /// Removes every image that is neither in `excluded` nor used by a container.
+    /// Removes every image that is neither in `excluded` nor used.
     ///
     /// # Errors
     ///

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::{Context, Deferred, Future, Process, Promise, Time, Timer};
+use mesos_api::expiry::Expiry;
 use mesos_checkpoint::Disk;
 
 use super::leases;
@@ -20,14 +21,6 @@ const CONCURRENT_REMOVALS_MAX: usize = 4;
 /// falling linearly to zero when only the headroom is free.
 fn max_age(delay: Duration, headroom: f64, usage: f64) -> Duration {
     delay.mul_f64((1.0 - headroom - usage).clamp(0.0, 1.0))
-}
-
-/// Returns the age of a directory by its `mtime`, or zero if that is in the future or its removal is overdue by months.
-/// Both suggest a wrong date, now or then, which must not delete all sandboxes at once.
-fn plausible_age(mtime: Time, wall_time: Time, delay: Duration) -> Duration {
-    const OVERDUE_MAX: Duration = Duration::from_secs(90 * 24 * 60 * 60);
-    let age = wall_time - mtime;
-    if age.saturating_sub(delay) > OVERDUE_MAX { Duration::ZERO } else { age }
 }
 
 /// The scheduled removals with their deadlines, and the removals in progress.
@@ -153,7 +146,8 @@ impl GarbageCollector {
         self.schedule_since(paths.into_iter().map(|path| (path, None)).collect(), ctx);
     }
 
-    /// Schedules removals with the delay counted from the given wall-clock time, or from now for `None`.
+    /// Schedules removals with the delay counted from the given wall-clock time, or from now for `None`. See
+    /// [`mesos_api::expiry`].
     pub fn schedule_since(
         &mut self,
         paths: Vec<(impl Into<Arc<Path>>, Option<Time>)>,
@@ -161,8 +155,8 @@ impl GarbageCollector {
     ) {
         let (now, wall_time) = (ctx.now(), ctx.wall_time());
         for (path, since) in paths {
-            let age = since.map_or(Duration::ZERO, |since| plausible_age(since, wall_time, self.delay));
-            self.schedule.add(path.into(), now + self.delay - age);
+            let expiry = Expiry::after(since.unwrap_or(wall_time), self.delay);
+            self.schedule.add(path.into(), now + expiry.countdown(wall_time));
         }
         self.remove_due(ctx);
     }
@@ -254,6 +248,11 @@ impl GarbageCollector {
         self.remove_due(ctx);
     }
 
+    /// Returns whether a removal is in progress.
+    pub fn is_removing(&self) -> bool {
+        !self.schedule.removing.is_empty()
+    }
+
     fn watch(&mut self, ctx: &mut Context<Self>) {
         ctx.delay(self.watch_interval, |collector, ctx| {
             let disk = collector.disk.clone();
@@ -287,14 +286,6 @@ mod tests {
     use super::*;
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
-
-    #[test]
-    fn an_mtime_from_a_wrong_date_restarts_the_delay() {
-        let now = Time::EPOCH + DAY * 1000;
-        let ages =
-            [now - DAY * 8, now - DAY * 365, now + DAY * 365].map(|at| plausible_age(at, now, DAY * 7));
-        assert_eq!(ages, [DAY * 8, Duration::ZERO, Duration::ZERO]);
-    }
 
     #[test]
     fn directories_are_removed_earlier_on_a_fuller_disk() {
@@ -373,15 +364,15 @@ mod tests {
             .unwrap();
         // The interval is so long that the test never checks the disk's usage.
         let disk = Arc::new(FileSystem { directory: directory.path().into() });
-        let collector = GarbageCollector::new(disk, DAY, 0.0, 7 * DAY, 100, removed);
+        let collector = GarbageCollector::new(disk, 8 * DAY, 0.0, 70 * DAY, 100, removed);
         let collector = node.spawn("gc", collector).unwrap();
         let begun = Some(node.clock().wall_time());
-        node.clock().advance(DAY / 2);
+        node.clock().advance(4 * DAY);
         let paths = vec![(kept.clone(), None), (gone.clone(), begun)];
         collector.dispatch(move |collector, ctx| collector.schedule_since(paths, ctx)).wait(DAY).unwrap();
         let back = vec![kept.clone()];
         collector.dispatch(move |collector, _| collector.unschedule(&back)).flatten().wait(DAY).unwrap();
-        node.clock().advance(DAY / 2);
+        node.clock().advance(4 * DAY);
         eventually_is(Duration::from_secs(20), "the path is removed", vec![gone.clone()], || {
             listener.dispatch(|listener, _| listener.0.clone()).wait(DAY).unwrap()
         });

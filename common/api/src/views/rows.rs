@@ -280,7 +280,7 @@ pub struct MasterRow<'a> {
 pub struct ProblemRow<'a> {
     /// Position by severity; 0 is the most severe.
     pub rank: usize,
-    /// Icon in the web UI: `unreachable`, `failed`, `warning` or [`PAST`](Self::PAST).
+    /// Icon in the web UI: `unreachable`, `failed`, `warning`, [`PAST`](Self::PAST) or [`NOTICE`](Self::NOTICE).
     pub state: Cow<'a, str>,
     /// One-sentence description.
     pub what: Cow<'a, str>,
@@ -319,6 +319,13 @@ pub struct ProblemRow<'a> {
 impl ProblemRow<'_> {
     /// The `state` of an event that is still listed, but no longer makes the cluster unhealthy.
     pub const PAST: &'static str = "past";
+    /// The `state` of something that works today, but will need an operator.
+    pub const NOTICE: &'static str = "notice";
+
+    /// Returns whether a row with this `state` makes the cluster unhealthy.
+    pub fn counts(state: &str) -> bool {
+        ![Self::PAST, Self::NOTICE].contains(&state)
+    }
 }
 
 /// A row of `/views/events`: a state change of a task, agent or framework.

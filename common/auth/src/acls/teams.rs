@@ -97,6 +97,9 @@ fn compile(directory: &Directory, principal: &str, file: &Acls) -> Acls {
     } else if SCHEDULERS.contains(&principal) {
         VIEWER.iter().chain(SCHEDULING).for_each(|action| grant(*action, Entity::Any));
     } else if !directory.is_cluster_admin(principal) {
+        if directory.accounts.get(principal).is_some_and(|it| it.monitor) {
+            grant(GetEndpoint, Entity::Some(vec!["/metrics/snapshot".to_owned()]));
+        }
         for (name, team) in &directory.teams {
             let actions = match team.get_members(principal) {
                 None => continue,

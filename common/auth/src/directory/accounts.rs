@@ -37,6 +37,9 @@ pub struct AccountRecord {
     /// The first version of the directory that has this account.
     #[prost(uint64, tag = "5")]
     pub version: u64,
+    /// Whether the account may read all metrics of masters and agents.
+    #[prost(bool, tag = "6")]
+    pub monitor: bool,
 }
 
 impl std::fmt::Debug for AccountRecord {
@@ -90,6 +93,11 @@ impl TokenRecord {
         let (account, expires_at) = (account.to_owned(), now.saturating_add(lifetime_secs));
         TokenRecord { account, kind: kind.into(), created_at: now, expires_at, ..TokenRecord::default() }
     }
+
+    /// Returns whether the token is refused at the wall time `now`. Its record is [deleted](mesos_api::expiry) later.
+    pub fn has_expired(&self, now: libprocess::Time) -> bool {
+        self.expires_at <= now.as_secs_f64() as u64
+    }
 }
 
 /// The body of `POST /accounts/NAME`.
@@ -98,6 +106,8 @@ impl TokenRecord {
 pub struct NewAccount {
     /// See [`AccountRecord::admin`].
     pub admin: bool,
+    /// See [`AccountRecord::monitor`].
+    pub monitor: bool,
     /// The account's level in each of its teams.
     pub teams: BTreeMap<String, Level>,
     /// The password in plain text.
@@ -155,6 +165,7 @@ pub struct IssuedToken {
 pub struct AccountRow {
     pub name: String,
     pub admin: bool,
+    pub monitor: bool,
     pub teams: BTreeMap<String, Level>,
     pub has_password: bool,
 }
@@ -351,7 +362,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Adds a token, and returns its record as stored. At the account's limit, a session replaces the oldest session.
+    /// Adds a token, and returns its record as stored. At the account's limit, it replaces the oldest session, or an
+    /// expired token.
     ///
     /// # Errors
     ///
@@ -368,7 +380,9 @@ impl Directory {
         }
         let alike = self.tokens.iter().filter(|(_, it)| it.account == token.account && it.kind == token.kind);
         if alike.clone().count() >= TOKENS_MAX {
-            let oldest = alike.min_by_key(|(_, it)| it.version).filter(|_| token.kind() != TokenKind::Api);
+            let replaceable =
+                alike.filter(|(_, it)| it.kind() != TokenKind::Api || it.expires_at <= token.created_at);
+            let oldest = replaceable.min_by_key(|(_, it)| it.version);
             let oldest = oldest.ok_or(AccountError::TooManyTokens)?.0.clone();
             self.revoke_token(&oldest);
         }

@@ -300,8 +300,11 @@ impl Directory {
         if new.hosts.len() > HOSTS_MAX || !new.hosts.iter().all(|host| is_host(host)) {
             return Err(NodeError::InvalidHosts);
         }
-        self.join_tokens =
-            self.valid_join_tokens(now).map(|(id, token)| (id.clone(), token.clone())).collect();
+        // Only when there is no room, because the clock may be wrong.
+        if self.join_tokens.len() >= JOIN_TOKENS_MAX {
+            self.join_tokens =
+                self.valid_join_tokens(now).map(|(id, token)| (id.clone(), token.clone())).collect();
+        }
         if self.join_tokens.len() >= JOIN_TOKENS_MAX {
             return Err(NodeError::TooManyTokens);
         }

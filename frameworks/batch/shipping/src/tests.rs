@@ -7,6 +7,8 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::time::Duration;
 
+use libprocess::Time;
+use mesos_api::expiry::Clocks;
 use tar::{EntryType, Header};
 use tempfile::{TempDir, tempdir};
 
@@ -156,10 +158,13 @@ fn space_is_bounded_and_reclaimed_once_no_job_needs_it() {
     let disk = RefCell::new(Disk::new(None, 400 << 10));
     let (alice, bob) = (User("alice", &disk), User("bob", &disk));
     let [first, second] = [1, 2].map(|seed| directory(&[("a", &noise(seed, 100 << 10))]));
-    let now = first.path().metadata().unwrap().modified().unwrap();
-    let sweep = |active: &[_], days: u64| {
-        disk.borrow_mut().sweep(active, now + Duration::from_secs(days * 86400)).unwrap()
+    let now =
+        first.path().metadata().unwrap().modified().unwrap().duration_since(std::time::UNIX_EPOCH).unwrap();
+    let day = |n: u64| Time::EPOCH + Duration::from_secs(n * 86400);
+    let sweep_at = |active: &[_], elapsed: u64, by_date: u64| {
+        disk.borrow_mut().sweep(active, Clocks { monotonic: day(elapsed), wall: day(by_date) + now }).unwrap()
     };
+    let sweep = |active: &[_], days: u64| sweep_at(active, days, days);
     upload(&alice, 1, &first).unwrap();
     Remote::new(&alice, 1).mark(RELEASED).unwrap();
     sweep(&[("alice".to_owned(), 1)], 0);
@@ -169,8 +174,11 @@ fn space_is_bounded_and_reclaimed_once_no_job_needs_it() {
     upload(&alice, 2, &second).unwrap();
 
     sweep(&[("alice".to_owned(), 2)], 6);
+    let n_records = || [&alice, &bob].map(|user| Remote::new(user, 2).records().unwrap().len());
+    sweep_at(&[], 6, 400);
+    assert_eq!(n_records(), [1, 1], "the clock is wrong");
     sweep(&[], 8);
-    assert_eq!([&alice, &bob].map(|user| Remote::new(user, 2).records().unwrap().len()), [1, 0]);
+    assert_eq!(n_records(), [1, 0]);
 }
 
 #[test]
@@ -178,7 +186,9 @@ fn a_new_master_gets_copies_that_expire_with_the_originals() {
     let [old, new, full] = [1 << 30, 1 << 30, 1].map(|limit| RefCell::new(Disk::new(None, limit)));
     let copy = tempdir().unwrap();
     upload(&User("alice", &old), 1, &directory(&[("a", b"1")])).unwrap();
-    old.borrow_mut().sweep(&[("alice".to_owned(), 1)], std::time::UNIX_EPOCH).unwrap();
+    old.borrow_mut()
+        .sweep(&[("alice".to_owned(), 1)], Clocks { monotonic: Time::EPOCH, wall: Time::EPOCH })
+        .unwrap();
 
     let masters = [("down", None), ("full", Some(&full)), ("new", Some(&new)), ("old", Some(&old))];
     let lagging = repair(&BTreeMap::from(masters.map(|(name, disk)| (name.to_owned(), disk))));

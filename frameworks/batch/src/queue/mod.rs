@@ -144,6 +144,7 @@ impl Queue {
     /// Moves leases and timeouts along with the wall clock. The earliest start of a job is a date, and stays.
     pub fn clock_stepped(&mut self, step: ClockStep) {
         self.planner.clock_stepped(step);
+        self.programs.clock_stepped(step);
         step.apply(&mut self.fenced_since);
         self.slots.values_mut().for_each(|slot| slot.clock_stepped(step));
         for (id, record) in &mut self.jobs {

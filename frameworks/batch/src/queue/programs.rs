@@ -7,7 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use std::time::Duration;
+
+use libprocess::Time;
 use mesos_api::Timestamp;
+use mesos_api::clock::ClockStep;
+use mesos_api::expiry::Expiry;
 use mesos_batch_api::{JobId, Program};
 use mesos_host::{Entry, LoadError};
 use serde::{Deserialize, Serialize};
@@ -55,6 +60,7 @@ pub(super) struct Retained {
     pub(super) program: ProgramRef,
     pub(super) restarts: Counts,
     pub(super) expires_at: Timestamp,
+    pub(super) lifetime_secs: u64,
 }
 
 /// The blobs that some jobs refer to.
@@ -183,6 +189,29 @@ impl Programs {
         let owners: Vec<String> = self.accounts.keys().cloned().collect();
         owners.iter().for_each(|owner| self.evict(owner, now));
         self.accounts.retain(|_, account| !account.active.counts.is_empty() || !account.expiries.is_empty());
+    }
+
+    /// Starts the [countdowns](mesos_api::expiry) of the programs that an earlier leader has retained.
+    pub(super) fn start(&mut self, now: Timestamp) {
+        let time = |at: Timestamp| Time::EPOCH + Duration::from_millis(at.0);
+        self.move_expiries(|it| {
+            let expiry =
+                Expiry { date: time(it.expires_at), lifetime: Duration::from_secs(it.lifetime_secs) };
+            it.expires_at = Timestamp::of(time(now) + expiry.countdown(time(now)));
+        });
+    }
+
+    pub(super) fn clock_stepped(&mut self, step: ClockStep) {
+        self.move_expiries(|it| step.apply(&mut it.expires_at));
+    }
+
+    fn move_expiries(&mut self, change: impl Fn(&mut Retained)) {
+        for (id, retained) in &mut self.retained {
+            let Some(Account { expiries, .. }) = self.accounts.get_mut(&retained.owner) else { continue };
+            expiries.remove(&(retained.expires_at, *id));
+            change(retained);
+            expiries.insert((retained.expires_at, *id));
+        }
     }
 
     fn insert_retained(&mut self, id: JobId, retained: Retained) {

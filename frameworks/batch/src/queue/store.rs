@@ -150,6 +150,7 @@ impl Queue {
     /// Starts all leases and timeouts. The previous leader may have renewed them until now.
     pub fn start(&mut self, now: Timestamp) {
         self.fenced_since = now;
+        self.programs.start(now);
         self.jobs.values_mut().for_each(|record| record.keep_alive(now));
         self.slots.values_mut().for_each(|slot| slot.resume(now));
         let slots: Vec<SlotId> = self.slots.keys().copied().collect();

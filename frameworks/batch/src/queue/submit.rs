@@ -161,10 +161,10 @@ impl Queue {
         self.dirty.jobs.insert(id);
         let Record { job, key, program, tasks: Tasks { ended, restarts, .. }, .. } = *record;
         let is_final = job.spec.no_requeue || ended.keys().all(|state| *state == State::Completed);
-        let expires_at =
-            now.after_secs(if is_final { COMPLETED_RETENTION_SECS } else { FAILED_RETENTION_SECS });
+        let lifetime_secs = if is_final { COMPLETED_RETENTION_SECS } else { FAILED_RETENTION_SECS };
+        let expires_at = now.after_secs(lifetime_secs);
         let owner = job.owner.name().to_owned();
-        self.programs.retain(id, Retained { owner, program, restarts, expires_at }, now);
+        self.programs.retain(id, Retained { owner, program, restarts, expires_at, lifetime_secs }, now);
         self.remember_key(&job, &key);
         self.wake_singleton(&job);
         self.history.close(job, ended, key, now);

@@ -1,9 +1,11 @@
 //! The queue's gauges among the master's metrics. See `docs/monitoring/README.md`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use libprocess::Metrics;
+use libprocess::metrics::segment;
 
 use super::{Calls, JobScheduler, Settings};
 use crate::queue::Totals;
@@ -15,19 +17,28 @@ const INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct QueueMetrics(Metrics);
 
+/// Reads one value of [`Totals`].
+type Value = fn(&Totals) -> u64;
+
+const GAUGES: [(&str, Value); 4] = [
+    ("jobs_active", |it| it.jobs),
+    ("tasks_running", |it| it.running),
+    ("tasks_ready", |it| it.ready),
+    ("tasks_blocked", |it| it.blocked),
+];
+
 impl QueueMetrics {
     /// Adds the gauges to `metrics`.
     pub fn new(metrics: Metrics) -> QueueMetrics {
         let gauges = QueueMetrics(metrics);
-        gauges.set(Totals::default());
+        gauges.set(&BTreeMap::new());
         gauges
     }
 
-    fn set(&self, Totals { jobs, running, ready, blocked }: Totals) {
-        self.0.gauge("batch/jobs_active").set(jobs as f64);
-        self.0.gauge("batch/tasks_running").set(running as f64);
-        self.0.gauge("batch/tasks_ready").set(ready as f64);
-        self.0.gauge("batch/tasks_blocked").set(blocked as f64);
+    fn set(&self, by_role: &BTreeMap<&str, Totals>) {
+        for (name, value) in GAUGES {
+            self.0.gauge(&format!("batch/{name}")).set(by_role.values().map(value).sum::<u64>() as f64);
+        }
     }
 }
 
@@ -39,7 +50,7 @@ impl fmt::Debug for QueueMetrics {
 
 pub(super) fn reset(settings: &Settings) {
     if let Some(metrics) = &settings.metrics {
-        metrics.set(Totals::default());
+        metrics.set(&BTreeMap::new());
     }
 }
 
@@ -47,7 +58,14 @@ impl JobScheduler {
     pub(super) fn publish_metrics(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
         if let Some(metrics) = &self.settings.metrics {
-            metrics.set(self.queue.totals(now));
+            let by_role = self.queue.totals(now);
+            metrics.set(&by_role);
+            let of_roles = by_role.iter().flat_map(|(role, totals)| {
+                GAUGES.map(|(name, value)| {
+                    (format!("batch/roles/{}/{name}", segment(role)), value(totals) as f64)
+                })
+            });
+            self.role_gauges.replace(&calls.metrics(), of_roles.collect());
             calls.after(INTERVAL, Self::publish_metrics);
         }
     }

@@ -72,6 +72,7 @@ pub struct JobScheduler {
     /// As last sent to the master.
     constraints: OfferConstraints,
     clock: StepDetector,
+    role_gauges: libprocess::metrics::GaugeSet,
     pending_writes: PendingWrites<JobScheduler>,
 }
 
@@ -105,6 +106,7 @@ impl Hosted for JobScheduler {
             framework: FrameworkInfo::default(),
             constraints: OfferConstraints::default(),
             clock: StepDetector::default(),
+            role_gauges: Default::default(),
             pending_writes,
         })
     }
@@ -376,7 +378,7 @@ impl JobScheduler {
 
     fn tick(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
-        self.expire_clients();
+        self.expire_clients(calls.wall_time());
         self.queue.tick(now);
         if self.cluster_name.is_none() || !self.queue.is_empty() {
             self.refresh_capacity(calls);

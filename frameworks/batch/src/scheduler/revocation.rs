@@ -1,5 +1,6 @@
 //! Ends what was derived from a credential when that credential ends: jobs, their tokens, and the keys of step clients.
 
+use libprocess::Time;
 use mesos_api::Timestamp;
 use mesos_auth::{Action, Permissions};
 use mesos_batch_api::Job;
@@ -22,7 +23,7 @@ pub(crate) fn why_revoked(job: &Job, any: &Permissions) -> Option<&'static str> 
     is_from_removed_machine.then_some("it was submitted from a machine that has been removed")
 }
 
-fn is_valid(queue: &Queue, job: &Job, credential: &Credential, any: &Permissions) -> bool {
+fn is_valid(queue: &Queue, job: &Job, credential: &Credential, any: &Permissions, now: Time) -> bool {
     match credential {
         Credential::None => true,
         Credential::Job(attempt) => {
@@ -32,7 +33,7 @@ fn is_valid(queue: &Queue, job: &Job, credential: &Credential, any: &Permissions
             token
                 .as_ref()
                 .zip(any.directory())
-                .is_none_or(|(id, directory)| directory.tokens.contains_key(id))
+                .is_none_or(|(id, directory)| directory.is_token_valid(id, now))
                 && Identity::of_account(any.of_principal(Some(name))).may_enter(job)
         }
     }
@@ -51,9 +52,10 @@ impl JobScheduler {
         }
     }
 
-    pub(super) fn expire_clients(&mut self) {
+    pub(super) fn expire_clients(&mut self, wall_time: Time) {
         let settings = &self.settings;
-        self.queue
-            .expire_clients(|queue, job, credential| is_valid(queue, job, credential, &settings.permissions));
+        self.queue.expire_clients(|queue, job, credential| {
+            is_valid(queue, job, credential, &settings.permissions, wall_time)
+        });
     }
 }

@@ -244,6 +244,11 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         self.ctx.stalls()
     }
 
+    /// Returns the metrics of the driver's node. Those that the scheduler adds are removed when the driver ends.
+    pub fn metrics(&self) -> libprocess::Metrics {
+        self.ctx.metrics().clone()
+    }
+
     /// Calls `f` after `wait`, unless the driver has stopped or aborted.
     pub fn after(
         &mut self,

@@ -75,6 +75,9 @@ pub(crate) struct ManagedService {
     pub(crate) delay: LaunchBackoff,
     #[serde(skip)]
     pub(crate) last_failure: Option<TaskFailure>,
+    /// How many instances have failed since the scheduler started.
+    #[serde(skip)]
+    pub(super) n_failures: u64,
     #[serde(skip)]
     pub(super) crashes: Option<Crashes>,
     /// The number of instances waiting for offers.
@@ -151,6 +154,7 @@ impl ManagedService {
             instances: BTreeMap::new(),
             delay: LaunchBackoff::default(),
             last_failure: None,
+            n_failures: 0,
             crashes: None,
             to_launch: 0,
             to_restore: 0,

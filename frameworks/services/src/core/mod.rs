@@ -33,6 +33,7 @@ mod crashes;
 mod dependencies;
 mod event;
 mod fixed_ports;
+mod gauges;
 mod global;
 mod health;
 mod host_ports;
@@ -82,6 +83,7 @@ pub(super) use ports::{AssignedPort, assigned_ports, check_address};
 pub(super) use shares::check_shares;
 pub(super) use stacks::{
     ChangeError, Deletion, Edit, Edits, Refresh, Request, Revision, SERVICES_MAX, Spec, Stack, Transition,
+    Turnover,
 };
 
 use super::access::Audience;

@@ -239,6 +239,7 @@ impl Services {
     ) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let Some(instance) = managed.instances.get(instance_id) else { return };
+        managed.n_failures += 1;
         managed.last_failure = Some(TaskFailure {
             host: instance.host.clone(),
             message: status.message().to_owned(),

@@ -37,14 +37,15 @@ impl Publication {
     /// Rebuilds the entries of the `changed` services, and returns the IDs of the entries that differ.
     pub(crate) fn update(&mut self, services: &Services, changed: &BTreeSet<PathId>) -> Vec<String> {
         let mut differing = Vec::new();
-        changed.iter().for_each(|id| differing.extend(self.update_one(id, services.all.get(id))));
+        changed.iter().for_each(|id| differing.extend(self.update_one(id, services)));
         for id in std::mem::take(&mut self.waiting_for_ports) {
-            differing.extend(self.update_one(&id, services.all.get(&id)));
+            differing.extend(self.update_one(&id, services));
         }
         differing
     }
 
-    fn update_one(&mut self, id: &PathId, managed: Option<&ManagedService>) -> Option<String> {
+    fn update_one(&mut self, id: &PathId, services: &Services) -> Option<String> {
+        let managed = services.all.get(id);
         let old = self.versioned.table().services.get(id.as_str());
         for port in old.iter().flat_map(|it| &it.published) {
             self.port_owners.remove(&(port.port, port.protocol));
@@ -55,7 +56,8 @@ impl Publication {
             self.waiting_for_ports.extend((!is_own).then(|| id.clone()));
             is_own
         });
-        let entry = managed.map(|it| service_entry(id, it, ports));
+        let entry = managed
+            .map(|it| table::Service { images: services.pinned_digests(id), ..service_entry(id, it, ports) });
         let has_changed = self.versioned.set_service(id.as_str(), entry.as_ref());
         let (is_routed, revision) = (entry.is_some_and(|it| it.is_routed()), self.versioned.revision());
         self.has_routed |= is_routed;
@@ -125,6 +127,7 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
             .map(|it| table::Port { name: it.name.clone(), protocols: it.protocol.iter().collect() })
             .collect(),
         published,
+        images: BTreeSet::new(),
         instances: instances.map(|it| (it.id.clone(), instance_entry(it, managed))).collect(),
     }
 }

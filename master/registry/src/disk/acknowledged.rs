@@ -79,7 +79,7 @@ mod tests {
         let path = dir.path().join("acknowledged");
         let stored = || read(&mut fs::File::open(&path).unwrap()).unwrap();
         for write in 1..=3 {
-            AckWatermark::open(&System, &path).unwrap().set(write).unwrap();
+            AckWatermark::open(&System::default(), &path).unwrap().set(write).unwrap();
             assert_eq!(stored(), Some(write));
         }
         // Write 3 is in the second slot. If that slot is torn, the first slot is used.

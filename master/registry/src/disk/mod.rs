@@ -6,6 +6,7 @@
 //! | `acknowledged` | the sequence number of the last acknowledged write, in a separate file |
 //! | `guard` | a file system wrapper with a read-only mode, which latches the first I/O error |
 //! | `system` | the real file system |
+//! | `reserve` | the space that keeps the log writable on a full disk |
 //! | `memory` | an in-memory disk for simulations |
 //! | `backup` | the format of a backup file |
 //! | `files` | atomic writes of backups and lineage markers |
@@ -21,6 +22,7 @@ mod guard;
 mod import;
 mod log;
 mod memory;
+mod reserve;
 #[cfg(test)]
 mod restarts;
 mod restore;
@@ -34,6 +36,7 @@ pub use import::{ImportError, import_answer, import_log};
 pub(super) use log::Log;
 pub use log::LogError;
 pub use memory::MemoryDisk;
+pub use reserve::disk_shortage;
 pub use restore::{RestoreError, RestoreOptions, read_directory, restore};
 use system::System;
 

@@ -9,11 +9,29 @@ use std::sync::Arc;
 use nix::fcntl::{FallocateFlags, fallocate};
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
-/// Replaces raft-engine's default file system, whose errors hide the underlying OS error.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct System;
+use super::reserve::Reserve;
 
-pub(crate) struct SystemFile(File);
+/// Replaces raft-engine's default file system, whose errors hide the underlying OS error.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct System {
+    reserve: Option<Arc<Reserve>>,
+}
+
+impl System {
+    /// Returns a file system that draws on the [`Reserve`] of the registry in `directory`.
+    pub(super) fn with_reserve(directory: &Path) -> System {
+        System { reserve: Some(Arc::new(Reserve::new(directory))) }
+    }
+
+    fn write<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        match &self.reserve {
+            Some(reserve) => reserve.cover(write),
+            None => write(),
+        }
+    }
+}
+
+pub(crate) struct SystemFile(File, System);
 
 pub(crate) struct Cursor {
     file: Arc<SystemFile>,
@@ -26,11 +44,13 @@ impl FileSystem for System {
     type Writer = Cursor;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<SystemFile> {
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map(SystemFile)
+        let create = || OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
+        Ok(SystemFile(self.write(create)?, self.clone()))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<SystemFile> {
-        OpenOptions::new().read(true).write(permission == Permission::ReadWrite).open(path).map(SystemFile)
+        let file = OpenOptions::new().read(true).write(permission == Permission::ReadWrite).open(path)?;
+        Ok(SystemFile(file, self.clone()))
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
@@ -60,7 +80,9 @@ impl Handle for SystemFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.0.sync_data()?;
+        self.1.reserve.iter().for_each(|reserve| reserve.replenish());
+        Ok(())
     }
 }
 
@@ -74,7 +96,7 @@ impl Read for Cursor {
 
 impl Write for Cursor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let n = self.file.0.write_at(bytes, self.offset)?;
+        let n = self.file.1.write(|| self.file.0.write_at(bytes, self.offset))?;
         self.offset += n as u64;
         Ok(n)
     }
@@ -109,6 +131,6 @@ impl WriteExt for Cursor {
     /// support this. See fallocate(2).
     fn allocate(&mut self, offset: usize, length: usize) -> io::Result<()> {
         let (Ok(offset), Ok(length)) = (offset.try_into(), length.try_into()) else { return Ok(()) };
-        fallocate(&self.file.0, FallocateFlags::empty(), offset, length).map_err(io::Error::from)
+        self.file.1.write(|| Ok(fallocate(&self.file.0, FallocateFlags::empty(), offset, length)?))
     }
 }

@@ -38,6 +38,7 @@ impl Registrar {
         self.discover(ctx);
         self.ask_new_master(ctx);
         self.check_peers(ctx);
+        self.record_moved_members(ctx.now());
         self.drive(ctx);
     }
 

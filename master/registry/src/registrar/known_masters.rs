@@ -45,6 +45,12 @@ impl KnownMasters {
         self.by_address.get(master).is_some_and(|known| known.is(registrar))
     }
 
+    /// Returns the known address of `registrar`, if it is not at `stored`.
+    pub(super) fn moved_to(&self, stored: &HostPort, registrar: &Upid) -> Option<&HostPort> {
+        let may_be_there = self.is_at(stored, registrar) || self.resolving.contains(stored);
+        self.addresses().find(|it| !may_be_there && self.is_at(it, registrar))
+    }
+
     pub(super) fn nonce(&self, master: &HostPort) -> Option<u64> {
         self.by_address.get(master).map(|known| known.nonce)
     }

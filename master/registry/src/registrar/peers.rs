@@ -134,6 +134,24 @@ impl Registrar {
         }
     }
 
+    /// As leader, records the new address of a member that sends from another known address than the log has for it. Until it
+    /// does, the group works, but would not find that member after a restart.
+    pub(super) fn record_moved_members(&mut self, now: Time) {
+        let State::Open(open) = &mut self.state else { return };
+        if !open.member.leads() || self.change.is_some() {
+            return;
+        }
+        let is_taken =
+            |address: &HostPort| self.peers.by_id.values().any(|it| it.host_port.as_ref() == Some(address));
+        for (&id, peer) in self.peers.by_id.iter().filter(|(_, it)| !it.is_silent(now)) {
+            let (Some(stored), Some(upid)) = (&peer.host_port, &peer.upid) else { continue };
+            if let Some(new) = self.known_masters.moved_to(stored, upid).filter(|it| !is_taken(it)) {
+                tracing::info!(from = %stored, to = %new, "a master has a new address");
+                open.member.propose_address(id, &new.to_string());
+            }
+        }
+    }
+
     /// Probes a silent member. The reply may come from another address, and may list members that this master
     /// does not know yet.
     fn ask_silent_peer(&mut self, id: u64, master: &HostPort, registrars: &[Upid], ctx: &mut Context<Self>) {

@@ -147,6 +147,21 @@ fn a_member_that_moved_takes_part_once_the_group_knows_its_address() {
 }
 
 #[test]
+fn a_group_that_moved_records_its_new_addresses() {
+    let (mut group, _) = Group::with_leader(3, 3);
+    (0..6).for_each(|n| group.crash(n));
+    group.founders = (3..6).map(at).collect();
+    for n in 0..3 {
+        group.disks[n + 3] = group.disks[n].clone();
+        group.start(n + 3);
+    }
+    group.run_for(Duration::from_secs(10));
+    let mut members = Vec::from_iter(group.members());
+    members.sort();
+    assert_eq!(members, [3, 4, 5].map(|n| at(n).to_string()));
+}
+
+#[test]
 fn a_removed_leader_transfers_leadership_first() {
     let (mut group, first) = Group::with_leader(3, 0);
     let answer = group.ask_for(first, move |it, ctx| it.remove(at(first), ctx));

@@ -6,10 +6,25 @@ mod gauges;
 pub(crate) use frameworks::{PerFramework, event_name};
 pub(crate) use gauges::{Gauges, install};
 
+/// The components of names that are labels for Prometheus.
+pub(crate) const LABELS: [&str; 6] = [
+    "master/frameworks/{framework}/{framework_id}",
+    "master/problems/{kind}",
+    "master/notices/{kind}",
+    "services/{service}/problems/{kind}",
+    "services/{service}",
+    "batch/roles/{role}",
+];
+
 /// Returns the prefixes of the metrics that name what the client may not see in the lists.
 pub(crate) fn hidden_from(client: &mesos_auth::Permissions) -> Vec<&'static str> {
-    use mesos_auth::Action::{ViewFramework, ViewRole};
-    const NAMED: [(&str, &[mesos_auth::Action]); 5] = [
+    use mesos_auth::Action::{ViewFramework, ViewRole, ViewTask};
+    if client.is_monitor() {
+        return Vec::new();
+    }
+    const NAMED: [(&str, &[mesos_auth::Action]); 7] = [
+        ("services/", &[ViewTask]),
+        ("batch/roles/", &[ViewRole]),
         ("frameworks/", &[ViewFramework]),
         ("master/frameworks/", &[ViewFramework, ViewRole]),
         ("allocator/mesos/roles/", &[ViewRole]),

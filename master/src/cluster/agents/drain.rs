@@ -163,7 +163,7 @@ impl Cluster {
     /// Removes an agent after the registry has marked it gone.
     pub(crate) fn agent_gone(&mut self, id: &AgentId, at: libprocess::Time) {
         self.cancel_removal(id);
-        self.agents.record_gone(id, at, self.now);
+        self.agents.record_gone(id, at);
         self.forget_removed(id);
         let running = self.agents.get(id).map(|agent| (agent.pid.clone(), agent.tasks.clone()));
         if let Some((pid, tasks)) = running {

@@ -2,10 +2,10 @@
 
 use libprocess::Upid;
 use mesos_api::v1::task_status::Reason;
-use mesos_api::v1::{AgentId, FrameworkId, OperationState, TaskState};
+use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, OperationState, TaskState};
 use mesos_registry::{AgentAdminState, Marked, RegistryOperation};
 
-use crate::cluster::agents::LostAgent;
+use crate::cluster::agents::{Agent, LostAgent};
 use crate::cluster::effect::{AllocatorCall, Continuation, Effect, Timeout};
 use crate::cluster::tables::AgentTransition;
 use crate::cluster::{Cluster, ClusterChange, time_info};
@@ -91,7 +91,7 @@ impl Cluster {
         self.count("master/slave_removals/reason_unhealthy");
         if let Some(info) = self.agents.take_recovered(id) {
             self.count("master/recovery_slave_removals");
-            self.agents.record_unreachable(id, at, LostAgent { info, last: None }, self.now);
+            self.agents.record_unreachable(id, at, LostAgent { info, last: None });
             return self.broadcast_agent_lost(id);
         }
         let Some(agent) = self.agents.registered().get(id).cloned() else { return };
@@ -118,12 +118,7 @@ impl Cluster {
         }
         self.lose_operations(id, OperationState::OperationUnreachable);
         self.drop_agent(id, &pid, ClusterChange::AgentLost);
-        self.agents.record_unreachable(
-            id,
-            at,
-            LostAgent { info: agent.info.clone(), last: Some(agent) },
-            self.now,
-        );
+        self.agents.record_unreachable(id, at, LostAgent { info: agent.info.clone(), last: Some(agent) });
         self.broadcast_agent_lost(id);
     }
 
@@ -135,11 +130,18 @@ impl Cluster {
         }
     }
 
-    /// Keeps an agent that is about to be removed in the registry, so that an operator can still mark it gone.
+    /// Keeps an agent that is about to be removed or pruned in the registry, so that an operator can still mark it gone. An agent
+    /// that this leader has never seen may have volumes too.
     pub(crate) fn remember_if_it_has_volumes(&mut self, id: &AgentId) {
-        let Some(agent) = self.agents.get(id) else { return };
-        if agent.total.iter().chain(agent.shortfall.iter()).any(|entry| entry.is_persistent_volume()) {
-            let remember = RegistryOperation::RememberRemoved((*agent.info).clone());
+        let lost = self.agents.lost().get(id);
+        let agent = self.agents.get(id).or_else(|| lost?.last.as_deref());
+        let has_volumes =
+            |it: &Agent| it.total.iter().chain(it.shortfall.iter()).any(|it| it.is_persistent_volume());
+        if agent.map_or(self.agents.unreachable().contains_key(id), has_volumes) {
+            let info = agent.map(|it| &it.info).or(lost.map(|it| &it.info));
+            let hostname = info.map(|it| it.hostname.clone()).unwrap_or_default();
+            let info = AgentInfo { id: Some(id.clone()), hostname, ..AgentInfo::default() };
+            let remember = RegistryOperation::RememberRemoved(info);
             self.write_registry(remember.clone(), Continuation::PolicyWritten(Box::new(remember)));
         }
     }

@@ -57,8 +57,6 @@ pub(crate) struct Agents {
     lost: OrdMap<AgentId, LostAgent>,
     /// When each agent was marked gone, oldest first.
     gone: ByAge<Time>,
-    /// When this master marked each agent unreachable or gone, by the monotonic clock.
-    lost_at: BTreeMap<AgentId, Time>,
     /// Drain and deactivation state set by operators, for registered and unregistered agents.
     admin_states: OrdMap<AgentId, AgentAdminState>,
     /// The tasks of each unreachable agent.
@@ -158,7 +156,6 @@ impl Agents {
     fn forget_unreachable(&mut self, id: &AgentId) {
         self.unreachable.remove(id);
         self.lost.remove(id);
-        self.lost_at.remove(id);
     }
 
     /// Adds an agent. It no longer counts as unreachable or removed.
@@ -538,8 +535,7 @@ impl Agents {
     }
 
     /// Lists an agent as unreachable since `at`.
-    pub(crate) fn record_unreachable(&mut self, id: &AgentId, at: Time, lost: LostAgent, now: Time) {
-        self.lost_at.insert(id.clone(), now);
+    pub(crate) fn record_unreachable(&mut self, id: &AgentId, at: Time, lost: LostAgent) {
         // `remove` has already done this for an agent that was registered.
         if lost.last.is_none() {
             self.remember_removed(id);
@@ -549,23 +545,11 @@ impl Agents {
     }
 
     /// Lists an agent as gone since `at`, and no longer as recovered, unreachable, draining or deactivated.
-    pub(crate) fn record_gone(&mut self, id: &AgentId, at: Time, now: Time) {
+    pub(crate) fn record_gone(&mut self, id: &AgentId, at: Time) {
         self.admin_states.remove(id);
         self.recovered.remove(id);
         self.forget_unreachable(id);
         self.gone.insert(id.clone(), at);
-        self.lost_at.insert(id.clone(), now);
-    }
-
-    /// Returns when an agent became unreachable or gone, by the monotonic clock, unless an earlier master marked it.
-    pub(crate) fn lost_at(&self, id: &AgentId) -> Option<Time> {
-        self.lost_at.get(id).copied()
-    }
-
-    /// Makes the lost agents look inherited from an earlier master.
-    #[cfg(test)]
-    pub(crate) fn forget_lost_at(&mut self) {
-        self.lost_at.clear();
     }
 
     /// Deletes the unreachable and gone agents that the registry has garbage-collected.
@@ -576,7 +560,6 @@ impl Agents {
         }
         for id in gone {
             self.gone.remove(id);
-            self.lost_at.remove(id);
         }
     }
 

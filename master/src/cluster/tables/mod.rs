@@ -63,6 +63,7 @@ impl Cluster {
             claim: Claim::default(),
             reconciliations: Reconciliations::default(),
             recovery: Recovery::default(),
+            lost_agents: Default::default(),
             authenticated: AuthenticatedPeers::default(),
             requests: OperatorRequests::default(),
             preemptions: Preemptions::default(),

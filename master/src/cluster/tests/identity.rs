@@ -243,6 +243,22 @@ fn a_removed_agent_can_be_marked_gone_until_its_volumes_return() {
 }
 
 #[test]
+fn an_agent_with_volumes_can_be_marked_gone_after_it_was_pruned() {
+    let mut world = ClusterFixture::new();
+    world.cluster.register_agent(&pid(1), registration_with_volume("host", None));
+    world.settle();
+    world.cluster.mark_unreachable(&s0(), "test");
+    world.settle();
+    for secs in [200.0, 1e6] {
+        world.cluster.at(libprocess::Time::from_secs_f64(secs)).collect_registry_garbage();
+        world.settle();
+    }
+    assert_eq!(world.registry.unreachable().count(), 0);
+    world = world.failover();
+    assert!(world.cluster.mark_gone(&s0()).is_ok());
+}
+
+#[test]
 fn a_superseded_copy_is_refused_after_a_failover_with_or_without_its_id() {
     let original = mesos_api::internal::WorkDirEpoch { origin: s0(), ..Default::default() };
     let mut moved = original.clone();

@@ -403,6 +403,7 @@ fn old_unreachable_agents_are_forgotten_with_their_tasks() {
     let mut world = ClusterFixture::running(framework());
     world.cluster.mark_unreachable(&id("S0").into(), "test");
     world.settle();
+    world.cluster.at(Time::from_secs_f64(100.0)).collect_registry_garbage();
     world.cluster.at(Time::from_secs_f64(1_099.0)).collect_registry_garbage();
     world.settle();
     assert_eq!(world.registry.unreachable().count(), 1);
@@ -420,22 +421,16 @@ fn old_unreachable_agents_are_forgotten_with_their_tasks() {
 
 #[test]
 fn a_wrong_date_neither_hastens_nor_prevents_pruning() {
-    for is_inherited in [false, true] {
-        let mut world = ClusterFixture::running(framework());
-        world.cluster.mark_unreachable(&id("S0").into(), "test");
+    let mut world = ClusterFixture::running(framework());
+    world.cluster.mark_unreachable(&id("S0").into(), "test");
+    world.settle();
+    for (now, wall_time, n_left) in [(200.0, 1e9, 1), (1_199.0, 1e9, 1), (1_200.0, 0.0, 0)] {
+        world
+            .cluster
+            .set_clocks(Time::from_secs_f64(now), Time::from_secs_f64(wall_time))
+            .collect_registry_garbage();
         world.settle();
-        if is_inherited {
-            world.cluster.agents.forget_lost_at();
-            world.cluster.recovery = crate::cluster::tables::Recovery::new(world.cluster.now, 0);
-        }
-        for (now, wall_time, n_left) in [(200.0, 1e9, 1), (1_101.0, 0.0, 0)] {
-            world
-                .cluster
-                .set_clocks(Time::from_secs_f64(now), Time::from_secs_f64(wall_time))
-                .collect_registry_garbage();
-            world.settle();
-            assert_eq!(world.registry.unreachable().count(), n_left);
-        }
+        assert_eq!(world.registry.unreachable().count(), n_left);
     }
 }
 

@@ -12,8 +12,7 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            #[cfg(test)]
-            const ALL: &[Kind] = &[$(Kind::$kind,)+ $(Kind::Workload(Condition::$condition),)+];
+            pub(super) const ALL: &[Kind] = &[$(Kind::$kind,)+ $(Kind::Workload(Condition::$condition),)+];
 
             /// The name in filters and in JSON. Alerts depend on it.
             pub(super) fn name(self) -> &'static str {
@@ -47,6 +46,11 @@ kinds! {
         ClockSkew: "clock_skew", "a-clock-is-ahead-or-behind";
         MasterSilent: "master_silent", "a-master-is-not-responding";
         MasterBehind: "master_behind", "a-master-is-behind";
+        MasterDiskFull: "master_disk_full", "the-disk-of-a-master-is-full";
+        MasterKeys: "master_keys", "the-keys-of-a-master-are-wrong";
+        EvenMasters: "even_masters", "the-number-of-masters-is-even";
+        NoBackups: "no_backups", "no-backups-are-scheduled";
+        Expiring: "expiring", "a-credential-expires-soon";
         LeaderUnannounced: "leader_unannounced", "the-leader-is-not-announced-in-zookeeper";
         RestorePending: "restore_pending", "a-restore-awaits-your-review";
         AuditFailing: "audit_failing", "the-audit-log-is-failing";

@@ -52,7 +52,7 @@ export function Overview({ summary }) {
   const ticks = kind => hasHistory ? html`<th scope="col" class=${kind}><${Ticks} until=${until} span=${span} /></th>` : html`<td class=${kind}></td>`
   const { states, resources } = summary
   const shown = ['cpus', 'mem', 'disk', 'gpus'].filter(name => resources[name].total > 0)
-  return html`<${Page} title=${rows.length ? plural(problems.matching, 'problem') : 'No problems'} command="mesos status"
+  return html`<${Page} title=${summary.problems ? plural(summary.problems, 'problem') : 'No problems'} command="mesos status"
       note=${fresh > 0 ? `${fresh === rows.length ? 'new' : `${fresh} of them new`} in the last 5 min` : plural(summary.agents, 'agent')}>
     ${rows.length === 0 && summary.agents > 0 && html`<p class="problem-free">Nothing needs attention.</p>`}
     <${Problems} rows=${rows} />

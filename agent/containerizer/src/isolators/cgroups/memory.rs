@@ -12,11 +12,14 @@ use mesos_api::v1::{Resource, ResourceStatistics, value};
 
 use super::oom::{OomWatch, has_reached_limit};
 use super::{CgroupFiles, Controller, amount};
+use crate::host::machine::whole_machine;
 use crate::plan::{Limitation, ResourceLimits};
 
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 /// The minimum limit. No executor runs with less.
 const BYTES_MIN: i64 = 32 << 20;
+/// The megabytes that containers leave to the rest of the machine, unless that is more than an eighth of it.
+const RESERVE_MB: f64 = 512.0;
 
 pub(super) struct Memory {
     /// Whether the limit applies to memory plus swap.
@@ -74,6 +77,19 @@ impl Controller for Memory {
         Ok(())
     }
 
+    /// Not in cgroups v1, where every container would take the root's OOM event for its own.
+    fn limit_root(&self, root: &Cgroup) -> Result<(), Error> {
+        let memory = root.controller_of::<MemController>().filter(|_| root.v2());
+        let Some((memory, all)) = memory.zip(whole_machine("mem")) else { return Ok(()) };
+        let bytes = (all - RESERVE_MB.min(all / 8.0)) * MEGABYTE;
+        memory.set_mem(SetMemory {
+            max: Some(MaxValue::Value(bytes as i64)),
+            low: None,
+            high: None,
+            min: None,
+        })
+    }
+
     fn usage(&self, files: &CgroupFiles<'_>, usage: &mut ResourceStatistics) {
         let number = |file| files.number("memory", file);
         let (anon, file, mapped, unevictable, swap, kernel, total);
@@ -107,14 +123,19 @@ impl Controller for Memory {
 
     fn limitation_at_exit(&self, group: &Cgroup) -> Option<Limitation> {
         let memory = group.controller_of::<MemController>()?;
+        let events = memory.path().join(if group.v2() { "memory.events" } else { "memory.oom_control" });
+        let events = fs::read_to_string(events).unwrap_or_default();
+        let has_killed = events.lines().any(|line| line.strip_prefix("oom_kill ").is_some_and(|n| n != "0"));
         // In cgroups v1, reclaiming the page cache also counts as reaching the limit.
-        let has_killed = || {
-            let events =
-                std::fs::read_to_string(memory.path().join("memory.oom_control")).unwrap_or_default();
-            events.lines().any(|line| line.strip_prefix("oom_kill ").is_some_and(|n| n != "0"))
-        };
-        ((group.v2() || has_killed()) && has_reached_limit(memory.path(), group.v2()))
-            .then(|| limitation(memory))
+        if (group.v2() || has_killed) && has_reached_limit(memory.path(), group.v2()) {
+            return Some(limitation(memory));
+        }
+        has_killed.then(|| Limitation {
+            reason: Reason::ContainerLimitationMemory,
+            resources: Vec::new(),
+            message: "Killed because the machine ran out of memory. Containers above their request are killed first"
+                .to_owned(),
+        })
     }
 }
 

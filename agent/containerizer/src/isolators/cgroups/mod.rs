@@ -88,6 +88,11 @@ trait Controller: Send + Sync {
         Ok(())
     }
 
+    /// Limits all containers together, so that the daemons and the system keep a reserve.
+    fn limit_root(&self, _root: &Cgroup) -> Result<(), Error> {
+        Ok(())
+    }
+
     fn usage(&self, _files: &CgroupFiles<'_>, _usage: &mut ResourceStatistics) {}
 
     /// Returns a future that resolves when the container exceeds the limit.
@@ -194,6 +199,9 @@ impl Cgroups {
             .iter()
             .filter(|it| it.controller == FREEZER)
             .for_each(|it| teardown::thaw_descendants(&it.path));
+        let group = hierarchy.group(&root, &kernel);
+        let limited = controllers.iter().try_for_each(|it| it.limit_root(&group));
+        limited.map_err(|error| SetupError::CgroupRoot(settings.root.clone(), io::Error::other(error)))?;
         let oom = OomWatch::start().map_err(SetupError::OomWatch)?;
         Ok(Cgroups {
             hierarchy,

@@ -30,6 +30,16 @@ impl Controller for Pids {
         pids.map_or(Ok(()), |pids| pids.set_pid_max(MaxValue::Value(self.max.into())))
     }
 
+    /// Leaves a tenth of the machine's process IDs and threads.
+    fn limit_root(&self, root: &Cgroup) -> Result<(), Error> {
+        let read = |name: &str| {
+            std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse().ok()
+        };
+        let all: Option<i64> = ["pid_max", "threads-max"].into_iter().filter_map(read).min();
+        let pids = root.controller_of::<PidController>().zip(all);
+        pids.map_or(Ok(()), |(pids, all)| pids.set_pid_max(MaxValue::Value(all - all / 10)))
+    }
+
     fn usage(&self, files: &CgroupFiles<'_>, usage: &mut ResourceStatistics) {
         // The kernel counts threads.
         usage.threads = files.number("pids", "pids.current").map(|it| it as u32).or(usage.threads);

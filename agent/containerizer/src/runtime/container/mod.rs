@@ -165,6 +165,10 @@ impl Container {
         left
     }
 
+    pub(super) fn resources(&self) -> &[Resource] {
+        &self.resources
+    }
+
     /// The container's name in the supervisor.
     fn name(&self) -> String {
         self.config.id.to_string()

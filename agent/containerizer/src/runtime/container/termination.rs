@@ -22,7 +22,7 @@ use crate::sandbox::SandboxError;
 const REAP_TIME: Duration = Duration::from_millis(500);
 
 impl Container {
-    pub(super) fn limited(&mut self, limit: Limitation, ctx: &mut Context<Self>) {
+    pub(in crate::runtime) fn limited(&mut self, limit: Limitation, ctx: &mut Context<Self>) {
         if !matches!(self.state, State::Terminated) {
             tracing::info!(container = %self.config.id, message = limit.message, "a container exceeded a limit");
             self.abort(Some(limit.into()), ctx);

@@ -13,8 +13,10 @@ use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use libprocess::Time;
+use mesos_api::expiry::{Clocks, Countdowns, Expiry};
 use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, TempDir};
 
@@ -77,6 +79,8 @@ pub(crate) struct Disk {
     limit: u64,
     /// Bytes by owner directory. `None` until it is measured.
     usage: Option<BTreeMap<PathBuf, u64>>,
+    /// Of the shipments that no job needs, by directory.
+    countdowns: Countdowns<PathBuf>,
 }
 
 /// The directories that a request concerns.
@@ -98,7 +102,7 @@ impl Paths {
 
 impl Disk {
     pub(crate) fn new(root: Option<PathBuf>, limit: u64) -> Disk {
-        Disk { root, temporary: None, limit, usage: None }
+        Disk { root, temporary: None, limit, usage: None, countdowns: Countdowns::default() }
     }
 
     /// A write is fsynced when this returns.
@@ -176,23 +180,31 @@ impl Disk {
     }
 
     /// Deletes the released and expired shipments, except for those in `active`, which has owners and IDs.
-    pub(crate) fn sweep(&mut self, active: &[(String, u64)], now: SystemTime) -> Result<(), StoreError> {
+    pub(crate) fn sweep(&mut self, active: &[(String, u64)], now: Clocks) -> Result<(), StoreError> {
         let Some(root) = &self.root else { return Ok(()) };
         let active: BTreeSet<_> =
             active.iter().map(|(owner, id)| Paths::new(root, owner_key(owner), *id).shipment).collect();
-        let is_expired = |file: &Metadata| file.modified().is_ok_and(|at| at + RETENTION < now);
         self.usage = None;
+        let mut unused = Vec::new();
         for owner in entries(root)? {
-            for shipment in entries(&owner)?.iter().filter(|it| !it.ends_with(CACHE)) {
-                if active.contains(shipment) {
-                    File::open(shipment)?.set_modified(now)?;
-                } else if record_path(shipment, RELEASED)?.exists() || is_expired(&shipment.metadata()?) {
+            for shipment in entries(&owner)?.into_iter().filter(|it| !it.ends_with(CACHE)) {
+                if active.contains(&shipment) {
+                    File::open(shipment)?.set_modified(UNIX_EPOCH + (now.wall - Time::EPOCH))?;
+                } else if record_path(&shipment, RELEASED)?.exists() {
                     fs::remove_dir_all(shipment)?;
+                } else {
+                    let written =
+                        shipment.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+                    unused.push((shipment, Expiry::after(Time::EPOCH + written, RETENTION)));
                 }
             }
-            evict(&owner, is_expired)?;
         }
-        Ok(())
+        self.countdowns.expired(unused, now).into_iter().try_for_each(fs::remove_dir_all)?;
+        // An unreferenced chunk only saves an upload, so its date suffices.
+        let is_old = |it: &Metadata| {
+            it.modified().is_ok_and(|at| at + RETENTION < UNIX_EPOCH + (now.wall - Time::EPOCH))
+        };
+        Ok(entries(root)?.iter().try_for_each(|owner| evict(owner, is_old))?)
     }
 
     fn root(&mut self) -> io::Result<PathBuf> {

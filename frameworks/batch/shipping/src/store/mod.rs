@@ -9,9 +9,10 @@ pub(crate) mod repair;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use libprocess::{Address, Ask, Context, Future, Message, Pid, Process, Promise, Upid};
+use mesos_api::expiry::Clocks;
 use mesos_detector::{CONTENDER, HostPort, LeaderIs, WatchLeader};
 use serde::{Deserialize, Serialize};
 
@@ -336,7 +337,7 @@ impl ShipmentStore {
         let Some(disk) = self.disk(ctx) else { return };
         disk.call(move |disk, ctx| {
             if let Err(error) =
-                disk.sweep(&message.active, UNIX_EPOCH + Duration::from_nanos(ctx.wall_time().as_nanos()))
+                disk.sweep(&message.active, Clocks { monotonic: ctx.now(), wall: ctx.wall_time() })
             {
                 tracing::warn!(%error, "cannot delete expired shipments");
             }

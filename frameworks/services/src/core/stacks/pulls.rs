@@ -201,6 +201,14 @@ impl Services {
         true
     }
 
+    /// Returns the digests that a service has in its stack's latest and last good revision.
+    pub(crate) fn pinned_digests(&self, id: &PathId) -> BTreeSet<String> {
+        let Some(stack) = self.stack_of(id) else { return BTreeSet::new() };
+        let specs =
+            stack.last_good().into_iter().chain([stack.latest()]).filter_map(|it| stack.spec_in(it, id));
+        specs.filter_map(|it| Some(it.image.as_ref()?.digest.clone())).collect()
+    }
+
     /// Pins the image of a service's latest spec.
     pub(in crate::core) fn resolve(&mut self, id: &PathId, image: ResolvedImage) {
         self.pulls.remove(id);

@@ -17,7 +17,8 @@ fn a_crash_between_any_two_operations_loses_nothing_that_was_acknowledged() {
         for unsynced in kinds {
             let dir = crashed(&history.journal[..at], unsynced);
             let what = (at, unsynced);
-            let (_, found) = open(System, &dir).unwrap_or_else(|error| panic!("{what:?}: {error}"));
+            let (_, found) =
+                open(System::default(), &dir).unwrap_or_else(|error| panic!("{what:?}: {error}"));
             history.check(&found, history.n_acknowledged(at), &what);
             n_crashes += 1;
         }
@@ -41,7 +42,8 @@ fn a_crash_while_the_log_is_opened_after_a_crash_loses_nothing_either() {
             for unsynced in [Unsynced::Lost, Unsynced::Torn, Unsynced::Scattered((at + later) as u64)] {
                 let what = (at, later, unsynced);
                 let dir = crashed(&journal[..at + later], unsynced);
-                let (_, found) = open(System, &dir).unwrap_or_else(|error| panic!("{what:?}: {error}"));
+                let (_, found) =
+                    open(System::default(), &dir).unwrap_or_else(|error| panic!("{what:?}: {error}"));
                 history.check(&found, history.n_acknowledged(at), &what);
                 assert!(later < opened || found == first, "{what:?}: the log changed after it was opened");
             }

@@ -13,7 +13,7 @@ use crate::raft::Write;
 /// Opens a damaged log. It must either be complete, or be rejected with recovery advice and left unmodified.
 fn check(history: &History, acknowledged: usize, dir: &TempDir, what: &dyn std::fmt::Debug) -> bool {
     let before = contents(dir.path());
-    match open(System, dir) {
+    match open(System::default(), dir) {
         Ok((_, found)) => {
             history.check(&found, Some(acknowledged), what);
             true

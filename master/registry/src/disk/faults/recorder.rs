@@ -112,18 +112,18 @@ impl FileSystem for Recorder {
         if !path.as_ref().exists() {
             self.op(&relative, Op::Create, || Ok(()))?;
         }
-        let inner = Arc::new(System.create(path)?);
+        let inner = Arc::new(System::default().create(path)?);
         Ok(RecordedFile { recorder: self.clone(), path: relative, inner })
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<RecordedFile> {
         let relative = self.relative(path.as_ref());
-        let inner = Arc::new(System.open(path, permission)?);
+        let inner = Arc::new(System::default().open(path, permission)?);
         Ok(RecordedFile { recorder: self.clone(), path: relative, inner })
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        self.op(&self.relative(path.as_ref()), Op::Delete, || System.delete(&path))
+        self.op(&self.relative(path.as_ref()), Op::Delete, || System::default().delete(&path))
     }
 
     fn rename<P: AsRef<Path>>(&self, _: P, _: P) -> io::Result<()> {
@@ -131,12 +131,12 @@ impl FileSystem for Recorder {
     }
 
     fn new_reader(&self, file: Arc<RecordedFile>) -> io::Result<RecordedCursor> {
-        let inner = System.new_reader(Arc::clone(&file.inner))?;
+        let inner = System::default().new_reader(Arc::clone(&file.inner))?;
         Ok(RecordedCursor { file, inner })
     }
 
     fn new_writer(&self, file: Arc<RecordedFile>) -> io::Result<RecordedCursor> {
-        let inner = System.new_writer(Arc::clone(&file.inner))?;
+        let inner = System::default().new_writer(Arc::clone(&file.inner))?;
         Ok(RecordedCursor { file, inner })
     }
 }

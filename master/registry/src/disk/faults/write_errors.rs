@@ -34,7 +34,7 @@ fn run_failing(history: &History, after: usize, errno: i32, lasting: bool) -> Op
         }
         Err(first) => error = Some(first),
     }
-    let (_, found) = open(System, &dir).unwrap_or_else(|error| panic!("{what:?}: {error}"));
+    let (_, found) = open(System::default(), &dir).unwrap_or_else(|error| panic!("{what:?}: {error}"));
     history.check(&found, acknowledged, &what);
     assert!(error.is_some() || !lasting || acknowledged == Some(history.writes.len()));
     error

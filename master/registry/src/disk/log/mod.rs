@@ -123,12 +123,13 @@ impl Log {
     /// Opens and verifies the log in `path`, or creates one for member `id`. A log that fails verification is
     /// left unmodified.
     pub(crate) fn open(path: &Path, id: u64) -> Result<(Self, Stored), LogError> {
-        Self::open_on(Arc::new(System), path, id, Sizes::DEFAULT)
+        Self::open_on(Arc::new(System::with_reserve(path)), path, id, Sizes::DEFAULT)
     }
 
     /// Reads and verifies the log in `path` without modifying it. Returns `None` if there is no log.
     pub(super) fn read(path: &Path) -> Result<Option<Stored>, LogError> {
-        let contents = Contents::read(&GuardedFileSystem::read_only(Arc::new(System)), path, Sizes::DEFAULT)?;
+        let contents =
+            Contents::read(&GuardedFileSystem::read_only(Arc::new(System::default())), path, Sizes::DEFAULT)?;
         Ok(contents.map(|contents| contents.stored))
     }
 }

@@ -1,0 +1,191 @@
+//! Clusters from `mesos init` survive their own workloads and a wrong clock, and say what would not survive the next failure.
+
+use std::fs;
+use std::path::Path;
+
+use mesos_testkit::{
+    Cluster, Role, SOON, TestImage, capture, eventually, eventually_some, output_of, shared_dir,
+};
+
+use super::health::{SmallDisk, shell};
+
+/// Starts a machine whose master and agent share a disk of 200 MB. Its registry of images is `images`.
+fn on_a_small_disk(images: &Path) -> (Cluster, SmallDisk) {
+    let dir = shared_dir();
+    shell(
+        images,
+        &format!("truncate -s 200M disk; mkfs.ext4 -q -m0 disk; mount -o loop disk {}", dir.path().display()),
+    );
+    let (disk, registry) =
+        (SmallDisk(dir.path().to_owned()), format!("--docker_registry={}", images.display()));
+    (Cluster::builder().dir(dir).agent_flags(&[&registry]).start(), disk)
+}
+
+/// Waits until the admin's `mesos status` has `text`, and returns its exit code.
+#[track_caller]
+fn status_with(cluster: &Cluster, text: &str) -> Option<i32> {
+    eventually_some(SOON, text, || {
+        Some(cluster.admin().run(&["status"])).filter(|it| it.stdout.contains(text))
+    })
+    .code
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn the_task_that_fills_the_disk_is_evicted() {
+    let images = shared_dir();
+    let (cluster, _disk) = on_a_small_disk(images.path());
+    cluster.ok(&[
+        "run",
+        "modest",
+        "--cpus=0.1",
+        "--disk=50",
+        "--",
+        "head -c 40M /dev/zero > data; exec sleep 1000",
+    ]);
+    let before = cluster.ok(&["tasks", "state:running", "-o", "name"]);
+    let output = cluster.run(&["execute", "--disk=10", "--command=cat /dev/zero > zeros; sleep 1000"]);
+    assert!(
+        output.stderr.contains("Evicted: it used") && output.stderr.contains("requested 10 MB"),
+        "{output:?}"
+    );
+    cluster.ok(&["execute", "--command=head -c 50M /dev/zero > data"]);
+    assert_eq!(cluster.ok(&["tasks", "state:running", "-o", "name"]), before);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_master_works_and_restarts_on_a_full_disk() {
+    let images = shared_dir();
+    let (mut cluster, disk) = on_a_small_disk(images.path());
+    cluster.ok(&["run", "web", "--cpus=0.1", "--", "sleep", "1000"]);
+    let secret = images.path().join("secret");
+    shell(&disk.0, "! cat /dev/zero > zeros 2> /dev/null");
+    assert_eq!(status_with(&cluster, "The disk of master"), Some(8));
+    // More than the log has preallocated.
+    for _ in 0..70 {
+        shell(images.path(), "head -c 45000 /dev/urandom > secret");
+        cluster.ok(&[
+            "secrets",
+            "set",
+            &format!("{}/filler", mesos_testkit::TEAM),
+            &format!("--file={}", secret.display()),
+        ]);
+    }
+    cluster.start_master(0);
+    eventually(SOON, "the app is removed", || {
+        cluster.run(&["apps", "remove", "web", "--yes"]).code == Some(0)
+    });
+    shell(&disk.0, "rm zeros");
+    eventually(SOON, "the cluster is healthy", || cluster.admin().run(&["status"]).code == Some(0));
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn only_the_images_that_no_revision_needs_are_deleted() {
+    let images = shared_dir();
+    let (cluster, _disk) = on_a_small_disk(images.path());
+    let deploy = |stack: &str, version: usize| {
+        let mut image = TestImage::default();
+        let (mut layer, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+        header.set_size(25 << 20);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(0);
+        layer.append_data(&mut header, "app", &*vec![version as u8; 25 << 20]).expect("added");
+        image.layers[1] = layer.into_inner().expect("whole");
+        image.save(&images.path().join(format!("app:{version}.tar")));
+        let file = images.path().join("compose.yaml");
+        let service = format!(
+            "image: 'app:{version}', command: [/bin/sleep, '1000'], stop_grace_period: 0s, \
+             deploy: {{update_config: {{monitor: 0s}}}}, x-mesos: {{shutdown_delay: 0s}}"
+        );
+        fs::write(&file, format!("services: {{{stack}: {{{service}}}}}")).expect("written");
+        output_of(cluster.command().arg("deploy").arg(file).args(["--yes", "--stack", stack]));
+        fs::remove_file(images.path().join(format!("app:{version}.tar"))).expect("removed");
+    };
+    deploy("idle", 0);
+    cluster.ok(&["apps", "scale", "idle", "0", "--yes"]);
+    (1..=7).for_each(|version| deploy("busy", version));
+    // The registry no longer has its image.
+    cluster.ok(&["apps", "scale", "idle", "1", "--yes"]);
+}
+
+#[test]
+#[ignore = "needs libfaketime: cargo xtask privileged"]
+fn a_clock_that_is_a_year_ahead_deletes_no_token() {
+    let dir = shared_dir();
+    let clock = dir.path().join("clock");
+    let set_clock = |offset: &str| fs::write(&clock, offset).expect("written");
+    set_clock("+0");
+    let mut cluster = Cluster::builder().dir(dir).start();
+    let (admin, keys) = (cluster.admin(), format!("--keys={}", cluster.master_keys().display()));
+    cluster.machines[0].env = [
+        ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+        ("FAKETIME_CACHE_DURATION", "1"),
+        ("FAKETIME_TIMESTAMP_FILE", &clock.display().to_string()),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    .into();
+    let as_root = |cluster: &Cluster, args: &[&str]| {
+        let (master, env) = (format!("--master={}", cluster.address()), cluster.machines[0].env.clone());
+        capture(mesos_testkit::mesos().args(args).args([&keys, &master]).envs(env))
+    };
+    for (offset, is_announced) in [("+350d", true), ("+400d", false)] {
+        set_clock(offset);
+        cluster.start_master(0);
+        eventually(SOON, "the master leads", || {
+            let output = as_root(&cluster, &["status", "kind:expiring"]);
+            output.code == Some(0) && output.stdout.contains("of admin expires soon") == is_announced
+        });
+        // The deletion of tokens would come before this change.
+        assert_eq!(
+            as_root(&cluster, &["accounts", "add", &format!("a{}", &offset[1..]), "--tokens-only"]).code,
+            Some(0)
+        );
+    }
+    set_clock("+0");
+    cluster.start_master(0);
+    eventually(SOON, "the token is valid again", || admin.run(&["accounts", "tokens"]).code == Some(0));
+}
+
+#[test]
+fn status_checks_the_keys_of_every_master() {
+    let mut cluster = Cluster::builder().masters(2).start();
+    assert_eq!(status_with(&cluster, "- The number of masters is even"), Some(0));
+    let file = cluster.machines[1].keys(Role::Master).join("token.key");
+    fs::write(&file, [7; 16]).expect("written");
+    assert_eq!(status_with(&cluster, "`token.key` is damaged"), Some(8));
+    fs::write(&file, [7; 32]).expect("written");
+    assert_eq!(status_with(&cluster, "its stored keys are not the keys that it uses"), Some(8));
+    cluster.start_master(1);
+    assert_eq!(status_with(&cluster, "they differ from the leader's"), Some(8));
+}
+
+#[test]
+fn a_monitor_sees_the_problems_as_metrics_and_nothing_else() {
+    let cluster = Cluster::start();
+    let (admin, backups) = (cluster.admin(), cluster.dir.path().join("backups"));
+    eventually(SOON, "the first backup", || fs::read_dir(&backups).is_ok_and(|mut it| it.next().is_some()));
+    admin.ok(&["accounts", "add", "prometheus", "--monitor", "--tokens-only"]);
+    let token = admin.ok(&["accounts", "token", "prometheus"]);
+    let get = |path: &str| cluster.request(cluster.port, "GET", path, Some(&token), "");
+    cluster.ok(&["run", "checkout", "--no-wait", "--cpus=0.1", "--", "false"]);
+    let service = format!(r#"service="/{}/checkout""#, mesos_testkit::TEAM);
+    for line in [
+        r#"master_problems{kind="crashing"} 1"#.to_owned(),
+        r#"master_problems{kind="backup_failing"} 0"#.to_owned(),
+        format!(r#"services_problems{{{service},kind="crashing"}} 1"#),
+        format!("services_instances_wanted{{{service}}} 1"),
+    ] {
+        eventually(SOON, &line, || get("/metrics").1.lines().any(|it| it == line));
+    }
+    let agents: serde_json::Value = serde_json::from_str(&admin.ok(&["agents", "-o", "json"])).expect("JSON");
+    let agent = agents[0]["id"].as_str().expect("an ID");
+    assert_eq!(get(&format!("/relay/agents/{agent}/metrics")).0, 200);
+    assert_eq!([get(&format!("/relay/agents/{agent}/flags")).0, get("/flags").0], [403; 2]);
+    assert!(!get("/services/v2/apps").1.contains("checkout"));
+    assert_eq!(cluster.request(cluster.port, "GET", "/metrics", Some(&cluster.member().token), "").0, 403);
+}
