@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::sim::{SimNode, Simulation};
-use libprocess::{Context, Deferred, Future, Id, Pid, Process, Upid};
+use libprocess::{Context, Deferred, Future, Id, Pid, Process, Time, Upid};
 use mesos_agent::{
     Cause, ContainerConfig, Containerizer, Host, Machine, ProgramEnd, Report, ReportKind, ResourceLimits,
     TaskConfig, Termination, Usage,
@@ -66,8 +66,6 @@ pub struct Tasks {
     pub runs: Vec<Run>,
     /// When each batch worker became ready, by task ID.
     pub ready_at: BTreeMap<String, f64>,
-    /// Makes batch workers faulty, to test the checks.
-    pub ignores_leases: bool,
     /// Violated invariants.
     pub broken: Vec<String>,
 }
@@ -206,6 +204,13 @@ impl Containerizer for Simulated {
         self.call(move |containers, _| containers.exit(&id, 15, Some(Cause::Requested)));
     }
 
+    fn renew_lease(&self, remaining: mesos_api::lease::Remaining) {
+        self.containers.call(move |containers, ctx| {
+            containers.lease_expiry = ctx.now() + remaining.kill;
+            ctx.delay(remaining.kill, Containers::enforce_lease);
+        });
+    }
+
     fn acknowledge(&self, container: &ContainerId) {
         let id = container.clone();
         self.call(move |containers, _| drop(containers.exits.remove(&id)));
@@ -243,6 +248,8 @@ struct Containers {
     commands: BTreeMap<ContainerId, Command>,
     /// The unacknowledged terminations of command tasks.
     exits: BTreeMap<ContainerId, Termination>,
+    leased: BTreeSet<ContainerId>,
+    lease_expiry: Time,
     /// How many agents have connected.
     n_agents: u64,
     tasks: Arc<Mutex<Tasks>>,
@@ -263,6 +270,8 @@ impl Containers {
             running: BTreeMap::new(),
             commands: BTreeMap::new(),
             exits: BTreeMap::new(),
+            leased: BTreeSet::new(),
+            lease_expiry: Time::default(),
             n_agents: 0,
             tasks: tasks.clone(),
         };
@@ -270,6 +279,12 @@ impl Containers {
     }
 
     fn launch(&mut self, config: ContainerConfig, report: Deferred<Report>, ctx: &mut Context<Self>) {
+        if config.is_leased && ctx.now() >= self.lease_expiry {
+            let kind = ReportKind::Terminated(Termination::without_lease());
+            report.call(Report { container_id: config.id, kind });
+            return;
+        }
+        self.leased.extend(config.is_leased.then(|| config.id.clone()));
         if let Some(task) = config.task {
             for kind in [ReportKind::Forked { pid: 1, networks: Vec::new() }, ReportKind::Ready] {
                 report.call(Report { container_id: config.id.clone(), kind });
@@ -331,22 +346,42 @@ impl Containers {
         self.terminate(id, Termination { status: Some(9), ..Default::default() });
     }
 
+    fn enforce_lease(&mut self, ctx: &mut Context<Self>) {
+        if ctx.now() < self.lease_expiry {
+            return;
+        }
+        for container_id in std::mem::take(&mut self.leased) {
+            self.terminate(&container_id, Termination::without_lease());
+            if let Some((executor, report)) = self.running.remove(&container_id) {
+                ctx.terminate(&executor);
+                self.exits.insert(container_id.clone(), Termination::without_lease());
+                report.call(Report {
+                    container_id,
+                    kind: ReportKind::Terminated(Termination::without_lease()),
+                });
+            }
+        }
+    }
+
     /// Does what the supervisor does when its agent has gone.
     fn disconnected(&mut self, ctx: &mut Context<Self>) {
-        let all: Vec<_> =
-            self.commands.iter().map(|(id, it)| (id.clone(), it.is_started, it.config.lease)).collect();
-        for (id, is_started, lease) in all {
+        let all: Vec<_> = self
+            .commands
+            .iter()
+            .map(|(id, it)| (id.clone(), it.is_started, it.config.agent_timeout))
+            .collect();
+        for (id, is_started, timeout) in all {
             if !is_started {
                 let (state, reason) =
                     (Some(TaskState::TaskDropped), Some(task_status::Reason::AgentRestarted));
                 self.terminate(&id, Termination { state, reason, ..Default::default() });
-            } else if lease.is_zero() {
-                self.exit(&id, 15, Some(Cause::Lease));
+            } else if timeout.is_zero() {
+                self.exit(&id, 15, Some(Cause::AgentDown));
             } else {
                 let n_agents = self.n_agents;
-                ctx.delay(lease, move |containers, _| {
+                ctx.delay(timeout, move |containers, _| {
                     if containers.n_agents == n_agents {
-                        containers.exit(&id, 15, Some(Cause::Lease));
+                        containers.exit(&id, 15, Some(Cause::AgentDown));
                     }
                 });
             }
@@ -402,7 +437,7 @@ impl Containers {
 
     fn exit(&mut self, id: &ContainerId, status: i32, cause: Option<Cause>) {
         let Some(command) = self.commands.get(id) else { return };
-        if cause == Some(Cause::Lease) {
+        if cause == Some(Cause::AgentDown) {
             self.tasks.lock().ended_early.push(command.config.info.task_id.clone());
         }
         let program = command.is_started.then_some(ProgramEnd::Exited { cause, hint: None });

@@ -146,8 +146,6 @@ impl Agent {
     pub(super) fn notify_executor(&mut self, tell: ExecutorNotification, ctx: &mut Context<Self>) {
         if matches!(tell.event, ExecutorEvent::Kill { .. } | ExecutorEvent::Shutdown)
             && let Ok(executor) = self.workload.caller(&tell.framework_id, &tell.executor_id)
-            // A batch worker suspends a job that may be running elsewhere.
-            && !crate::workload::is_batch_worker(&executor.info)
             && let Some(helpers) = &self.helpers
         {
             helpers.containerizer.wake(&executor.container_id);

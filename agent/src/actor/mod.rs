@@ -10,6 +10,7 @@ mod full_disk;
 mod health;
 mod hung_disk;
 mod leader;
+mod lease;
 mod metrics;
 pub(crate) mod nested;
 pub(crate) mod operations;
@@ -431,6 +432,7 @@ impl Process for Agent {
         ctx.install_from(Self::registered);
         ctx.install_from(Self::reregistered);
         ctx.install_from(Self::ping);
+        ctx.install_from(Self::lease_renewed);
         ctx.install_from(Self::read_clock);
         ctx.install_from(Self::come_back);
         ctx.install_from(Self::run_task);

@@ -68,6 +68,7 @@ pub(crate) struct Registration {
     pub(super) attempt: Option<Timer>,
     pub(super) ping: Option<Timer>,
     ping_timeout: Duration,
+    pub(super) lease: super::lease::Lease,
     /// The master whose connection is open but unresponsive.
     unresponsive: Option<Upid>,
     /// See [`UNKNOWN_SENDER_LOG_INTERVAL`].
@@ -90,6 +91,7 @@ impl Registration {
             attempt: None,
             ping: None,
             ping_timeout: PING_TIMEOUT,
+            lease: Default::default(),
             unresponsive: None,
             unknown_sender_logs: Limiter::new(1, UNKNOWN_SENDER_LOG_INTERVAL),
             unresponsive_logs: Limiter::new(1, UNRESPONSIVE_LOG_INTERVAL),
@@ -346,9 +348,13 @@ impl Agent {
 
     fn connected(&mut self, master: &Upid, connection: MasterSlaveConnection, ctx: &mut Context<Self>) {
         self.registration.accepts_batches = connection.accepts_batches();
-        let timeout = connection.total_ping_timeout_seconds.filter(|secs| secs.is_finite() && *secs > 0.0);
+        let duration = |secs: Option<f64>| {
+            secs.filter(|secs| secs.is_finite() && *secs > 0.0)
+                .map(|secs| Duration::from_secs_f64(secs.min(1e9)))
+        };
         self.registration.ping_timeout =
-            timeout.map_or(PING_TIMEOUT, |secs| Duration::from_secs_f64(secs.min(1e9)));
+            duration(connection.total_ping_timeout_seconds).unwrap_or(PING_TIMEOUT);
+        self.registration.lease.duration = duration(connection.lease_seconds);
         self.expect_ping(ctx);
         if self.state == AgentState::Running {
             // The master has handled a retry, which made it forget the revocable resources. Apache's master also waits for
@@ -363,6 +369,7 @@ impl Agent {
         self.registration.registered_with = Some(master.clone());
         // Link to the address that the master advertises: `exited` reports that one.
         ctx.link(master);
+        self.request_lease(ctx);
         self.checkpoint_registration(ctx);
         self.resume_updates();
         self.report_resources(master, ctx);
@@ -449,6 +456,7 @@ impl Agent {
         }
         self.expect_ping(ctx);
         self.report_health(ctx);
+        self.request_lease(ctx);
         if !message.connected {
             tracing::info!("the master considers this agent disconnected; registering again");
             self.disconnect(ctx);

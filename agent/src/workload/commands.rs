@@ -36,7 +36,7 @@ pub(super) fn task_config(task: &TaskInfo, executor: &Executor, flags: &Flags) -
     Arc::new(TaskConfig {
         info: task.clone(),
         reports_details: reports_health_details(task),
-        lease: if executor.checkpoint { *flags.recovery_timeout } else { Duration::ZERO },
+        agent_timeout: if executor.checkpoint { *flags.recovery_timeout } else { Duration::ZERO },
         grace: shutdown_grace(executor, flags),
         last_status: None,
     })
@@ -141,7 +141,7 @@ impl Workload {
                 let (.., message) = terminal_state("Command", termination.status, None);
                 (TaskState::TaskFailed, None, format!("{message} ({why})"))
             }
-            Some(ProgramEnd::Exited { cause: Some(Cause::Lease), .. }) => {
+            Some(ProgramEnd::Exited { cause: Some(Cause::AgentDown), .. }) => {
                 (termination.state, termination.reason) =
                     (Some(TaskState::TaskGone), Some(Reason::AgentRestarted));
                 termination.message =

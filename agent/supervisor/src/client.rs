@@ -15,8 +15,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::channel::{self, Inbox, encode};
-use crate::protocol::{Delivery, Event, Exit, Refusal, Request, Spec, State, Status, VERSION};
-use crate::server::Program;
+use crate::protocol::{Delivery, Event, Exit, Lease, Refusal, Request, Spec, State, Status, VERSION};
+use crate::server::{Program, now};
 use crate::{EXITS, SOCKET};
 
 /// How long a supervisor may take to answer a new connection.
@@ -117,6 +117,8 @@ pub struct Client {
     cgroup: Option<PathBuf>,
     /// Locked while a thread connects.
     connecting: Mutex<()>,
+    /// Kept for a supervisor that starts later. Locked before the mirror.
+    lease: Mutex<Lease>,
     shared: Arc<Shared>,
 }
 
@@ -124,7 +126,14 @@ impl Client {
     /// Creates a client without connecting.
     pub fn new(Settings { directory, program, protected, cgroup }: Settings) -> Client {
         let program = Program { path: program, file: protected };
-        Client { directory, program, cgroup, connecting: Mutex::default(), shared: Arc::default() }
+        Client {
+            directory,
+            program,
+            cgroup,
+            connecting: Mutex::default(),
+            lease: Mutex::default(),
+            shared: Arc::default(),
+        }
     }
 
     /// Learns the containers of earlier agents. Returns false if no supervisor was running: then no container has an
@@ -174,6 +183,9 @@ impl Client {
     /// [`Error::Refused`], [`Error::Lost`], or the errors of [`Client::attach`].
     pub fn create(&self, spec: Spec, files: Files, watcher: Watcher) -> Result<u32, Error> {
         self.connect(true)?;
+        if spec.is_leased {
+            self.send_lease(None);
+        }
         let name = spec.name.clone();
         let line = encode(&Request::Create(Box::new(spec)))?;
         let cgroup = files.cgroup;
@@ -205,6 +217,18 @@ impl Client {
     /// the agent is down by then. A later call can only shorten the grace period.
     pub fn stop(&self, name: &str, grace: Duration) {
         self.shared.lock().send(&Request::Stop(name.to_owned(), grace));
+    }
+
+    /// Lets the containers with [`Spec::is_leased`] start and run for `stop` from now. Then they are asked to exit, and
+    /// are killed at `kill` from now, even if the agent is down.
+    pub fn renew(&self, stop: Duration, kill: Duration) {
+        self.send_lease(Some(Lease { stop_at: now() + stop, kill_at: now() + kill }));
+    }
+
+    fn send_lease(&self, new: Option<Lease>) {
+        let mut lease = self.lease.lock().unwrap_or_else(PoisonError::into_inner);
+        *lease = new.unwrap_or(*lease);
+        self.shared.lock().send(&Request::Renew(*lease));
     }
 
     /// Kills all processes of a container and of its nested containers.

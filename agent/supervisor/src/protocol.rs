@@ -11,7 +11,7 @@ use crate::{Capture, Failure, Stop};
 /// The version of these messages, and of the state that a supervisor passes to its successor. A release that changes it
 /// must first greet with the previous version, and read that version's state. [`Request::Hello`] and [`Event::Unsupported`]
 /// never change.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -30,6 +30,8 @@ pub(crate) enum Request {
     Stop(String, Duration),
     Kill(String),
     Acknowledge(String),
+    /// Replaces the lease.
+    Renew(Lease),
     /// Answered with [`Event::Pong`].
     Ping,
 }
@@ -66,6 +68,16 @@ pub struct Spec {
     pub capture: Option<Capture>,
     /// `None` for a container that stops itself, such as an executor.
     pub deadlines: Option<Deadlines>,
+    /// Whether the container runs only while the lease holds. See [`Client::renew`](crate::Client::renew).
+    pub is_leased: bool,
+}
+
+/// When leased containers end, by `CLOCK_MONOTONIC`. The default has expired.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Lease {
+    /// They are asked to exit, and no longer start.
+    pub(crate) stop_at: Duration,
+    pub(crate) kill_at: Duration,
 }
 
 /// When and how the supervisor stops a container.
@@ -76,8 +88,8 @@ pub struct Deadlines {
     /// How long the program may run.
     pub time_limit: Option<Duration>,
     /// How long the container keeps running without an agent.
-    pub lease: Duration,
-    /// The grace period after the lease has expired.
+    pub agent_timeout: Duration,
+    /// The grace period after that.
     pub grace: Duration,
 }
 
@@ -88,7 +100,9 @@ pub enum Cause {
     Requested,
     /// See [`Deadlines::time_limit`].
     TimeLimit,
-    /// See [`Deadlines::lease`].
+    /// See [`Deadlines::agent_timeout`].
+    AgentDown,
+    /// See [`Spec::is_leased`].
     Lease,
 }
 

@@ -32,6 +32,7 @@ pub mod hooks;
 pub mod ids;
 pub mod inspection;
 pub mod json;
+pub mod lease;
 pub mod lost_output;
 mod message;
 pub mod parts;

@@ -17,6 +17,7 @@ pub const AGENT_PREFIX: &str = "agent:";
 const TO_REVOKED: &[&str] = &[
     "mesos.internal.ShutdownMessage",
     "mesos.internal.PingSlaveMessage",
+    "mesos.internal.LeaseRenewedMessage",
     "mesos.internal.ReadClockMessage",
     "mesos.LeaderIs",
 ];

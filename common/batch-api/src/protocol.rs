@@ -27,8 +27,6 @@ pub struct Launch {
     pub node_index: usize,
     /// Random, and the same for the whole gang. It names a temporary directory, which others cannot create first.
     pub nonce: String,
-    /// How long the processes may run after the latest [`ToWorker::renews`]. `None` for a job that is never requeued.
-    pub lease_ms: Option<u64>,
     /// For the commands in the job. `None` if the masters require a client certificate.
     pub access: Option<QueueAccess>,
 }
@@ -131,9 +129,6 @@ pub struct Attempt {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ToWorker {
-    /// The latest [`Report::clock_ms`] that the queue has received. The lease counts from that time.
-    #[serde(skip_serializing_if = "is_default")]
-    pub renews: u64,
     /// The step servers of the gang. Sent with the first attempt, once all workers have reported.
     #[serde(skip_serializing_if = "is_default")]
     pub endpoints: Vec<Endpoint>,

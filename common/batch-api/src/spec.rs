@@ -45,6 +45,9 @@ pub struct JobSpec {
     /// Whether the loss of a node fails the job instead of requeueing it.
     #[serde(skip_serializing_if = "is_default")]
     pub no_requeue: bool,
+    /// Whether an attempt is killed when its node loses contact with the masters, so that it never overlaps with the next.
+    #[serde(skip_serializing_if = "is_default")]
+    pub at_most_once: bool,
     /// Whether the job waits for [`Action::Release`](crate::Action::Release).
     #[serde(skip_serializing_if = "is_default")]
     pub is_held: bool,

@@ -193,6 +193,7 @@ impl Process for Master {
             ctx.install_from(on(Cluster::unregister_slave));
             ctx.install_from(on(Cluster::update_agent));
             ctx.install_from(on(Cluster::agent_health));
+            ctx.install_from(on(Cluster::renew_lease));
             ctx.install_from(on(Cluster::agent_features));
             ctx.install_from(on(Cluster::status_update));
             ctx.install_from(Self::status_updates);

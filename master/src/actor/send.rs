@@ -144,6 +144,7 @@ pub(crate) fn send_agent(to: &Upid, message: AgentMessage, ctx: &mut Context<Mas
         AgentMessage::Apply(m) => ctx.send(to, *m),
         AgentMessage::AcknowledgeOperation(m) => ctx.send(to, m),
         AgentMessage::ReconcileOperations(m) => ctx.send(to, m),
+        AgentMessage::LeaseRenewed(m) => ctx.send(to, m),
         AgentMessage::Disconnected => {
             ctx.send(to, mesos_api::internal::PingSlaveMessage { connected: false })
         }

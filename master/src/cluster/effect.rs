@@ -72,6 +72,7 @@ pub(crate) enum AgentMessage {
     Apply(Box<ApplyOperationMessage>),
     AcknowledgeOperation(AcknowledgeOperationStatusMessage),
     ReconcileOperations(ReconcileOperationsMessage),
+    LeaseRenewed(LeaseRenewedMessage),
     /// Tells an agent that considers itself registered to reregister. Sent as a ping with `connected` unset.
     Disconnected,
     Shutdown(ShutdownMessage),

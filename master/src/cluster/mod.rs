@@ -129,6 +129,8 @@ pub(crate) struct Cluster {
     pub(crate) recovery: Recovery,
     /// When the unreachable and gone agents are pruned.
     lost_agents: mesos_api::expiry::Countdowns<mesos_api::v1::AgentId>,
+    /// When the lease of each registered agent expires.
+    leases: std::collections::BTreeMap<AgentId, Time>,
     /// The authenticated principals of agents and drivers.
     authenticated: AuthenticatedPeers,
     requests: OperatorRequests,

@@ -1,4 +1,4 @@
-//! A fault outlasts the agent timeout. A batch job must never run twice at once.
+//! A fault outlasts the agent timeout. A batch job with a lease must never run twice at once.
 
 use std::fs;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ struct Job {
 }
 
 impl Job {
-    fn start() -> Job {
+    fn start(option: &str) -> Job {
         let mut cluster = Cluster::builder()
             .open()
             .workers(1)
@@ -41,7 +41,7 @@ impl Job {
         cluster.wait_for_agents(1);
         let dir = cluster.dir.path().join("job");
         fs::create_dir(&dir).expect("a directory");
-        let sbatch = ["slurm", "sbatch", "-Q", "-o", "out", "--open-mode=append", "--wrap", SCRIPT];
+        let sbatch = ["slurm", "sbatch", "-Q", option, "-o", "out", "--open-mode=append", "--wrap", SCRIPT];
         output_of(cluster.command().args(sbatch).current_dir(&dir));
         let mut job = Job { cluster, dir, worker: 0 };
         job.wait_for_lines(25);
@@ -91,20 +91,20 @@ impl Job {
 #[test]
 #[ignore = "needs root: cargo xtask machines"]
 fn the_agent_and_the_worker_are_stopped() {
-    Job::start().lose_node(Signal::SIGSTOP, |worker| signal_all(&[worker], Signal::SIGSTOP));
+    Job::start("--at-most-once").lose_node(Signal::SIGSTOP, |worker| signal_all(&[worker], Signal::SIGSTOP));
 }
 
 #[test]
 #[ignore = "needs root: cargo xtask machines"]
 fn the_agent_and_the_worker_are_killed() {
-    Job::start().lose_node(Signal::SIGKILL, |worker| signal_all(&[worker], Signal::SIGKILL));
+    Job::start("--at-most-once").lose_node(Signal::SIGKILL, |worker| signal_all(&[worker], Signal::SIGKILL));
 }
 
 /// SIGCONT does not continue a thread that a debugger has stopped.
 #[test]
 #[ignore = "needs root: cargo xtask machines"]
 fn the_worker_is_in_a_debugger() {
-    Job::start().lose_node(Signal::SIGSTOP, |worker| {
+    Job::start("--at-most-once").lose_node(Signal::SIGSTOP, |worker| {
         // SAFETY: `PTRACE_ATTACH` ignores the address and the data.
         assert_eq!(unsafe { libc::ptrace(libc::PTRACE_ATTACH, worker, 0_usize, 0_usize) }, 0);
     });
@@ -112,13 +112,15 @@ fn the_worker_is_in_a_debugger() {
 
 #[test]
 #[ignore = "needs root: cargo xtask machines"]
-fn the_master_is_stopped() {
-    let job = Job::start();
-    job.cluster.masters[0].signal("-STOP");
-    until("the job is suspended", || {
-        let modified = fs::metadata(job.dir.join("out")).and_then(|it| it.modified()).expect("the output");
+fn only_a_job_with_a_lease_stops_with_the_master() {
+    let jobs = ["--at-most-once", "--requeue"].map(Job::start);
+    jobs.iter().for_each(|job| job.cluster.masters[0].signal("-STOP"));
+    until("the job is killed", || {
+        let modified =
+            fs::metadata(jobs[0].dir.join("out")).and_then(|it| it.modified()).expect("the output");
         modified.elapsed().is_ok_and(|idle| idle > Duration::from_secs(10))
     });
-    job.cluster.masters[0].signal("-CONT");
-    assert_eq!(job.attempts(), ["0"]);
+    assert_eq!(jobs[1].attempts(), ["0"]);
+    jobs.iter().for_each(|job| job.cluster.masters[0].signal("-CONT"));
+    assert_eq!(jobs.map(|job| job.attempts()), [&["0", "1"][..], &["0"]]);
 }

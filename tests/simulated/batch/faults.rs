@@ -5,7 +5,7 @@ use mesos_batch_api::{Action, Control, Controlled, Filter};
 use super::*;
 
 const N_EVENTS: usize = 60;
-/// The lease, its margin, and time for a failover.
+/// The timeout for agents, and time for a failover.
 const NODE_LOSS_NOTICED_SECS: f64 = 35.0;
 
 /// What the users have asked for.
@@ -24,6 +24,7 @@ impl Clients {
         let mut run_secs = it.world.draw(1..25);
         spec["role"] = json!(format!("role{}", it.world.draw(0..2)));
         spec["no_requeue"] = json!(it.world.draw(0..4) == 0);
+        spec["at_most_once"] = json!(it.world.draw(0..4) > 0);
         if it.world.draw(0..4) == 0 {
             spec["array"] = array(6);
             spec["request"]["nodes"] = json!(it.world.draw(1..3));
@@ -75,7 +76,7 @@ fn agent_of(run: &Run) -> usize {
 }
 
 #[test]
-fn an_acknowledged_job_is_never_lost_and_never_runs_twice_at_once() {
+fn an_acknowledged_job_is_never_lost_and_with_a_lease_never_runs_twice_at_once() {
     for_seeds(1, |it| {
         let mut clients = Clients::default();
         it.deploy_service(2);
@@ -110,7 +111,7 @@ fn a_lost_node_fails_or_requeues_the_whole_gang() {
         let n_nodes = it.world.draw(2..4);
         let no_requeue = it.world.sim.seed().0 % 2 == 1;
         let mut gang = spec(n_nodes, 4, 1000);
-        gang["no_requeue"] = json!(no_requeue);
+        (gang["no_requeue"], gang["at_most_once"]) = (json!(no_requeue), json!(!no_requeue));
         let id = it.submit("alice", &gang, 999);
         it.wait_until("the gang starts", |it| it.runs().len() as u64 == n_nodes);
         let agent = agent_of(&it.runs()[it.world.draw(0..n_nodes) as usize]);
@@ -139,13 +140,26 @@ fn a_lost_node_fails_or_requeues_the_whole_gang() {
 
 #[test]
 #[should_panic(expected = "twice at once")]
-fn the_checks_catch_a_worker_that_ignores_its_lease() {
+fn a_job_without_a_lease_overlaps_with_its_replacement() {
     let mut it = History::new(0);
     it.submit("alice", &spec(1, 1, 1000), 999);
     let agent = agent_of(&it.wait_for("the job starts", |it| it.runs().pop()));
-    it.world.computers()[agent].tasks.lock().ignores_leases = true;
     it.world.isolate_agent(agent);
     it.wait_until("the job restarts", |it| it.runs().len() == 2);
     it.world.run_for(Duration::from_secs(1));
-    it.check();
+    check_never_twice_at_once(&Vec::from_iter(&it.runs()));
+}
+
+#[test]
+fn a_leased_job_that_ends_while_no_master_answers_keeps_its_outcome() {
+    let mut it = History::new(0);
+    let mut job = spec(1, 1, 1000);
+    job["at_most_once"] = json!(true);
+    let id = it.submit("alice", &job, 3);
+    it.wait_for("the job starts", |it| it.runs().pop());
+    (0..N_AGENTS).for_each(|agent| it.world.isolate_agent(agent));
+    it.wait_until("its worker is stopped", |it| it.running_tasks().is_empty());
+    it.world.heal();
+    it.drain();
+    assert_eq!((it.row(id).state, it.runs().len()), (State::Completed, 1));
 }

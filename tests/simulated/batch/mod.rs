@@ -166,7 +166,9 @@ impl History {
         for view in &jobs {
             let runs: Vec<&Run> = runs.iter().filter(|it| it.job == view.job.id).collect();
             check_all_or_none(view, &runs, &ready_at);
-            check_never_twice_at_once(&runs);
+            if view.job.spec.at_most_once {
+                check_never_twice_at_once(&runs);
+            }
             for row in view.rows.iter().filter(|it| it.state == State::Completed) {
                 assert!(
                     runs.iter().any(|it| it.index == row.index && it.has_completed),

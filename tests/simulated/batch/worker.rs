@@ -64,13 +64,12 @@ impl Worker {
     /// Lets the current attempt run until now. Returns whether it has ended.
     fn supervise(&mut self, now: Duration) -> bool {
         let Some(run) = self.run else { return false };
-        if self.attempts.has_lease(now) || self.tasks.lock().ignores_leases {
-            let run = &mut self.tasks.lock().runs[run];
-            run.period.end = now.as_secs_f64();
-            run.has_completed = run.period.end - run.period.start >= self.run_secs();
-            if run.has_completed {
-                self.attempts.end(Cause::Exited(Exit::default()), Duration::ZERO, now);
-            }
+        let mut tasks = self.tasks.lock();
+        let run = &mut tasks.runs[run];
+        run.period.end = now.as_secs_f64();
+        run.has_completed = run.period.end - run.period.start >= self.run_secs();
+        if run.has_completed {
+            self.attempts.end(Cause::Exited(Exit::default()), Duration::ZERO, now);
         }
         self.attempts.enforce_time_limit(now);
         if self.attempts.is_ending(now) {
@@ -117,7 +116,7 @@ impl Worker {
 
     fn tick(&mut self, calls: &mut Calls<'_>, n: u32) {
         if self.task_id.is_some() {
-            let reports = n.is_multiple_of(TICKS_PER_HEARTBEAT) || self.attempts.awaits_queue(clock(calls));
+            let reports = n.is_multiple_of(TICKS_PER_HEARTBEAT) || self.attempts.awaits_queue();
             self.advance(calls, reports);
             calls.after(TICK, move |worker, calls| worker.tick(calls, n + 1));
         }
@@ -140,7 +139,7 @@ impl Executor for Worker {
         self.tasks.lock().start(&task);
         self.tasks.lock().ready_at.insert(task.task_id.to_string(), clock(calls).as_secs_f64());
         self.launch = serde_json::from_slice(task.data()).unwrap();
-        self.attempts = Attempts::new(&self.launch, clock(calls));
+        self.attempts = Attempts::new(&self.launch);
         self.task_id = Some(task.task_id.clone());
         calls.report(task.task_id, TaskState::TaskRunning, None).unwrap();
         self.tick(calls, 0);
@@ -158,6 +157,13 @@ impl Executor for Worker {
 
     fn kill_task(&mut self, calls: &mut Calls<'_>, _: &TaskId) {
         self.exit(calls, TaskState::TaskKilled);
+    }
+
+    fn shutdown(&mut self, calls: &mut Calls<'_>) {
+        if self.task_id.is_some() {
+            calls.defer_stop_connected();
+            self.exit(calls, TaskState::TaskKilled);
+        }
     }
 
     fn update_acknowledged(&mut self, calls: &mut Calls<'_>, _: &TaskStatus) {

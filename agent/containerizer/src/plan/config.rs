@@ -54,6 +54,8 @@ pub struct ContainerConfig {
     /// Whether the container survives agent restarts, and its exit status is kept until it is
     /// acknowledged.
     pub is_checkpointed: bool,
+    /// Whether the container runs only while its agent holds a [lease](mesos_api::lease).
+    pub is_leased: bool,
     /// The first process of a container that a previous agent run launched. The containerizer sets it.
     pub recovered_pid: Option<u32>,
 }
@@ -86,7 +88,7 @@ pub struct TaskConfig {
     /// Whether a failed health check is reported with its output, and also during the grace period.
     pub reports_details: bool,
     /// How long the task keeps running without an agent.
-    pub lease: Duration,
+    pub agent_timeout: Duration,
     /// The grace period after that.
     pub grace: Duration,
     /// In a recovered container, the task's last status, which is empty if it has none.

@@ -100,6 +100,10 @@ impl Containerizer for MesosContainerizer {
         self.with(container, move |container, ctx| container.stop(grace, ctx));
     }
 
+    fn renew_lease(&self, remaining: mesos_api::lease::Remaining) {
+        self.supervisor.renew(remaining.stop, remaining.kill);
+    }
+
     fn runs_processes(&self) -> bool {
         self.runs_processes
     }

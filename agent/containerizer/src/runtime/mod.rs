@@ -61,6 +61,10 @@ pub trait Containerizer: Send + Sync + 'static {
     /// shorten the grace period.
     fn stop(&self, container: &ContainerId, grace: Duration);
 
+    /// Extends the time for which containers with [`ContainerConfig::is_leased`] may start and run, even if the agent is down.
+    /// They then terminate as [`Termination::without_lease`].
+    fn renew_lease(&self, remaining: mesos_api::lease::Remaining);
+
     /// Returns whether a container without an image can run the host's programs.
     fn runs_processes(&self) -> bool {
         false

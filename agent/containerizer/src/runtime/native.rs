@@ -201,14 +201,14 @@ fn checks_of(task: &TaskInfo) -> Vec<u8> {
 fn deadlines(config: &ContainerConfig, stop: Stop) -> Option<Deadlines> {
     let Some(task) = &config.task else {
         // Only the agent that has launched a session waits for it.
-        let (lease, grace) = (Duration::ZERO, Duration::ZERO);
-        return config.stdio.is_some().then_some(Deadlines { stop, time_limit: None, lease, grace });
+        let (agent_timeout, grace) = (Duration::ZERO, Duration::ZERO);
+        return config.stdio.is_some().then_some(Deadlines { stop, time_limit: None, agent_timeout, grace });
     };
     let nanos = task.info.max_completion_time.and_then(|it| u64::try_from(it.nanoseconds).ok());
     Some(Deadlines {
         stop,
         time_limit: nanos.map(Duration::from_nanos),
-        lease: task.lease,
+        agent_timeout: task.agent_timeout,
         grace: task.grace,
     })
 }

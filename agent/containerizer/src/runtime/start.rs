@@ -124,6 +124,7 @@ pub(super) fn start(
         title: title("launch", config),
         capture,
         deadlines,
+        is_leased: config.is_leased,
     };
     Ok((launch(settings, spec, &plan, outputs, captured)?, record))
 }

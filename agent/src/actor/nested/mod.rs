@@ -213,6 +213,7 @@ impl Agent {
             image: None,
             volume_images: Vec::new(),
             is_checkpointed: outlives_agent,
+            is_leased: false,
             recovered_pid: None,
         }))
     }

@@ -74,7 +74,7 @@ fn the_terminal_update_says_how_the_container_ended() {
     for termination in [
         exited(0, None),
         exited(15, Some(Cause::TimeLimit)),
-        exited(15, Some(Cause::Lease)),
+        exited(15, Some(Cause::AgentDown)),
         Termination { program: not_executed, status: Some(127 << 8), ..Default::default() },
         Termination { message: "the container did not start".into(), ..Default::default() },
     ] {

@@ -186,13 +186,14 @@ impl Server {
                 let created = self.create(*spec, files);
                 self.send(&Event::Created(created));
             }
-            Request::Start(name) => self.table.start(&name),
+            Request::Start(name) => self.table.start(&name, now()),
             Request::Signal(name, delivery) => self.table.signal(&name, delivery),
             Request::Stop(name, grace) => {
                 self.table.stop(&name, Cause::Requested, now().saturating_add(grace))
             }
             Request::Kill(name) => self.table.kill(&name),
             Request::Acknowledge(name) => self.table.acknowledge(&name),
+            Request::Renew(lease) => self.table.renew(lease),
             Request::Ping => agent.send(&Event::Pong),
         }
     }
@@ -330,7 +331,7 @@ impl Server {
     }
 }
 
-fn now() -> Duration {
+pub(crate) fn now() -> Duration {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from).unwrap_or_default()
 }
 

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
-use crate::protocol::{Cause, Deadlines, Delivery, Event, Exit, Refusal, Spec, State, Status};
+use crate::protocol::{Cause, Deadlines, Delivery, Event, Exit, Lease, Refusal, Spec, State, Status};
 
 /// The most signals that wait for a container's program.
 const HELD_MAX: usize = 64;
@@ -38,6 +38,8 @@ struct Container {
     /// Signals that wait until there is a program to get them.
     held: Vec<Delivery>,
     deadlines: Option<Deadlines>,
+    /// Cleared when the lease has ended the container.
+    is_leased: bool,
     /// When the time limit is reached.
     expires_at: Option<Duration>,
     cause: Option<Cause>,
@@ -50,6 +52,7 @@ pub(crate) struct Table {
     containers: BTreeMap<String, Container>,
     /// Since when there has been no agent.
     alone_since: Option<Duration>,
+    lease: Lease,
     #[serde(skip)]
     effects: Vec<Effect>,
 }
@@ -102,6 +105,7 @@ impl Table {
             is_checkpointed: spec.is_checkpointed,
             held: Vec::new(),
             deadlines: spec.deadlines,
+            is_leased: spec.is_leased,
             expires_at: None,
             cause: None,
             kill_at: None,
@@ -109,12 +113,28 @@ impl Table {
         self.containers.insert(spec.name, container);
     }
 
-    pub(crate) fn start(&mut self, name: &str) {
-        if let Some(container) = self.containers.get_mut(name).filter(|it| it.status.state == State::Created)
-        {
-            container.status.state = State::Starting;
-            self.effects.push(Effect::Start(name.to_owned()));
+    pub(crate) fn start(&mut self, name: &str, now: Duration) {
+        let container = self.containers.get_mut(name).filter(|it| it.status.state == State::Created);
+        let Some(container) = container else { return };
+        if container.is_leased && now >= self.lease.stop_at {
+            return self.revoke(name);
         }
+        container.status.state = State::Starting;
+        self.effects.push(Effect::Start(name.to_owned()));
+    }
+
+    /// Does not help the containers that an earlier lease has stopped.
+    pub(crate) fn renew(&mut self, lease: Lease) {
+        self.lease = lease;
+    }
+
+    /// Kills a container that has no lease.
+    fn revoke(&mut self, name: &str) {
+        if let Some(container) = self.containers.get_mut(name) {
+            container.is_leased = false;
+            container.cause.get_or_insert(Cause::Lease);
+        }
+        self.kill(name);
     }
 
     /// The launcher has executed the program.
@@ -159,7 +179,7 @@ impl Table {
             let all = self
                 .containers
                 .iter()
-                .flat_map(|(name, it)| it.timers(self.alone_since).map(move |it| (it, name)));
+                .flat_map(|(name, it)| it.timers(self.alone_since, self.lease).map(move |it| (it, name)));
             let ((at, timer), name) = all.min()?;
             if at > now {
                 return Some(at);
@@ -171,7 +191,9 @@ impl Table {
                     container.expires_at = None;
                     self.stop(&name, Cause::TimeLimit, now + LAST_GRACE);
                 }
-                Timer::Lease(grace) => self.stop(&name, Cause::Lease, now.saturating_add(grace)),
+                Timer::AgentDown(grace) => self.stop(&name, Cause::AgentDown, now.saturating_add(grace)),
+                Timer::LeaseEnding => self.stop(&name, Cause::Lease, self.lease.kill_at),
+                Timer::LeaseEnded => self.revoke(&name),
                 Timer::Kill => {
                     container.kill_at = None;
                     self.kill(&name);
@@ -237,7 +259,7 @@ impl Table {
         }
     }
 
-    /// An agent has connected, which renews all leases. Returns what it is told.
+    /// An agent has connected. Returns what it is told.
     pub(crate) fn connected(&mut self) -> BTreeMap<String, Status> {
         self.alone_since = None;
         self.statuses()
@@ -260,16 +282,26 @@ impl Table {
 enum Timer {
     TimeLimit,
     /// With the grace period.
-    Lease(Duration),
+    AgentDown(Duration),
+    LeaseEnding,
+    LeaseEnded,
     Kill,
 }
 
 impl Container {
-    fn timers(&self, alone_since: Option<Duration>) -> impl Iterator<Item = (Duration, Timer)> + use<> {
-        let lease = self.deadlines.zip(alone_since).filter(|_| self.cause.is_none());
+    fn timers(
+        &self,
+        alone_since: Option<Duration>,
+        lease: Lease,
+    ) -> impl Iterator<Item = (Duration, Timer)> + use<> {
+        let stoppable = self.deadlines.filter(|_| self.cause.is_none());
+        let lease = (self.is_leased && self.status.state.was_started()).then_some(lease);
+        let alone = stoppable.zip(alone_since);
         let all = [
             self.expires_at.map(|at| (at, Timer::TimeLimit)),
-            lease.map(|(it, since)| (since.saturating_add(it.lease), Timer::Lease(it.grace))),
+            alone.map(|(it, since)| (since.saturating_add(it.agent_timeout), Timer::AgentDown(it.grace))),
+            stoppable.and(lease).map(|it| (it.stop_at, Timer::LeaseEnding)),
+            lease.map(|it| (it.kill_at, Timer::LeaseEnded)),
             self.kill_at.map(|at| (at, Timer::Kill)),
         ];
         self.status.state.is_alive().then_some(all).into_iter().flatten().flatten()

@@ -16,7 +16,7 @@ fn spec(name: &str, is_checkpointed: bool) -> Spec {
     let deadlines = Some(Deadlines {
         stop: Stop { signal: 3, ..Stop::default() },
         time_limit: Some(at(100)),
-        lease: at(20),
+        agent_timeout: at(20),
         grace: at(5),
     });
     Spec {
@@ -35,7 +35,7 @@ fn a_signal_waits_for_the_program_unless_it_continues_the_launcher() {
         (Delivery::Stop(Stop { signal: 3, ..Stop::default() }), Delivery::All(Signal::SIGCONT as i32));
     let mut table = Table::default();
     table.created(spec("a", true), 7);
-    table.start("a");
+    table.start("a", at(0));
     table.signal("a", stop);
     table.signal("a", resume);
     assert_eq!(table.take_effects(), [Effect::Start("a".into()), Effect::Deliver(7, resume)]);
@@ -48,7 +48,7 @@ fn only_containers_that_were_not_started_die_with_the_agent() {
     let mut table = Table::default();
     table.created(spec("a", true), 7);
     table.created(spec("b", true), 8);
-    table.start("a");
+    table.start("a", at(0));
     table.disconnected(at(0));
     assert_eq!(table.take_effects(), [Effect::Start("a".into()), Effect::Kill(8)]);
     table.reaped("b", 9, None);
@@ -65,7 +65,7 @@ fn a_container_is_stopped_once_and_killed_at_the_earliest_deadline() {
             at(4),
             Cause::Requested,
         ),
-        (|table| table.disconnected(at(1)), Some(at(21)), at(26), Cause::Lease),
+        (|table| table.disconnected(at(1)), Some(at(21)), at(26), Cause::AgentDown),
         (
             |table| {
                 table.disconnected(at(1));
@@ -79,7 +79,7 @@ fn a_container_is_stopped_once_and_killed_at_the_earliest_deadline() {
     for (events, stop_at, kill_at, cause) in cases {
         let mut table = Table::default();
         table.created(spec("a", true), 7);
-        table.start("a");
+        table.start("a", at(0));
         table.set_up("a", at(0));
         table.take_effects();
         events(&mut table);
@@ -93,6 +93,45 @@ fn a_container_is_stopped_once_and_killed_at_the_earliest_deadline() {
         table.reaped("a", 9, None);
         assert!(matches!(table.state("a"), Some(State::Exiting(exit)) if exit.cause == Some(cause)));
         assert_eq!(table.enforce(kill_at), None);
+    }
+}
+
+#[test]
+fn a_leased_container_neither_starts_nor_survives_without_the_lease() {
+    let lease = |from: u64| Lease { stop_at: at(from + 10), kill_at: at(from + 12) };
+    let leased = |name| Spec { is_leased: true, ..spec(name, true) };
+    let mut table = Table::default();
+    table.renew(lease(0));
+    let all =
+        [leased("task"), Spec { deadlines: None, ..leased("executor") }, leased("slow"), spec("other", true)];
+    for (pid, spec) in (1..).zip(all) {
+        let name = spec.name.clone();
+        table.created(spec, pid);
+        table.start(&name, at(0));
+        table.set_up(&name, at(0));
+    }
+    table.stop("slow", Cause::Requested, at(90));
+    table.take_effects();
+    table.renew(lease(5));
+    assert_eq!(table.enforce(at(14)), Some(at(15)));
+    assert_eq!(table.enforce(at(15)), Some(at(17)));
+    assert!(matches!(table.take_effects()[..], [Effect::Deliver(1, _), Effect::Deliver(1, _)]));
+    table.created(leased("late"), 5);
+    table.start("late", at(15));
+    assert_eq!(table.take_effects(), [Effect::Kill(5)]);
+    table.enforce(at(17));
+    assert_eq!(table.take_effects(), [2, 3, 1, 1].map(Effect::Kill));
+    for (name, cause) in [
+        ("task", Cause::Lease),
+        ("executor", Cause::Lease),
+        ("late", Cause::Lease),
+        ("slow", Cause::Requested),
+    ] {
+        table.reaped(name, 9, None);
+        assert!(
+            matches!(table.state(name), Some(State::Exiting(exit)) if exit.cause == Some(cause)),
+            "{name}"
+        );
     }
 }
 
@@ -121,7 +160,7 @@ impl World {
                 self.alive.insert(name, self.n_forks);
                 self.table.created(spec(name, flag), self.n_forks);
             }
-            2 => self.table.start(name),
+            2 => self.table.start(name, at(0)),
             3 => self.table.set_up(name, self.now),
             4 if flag => self.table.kill(name),
             4 => self.table.signal(name, Delivery::All(1)),

@@ -55,6 +55,9 @@ pub(crate) struct DefinitionFlags {
     /// @monthly or @yearly. A run is skipped while the previous run is active. `mesos jobs run` starts one now.
     #[arg(long = "cron", value_name = "CRON")]
     cron: Option<String>,
+    /// Never let an instance overlap with its replacement: stop it first, and also when its machine loses the masters for a minute.
+    #[arg(long = "at_most_once", action = ArgAction::Set)]
+    at_most_once: Option<bool>,
     /// Time zone for --cron, such as Europe/Berlin. Defaults to UTC, or to the app's current time zone.
     #[arg(long = "time_zone", value_name = "ZONE")]
     time_zone: Option<String>,
@@ -124,6 +127,7 @@ impl DefinitionFlags {
         self.task.apply(template)?;
         template.limits.rates.extend(self.rates.rates());
         template.process.user = self.user.clone().or(template.process.user.take());
+        template.at_most_once = self.at_most_once.or(template.at_most_once);
         template.labels.extend(self.labels.iter().cloned());
         if let Some(path) = &self.check {
             let probe = Probe::Http(HttpProbe { path: path.clone(), ..HttpProbe::default() });

@@ -71,6 +71,9 @@ pub(crate) struct SubmitFlags {
     /// How many times a task that fails is run again.
     #[arg(long = "retries", value_name = "N", default_value_t = 0)]
     retries: u32,
+    /// Kill a task whose node loses contact with the masters for a minute, so that it never overlaps with its next attempt.
+    #[arg(long = "at_most_once", default_value_t = false, action = ArgAction::Set)]
+    at_most_once: bool,
     /// Resources for each task on each node. --cpus, --mem, --disk and --gpus take precedence. Without `mem`, 128 MB are
     /// reserved for each CPU, and memory is not limited.
     #[arg(long = "resources", default_value = "cpus:1")]
@@ -129,6 +132,7 @@ impl SubmitFlags {
             cancels_on_failed_dependency: true,
             time_limit_secs: self.time.map(whole_secs),
             retries: self.retries,
+            at_most_once: self.at_most_once,
             is_held: self.hold,
             ..JobSpec::default()
         };

@@ -1,7 +1,7 @@
 //! Follows attempts through reports and status updates, and decides what becomes of their tasks.
 //!
 //! An attempt is *settled* once every worker of its slot has an outcome for it. The queue makes up the outcomes of a
-//! worker that has terminated, or whose lease has expired.
+//! worker that has terminated, or whose agent is lost.
 
 use mesos_api::Timestamp;
 use mesos_api::v1::task_status::Reason;
@@ -66,16 +66,17 @@ impl Queue {
             }
             return;
         };
-        // These updates come from the master, and do not prove that the processes have exited.
-        let is_unreachable =
-            matches!(status.state(), TaskUnreachable | TaskUnknown | TaskLost | TaskGoneByOperator)
-                || (!is_alive && status.reason() == Reason::AgentRemoved);
-        if !is_alive && !is_unreachable {
-            return self.terminated(id, n, status, now);
+        if is_alive {
+            return;
         }
-        let Some(slot) = self.slots.get_mut(&id) else { return };
-        slot.workers[n].is_unreachable = is_unreachable;
-        self.expire_leases(id, now);
+        // These updates come from the master. Unless the job has a lease, its processes may still be running.
+        if matches!(status.state(), TaskUnreachable | TaskUnknown | TaskLost | TaskGoneByOperator)
+            || status.reason() == Reason::AgentRemoved
+        {
+            self.node_lost(id, n, now);
+        } else {
+            self.terminated(id, n, status, now);
+        }
     }
 
     pub(super) fn live_worker(&self, task_id: &str, agent_id: Option<&str>) -> Option<(SlotId, usize)> {
@@ -103,7 +104,7 @@ impl Queue {
         let (mut outcomes, unusable) = (std::mem::take(&mut report.outcomes), report.unusable.take());
         slot.clients.keep_alive(&std::mem::take(&mut report.clients.keys));
         let worker = &mut slot.workers[n];
-        (worker.renewed_at, worker.n_silent_ticks, worker.needs_message) = (now, 0, true);
+        (worker.n_silent_ticks, worker.needs_message) = (0, true);
         worker.unacknowledged.extend(outcomes.iter().map(|outcome| outcome.sequence));
         if worker.report.as_ref().is_none_or(|old| old.endpoint != report.endpoint) {
             self.changed.insert(slot.job);
@@ -196,13 +197,12 @@ impl Queue {
         );
     }
 
-    /// Kills the workers that are silent beyond the time limit. All other workers enforce the limit themselves, and only they
-    /// know for how long the job was suspended.
+    /// Kills the workers that are silent beyond the time limit. All other workers enforce the limit themselves.
     pub(super) fn enforce_time_limit(&mut self, id: SlotId, now: Timestamp) {
         let is_overdue = self.is_overdue(id, now);
         let Some(slot) = self.slots.get_mut(&id) else { return };
         for worker in slot.workers.iter_mut().filter(|worker| !worker.is_gone) {
-            worker.n_silent_ticks = if worker.is_unreachable { 0 } else { worker.n_silent_ticks + 1 };
+            worker.n_silent_ticks += 1;
             if is_overdue && worker.n_silent_ticks > SILENT_TICKS_MAX {
                 self.effects.push(worker.kill());
             }
@@ -228,14 +228,11 @@ impl Queue {
         })
     }
 
-    pub(super) fn expire_leases(&mut self, id: SlotId, now: Timestamp) {
-        while let Some(slot) = self.slots.get(&id)
-            && let Some(n) = slot.expired_worker(now)
-        {
-            let message = format!("the agent on {} is unreachable", slot.workers[n].node.host);
-            let outcome = Outcome { state: State::NodeFail, message, ..Outcome::default() };
-            self.worker_gone(id, n, outcome, LaunchFailure::Transient, now);
-        }
+    fn node_lost(&mut self, id: SlotId, n: usize, now: Timestamp) {
+        let Some(slot) = self.slots.get(&id) else { return };
+        let message = format!("the agent on {} is unreachable", slot.workers[n].node.host);
+        let outcome = Outcome { state: State::NodeFail, message, ..Outcome::default() };
+        self.worker_gone(id, n, outcome, LaunchFailure::Transient, now);
     }
 
     /// Gives `outcome` to the attempt that the worker was running, and returns its other attempts.

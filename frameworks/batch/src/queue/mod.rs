@@ -6,7 +6,8 @@
 //!
 //! A job consists of *tasks*: the indices of an array, or a single task. A *slot* is a gang of workers, one on each node,
 //! that runs attempts of one job. Every task is either pending, assigned to exactly one slot, or ended. A task leaves its
-//! slot only when it is known not to run on any of the slot's nodes, so it never runs twice at once.
+//! slot only when each worker has reported its end, has terminated, or is lost with its agent. A lost worker may still be running,
+//! unless its job has a [lease](mesos_api::lease), and its reports are discarded.
 
 mod attempts;
 mod clients;
@@ -90,7 +91,7 @@ pub struct Queue {
     counters: Counters,
     cluster_name: String,
     agent_timeout: Duration,
-    /// No orphan of a [restored](restore) job has got a lease or has reported since this time.
+    /// No orphan of a [restored](restore) job has reported since this time.
     fenced_since: Timestamp,
 
     /// The slot and the node index of each Mesos task.
@@ -135,13 +136,13 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Queue {
-    /// Sets what later workers are launched with. Their lease follows the master's timeout for agents.
+    /// Sets what later workers are launched with, and the master's timeout for agents, which no lease exceeds.
     pub fn configure(&mut self, cluster_name: &str, agent_timeout: Duration) {
         cluster_name.clone_into(&mut self.cluster_name);
         self.agent_timeout = agent_timeout;
     }
 
-    /// Moves leases and timeouts along with the wall clock. The earliest start of a job is a date, and stays.
+    /// Moves timeouts along with the wall clock. The earliest start of a job is a date, and stays.
     pub fn clock_stepped(&mut self, step: ClockStep) {
         self.planner.clock_stepped(step);
         self.programs.clock_stepped(step);

@@ -189,9 +189,6 @@ impl Queue {
             started_at: Some(slot.busy_since),
             nodes: slot.nodes(),
             steps: slot.running(sequence).map(|it| it.steps.clone()).unwrap_or_default(),
-            message: (slot.live_workers().find(|worker| worker.is_unreachable))
-                .map(|it| format!("{} is unreachable; waiting for its lease to expire", it.node.host))
-                .unwrap_or_default(),
             previous: record.requeued(|it| it == index),
             ..record.row(index)
         });

@@ -1,7 +1,7 @@
 //! Resumes a queue that was restored from a backup.
 //!
 //! The lost leader may have assigned further IDs, and may have started any job of the backup on an agent that the masters no
-//! longer know or reach. So the queue skips IDs, and starts no job of the backup until such orphans have lost their leases.
+//! longer know or reach. So the queue skips IDs, and starts no job of the backup until a lease of such an orphan would have expired.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,13 @@ use mesos_api::Timestamp;
 use mesos_batch_api::JobId;
 use mesos_host::{Consequence, Difference, Inventory};
 
-use super::slot::{LEASE_MARGIN_MS, Slot, SlotId};
+use super::slot::{Slot, SlotId};
 use super::{Queue, parse_worker_id};
 
 /// More IDs than a queue is expected to assign between two backups. Job IDs still fit 31 bits after 200 restores.
 const SKIPPED_IDS: u64 = 10_000_000;
+/// Longer than a living orphan stays silent.
+const FENCE_MIN_SECS: u64 = 15;
 
 impl Queue {
     /// Returns what a queue that was restored from a backup will do when it resumes. The caller must
@@ -65,10 +67,10 @@ impl Queue {
     }
 
     fn fence_expiry(&self) -> Timestamp {
-        Timestamp(self.fenced_since.0 + self.lease_ms() + LEASE_MARGIN_MS)
+        self.fenced_since.after_secs(FENCE_MIN_SECS.max(self.agent_timeout.as_secs()))
     }
 
-    /// Notes that an orphan is alive. Without a lease, it runs until the end of its grace period.
+    /// Notes that an orphan is alive. It runs until the end of its grace period.
     pub(super) fn extend_fence(&mut self, task_id: &str, now: Timestamp) {
         if parse_worker_id(task_id).is_some_and(|(job, _)| job <= self.counters.fenced_job) {
             self.fenced_since = now;

@@ -16,7 +16,6 @@ const REUSE_SECS: u64 = 10;
 /// A worker that has downloaded the job's directory lives longer by this multiple of the download's time, up to a limit.
 const REUSE_PER_DOWNLOAD: u64 = 10;
 const REUSE_MAX_SECS: u64 = 120;
-const LEASE_MIN_MS: u64 = 10_000;
 const KILL_RETRY_SECS: u64 = 10;
 
 impl Queue {
@@ -35,7 +34,6 @@ impl Queue {
         self.programs.expire(now);
         self.expire_fence(now);
         for id in self.slots.keys().copied().collect::<Vec<_>>() {
-            self.expire_leases(id, now);
             self.enforce_time_limit(id, now);
             self.enforce_launch_timeout(id);
             let Some(slot) = self.slots.get_mut(&id) else { continue };
@@ -197,15 +195,14 @@ impl Queue {
             return self.fail_pending(job.id, "its stored program is corrupt", now);
         };
         let Some(slot) = self.open_slot(job.id, &mut placement.nodes, now) else { return };
-        let (lease_ms, nodes) = (slot.lease_ms, slot.nodes());
+        let nodes = slot.nodes();
         let cluster_name = self.cluster_name.clone();
-        let launch = Launch { job, program, cluster_name, nodes, lease_ms, ..Launch::default() };
+        let launch = Launch { job, program, cluster_name, nodes, ..Launch::default() };
         self.effects.push(Effect::Launch { placement, launch: Box::new(launch) });
     }
 
     /// Assigns a job's next task to a new slot, and sets the task IDs of `nodes`.
     fn open_slot(&mut self, job: JobId, nodes: &mut [NodeShare], now: Timestamp) -> Option<&Slot> {
-        let lease_ms = self.lease_ms();
         let record = self.jobs.get_mut(&job)?;
         let index = record.ready(now).first()?;
         record.tasks.pending.remove(index);
@@ -216,11 +213,7 @@ impl Queue {
         }
         let mut slot = Slot {
             job,
-            workers: nodes
-                .iter()
-                .map(|node| Worker { node: node.clone(), renewed_at: now, ..Worker::default() })
-                .collect(),
-            lease_ms: (!spec.no_requeue).then_some(lease_ms),
+            workers: nodes.iter().map(|node| Worker { node: node.clone(), ..Worker::default() }).collect(),
             launched_at: now,
             busy_since: now,
             is_reusable: spec.array.is_some() && nodes.len() == 1,
@@ -232,10 +225,6 @@ impl Queue {
         self.touch_tasks(job, &one(index));
         self.touch_slot(id);
         self.slots.get(&id)
-    }
-
-    pub(super) fn lease_ms(&self) -> u64 {
-        LEASE_MIN_MS.max(self.agent_timeout.as_millis() as u64)
     }
 
     pub(super) fn insert_slot(&mut self, id: SlotId, slot: Slot) {

@@ -20,8 +20,6 @@ pub(super) const PREFETCH_MS: u64 = 250;
 const PREFETCH_MAX: u64 = 512;
 /// A worker that has not obeyed a termination or an exit by then is killed. Its own grace period is 30 s.
 pub(super) const KILL_AFTER_SECS: u64 = 90;
-/// Covers the drift between clocks, the time to stop processes, and a deposed leader's last renewals.
-pub(super) const LEASE_MARGIN_MS: u64 = 5000;
 
 /// Increases with each slot, and is never reused.
 pub(super) type SlotId = u64;
@@ -61,19 +59,13 @@ pub(super) struct Worker {
     /// The outcomes that wait for the rest of the gang, by sequence number.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) outcomes: BTreeMap<u64, Outcome>,
-    /// Whether it has terminated, or its lease has expired on a lost agent.
+    /// Whether it has terminated, or its agent is lost.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_gone: bool,
-    /// Whether the master has lost track of it. It may still be running.
-    #[serde(skip)]
-    pub(super) is_unreachable: bool,
     /// The latest report to this leader, without its outcomes.
     #[serde(skip)]
     pub(super) report: Option<Report>,
-    /// No lease was granted from a later time.
-    #[serde(skip)]
-    pub(super) renewed_at: Timestamp,
-    /// The ticks for which it has been silent on a reachable agent. Unlike a time, this ignores a stall of the leader.
+    /// The ticks for which it has been silent. Unlike a time, this ignores a stall of the leader.
     #[serde(skip)]
     pub(super) n_silent_ticks: u64,
     /// The outcomes to acknowledge with the next message.
@@ -100,7 +92,6 @@ pub(super) struct Slot {
     pub(super) workers: Vec<Worker>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) clients: Clients,
-    pub(super) lease_ms: Option<u64>,
     pub(super) launched_at: Timestamp,
     /// When the first of `attempts` started, by the queue's clock.
     pub(super) busy_since: Timestamp,
@@ -162,8 +153,7 @@ impl Slot {
     }
 
     pub(super) fn has_recent_reports(&self) -> bool {
-        self.live_workers()
-            .all(|it| it.report.is_some() && !it.is_unreachable && it.n_silent_ticks < SILENT_TICKS_MAX)
+        self.live_workers().all(|it| it.report.is_some() && it.n_silent_ticks < SILENT_TICKS_MAX)
     }
 
     fn lacks_clients(&self, worker: &Worker) -> bool {
@@ -247,25 +237,15 @@ impl Slot {
             || !self.signals.is_empty()
     }
 
-    /// Returns the index of an unreachable worker that the queue need not wait for any longer.
-    pub(super) fn expired_worker(&self, now: Timestamp) -> Option<usize> {
-        let lease_ms = self.lease_ms.filter(|_| self.is_released && !self.is_retired);
-        let is_expired =
-            |worker: &Worker| lease_ms.is_none_or(|ms| now.0 > worker.renewed_at.0 + ms + LEASE_MARGIN_MS);
-        self.workers.iter().position(|it| it.is_unreachable && !it.is_gone && is_expired(it))
-    }
-
     /// Continues under a new leader.
     pub(super) fn resume(&mut self, now: Timestamp) {
-        self.workers.iter_mut().for_each(|worker| worker.renewed_at = now);
         (self.launched_at, self.busy_since) = (self.launched_at.min(now), self.busy_since.min(now));
         self.kill_at = self.is_condemned.then_some(now);
         self.arm_kill(now);
     }
 
     pub(super) fn clock_stepped(&mut self, step: ClockStep) {
-        let renewals = self.workers.iter_mut().map(|worker| &mut worker.renewed_at);
-        let times = renewals.chain([&mut self.launched_at, &mut self.busy_since]).chain(&mut self.kill_at);
+        let times = [&mut self.launched_at, &mut self.busy_since].into_iter().chain(&mut self.kill_at);
         times.for_each(|at| step.apply(at));
     }
 
@@ -290,7 +270,6 @@ impl Slot {
             return worker.kill();
         }
         let mut message = ToWorker {
-            renews: worker.report.as_ref().map_or(0, |report| report.clock_ms),
             stored: if self.survives_restore() { Vec::new() } else { worker.unacknowledged.clone() },
             time_limit_secs: record.and_then(|record| record.job.spec.time_limit_secs),
             signals: self.signals.clone(),

@@ -147,7 +147,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Starts all leases and timeouts. The previous leader may have renewed them until now.
+    /// Starts all timeouts.
     pub fn start(&mut self, now: Timestamp) {
         self.fenced_since = now;
         self.programs.start(now);

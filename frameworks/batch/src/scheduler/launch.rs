@@ -22,7 +22,8 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
     let mut remainder = OfferRemainder::new(share);
     let of_executor = Resources::parse(EXECUTOR_RESOURCES, "*").ok().and_then(|it| remainder.take(&it));
     let label = |key: &str, value: String| Label { key: key.to_owned(), value: Some(value) };
-    let labels = vec![label(JOB_ID_LABEL, job.id.to_string()), label(JOB_COMMAND_LABEL, job.command.clone())];
+    let mut labels =
+        vec![label(JOB_ID_LABEL, job.id.to_string()), label(JOB_COMMAND_LABEL, job.command.clone())];
     let executor = ExecutorInfo {
         labels: Some(Labels { labels: labels.clone() }),
         executor_id: id.into(),
@@ -32,6 +33,7 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
         resources: of_executor.unwrap_or_default().to_messages(),
         ..ExecutorInfo::default()
     };
+    labels.extend(job.spec.at_most_once.then(mesos_api::lease::label));
     let unlimited =
         job.spec.request.memory.is_none().then(|| ("mem".to_owned(), Scalar { value: f64::INFINITY }));
     TaskInfo {

@@ -1,4 +1,4 @@
-//! The worker's actor: exchanges messages with the queue, enforces the lease, and reports the state of its task.
+//! The worker's actor: exchanges messages with the queue, and reports the state of its task.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -18,8 +18,7 @@ use crate::{processes, steps};
 
 /// The interval at which unanswered reports are repeated.
 const TICK: Duration = Duration::from_secs(1);
-const HEARTBEAT_MAX: Duration = Duration::from_secs(5);
-const HEARTBEATS_PER_LEASE: u32 = 5;
+const HEARTBEAT: Duration = Duration::from_secs(5);
 /// How long changes are collected into one report.
 const REPORT_DELAY: Duration = Duration::from_millis(50);
 /// The part of the agent's shutdown grace period that is kept for the last report.
@@ -37,19 +36,16 @@ pub(crate) struct Worker {
 struct Task {
     id: TaskId,
     shared: Arc<Shared>,
-    lease: Option<Duration>,
     watchdog: Watchdog,
     /// Set once the runner is ready.
     steps: Option<Arc<steps::Server>>,
     last_heartbeat: Duration,
     is_report_scheduled: bool,
-    is_suspended: bool,
     was_stuck: bool,
     /// The number of the runner's unanswered request for shipped files, and where its reply goes.
     transfer: Option<(u64, SyncSender<Reply>)>,
     /// See [`Report::unusable`].
     unusable: Option<String>,
-    disconnected_at: Option<Duration>,
     /// The terminal status to send when the runner has stopped.
     closing: Option<(TaskState, &'static str)>,
 }
@@ -95,13 +91,8 @@ impl Executor for Worker {
         }
     }
 
-    fn disconnected(&mut self, _: &mut Calls<'_>) {
-        self.task.iter_mut().for_each(|task| task.disconnected_at = Some(now()));
-    }
-
     fn reregistered(&mut self, calls: &mut Calls<'_>, _: &AgentInfo) {
         if let Some(task) = &mut self.task {
-            task.disconnected_at = None;
             task.report(calls, true);
         } else if !calls.has_unacknowledged_updates() {
             // The previous agent died before sending the task, and the new agent has dropped it.
@@ -177,7 +168,7 @@ impl Worker {
 
     fn tick(&mut self, calls: &mut Calls<'_>) {
         let Some(task) = &mut self.task else { return };
-        task.enforce_lease();
+        task.watchdog.reset();
         task.watchdog.track_process_groups();
         if task.check_stuck() {
             task.shared.attempts.lock().finish(Outcome::default(), now());
@@ -187,18 +178,8 @@ impl Worker {
                 "the job is blocked on a file, or has survived SIGKILL",
             );
         }
-        if let (Some(since), Some(lease)) = (task.disconnected_at, task.lease)
-            && now() >= since + lease
-        {
-            task.close(
-                TaskState::TaskKilled,
-                "the agent was gone for longer than the job's lease",
-                Duration::ZERO,
-            );
-        }
         task.heartbeat(calls);
-        let until_expiry = task.shared.attempts.lock().lease_expiry().and_then(|at| at.checked_sub(now()));
-        calls.after(until_expiry.map_or(TICK, |it| it.min(TICK)), Self::tick);
+        calls.after(TICK, Self::tick);
     }
 
     fn kill(&mut self, calls: &mut Calls<'_>, message: &'static str, grace: Duration) {
@@ -226,20 +207,17 @@ impl Task {
         let launch: Launch = serde_json::from_slice(info.data()).map_err(WorkerError::Launch)?;
         let ip = calls.context().upid().address().ip();
         let mut watchdog = Watchdog::new().map_err(WorkerError::system("create a timer"))?;
-        watchdog.reset(None);
+        watchdog.reset();
         Ok(Task {
             id: info.task_id.clone(),
-            lease: launch.lease_ms.map(Duration::from_millis),
             watchdog,
             shared: runner::start(launch, ip, calls.defer(Worker::handle))?,
             steps: None,
             last_heartbeat: now(),
             is_report_scheduled: false,
-            is_suspended: false,
             was_stuck: false,
             transfer: None,
             unusable: None,
-            disconnected_at: None,
             closing: None,
         })
     }
@@ -251,7 +229,6 @@ impl Task {
         if exits {
             self.close(TaskState::TaskFinished, "", Duration::ZERO);
         }
-        self.enforce_lease();
         self.shared.wake_runner();
         if needs_reply {
             self.report_soon(calls);
@@ -272,23 +249,6 @@ impl Task {
         self.shared.wake_runner();
     }
 
-    /// Keeps the processes stopped while there is no lease. The lock keeps the runner from starting the next attempt meanwhile.
-    fn enforce_lease(&mut self) {
-        let attempts = self.shared.attempts.lock();
-        let now = now();
-        let was_suspended = std::mem::replace(&mut self.is_suspended, !attempts.has_lease(now));
-        if self.is_suspended {
-            processes::stop_all();
-        }
-        self.watchdog.reset(attempts.lease_expiry().and_then(|at| at.checked_sub(now)));
-        if self.is_suspended && !was_suspended {
-            try_eprintln!("the lease has expired: the job is suspended until the queue responds");
-        } else if was_suspended && !self.is_suspended && !attempts.is_being_killed(now) {
-            processes::continue_all();
-            try_eprintln!("the lease was renewed: the job continues");
-        }
-    }
-
     /// Returns whether the attempt was stuck at two ticks in a row. After one tick, the whole machine may have been stalled.
     fn check_stuck(&mut self) -> bool {
         let mut attempts = self.shared.attempts.lock();
@@ -297,9 +257,7 @@ impl Task {
     }
 
     fn heartbeat(&mut self, calls: &mut Calls<'_>) {
-        let interval =
-            self.lease.map_or(HEARTBEAT_MAX, |lease| HEARTBEAT_MAX.min(lease / HEARTBEATS_PER_LEASE));
-        if now() >= self.last_heartbeat + interval || self.shared.attempts.lock().awaits_queue(now()) {
+        if now() >= self.last_heartbeat + HEARTBEAT || self.shared.attempts.lock().awaits_queue() {
             self.last_heartbeat = now();
             self.report(calls, true);
         }

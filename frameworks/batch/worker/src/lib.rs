@@ -2,7 +2,7 @@
 //!
 //! The agent starts it inside the job's container, as the job's user. It has three threads:
 //!
-//! - The *executor* talks to the queue and enforces the lease. It never touches the job's files, which may be on a hung
+//! - The *executor* talks to the queue. It never touches the job's files, which may be on a hung
 //!   filesystem.
 //! - The *runner* starts, supervises and reaps one attempt after another. A short array task involves no other thread.
 //! - The [step server](steps) serves `srun`.

@@ -164,15 +164,8 @@ pub(crate) fn resident_kib() -> u64 {
     stats.map(|stat| stat.resident_pages).sum::<u64>() * page_bytes / 1024
 }
 
-pub(crate) fn stop_all() -> BTreeSet<u32> {
+fn stop_all() -> BTreeSet<u32> {
     mesos_process_tree::stop_descendants(std::process::id())
-}
-
-/// Continues children before their parents, so that a shell with job control never sees a stopped child.
-pub(crate) fn continue_all() {
-    for pid in mesos_process_tree::descendants(std::process::id()).into_iter().rev() {
-        mesos_process_tree::signal_by_number(pid, libc::SIGCONT);
-    }
 }
 
 /// Sends SIGTERM while all processes are stopped, so that no new child misses it, and no script runs its next line.

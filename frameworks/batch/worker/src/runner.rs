@@ -48,9 +48,9 @@ const OOM_DELAY: Duration = Duration::from_secs(1);
 /// Above the descriptors that shell scripts usually redirect.
 const SANDBOX_FD_MIN: i32 = 64;
 
-/// Reads the worker's monotonic clock. Unlike `Instant`, it counts a suspend of the machine, as a lease must.
+/// Reads the worker's monotonic clock, which stands still while the machine is suspended.
 pub(crate) fn now() -> Duration {
-    ClockId::CLOCK_BOOTTIME.now().expect("Linux has CLOCK_BOOTTIME since 2.6.39").into()
+    ClockId::CLOCK_MONOTONIC.now().expect("Linux has CLOCK_MONOTONIC").into()
 }
 
 /// What the other threads tell the executor.
@@ -111,18 +111,6 @@ impl Shared {
         }
     }
 
-    /// Blocks while there is no lease, which can expire during any call to a hung filesystem. Returns false if the attempt is
-    /// killed meanwhile.
-    fn wait_for_lease(&self) -> bool {
-        while !self.attempts.lock().has_lease(now()) {
-            if self.attempts.lock().is_being_killed(now()) {
-                return false;
-            }
-            self.wait([]);
-        }
-        true
-    }
-
     fn end(&self, cause: Cause) {
         self.attempts.lock().end(cause, Duration::ZERO, now());
     }
@@ -134,9 +122,6 @@ impl Shared {
 
 impl steps::Host for Shared {
     fn spawn(&self, command: &mut std::process::Command, on_exit: OnExit) -> io::Result<Pid> {
-        if !self.attempts.lock().has_lease(now()) {
-            return Err(io::Error::other("the job is suspended until its node reaches a leading master"));
-        }
         self.children.spawn_rank(command, on_exit)
     }
 
@@ -152,7 +137,7 @@ impl steps::Host for Shared {
 /// Starts the runner's thread. Its last event is [`Event::Stopped`] or [`Event::Failed`].
 pub(crate) fn start(launch: Launch, ip: IpAddr, events: Deferred<Event>) -> Result<Arc<Shared>, WorkerError> {
     let shared = Arc::new(Shared {
-        attempts: Mutex::new(Attempts::new(&launch, now())),
+        attempts: Mutex::new(Attempts::new(&launch)),
         children: Children::new().map_err(WorkerError::system("create a signalfd"))?,
         limits: Limits::new(&launch.program.rlimits),
         wakeup: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
@@ -329,13 +314,8 @@ impl Runner {
         let Some(program) = &mut self.program else { return Ok(()) };
         let directory = &self.launch.program.directory;
         std::env::set_current_dir(directory).map_err(WorkerError::directory(directory))?;
-        if !self.shared.wait_for_lease() {
-            return Ok(());
-        }
         let stdio = execution.streams.open(&self.launch, attempt, &mut self.logs)?;
-        if self.shared.wait_for_lease() {
-            execution.main = Some(program.spawn(&self.launch, attempt, stdio, &self.shared.limits)?);
-        }
+        execution.main = Some(program.spawn(&self.launch, attempt, stdio, &self.shared.limits)?);
         Ok(())
     }
 
@@ -389,7 +369,7 @@ impl Runner {
                 self.steps.signal(signal, None);
             }
             Action::Announce(cause) => {
-                let notice = cause.and_then(|cause| self.notice(attempt, &cause));
+                let notice = self.notice(attempt, &cause);
                 self.steps.terminate(notice.as_deref().unwrap_or_default());
                 notice.iter().for_each(|notice| execution.streams.write_notice(notice));
             }

@@ -153,6 +153,7 @@ impl Service<'_> {
         }
         let deadline = timing.deadline(policy.min_healthy_seconds).max(policy.deadline_seconds);
         let seconds = |key, default| node.optional(key, units::seconds).map(|it| it.unwrap_or(default));
+        self.spec.template.at_most_once = node.optional("x-mesos.at_most_once", Node::boolean)?;
         self.spec.update.capacity = Some(capacity);
         self.spec.update.rollout = Some(RolloutPolicy {
             deadline_seconds: seconds("x-mesos.deadline", deadline)?,

@@ -129,9 +129,9 @@ impl ManagedService {
         Limits::new(wanted, self.strategy(), parallelism, service.stops_first())
     }
 
-    /// A one-off service always stops first, because two runs of a migration must not overlap.
+    /// The runs of a migration must not overlap, nor by default the runs of a schedule.
     fn strategy(&self) -> Capacity {
-        match self.is_once() {
+        match self.is_once() || (self.schedule.is_some() && self.enforced().needs_lease()) {
             true => Capacity::STOP_FIRST,
             false => self.enforced().capacity(),
         }

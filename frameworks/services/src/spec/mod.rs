@@ -138,9 +138,12 @@ impl ServiceSpec {
 
     /// Returns `update.capacity`, or its default for this spec.
     pub fn capacity(&self) -> Capacity {
-        let default =
-            if self.template.has_data_on_agent() { Capacity::WITH_VOLUMES } else { Capacity::START_FIRST };
-        self.update.capacity.unwrap_or(default)
+        let is_exclusive = self.template.has_data_on_agent() || self.template.at_most_once == Some(true);
+        self.update.capacity.unwrap_or(if is_exclusive {
+            Capacity::WITH_VOLUMES
+        } else {
+            Capacity::START_FIRST
+        })
     }
 
     /// Returns `unreachable`, or its default for this spec.
@@ -151,14 +154,26 @@ impl ServiceSpec {
         })
     }
 
+    /// Returns `template.at_most_once`, or its default for this spec: the runs of a schedule or a migration must not overlap.
+    pub(crate) fn needs_lease(&self) -> bool {
+        self.template.at_most_once.unwrap_or(!self.mode.is_continuous() && self.is_protected_by_lease())
+    }
+
+    /// Returns whether a lease would prevent an overlap. An instance that is tied to its agent is not replaced elsewhere, and
+    /// the supervisor cannot stop a container of Docker Engine.
+    pub(crate) fn is_protected_by_lease(&self) -> bool {
+        !self.template.has_data_on_agent() && !self.mode.is_global() && !self.runs_in_docker()
+    }
+
     /// Returns whether starting an instance may change data: it is a one-off service, or has a writable volume.
     pub(crate) fn may_change_data(&self) -> bool {
         self.mode.is_once() || self.template.writes_volumes()
     }
 
-    /// Returns whether an instance must terminate before its replacement starts, because both would write the same data.
+    /// Returns whether an instance must terminate before its replacement starts: it runs at most once, or both would write the same data.
     pub(crate) fn stops_first(&self) -> bool {
         self.template.has_persistent_volumes()
+            || self.template.at_most_once == Some(true)
             || (self.template.writes_named_volumes() && self.capacity().max_surge == 0.0)
     }
 

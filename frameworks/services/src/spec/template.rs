@@ -62,6 +62,10 @@ pub struct TaskTemplate {
     /// When an instance whose program has exited is started again.
     #[serde(skip_serializing_if = "is_default")]
     pub restart: RestartPolicy,
+    /// Whether an instance never overlaps with its replacement: it stops first, and also when its agent loses the masters.
+    /// By default only scheduled and one-off services do, unless their data is on their agent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub at_most_once: Option<bool>,
     /// Metadata for load balancers and other tools. Copied to the tasks.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: Labels,

@@ -33,7 +33,7 @@ impl Capacity {
     pub const START_FIRST: Capacity = Capacity { min_available: 1.0, max_surge: 1.0 };
     /// Stops an instance before its replacement starts.
     pub const STOP_FIRST: Capacity = Capacity { min_available: 0.0, max_surge: 0.0 };
-    /// The default with volumes, which can be reused only after their instance has stopped.
+    /// The default with volumes, which can be reused only after their instance has stopped, and with `at_most_once`.
     pub(crate) const WITH_VOLUMES: Capacity = Capacity { min_available: 0.5, max_surge: 0.0 };
 }
 

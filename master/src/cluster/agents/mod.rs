@@ -3,6 +3,7 @@
 mod drain;
 mod health;
 mod identity;
+mod lease;
 mod map;
 mod nodes;
 mod register;

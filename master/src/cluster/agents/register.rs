@@ -124,6 +124,7 @@ impl Cluster {
     pub(crate) fn connection(&self) -> MasterSlaveConnection {
         MasterSlaveConnection {
             accepts_batches: Some(true),
+            lease_seconds: Some(self.lease_duration().as_secs_f64()),
             total_ping_timeout_seconds: Some(self.config.total_ping_timeout.as_secs_f64()),
         }
     }

@@ -10,9 +10,11 @@ use crate::cluster::effect::{Effect, Timeout};
 use crate::cluster::tables::{MissingAgents, RemovalCause as Cause};
 
 impl Cluster {
-    /// Handles an agent that missed too many pings.
+    /// Handles an agent that missed too many pings. This is repeated with each further miss.
     pub(crate) fn agent_pings_timed_out(&mut self, id: &AgentId) {
-        self.schedule_removal(id, Cause::Unhealthy);
+        if !self.holds_lease(id) {
+            self.schedule_removal(id, Cause::Unhealthy);
+        }
     }
 
     /// Handles an agent that responds to pings again.

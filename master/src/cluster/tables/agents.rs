@@ -69,6 +69,7 @@ impl Cluster {
         }
         self.rescind_offers_of_agent(id);
         self.cancel_removal(id);
+        self.leases.remove(id);
         self.allocator(AllocatorCall::RemoveAgent(id.clone()));
         self.push(Effect::StopObserving(id.clone()));
         let agent = self.agents.remove(id);

@@ -64,6 +64,7 @@ impl Cluster {
             reconciliations: Reconciliations::default(),
             recovery: Recovery::default(),
             lost_agents: Default::default(),
+            leases: Default::default(),
             authenticated: AuthenticatedPeers::default(),
             requests: OperatorRequests::default(),
             preemptions: Preemptions::default(),

@@ -56,6 +56,24 @@ fn without_a_limit_agents_become_unreachable_at_once() {
 }
 
 #[test]
+fn an_agent_is_not_unreachable_while_it_holds_a_lease_and_gets_none_afterwards() {
+    let mut world = four();
+    let start = world.cluster.now;
+    let renew = |world: &mut ClusterFixture, n: u16, agent: &str| {
+        let request = mesos_api::internal::RenewLeaseMessage { agent_id: id(agent).into(), nonce: 7 };
+        world.log.clear();
+        world.cluster.renew_lease(&pid(n), request);
+        world.settle();
+        world.log.contains("lease 7")
+    };
+    assert_eq!([renew(&mut world, 1, "S0"), renew(&mut world, 1, "S1")], [true, false]);
+    world.silent("S0").check([0, 0, 0], &[]);
+    world.cluster.at(start + cluster_config().total_ping_timeout);
+    world.silent("S0").silent("S1").check([2, 1, 0], &["S0"]);
+    assert_eq!([renew(&mut world, 1, "S0"), renew(&mut world, 2, "S1")], [false, false]);
+}
+
+#[test]
 fn health_checks_and_reregistration_timeouts_share_the_limit() {
     let mut world = four();
     world.cluster.agent_exited(&pid(2));

@@ -84,6 +84,7 @@ impl ClusterFixture {
             AgentMessage::ReconcileOperations(m) => format!("reconcile {} operations", m.operations.len()),
             AgentMessage::Drain(m) => format!("drain mark_gone={}", m.config.mark_gone()),
             AgentMessage::Acknowledge(m) => format!("acknowledge {}", m.task_id),
+            AgentMessage::LeaseRenewed(m) => format!("lease {}", m.nonce),
             AgentMessage::Disconnected => "disconnected".to_owned(),
             AgentMessage::Shutdown(m) => format!("shut down: {}", m.message()),
         };

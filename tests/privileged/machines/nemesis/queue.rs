@@ -1,7 +1,7 @@
 //! The client of the batch queue: submits single jobs and gangs of two nodes.
 //!
 //! Each attempt draws a token, which all its nodes append to the job's trace five times per second. If a token returns after
-//! another token, two attempts have run at once. A lock could not tell a running attempt from a suspended attempt.
+//! another token, two attempts have run at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -60,7 +60,7 @@ impl Client for BatchJobs {
         self.n_submitted += 1;
         // `srun` can fail before the queue learns that a node is lost.
         let arguments = format!(
-            "submit --detach --name={name} --nodes={n_nodes} --cpus=0.1 --retries=20 --chdir={} -- sh script {name} {n_lines}",
+            "submit --detach --name={name} --nodes={n_nodes} --cpus=0.1 --retries=20 --at_most_once --chdir={} -- sh script {name} {n_lines}",
             self.dir.display()
         );
         // A request to a leader that loses power takes a minute to fail, and would delay the next fault.

@@ -56,6 +56,7 @@ fn gpus(n: f64) -> Vec<Resource> {
 fn config(id: &str, n: f64) -> ContainerConfig {
     ContainerConfig {
         launched_for: None,
+        is_leased: false,
         id: id.into(),
         command: Default::default(),
         container: None,

@@ -6,7 +6,7 @@ use libprocess::{Context, FutureError};
 use mesos_api::error::with_causes;
 use mesos_api::v1::TaskState;
 use mesos_api::v1::task_status::Reason;
-use mesos_supervisor::{Delivery, Exit, Failure, Stop};
+use mesos_supervisor::{Cause, Delivery, Exit, Failure, Stop};
 use nix::sys::signal::Signal;
 
 use super::{Container, State};
@@ -134,6 +134,9 @@ impl Container {
         let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
         let plain = Termination { message: format!("the {subject} {ended}"), ..Default::default() };
         let Some(exit) = exit else { return plain };
+        if exit.cause == Some(Cause::Lease) {
+            return Termination::without_lease();
+        }
         let is_recovered = self.config.task.as_ref().is_some_and(|it| it.last_status.is_some());
         let not_started = |why: &str| format!("the container did not start: {why}");
         let exited = || {
@@ -158,6 +161,20 @@ impl Container {
                 ..never_ran("the agent restarted before it had started the task".to_owned())
             },
             Some(Failure::Killed) => plain,
+        }
+    }
+}
+
+impl Termination {
+    /// Describes a container that was stopped, or not started, because its agent's [lease](mesos_api::lease) had expired.
+    pub fn without_lease() -> Termination {
+        Termination {
+            state: Some(TaskState::TaskGone),
+            reason: Some(Reason::AgentDisconnected),
+            message:
+                "the task runs at most once, and was stopped because no master renewed its agent's lease"
+                    .to_owned(),
+            ..Default::default()
         }
     }
 }

@@ -108,6 +108,7 @@ const BATCH: &[Flag<Options>] = &[
     Flag("--parsable", "print only the job ID", |o, _| set(&mut o.is_parsable, true)),
     Flag("-W --wait", "wait for the job, and exit with its code", |o, _| set(&mut o.waits, true)),
     Flag("--requeue", "run again after the loss of a node (default)", |o, _| set(&mut o.spec.no_requeue, false)),
+    Flag("--at-most-once", "stop when the node loses the masters, so that no two attempts overlap", |o, _| set(&mut o.spec.at_most_once, true)),
     Flag("--no-requeue", "never run again", |o, _| set(&mut o.spec.no_requeue, true)),
     Flag("--kill-on-invalid-dep=yes|no", "cancel if a dependency fails", |o, v| set(&mut o.spec.cancels_on_failed_dependency, yes_or_no(v)?)),
 ];

@@ -12,6 +12,7 @@ use super::*;
 use crate::plan::model::Model;
 
 const STEP_MS: u64 = 200;
+const AGENT_TIMEOUT_MS: u64 = 10_000;
 pub(super) const N_NODES: usize = 3;
 
 /// A worker. Its command is the run time in milliseconds, and a number whose multiples are the indices that fail.
@@ -24,7 +25,6 @@ pub(super) struct Worker {
     attempts: VecDeque<Attempt>,
     /// The run time of the first attempt, once it has started.
     elapsed_ms: Option<u64>,
-    renewed_ms: u64,
 }
 
 impl Worker {
@@ -32,12 +32,7 @@ impl Worker {
         &self.launch.nodes[self.launch.node_index]
     }
 
-    fn has_lease(&self, now: Timestamp) -> bool {
-        self.launch.lease_ms.is_none_or(|ms| now.0 < self.renewed_ms + ms)
-    }
-
     fn receive(&mut self, message: ToWorker) {
-        self.renewed_ms = self.renewed_ms.max(message.renews);
         self.report.outcomes.retain(|it| !message.stored.contains(&it.sequence));
         for attempt in message.attempts {
             if attempt.sequence == self.report.received + 1 {
@@ -108,6 +103,8 @@ pub(super) struct Cluster {
     pub(super) runs: BTreeMap<(JobId, u32), Runs>,
     /// The agents that the master cannot reach.
     pub(super) partitioned: BTreeSet<String>,
+    /// Since when, by the true time.
+    partitioned_at: BTreeMap<String, Timestamp>,
     /// The agents on which workers fail to start.
     pub(super) broken: BTreeSet<String>,
     /// Applies to messages and kills. A tenth of it applies to crashes of the leader around a commit.
@@ -137,6 +134,7 @@ impl Cluster {
             workers: BTreeMap::new(),
             runs: BTreeMap::new(),
             partitioned: BTreeSet::new(),
+            partitioned_at: BTreeMap::new(),
             broken: BTreeSet::new(),
             loss_percent: 0,
             updates: Vec::new(),
@@ -215,6 +213,7 @@ impl Cluster {
 
     pub(super) fn step(&mut self) {
         (self.time.0, self.now.0) = (self.time.0 + STEP_MS, self.now.0 + STEP_MS);
+        self.expire_leases();
         self.check_exclusion();
         self.run_workers();
         let is_reachable =
@@ -233,10 +232,24 @@ impl Cluster {
         self.commit();
     }
 
-    /// No two gangs may be able to run the same task.
+    fn is_unreachable(&self, agent: &str) -> bool {
+        self.partitioned_at.get(agent).is_some_and(|since| self.time.0 >= since.0 + AGENT_TIMEOUT_MS)
+    }
+
+    /// Does what the supervisors do.
+    fn expire_leases(&mut self) {
+        let since = |agent: &String| (agent.clone(), *self.partitioned_at.get(agent).unwrap_or(&self.time));
+        self.partitioned_at = self.partitioned.iter().map(since).collect();
+        let has_expired =
+            |it: &Worker| it.launch.job.spec.at_most_once && self.is_unreachable(&it.node().agent_id);
+        let expired = self.workers.iter().filter(|(_, it)| has_expired(it)).map(|(task, _)| task.clone());
+        Vec::from_iter(expired).iter().for_each(|task| self.terminate(task, TaskState::TaskGone));
+    }
+
+    /// No two gangs may be able to run the same task of a job with a lease.
     fn check_exclusion(&self) {
         let mut holders = BTreeMap::new();
-        for (task, worker) in self.workers.iter().filter(|(_, it)| it.has_lease(self.time)) {
+        for (task, worker) in self.workers.iter().filter(|(_, it)| it.launch.job.spec.at_most_once) {
             let (job, slot) = parse_worker_id(task).unwrap();
             for attempt in &worker.attempts {
                 assert_eq!(*holders.entry((job, attempt.index)).or_insert(slot), slot, "{task} {attempt:?}");
@@ -246,9 +259,7 @@ impl Cluster {
 
     fn run_workers(&mut self) {
         for (task, worker) in self.workers.iter_mut().filter(|(_, it)| !it.is_stopped) {
-            if worker.has_lease(self.time) {
-                worker.run(&mut self.runs);
-            }
+            worker.run(&mut self.runs);
             let agent = &worker.node().agent_id;
             if !self.partitioned.contains(agent) && self.rng.next_u64() % 100 >= self.loss_percent {
                 let report = Report {
@@ -263,7 +274,8 @@ impl Cluster {
 
     fn reconcile(&mut self) {
         let updates = self.queue.tasks().map(|(task, agent)| match self.workers.contains_key(task) {
-            _ if self.partitioned.contains(agent) => status(task, agent, TaskState::TaskUnreachable),
+            _ if self.is_unreachable(agent) => status(task, agent, TaskState::TaskUnreachable),
+            _ if self.partitioned.contains(agent) => status(task, agent, TaskState::TaskRunning),
             true => status(task, agent, TaskState::TaskRunning),
             false => status(task, agent, TaskState::TaskGone),
         });

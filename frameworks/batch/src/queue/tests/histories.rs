@@ -13,6 +13,7 @@ fn submit(cluster: &mut Cluster, earlier: JobId) -> JobId {
     spec.array = (cluster.below(2) == 0).then(|| Array { indices: (1..=last).into(), running_max });
     spec.time_limit_secs = (cluster.below(2) == 0).then_some(duration_ms / 1000 + 1);
     spec.no_requeue = cluster.below(4) == 0;
+    spec.at_most_once = cluster.below(3) > 0;
     spec.retries = u32::from(!spec.no_requeue && cluster.below(2) == 0);
     spec.cancels_on_failed_dependency = true;
     let kinds = [Dependency::After, Dependency::AfterOk, Dependency::AfterAny, Dependency::AfterCorr, |_| {
@@ -101,7 +102,7 @@ fn every_job_of_a_backup_ends_whatever_the_lost_leader_has_told_its_workers() {
 }
 
 #[test]
-fn no_task_is_lost_or_runs_twice_at_once() {
+fn no_task_is_lost_and_none_with_a_lease_runs_twice_at_once() {
     for seed in seeds(15) {
         let mut cluster = Cluster::new(seed);
         cluster.loss_percent = [0, 5, 30][seed as usize % 3];

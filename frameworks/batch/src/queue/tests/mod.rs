@@ -47,14 +47,14 @@ fn a_repeated_submission_gets_the_same_job_even_after_its_end_and_a_failover() {
 }
 
 #[test]
-fn a_gang_is_requeued_only_after_the_lease_of_its_lost_node() {
+fn a_gang_is_requeued_when_a_node_becomes_unreachable() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(with(job(60_000, 0), |spec| spec.request.nodes = Some(2)));
     cluster.run(1);
     cluster.partitioned.insert(cluster.row(id).nodes[1].agent_id.clone());
-    cluster.run(10);
+    cluster.run(5);
     cluster.fail_over();
-    cluster.run(14);
+    cluster.run(4);
     assert_eq!(cluster.row(id).restarts, 0);
     cluster.run(5);
     assert_eq!((cluster.row(id).state, cluster.row(id).restarts), (State::Running, 1));

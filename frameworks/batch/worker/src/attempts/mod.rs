@@ -65,9 +65,8 @@ impl Cause {
 #[derive(Debug, PartialEq)]
 pub(crate) enum Action {
     Signal(i32, SignalTarget),
-    /// Refuse further steps, and tell the user why. There is no cause without a lease, because the output files may then belong
-    /// to a later attempt.
-    Announce(Option<Cause>),
+    /// Refuse further steps, and tell the user why.
+    Announce(Cause),
     /// Send SIGTERM and SIGCONT.
     Terminate,
     Kill,
@@ -77,8 +76,6 @@ struct Running {
     attempt: Attempt,
     started: Duration,
     started_at: Timestamp,
-    /// The time without a lease, which does not count against the time limit.
-    suspended: Duration,
     is_warned: bool,
     ending: Option<Ending>,
     /// When the last process exited.
@@ -97,8 +94,6 @@ pub struct Attempts {
     is_follower: bool,
     warning: Option<Warning>,
     time_limit: Option<Duration>,
-    lease: Option<Duration>,
-    renewed: Duration,
     endpoints: Vec<Endpoint>,
     received: u64,
     last_signal: u64,
@@ -129,12 +124,10 @@ fn setback(outcome: &Outcome) -> Option<(TaskState, String)> {
 }
 
 impl Attempts {
-    pub fn new(launch: &Launch, now: Duration) -> Attempts {
+    pub fn new(launch: &Launch) -> Attempts {
         Attempts {
             is_follower: launch.node_index > 0,
             warning: launch.program.warning.clone(),
-            lease: launch.lease_ms.map(Duration::from_millis),
-            renewed: now,
             ..Attempts::default()
         }
     }
@@ -162,14 +155,12 @@ impl Attempts {
                 self.signal(signal.sequence, Action::Signal(signal.signal, signal.target));
             }
         }
-        // Before the renewal, so that a suspended attempt is killed without running again.
         for (sequence, termination) in message.terminations {
             if self.runs(sequence) {
                 let grace = if termination == Termination::Finished { Duration::ZERO } else { GRACE };
                 self.end(Cause::Terminated(termination), grace, now);
             }
         }
-        self.renew(Duration::from_millis(message.renews).min(now), now);
         before != (self.received, self.last_signal, self.unreported.len())
     }
 
@@ -198,25 +189,6 @@ impl Attempts {
         self.waiting.retain(|attempt| !is_returned(attempt));
     }
 
-    fn renew(&mut self, from: Duration, now: Duration) {
-        let Some(lease) = self.lease.filter(|lease| from > self.renewed && from + *lease > now) else {
-            return;
-        };
-        if let Some(running) = &mut self.running {
-            running.suspended += now.saturating_sub(self.renewed + lease);
-        }
-        self.renewed = from;
-    }
-
-    /// Returns the time after which the queue may start the attempts elsewhere.
-    pub(crate) fn lease_expiry(&self) -> Option<Duration> {
-        self.lease.map(|lease| self.renewed + lease)
-    }
-
-    pub fn has_lease(&self, now: Duration) -> bool {
-        self.lease_expiry().is_none_or(|expiry| now < expiry)
-    }
-
     pub(crate) fn runs(&self, sequence: u64) -> bool {
         self.running.as_ref().is_some_and(|running| running.attempt.sequence == sequence)
     }
@@ -227,12 +199,11 @@ impl Attempts {
 
     /// Makes the next attempt current. The previous attempt must be [finished](Self::finish).
     pub fn start_next(&mut self, now: Duration, started_at: Timestamp) -> Option<Attempt> {
-        let attempt = self.has_lease(now).then(|| self.waiting.pop_front())??;
+        let attempt = self.waiting.pop_front()?;
         self.running = Some(Running {
             attempt: attempt.clone(),
             started: now,
             started_at,
-            suspended: Duration::ZERO,
             is_warned: false,
             ending: None,
             exited: None,
@@ -243,7 +214,7 @@ impl Attempts {
 
     /// Terminates the current attempt. A later call can only shorten the grace period.
     pub fn end(&mut self, cause: Cause, grace: Duration, now: Duration) {
-        let kill_at = if self.has_lease(now) { now + grace } else { now };
+        let kill_at = now + grace;
         let Some(running) = &mut self.running else { return };
         match (&mut running.ending, cause) {
             // A shell dies of SIGTERM at once, while its child may be writing a checkpoint.
@@ -254,7 +225,7 @@ impl Attempts {
             }
             (Some(ending), _) => ending.kill_at = ending.kill_at.min(kill_at),
             (None, cause) => {
-                running.actions.push(Action::Announce(Some(cause.clone())));
+                running.actions.push(Action::Announce(cause.clone()));
                 running.actions.extend((kill_at > now).then_some(Action::Terminate));
                 running.ending = Some(Ending { cause, kill_at });
             }
@@ -274,7 +245,7 @@ impl Attempts {
 
     fn limit_time(&self) -> Option<Duration> {
         let running = self.running.as_ref().filter(|running| running.ending.is_none())?;
-        Some((running.started + running.suspended).saturating_add(self.time_limit?))
+        Some(running.started.saturating_add(self.time_limit?))
     }
 
     fn warning_time(&self) -> Option<Duration> {
@@ -287,7 +258,7 @@ impl Attempts {
 
     /// Sends the warning, or terminates the current attempt, if its time has come.
     pub fn enforce_time_limit(&mut self, now: Duration) {
-        let Some(limit) = self.limit_time().filter(|_| self.has_lease(now)) else { return };
+        let Some(limit) = self.limit_time() else { return };
         if let (Some(at), Some(warning), Some(running)) =
             (self.warning_time(), &self.warning, &mut self.running)
         {
@@ -303,20 +274,15 @@ impl Attempts {
         }
     }
 
-    pub(crate) fn is_being_killed(&self, now: Duration) -> bool {
+    fn is_being_killed(&self, now: Duration) -> bool {
         self.ending().is_some_and(|ending| now >= ending.kill_at)
     }
 
     /// Returns the actions that are due. [`Action::Kill`] repeats until the attempt is finished.
     pub(crate) fn take_actions(&mut self, now: Duration) -> Vec<Action> {
         self.enforce_time_limit(now);
-        let (has_lease, kills) = (self.has_lease(now), self.is_being_killed(now));
-        let mut actions = match &mut self.running {
-            Some(running) if has_lease => std::mem::take(&mut running.actions),
-            // A signal could continue the suspended processes.
-            _ => Vec::from_iter(kills.then_some(Action::Announce(None))),
-        };
-        actions.extend(kills.then_some(Action::Kill));
+        let mut actions = self.running.as_mut().map(|it| std::mem::take(&mut it.actions)).unwrap_or_default();
+        actions.extend(self.is_being_killed(now).then_some(Action::Kill));
         actions
     }
 
@@ -324,8 +290,7 @@ impl Attempts {
     /// wait for the first, whose outcome is the job's.
     pub fn is_ending(&self, now: Duration) -> bool {
         let awaits_first_node = |it: &Ending| self.is_follower && it.cause == Cause::TimeLimit;
-        self.is_being_killed(now)
-            || (self.has_lease(now) && self.ending().is_some_and(|it| !awaits_first_node(it)))
+        self.is_being_killed(now) || self.ending().is_some_and(|it| !awaits_first_node(it))
     }
 
     /// Records that the current attempt has no processes left.
@@ -381,8 +346,8 @@ impl Attempts {
     }
 
     /// Returns whether the worker waits for the queue, and so has to repeat its report.
-    pub fn awaits_queue(&self, now: Duration) -> bool {
-        self.running.is_none() || !self.unstored.is_empty() || !self.has_lease(now)
+    pub fn awaits_queue(&self) -> bool {
+        self.running.is_none() || !self.unstored.is_empty()
     }
 
     /// Returns a report with the new outcomes, or with all unacknowledged outcomes if `repeats` is set.

@@ -21,7 +21,7 @@ fn sending(sequences: &[u64]) -> ToWorker {
 fn running(change: impl FnOnce(&mut Launch)) -> Attempts {
     let mut launch = Launch::default();
     change(&mut launch);
-    let mut attempts = Attempts::new(&launch, at(0));
+    let mut attempts = Attempts::new(&launch);
     attempts.receive(sending(&[1, 2]), at(0));
     attempts.start_next(at(0), Timestamp(0)).unwrap();
     attempts
@@ -60,7 +60,7 @@ fn the_time_limit_warns_terminates_and_kills_even_if_the_script_exits_zero() {
     let mut attempts = warned(10);
     assert_eq!(attempts.take_actions(at(89)), []);
     assert_eq!(attempts.take_actions(at(90)), [USR1]);
-    assert_eq!(attempts.take_actions(at(100)), [Action::Announce(Some(Cause::TimeLimit)), Action::Terminate]);
+    assert_eq!(attempts.take_actions(at(100)), [Action::Announce(Cause::TimeLimit), Action::Terminate]);
     attempts.end(Cause::Exited(Exit::default()), Duration::ZERO, at(101));
     assert_eq!(attempts.take_actions(at(129)), []);
     assert_eq!(attempts.take_actions(at(130)), [Action::Kill]);
@@ -77,43 +77,6 @@ fn an_overdue_warning_waits_for_the_program_and_an_extension_repeats_it() {
     attempts.receive(ToWorker { time_limit_secs: Some(300), ..message() }, at(50));
     assert_eq!(attempts.take_actions(at(179)), []);
     assert_eq!(attempts.take_actions(at(180)), [USR1]);
-}
-
-#[test]
-fn nothing_starts_without_a_lease_and_a_delayed_renewal_grants_none() {
-    let mut attempts = running(|it| it.lease_ms = Some(75_000));
-    attempts.finish(Outcome::default(), at(70));
-    attempts.receive(ToWorker { renews: 5_000, ..message() }, at(80));
-    assert_eq!(attempts.start_next(at(80), Timestamp(0)), None);
-    attempts.receive(ToWorker { renews: 80_000, ..message() }, at(81));
-    assert!(attempts.start_next(at(81), Timestamp(0)).is_some());
-}
-
-#[test]
-fn a_suspension_does_not_count_against_the_time_limit() {
-    let mut attempts = running(|it| it.lease_ms = Some(75_000));
-    assert_eq!(attempts.take_actions(at(1000)), []);
-    attempts.receive(ToWorker { renews: 1_000_000, ..message() }, at(1000));
-    assert_eq!(attempts.take_actions(at(1024)), []);
-    assert!(attempts.take_actions(at(1025)).contains(&Action::Terminate));
-}
-
-#[test]
-fn a_suspended_attempt_is_killed_without_running_again() {
-    let mut attempts = running(|it| it.lease_ms = Some(75_000));
-    attempts.close(GRACE, at(80));
-    assert_eq!(attempts.take_actions(at(80)), [Action::Announce(None), Action::Kill]);
-    attempts.finish(Outcome::default(), at(80));
-    assert_eq!(outcomes(&mut attempts), [(1, State::NodeFail), (2, State::Pending)]);
-}
-
-#[test]
-fn a_suspended_attempt_gets_its_signals_after_the_renewal() {
-    let mut attempts = running(|it| it.lease_ms = Some(75_000));
-    attempts.close(GRACE, at(74));
-    assert_eq!(attempts.take_actions(at(76)), []);
-    attempts.receive(ToWorker { renews: 77_000, ..message() }, at(77));
-    assert!(attempts.take_actions(at(77)).contains(&Action::Terminate));
 }
 
 #[test]

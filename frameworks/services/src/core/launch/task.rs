@@ -31,6 +31,8 @@ pub(in crate::core) fn task(
     let amounts = [("cpus", limits.cpus), ("mem", limits.mem)].into_iter();
     let amounts =
         amounts.filter_map(|(name, limit)| Some((name.to_owned(), value::Scalar { value: limit?.amount() })));
+    let mut labels = labels(&template.labels);
+    labels.labels.extend(spec.needs_lease().then(mesos_api::lease::label));
     let info = TaskInfo {
         name: name(id),
         task_id: instance.task_id().into(),
@@ -41,7 +43,7 @@ pub(in crate::core) fn task(
         health_check: HealthCheck::for_agent(&template.health_checks).map(|it| checks::health(&it, &ports)),
         check: template.check.as_ref().map(|it| checks::general(it, &ports)),
         kill_policy: kill_policy(process.stop_grace_seconds.map(f64::from), template.image.is_some()),
-        labels: Some(labels(&template.labels)),
+        labels: Some(labels),
         discovery: Some(discovery(name(id), network, &ports)),
         limits: amounts.chain(limits.rates.iter().map(|(rate, limit)| rate.to_limit(*limit))).collect(),
         ..TaskInfo::default()

@@ -202,12 +202,16 @@ fn an_old_instance_frees_a_fixed_port_that_no_other_agent_has() {
 
 #[test]
 fn a_drain_never_runs_a_singleton_twice() {
-    let mut singleton = web("v1", 1);
-    singleton["upgradeStrategy"] = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0});
-    let mut world = deployed(singleton);
-    vacate(&mut world, "a", VacateReason::Drain);
-    wait(&mut world, 6);
-    assert_eq!((start_on(&mut world, "b").len(), world.killed().len()), (0, 1));
+    for (minimum, at_most_once) in [(0, None), (1, Some(true))] {
+        let mut singleton = web("v1", 1);
+        singleton["upgradeStrategy"] = json!({"minimumHealthCapacity": minimum, "maximumOverCapacity": 0});
+        singleton["extensions"]["lifecycle"] = json!({"atMostOnce": at_most_once});
+        let mut world = deployed(singleton);
+        assert!(world.services.all.values().all(|it| it.service().needs_lease()));
+        vacate(&mut world, "a", VacateReason::Drain);
+        wait(&mut world, 6);
+        assert_eq!((start_on(&mut world, "b").len(), world.killed().len()), (0, 1));
+    }
 }
 
 #[test]

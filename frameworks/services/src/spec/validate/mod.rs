@@ -173,6 +173,16 @@ impl Validator<'_> {
             "/update/capacity/max_surge",
             "must be 0 with persistent volumes: their data is in one place only",
         );
+        self.reject_if(
+            self.spec.needs_lease() && self.spec.mode.is_continuous() && capacity.max_surge > 0.0,
+            "/update/capacity/max_surge",
+            "must be 0 for a service that runs at most once; it cannot start first",
+        );
+        self.reject_if(
+            self.spec.needs_lease() && self.spec.runs_in_docker(),
+            "/template/at_most_once",
+            "cannot be enforced in Docker Engine; use the container type MESOS",
+        );
         if let Unreachable::Replace { after_seconds, forget_after_seconds } = self.spec.on_unreachable() {
             self.reject_if(
                 after_seconds > forget_after_seconds,

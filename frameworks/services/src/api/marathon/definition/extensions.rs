@@ -89,6 +89,9 @@ pub(super) struct Lifecycle {
     pub(super) restart: Restart,
     pub(super) max_restarts: Option<u32>,
     pub(super) once: bool,
+    /// Only if it differs from what the `upgradeStrategy` implies.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) at_most_once: Option<bool>,
     /// For some of the app's `dependencies`.
     pub(super) conditions: BTreeMap<PathId, Condition>,
     pub(super) schedule: Option<Schedule>,

@@ -303,6 +303,10 @@ fn extensions(spec: &ServiceSpec) -> Extensions {
             restart: restart.condition,
             max_restarts: restart.max_restarts,
             once: spec.mode.is_once(),
+            at_most_once: match super::forbids_overlap(spec) {
+                true => (!spec.needs_lease()).then_some(false),
+                false => spec.template.at_most_once,
+            },
             conditions: conditions.map(|(id, it)| (id.clone(), *it)).collect(),
             schedule: schedule.map(|it| extensions::Schedule { cron: it.cron, time_zone: it.time_zone }),
         },

@@ -38,3 +38,11 @@ pub(super) use paths::path_in_definition;
 
 /// Why every request with a pod is refused.
 pub(super) const NO_PODS: &str = "pods are not supported; run each container as an app";
+
+/// Returns whether an app implies `at_most_once`: Marathon's way to say that it must not run twice is an `upgradeStrategy` of zeros.
+fn forbids_overlap(spec: &crate::spec::ServiceSpec) -> bool {
+    spec.capacity() == crate::spec::Capacity::STOP_FIRST
+        && spec.mode.is_continuous()
+        && spec.is_protected_by_lease()
+        && spec.on_unreachable() != crate::spec::Unreachable::Wait
+}

@@ -10,6 +10,7 @@ const PATHS: &[(&str, &str)] = &[
     ("/update/capacity/min_available", "/upgradeStrategy/minimumHealthCapacity"),
     ("/update/capacity/max_surge", "/upgradeStrategy/maximumOverCapacity"),
     ("/update/rollout", "/extensions/update"),
+    ("/template/at_most_once", "/extensions/lifecycle/atMostOnce"),
     ("/unreachable/replace/after_seconds", "/unreachableStrategy/inactiveAfterSeconds"),
     ("/template/image/name", "/container/docker/image"),
     ("/template/image/mode", "/extensions/image"),

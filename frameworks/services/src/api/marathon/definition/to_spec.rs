@@ -73,6 +73,9 @@ impl App {
             ..ServiceSpec::default()
         };
         spec.unreachable = Some(self.unreachable()?).filter(|it| *it != spec.on_unreachable());
+        if super::forbids_overlap(&spec) {
+            spec.template.at_most_once = spec.template.at_most_once.unwrap_or(true).then_some(true);
+        }
         Ok(spec)
     }
 
@@ -112,6 +115,7 @@ impl App {
                     max_seconds: self.max_launch_delay_seconds,
                 },
             },
+            at_most_once: lifecycle.at_most_once,
             labels: self.labels.clone(),
             network,
         })
