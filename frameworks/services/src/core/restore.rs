@@ -93,7 +93,15 @@ impl Services {
             let running = by_service.remove(&Some(id.clone())).unwrap_or_default();
             let known = |instance| managed.instances.get(instance).filter(|it| is_current(it, inventory));
             let turnover = managed.plan(spec, running.keys().map(|&instance| (instance, known(instance))));
-            differences.extend(describe(id, managed, &turnover, &running, &self.named_volumes, inventory));
+            differences.extend(describe(
+                id,
+                managed,
+                spec,
+                &turnover,
+                &running,
+                &self.named_volumes,
+                inventory,
+            ));
         }
         for (instance, tasks) in by_service.into_values().flatten() {
             let detail = format!("{} is not defined; deploy it before you accept", name_of(instance));
@@ -416,6 +424,7 @@ fn is_current(instance: &Instance, inventory: &Inventory<'_>) -> bool {
 fn describe(
     id: &PathId,
     managed: &ManagedService,
+    spec: &Spec,
     turnover: &Turnover,
     running: &RunningTasks<'_>,
     volumes: &NamedVolumes,
@@ -450,6 +459,9 @@ fn describe(
         let mut detail = replacement.clone();
         if !unmounted.is_empty() {
             detail += &format!("; it then runs without the data in the volume {unmounted}, which is kept");
+        }
+        if !spec.is_resolved() {
+            detail += "; it is killed before the new image is pulled, so check the image's name";
         }
         if has_other_digest(managed, task) {
             detail += "; it then runs another image, so deploy with --pull if its tag has moved";

@@ -177,10 +177,10 @@ impl ServiceSpec {
             || (self.template.writes_named_volumes() && self.capacity().max_surge == 0.0)
     }
 
-    /// Returns the name and the target of each named volume that its instances write to, unless it is suspended.
-    pub(crate) fn written_volumes(&self) -> BTreeSet<(&str, &str)> {
-        let mounts = self.template.volumes.iter().filter(|(_, it)| !it.read_only && self.instances > 0);
-        mounts.map(|(target, it)| (it.name.as_str(), target.as_str())).collect()
+    /// Returns the names of the named volumes that its instances write to, unless it is suspended.
+    pub(crate) fn written_volumes(&self) -> BTreeSet<&str> {
+        let mounts = self.template.volumes.values().filter(|it| !it.read_only && self.instances > 0);
+        mounts.map(|it| it.name.as_str()).collect()
     }
 
     /// Returns a host path to which the only instance can write. Sockets hold no data, and do not count.

@@ -171,14 +171,15 @@ impl Call<'_, '_> {
         Ok(Proposal { request, warnings, ..Proposal::default() })
     }
 
-    /// Refuses a new service that writes to a volume where `old`, which has left the files, still does. The new service would
+    /// Refuses a new writer of a volume to which `old`, which has left the files, still writes. The new writer would
     /// start first, and two databases on the same files corrupt them.
     fn check_rename(&self, old_id: &PathId, old: &ServiceSpec, request: &Request) -> Result<(), ApiError> {
         let old = old.written_volumes();
         let specs = request.services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?)));
         for (id, new) in specs.take_while(|_| !old.is_empty()) {
-            let starts = |_: &_| self.scheduler.services.spec(id).is_none_or(|it| it.written.instances == 0);
-            if let Some((name, _)) = old.intersection(&new.written_volumes()).next().filter(starts) {
+            let before =
+                self.scheduler.services.spec(id).map(|it| it.written.written_volumes()).unwrap_or_default();
+            if let Some(name) = old.intersection(&new.written_volumes()).find(|it| !before.contains(*it)) {
                 let why = format!(
                     "{id} and {old_id} would both write to the volume `{name}`. First run `mesos apps scale {old_id} 0`. If they can safely share files, which databases cannot, deploy them together"
                 );

@@ -208,14 +208,14 @@ fn risks_to_data(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
     lost.chain(shared).collect()
 }
 
-/// Finds a service that writes to the same place in a volume as `spec`, such as the one that has taken over under another name.
+/// Finds a service that writes to the same volume as `spec`, such as the one that has taken over under another name.
 fn other_writer(services: &Services, request: &Request, id: &PathId, spec: &ServiceSpec) -> Option<String> {
     let (own, parent) = (spec.written_volumes(), id.parent());
     let others = services.within(&parent).take_while(|_| !own.is_empty());
     let mut others =
         others.filter(|(other, _)| other.parent() == parent && !request.services.contains_key(*other));
     others.find_map(|(other, it)| {
-        let (name, _) = own.intersection(&it.service().written_volumes()).next().copied()?;
+        let name = own.intersection(&it.service().written_volumes()).next().copied()?;
         Some(format!(
             "{other} also writes to the volume `{name}`; two databases on the same files corrupt them"
         ))

@@ -127,9 +127,27 @@ impl Services {
     fn room_for_writers(&self, id: &PathId, managed: &ManagedService, service: &ServiceSpec) -> usize {
         let (group, own) = (id.parent(), mounted(id, service));
         let has_orphans = self.named_volumes.of(id, service).iter().any(|it| !it.orphans.is_empty());
-        // A deleted service may be this service under its former name.
-        let mut deleted = self.within(&group).filter(|(_, it)| it.is_being_deleted);
-        if has_orphans || deleted.any(|(id, it)| own.iter().any(|path| it.mounts(id, path))) {
+        // An instance that is leaving may be this service's under its former name.
+        let others = self
+            .all
+            .range::<PathId, _>(&group..)
+            .take_while(|(it, _)| it.as_str().starts_with(group.as_str()));
+        let has_predecessor = others.filter(|(other, _)| *other != id).any(|(id, other)| {
+            let is_leaving = other.is_being_deleted
+                || other.service().instances == 0
+                || self.spec(id).is_some_and(|it| it.written.instances == 0);
+            other.instances.values().filter(|it| is_leaving || it.is_being_killed()).any(|it| {
+                let is_alive = it.task.as_ref().is_some_and(|task| !task.has_terminated());
+                is_alive
+                    && other
+                        .of(it)
+                        .template
+                        .volumes
+                        .values()
+                        .any(|it| !it.read_only && own.contains(&path_of(&id.parent(), &it.name)))
+            })
+        });
+        if has_orphans || has_predecessor {
             return 0;
         }
         let alive = managed

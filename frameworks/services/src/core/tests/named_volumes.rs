@@ -88,6 +88,25 @@ fn a_writer_starts_only_after_its_predecessor_has_terminated() {
 }
 
 #[test]
+fn a_renamed_writer_waits_for_the_instance_with_its_former_name() {
+    for is_removed in [false, true] {
+        let (mut world, old) = with_database();
+        let mut apps = vec![app("pg", "2", &["x"])];
+        if is_removed {
+            world.remove("/shop/db");
+        } else {
+            apps.push(app("db", "1", &["x"]));
+            apps[1]["instances"] = json!(0);
+        }
+        world.update(json!(apps)).unwrap();
+        assert!((0..3).all(|_| world.offer().is_empty()));
+        world.send_status(&old, TaskState::TaskKilled);
+        world.settle();
+        assert_eq!(world.commands(), ["2"]);
+    }
+}
+
+#[test]
 fn a_lost_creation_is_repeated() {
     let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([app("db", "1", &["x"])])).unwrap();
