@@ -302,13 +302,8 @@ impl Scheduler for ServiceScheduler {
 
     fn agent_lost(&mut self, calls: &mut Calls<'_>, agent: &AgentId) {
         self.services.forget_agent(agent.as_str());
-        let now = self.now(calls);
         let resident = self.services.resident_tasks(|instance| instance.agent_id == agent.as_str());
-        let volumes =
-            self.services.named_volume_probes(now).into_iter().filter(|(_, it)| *it == agent.as_str());
-        calls.reconcile_tasks(
-            resident.chain(volumes).map(|(task, agent)| (task.into(), Some(agent.into()))).collect(),
-        );
+        calls.reconcile_tasks(resident.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
     }
 
     fn problems(&mut self, calls: &mut Calls<'_>, request: ProblemRequest) -> Vec<WorkloadProblem> {

@@ -51,9 +51,13 @@ impl Cluster {
 
     /// Prunes unreachable and gone agents that exceed the maximum age or count, oldest first.
     pub(crate) fn collect_registry_garbage(&mut self) {
+        /// Frameworks need time to ask what has become of an agent that was marked gone.
+        const GONE_AGE_MIN: std::time::Duration = std::time::Duration::from_secs(60);
         let (agents, config) = (&self.agents, &self.config);
-        let lost = agents.unreachable().iter().chain(agents.gone().iter());
-        let expiries = lost.map(|(id, at)| (id.clone(), Expiry::after(*at, config.registry_max_agent_age)));
+        let age = config.registry_max_agent_age;
+        let lost = [(agents.unreachable(), age), (agents.gone(), age.max(GONE_AGE_MIN))].into_iter();
+        let expiries =
+            lost.flat_map(|(all, age)| all.iter().map(move |(id, at)| (id.clone(), Expiry::after(*at, age))));
         let old = self.lost_agents.expired(expiries, Clocks { monotonic: self.now, wall: self.wall_time });
         let old = BTreeSet::from_iter(old);
         let expired = |lost: &ByAge<libprocess::Time>| -> Vec<AgentId> {
