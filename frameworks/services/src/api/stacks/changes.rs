@@ -145,6 +145,7 @@ impl Call<'_, '_> {
                 );
                 return Err(ApiError::new(409, why));
             }
+            services.spec(id).map_or(Ok(()), |it| self.check_rename(id, &it.written, &request))?;
         }
         let members = services.stacks.get(stack).into_iter().flat_map(|it| it.latest().members());
         let others = members
@@ -171,12 +172,19 @@ impl Call<'_, '_> {
         Ok(Proposal { request, warnings, ..Proposal::default() })
     }
 
-    /// Refuses a new writer of a volume to which `old`, which has left the files, still writes. The new writer would
-    /// start first, and two databases on the same files corrupt them.
+    /// Refuses a new writer of a volume that `old` leaves only after that writer is ready: `old` has left the files, or depends on
+    /// it. Two databases on the same files corrupt them.
     fn check_rename(&self, old_id: &PathId, old: &ServiceSpec, request: &Request) -> Result<(), ApiError> {
-        let old = old.written_volumes();
-        let specs = request.services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?)));
-        for (id, new) in specs.take_while(|_| !old.is_empty()) {
+        if old.mode.is_once()
+            && self.scheduler.services.all.get(old_id).is_some_and(|it| it.instances.is_empty())
+        {
+            return Ok(());
+        }
+        let next = request.services.get(old_id).and_then(Option::as_ref);
+        let old = &old.written_volumes() - &next.map(ServiceSpec::written_volumes).unwrap_or_default();
+        let specs = request.services.iter().take_while(|_| !old.is_empty());
+        let awaited = specs.filter(|(id, _)| next.is_none_or(|it| it.needs.contains_key(*id)));
+        for (id, new) in awaited.filter_map(|(id, it)| Some((id, it.as_ref()?))) {
             let before =
                 self.scheduler.services.spec(id).map(|it| it.written.written_volumes()).unwrap_or_default();
             if let Some(name) = old.intersection(&new.written_volumes()).find(|it| !before.contains(*it)) {

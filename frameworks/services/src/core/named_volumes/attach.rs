@@ -123,31 +123,31 @@ impl Services {
         (connected, peers)
     }
 
-    /// A shared volume is offered while it is in use, so only this count keeps a second database off the same files.
-    fn room_for_writers(&self, id: &PathId, managed: &ManagedService, service: &ServiceSpec) -> usize {
-        let (group, own) = (id.parent(), mounted(id, service));
-        let has_orphans = self.named_volumes.of(id, service).iter().any(|it| !it.orphans.is_empty());
-        // An instance that is leaving may be this service's under its former name.
-        let others = self
+    /// Returns whether an instance of another service still writes to a volume of `service`, although it is being stopped or its
+    /// latest spec does not. It may be this service under its former name.
+    fn has_leaving_writer(&self, id: &PathId, service: &ServiceSpec) -> bool {
+        let (group, own) = (id.parent(), service.written_volumes());
+        // `within` would leave out the services that are being deleted.
+        let below = self
             .all
             .range::<PathId, _>(&group..)
             .take_while(|(it, _)| it.as_str().starts_with(group.as_str()));
-        let has_predecessor = others.filter(|(other, _)| *other != id).any(|(id, other)| {
-            let is_leaving = other.is_being_deleted
-                || other.service().instances == 0
-                || self.spec(id).is_some_and(|it| it.written.instances == 0);
-            other.instances.values().filter(|it| is_leaving || it.is_being_killed()).any(|it| {
-                let is_alive = it.task.as_ref().is_some_and(|task| !task.has_terminated());
-                is_alive
-                    && other
-                        .of(it)
-                        .template
-                        .volumes
-                        .values()
-                        .any(|it| !it.read_only && own.contains(&path_of(&id.parent(), &it.name)))
+        below.filter(|(other, _)| *other != id && other.parent() == group).any(|(id, other)| {
+            let kept = self.spec(id).map(|it| it.written.written_volumes()).unwrap_or_default();
+            let mut alive =
+                other.instances.values().filter(|it| it.task.as_ref().is_some_and(|it| !it.has_terminated()));
+            alive.any(|instance| {
+                let written = other.of(instance).template.volumes.values().filter(|it| !it.read_only);
+                let mut shared = written.map(|it| it.name.as_str()).filter(|it| own.contains(it));
+                shared.any(|name| instance.is_being_killed() || !kept.contains(name))
             })
-        });
-        if has_orphans || has_predecessor {
+        })
+    }
+
+    /// A shared volume is offered while it is in use, so only this count keeps a second database off the same files.
+    fn room_for_writers(&self, id: &PathId, managed: &ManagedService, service: &ServiceSpec) -> usize {
+        let has_orphans = self.named_volumes.of(id, service).iter().any(|it| !it.orphans.is_empty());
+        if has_orphans || self.has_leaving_writer(id, service) {
             return 0;
         }
         let alive = managed

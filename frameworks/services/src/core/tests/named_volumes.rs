@@ -89,17 +89,24 @@ fn a_writer_starts_only_after_its_predecessor_has_terminated() {
 
 #[test]
 fn a_renamed_writer_waits_for_the_instance_with_its_former_name() {
-    for is_removed in [false, true] {
+    let changed = |key: &str, value: Value| {
+        let mut db = app("db", "1", &["x"]);
+        db[key] = value;
+        Some(db)
+    };
+    let mut reader = changed("dependencies", json!(["/shop/pg"]));
+    reader.iter_mut().for_each(|it| it["extensions"]["volumes"]["/x"]["readOnly"] = json!(true));
+    for former in [None, changed("instances", json!(0)), reader] {
         let (mut world, old) = with_database();
-        let mut apps = vec![app("pg", "2", &["x"])];
+        let is_removed = former.is_none();
         if is_removed {
             world.remove("/shop/db");
-        } else {
-            apps.push(app("db", "1", &["x"]));
-            apps[1]["instances"] = json!(0);
         }
-        world.update(json!(apps)).unwrap();
+        world.update(Value::from_iter(former.into_iter().chain([app("pg", "2", &["x"])]))).unwrap();
         assert!((0..3).all(|_| world.offer().is_empty()));
+        if !is_removed {
+            world.remove("/shop/db");
+        }
         world.send_status(&old, TaskState::TaskKilled);
         world.settle();
         assert_eq!(world.commands(), ["2"]);

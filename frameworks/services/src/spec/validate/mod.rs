@@ -220,7 +220,7 @@ impl Validator<'_> {
         self.reject_if(
             self.spec.stops_first() && policy.canaries > 0,
             path("canaries"),
-            "must be 0 with persistent volumes, because an extra instance would have no data",
+            "must be 0 with volumes or `at_most_once`, which allow no extra instance",
         );
     }
 
