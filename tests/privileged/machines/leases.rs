@@ -62,6 +62,7 @@ impl Job {
     fn attempts(&self) -> Vec<String> {
         self.wait_for_lines(10);
         let mut attempts = self.output();
+        attempts.retain(|line| !line.contains("DUE TO NODE FAILURE"));
         attempts.dedup();
         attempts
     }
