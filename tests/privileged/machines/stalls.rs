@@ -96,8 +96,8 @@ fn survive(fault: Fault, n_masters: usize) {
     until("all tasks run", || starts().values().all(|n| *n == 1));
 
     let (leader, worker) = (cluster.leader(), &cluster.machines[n_masters]);
-    // Setting up dedicated masters has removed their agents.
-    let n_removals = cluster.json(leader, "/metrics/snapshot")["master/slave_removals"].as_f64();
+    // Setting up dedicated masters has removed their agents, and a launch on a rescinded offer counts as lost.
+    let before = cluster.json(leader, "/metrics/snapshot");
     let stopped = match fault {
         Fault::LeaderStopped => vec![cluster.masters[leader].pid()],
         Fault::StandbyStopped => vec![cluster.masters[(leader + 1) % n_masters].pid()],
@@ -134,10 +134,10 @@ fn survive(fault: Fault, n_masters: usize) {
     // By now, the agent timeout would have expired.
     sleep(HALF_OF_THE_FAULT);
     let metrics = cluster.json(cluster.leader(), "/metrics/snapshot");
-    for name in ["tasks_lost", "tasks_failed", "tasks_dropped", "tasks_gone"] {
-        assert_eq!(metrics[format!("master/{name}")], 0.0, "{name}");
+    for name in ["tasks_lost", "tasks_failed", "tasks_dropped", "tasks_gone", "slave_removals"] {
+        let count = |all: &serde_json::Value| all[format!("master/{name}")].as_f64().expect("a counter");
+        assert!(count(&metrics) <= count(&before), "{name}");
     }
-    assert!(metrics["master/slave_removals"].as_f64() <= n_removals);
     assert!(starts().values().all(|n| *n == 1), "{:?}", starts());
     assert_eq!(sleepers(&service), instance);
     if let Some(state) = http_task {
