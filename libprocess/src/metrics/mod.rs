@@ -256,7 +256,7 @@ impl std::fmt::Debug for Metrics {
 pub struct GaugeSet(BTreeMap<String, f64>);
 
 impl GaugeSet {
-    /// Sets these gauges, by name, and removes those of the previous call that are not among them.
+    /// Sets these gauges, by name, and removes the gauges that only the previous call has set.
     pub fn replace(&mut self, metrics: &Metrics, values: BTreeMap<String, f64>) {
         self.0.keys().filter(|name| !values.contains_key(*name)).for_each(|name| _ = metrics.remove(name));
         for (name, value) in values.iter().filter(|(name, value)| self.0.get(*name) != Some(value)) {
