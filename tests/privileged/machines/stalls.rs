@@ -134,10 +134,13 @@ fn survive(fault: Fault, n_masters: usize) {
     // By now, the agent timeout would have expired.
     sleep(HALF_OF_THE_FAULT);
     let metrics = cluster.json(cluster.leader(), "/metrics/snapshot");
-    for name in ["tasks_lost", "tasks_failed", "tasks_dropped", "tasks_gone", "slave_removals"] {
-        let count = |all: &serde_json::Value| all[format!("master/{name}")].as_f64().expect("a counter");
-        assert!(count(&metrics) <= count(&before), "{name}");
+    let count = |all: &serde_json::Value, name| all[format!("master/{name}")].as_f64().expect("a counter");
+    let is_same_master = cluster.leader() == leader;
+    for name in ["tasks_lost", "tasks_failed", "tasks_dropped", "tasks_gone"] {
+        let earlier = if is_same_master { count(&before, name) } else { 0.0 };
+        assert!(count(&metrics, name) <= earlier, "{name}");
     }
+    assert!(count(&metrics, "slave_removals") <= count(&before, "slave_removals"));
     assert!(starts().values().all(|n| *n == 1), "{:?}", starts());
     assert_eq!(sleepers(&service), instance);
     if let Some(state) = http_task {
