@@ -99,7 +99,8 @@ impl Services {
 
     /// Applies the restart policy to a terminated instance. Returns whether it has completed, which is no failure.
     ///
-    /// Only an exit of the program counts. An instance that was killed, lost or never started is always replaced.
+    /// An instance that was killed, lost or never started is replaced, unless it may have used its
+    /// [only attempt](crate::spec::ServiceSpec::has_one_attempt).
     pub(super) fn record_exit(&mut self, id: &PathId, instance_id: &str, status: &TaskStatus) -> bool {
         let Some(managed) = self.all.get_mut(id) else { return false };
         let Some(instance) = managed.instances.get(instance_id) else { return false };
@@ -108,7 +109,8 @@ impl Services {
         let has_exited = matches!(status.state(), TaskState::TaskFinished | TaskState::TaskFailed)
             && status.reason() != task_status::Reason::ContainerLaunchFailed
             && !is_lost_with_agent(status);
-        if policy.condition == Restart::Always || !has_exited || instance.config != managed.config {
+        let counts = has_exited || service.has_one_attempt() && !instance.is_wiped;
+        if policy.condition == Restart::Always || !counts || instance.config != managed.config {
             return false;
         }
         let n_instances =

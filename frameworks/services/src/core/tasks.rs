@@ -138,11 +138,14 @@ impl Services {
         status: &TaskStatus,
         now: Timestamp,
     ) {
-        let Some(instance) = self.all.get_mut(id).and_then(|it| it.instances.get_mut(instance_id)) else {
-            return;
-        };
+        let Some(managed) = self.all.get_mut(id) else { return };
+        let spec = managed.enforced();
+        let ends_with_agent = spec.has_one_attempt() && spec.on_unreachable() != Unreachable::Wait;
+        let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         if state == TaskState::TaskUnreachable {
-            if instance.is_being_killed() {
+            if ends_with_agent {
+                self.instance_terminated(id, instance_id, state, status, now);
+            } else if instance.is_being_killed() {
                 self.retire(id, instance_id, now);
             } else {
                 self.unreachable(id, instance_id, now);
@@ -282,12 +285,14 @@ impl Services {
         status: &TaskStatus,
         now: Timestamp,
     ) {
-        let Some(instance) = self.all.get_mut(id).and_then(|it| it.instances.get_mut(instance_id)) else {
-            return;
-        };
+        let Some(managed) = self.all.get_mut(id) else { return };
+        let is_last_attempt =
+            managed.enforced().has_one_attempt() && managed.instances.len() <= managed.wanted;
+        let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
         instance.is_wiped |= !instance.has_run() && has_never_started(status);
-        if !instance.is_being_killed() && has_failed(status) && !self.record_exit(id, instance_id, status) {
+        let is_unwanted = is_last_attempt || !instance.is_being_killed() && has_failed(status);
+        if is_unwanted && !self.record_exit(id, instance_id, status) {
             self.record_failure(id, instance_id, state, status, now);
         }
         self.instance_event(instance_id, InstanceEvent::ConditionChanged, now);

@@ -198,7 +198,14 @@ impl ServiceSpec {
     fn mounts_at(&self, path: &str) -> bool {
         let mounts = self.template.mounts.iter().map(|it| &it.target);
         let mut targets = mounts.chain(self.template.volumes.keys()).chain(self.template.files.keys());
-        targets.any(|target| Path::new(path).starts_with(target))
+        // A tmpfs above the path would discard what the image wants kept.
+        let is_tmpfs = |target: &String| {
+            self.template.files.get(target).is_some_and(|it| !it.read_only)
+                && !self.template.volumes.contains_key(target)
+        };
+        targets.any(|target| {
+            Path::new(path) == Path::new(target) || Path::new(path).starts_with(target) && !is_tmpfs(target)
+        })
     }
 
     fn add_anonymous_volume(&mut self, id: &PathId, path: &str) {

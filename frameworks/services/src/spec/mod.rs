@@ -165,6 +165,11 @@ impl ServiceSpec {
         !self.template.has_data_on_agent() && !self.mode.is_global() && !self.runs_in_docker()
     }
 
+    /// Returns whether an instance that may have started is never replaced, however it ends. Half of a command may have had effects.
+    pub(crate) fn has_one_attempt(&self) -> bool {
+        self.mode.is_once() && self.template.restart.condition == Restart::No
+    }
+
     /// Returns whether starting an instance may change data: it is a one-off service, or has a writable volume.
     pub(crate) fn may_change_data(&self) -> bool {
         self.mode.is_once() || self.template.writes_volumes()

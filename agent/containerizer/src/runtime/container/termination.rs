@@ -135,7 +135,8 @@ impl Container {
         let plain = Termination { message: format!("the {subject} {ended}"), ..Default::default() };
         let Some(exit) = exit else { return plain };
         if exit.cause == Some(Cause::Lease) {
-            return Termination::without_lease();
+            let state = if exit.was_started { TaskState::TaskGone } else { TaskState::TaskDropped };
+            return Termination { state: Some(state), ..Termination::without_lease() };
         }
         let is_recovered = self.config.task.as_ref().is_some_and(|it| it.last_status.is_some());
         let not_started = |why: &str| format!("the container did not start: {why}");

@@ -8,7 +8,7 @@ use mesos_api::v1::{Offer, Resource};
 use mesos_driver::OfferRemainder;
 use uuid::Uuid;
 
-use super::{NamedVolume, NamedVolumes, mounted, path_of};
+use super::{NamedVolume, NamedVolumes, mounted, path_of, seed_of};
 use crate::core::instance::LocalVolume;
 use crate::core::launch::InstanceResources;
 use crate::core::offers::is_for_role;
@@ -133,7 +133,8 @@ impl Services {
             .range::<PathId, _>(&group..)
             .take_while(|(it, _)| it.as_str().starts_with(group.as_str()));
         below.filter(|(other, _)| *other != id && other.parent() == group).any(|(id, other)| {
-            let kept = self.spec(id).map(|it| it.written.written_volumes()).unwrap_or_default();
+            let latest = self.spec(id).map(|it| it.effective(id));
+            let kept = latest.as_ref().map(|it| it.written_volumes()).unwrap_or_default();
             let mut alive =
                 other.instances.values().filter(|it| it.task.as_ref().is_some_and(|it| !it.has_terminated()));
             alive.any(|instance| {
@@ -201,6 +202,10 @@ impl NamedVolumes {
                     role: demand.service.role().unwrap_or("*").to_owned(),
                     user: demand.service.template.process.user.clone(),
                     size: *size,
+                    seed: Some(seed_of(
+                        [&demand.service].into_iter().chain(&demand.peers).map(|it| &**it),
+                        name,
+                    )),
                     ..NamedVolume::default()
                 },
             };

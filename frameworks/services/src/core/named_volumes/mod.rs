@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::v1::{Offer, Resource, TaskState, TaskStatus};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 pub(super) use self::attach::Site;
 use super::instance::has_terminated;
@@ -15,7 +16,7 @@ use super::residency::DataLoss;
 use super::volumes::{UnneededVolumes, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints};
 use crate::spec::parse_persistence_id;
-use crate::spec::{Invalid, PathId, ServiceSpec};
+use crate::spec::{Invalid, PathId, ServiceSpec, ShippedMount};
 
 /// The maximum number of named volumes below a top-level group. All volumes are in one store entry.
 const VOLUMES_MAX: usize = 1_000;
@@ -39,6 +40,8 @@ pub(crate) struct NamedVolume {
     pub(crate) user: Option<String>,
     /// In MB.
     pub(super) size: u64,
+    /// The digest of the shipped files that have filled it. `None` for a volume that was found after a restore.
+    pub(super) seed: Option<String>,
     /// The IDs of tasks that have no instance any more, but may still be writing.
     pub(super) orphans: BTreeSet<String>,
     /// Since when the agent's offers have lacked the volume.
@@ -58,6 +61,18 @@ fn path_of(group: &PathId, name: &str) -> String {
 /// Returns the paths of the volumes that the service `id` mounts.
 fn mounted(id: &PathId, service: &ServiceSpec) -> BTreeSet<String> {
     service.template.volumes.values().map(|it| path_of(&id.parent(), &it.name)).collect()
+}
+
+/// Returns the digest of the files with which the first of `services` that has any fills the volume `name`.
+fn seed_of<'a>(mut services: impl Iterator<Item = &'a ServiceSpec>, name: &str) -> String {
+    digest(services.find_map(|ServiceSpec { template, .. }| {
+        let mut targets = template.volumes.iter().filter(|(_, it)| it.name == name);
+        targets.find_map(|(target, _)| template.files.get(target))
+    }))
+}
+
+fn digest(files: Option<&ShippedMount>) -> String {
+    Sha256::digest(mesos_api::json::to_vec(&files)).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl NamedVolume {
@@ -141,6 +156,10 @@ impl Services {
                     ));
                 } else if mount.size.is_some_and(|it| it > volume.size) {
                     return refuse(format!("{path} was created with {} MB, and cannot grow", volume.size));
+                } else if self.has_new_seed(id, service, target, volume) {
+                    return refuse(format!(
+                        "the local files for {target} have changed since they filled {path}, where {id} writes. To deploy the local files, mount them with `:ro`, or destroy that volume; to keep the volume's, empty the local directory"
+                    ));
                 } else if self.newly_excludes(id, service, &volume.host) {
                     return refuse(format!(
                         "the constraints of {id} exclude {}, and {path} cannot move from there; allow that agent, or mount another volume",
@@ -163,6 +182,15 @@ impl Services {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether `service` ships other files to `target` than have filled `volume`. Its earlier files pass, so no rollback is
+    /// refused.
+    fn has_new_seed(&self, id: &PathId, service: &ServiceSpec, target: &str, volume: &NamedVolume) -> bool {
+        let Some(files) = service.template.files.get(target) else { return false };
+        let mut versions = self.all.get(id).into_iter().flat_map(|it| it.versions.values());
+        volume.seed.as_ref().is_some_and(|it| *it != digest(Some(files)))
+            && !versions.any(|it| it.template.files.get(target) == Some(files))
     }
 
     /// Returns whether `service` adds a constraint against `host`. Earlier constraints pass, so no rollback is refused.

@@ -65,6 +65,9 @@ impl Services {
                         Some(it) if *condition == Condition::Completed && !it.mode.is_once() => {
                             "which never completes; make it a one-off service"
                         }
+                        Some(it) if *condition == Condition::Completed && it.instances == 0 => {
+                            "which cannot complete without instances; to stop it, roll the stack back"
+                        }
                         Some(_) => continue,
                     };
                     if changed.contains_key(id) || changed.contains_key(need) {

@@ -127,9 +127,6 @@ impl Services {
         });
         let changed: BTreeMap<_, _> = changed.collect();
         self.check_effective(&changed)?;
-        if !request.cause.is_rollback() {
-            all().try_for_each(|(id, edit)| check_seeds(id, edit))?;
-        }
         self.check_stacks(&edits, request)?;
         self.check_needs(&edits, &changed)?;
         Ok(edits)
@@ -239,23 +236,6 @@ fn new_spec(
         spec.config = stack.known_config(id, &spec, good.or(old)).unwrap_or_default();
     }
     spec
-}
-
-/// Refuses new contents for a volume that shipped files have already filled. They would never arrive.
-fn check_seeds(id: &PathId, edit: &Edit) -> Result<(), Invalid> {
-    let Some((old, new)) = edit.old.as_ref().zip(edit.new.as_ref()) else { return Ok(()) };
-    let (old, new) = (&old.written.template, &new.written.template);
-    for (target, files) in &new.files {
-        let volume = new.volumes.get(target).map(|it| &it.name);
-        let is_filled = volume.is_some() && volume == old.volumes.get(target).map(|it| &it.name);
-        if is_filled && old.files.get(target) != Some(files) {
-            let why = format!(
-                "the local files for {target} have changed, but {id} writes there, so it keeps its own. To deploy the local files, mount them with `:ro`; to keep the service's, empty the local directory"
-            );
-            return Err(Invalid::value("/template/files", why));
-        }
-    }
-    Ok(())
 }
 
 fn compare(old: &Spec, new: &Spec, request: &Request) -> Action {

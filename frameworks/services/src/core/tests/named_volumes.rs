@@ -235,3 +235,26 @@ fn an_agent_cannot_report_on_the_task_of_another_agent_or_choose_what_is_probed(
         check_address(crate::spec::PortRef::Number(80), &managed.service().template.network, &instance);
     assert_eq!(probed, Some(("10.0.0.7".to_owned(), 80)));
 }
+
+#[test]
+fn changed_files_are_refused_for_as_long_as_the_volume_that_they_filled_exists() {
+    let mut world = ServicesFixture::new(&["a"]);
+    let ship = |world: &mut ServicesFixture, data: &str| {
+        let mut services = specs(json!([app("site", "1", &["x"])]));
+        let files = json!({"/x": {"entries": {"index": {"data": data, "mode": 0o644}}}});
+        services
+            .values_mut()
+            .flatten()
+            .for_each(|it| it.template.files = serde_json::from_value(files.clone()).unwrap());
+        let result = world.request(Request { services, ..Request::default() });
+        world.settle();
+        result.map_err(|error| error.to_string())
+    };
+    for _ in 0..2 {
+        ship(&mut world, "djE=").unwrap();
+        assert!(ship(&mut world, "djI=").unwrap_err().contains("have changed since they filled /shop/x"));
+        world.remove("/shop/site");
+        world.settle();
+        assert!(ship(&mut world, "djI=").is_err());
+    }
+}

@@ -272,3 +272,26 @@ fn a_command_with_a_changed_template_and_its_volume_prevents_the_rollback() {
         NoRollback::ChangedData("/s/job".to_owned())
     );
 }
+
+#[test]
+fn an_interrupted_one_off_fails_and_does_not_run_again() {
+    let stack = |init, web| [service("init", init, &[]), service("web", web, &["init"])];
+    for state in [TaskState::TaskUnreachable, TaskState::TaskGone, TaskState::TaskKilled] {
+        let mut world = running(&stack("finish", "web 1"));
+        world.deploy(json!(stack("migrate", "web 2")), true).unwrap();
+        world.run(5);
+        let task = world.task_ids().into_iter().find(|it| it.starts_with("s_init")).unwrap();
+        world.send_status(&task, state);
+        world.tasks.remove(&task);
+        world.run(60);
+        assert_eq!((world.commands(), world.n_launches("migrate")), (vec!["web 1"], 1), "{state:?}");
+        let outcome = world.services.outcome(world.stack(), 2).unwrap();
+        assert_eq!(kept_because(outcome), NoRollback::ChangedData("/s/init".to_owned()));
+    }
+}
+
+#[test]
+fn an_awaited_one_off_cannot_be_scaled_to_zero() {
+    let mut world = running(&[service("init", "finish", &[]), service("web", "web", &["init"])]);
+    assert_eq!(world.change("/s/init", Cause::Scale, |it| it.instances = 0), None);
+}
