@@ -10,6 +10,7 @@ use mesos_containerizer::Containerizer;
 use mesos_discovery::{RouterStatus, TableUpdate};
 
 use super::Router;
+use super::peers::{self, Probes, Reachability};
 
 /// How often the table is applied again, to retry failures and to notice new listeners on the host.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -24,6 +25,10 @@ pub(crate) struct Routes {
     status: RouterStatus,
     has_services: bool,
     recheck: Option<Timer>,
+    /// As of the latest table.
+    probes: Probes,
+    is_probing: bool,
+    reachability: Reachability,
     /// Keeps the images that the table pins.
     containerizer: Arc<dyn Containerizer>,
     /// Sends a status to the master.
@@ -45,6 +50,9 @@ impl Routes {
             status,
             has_services,
             recheck: None,
+            probes: Probes::new(),
+            is_probing: false,
+            reachability: Reachability::default(),
             containerizer,
             report,
         }
@@ -69,7 +77,7 @@ impl Routes {
         if let Some(timer) = self.recheck.take() {
             timer.cancel();
         }
-        let (body, agent) = (self.queued.take(), self.agent.clone());
+        let (body, agent, reachability) = (self.queued.take(), self.agent.clone(), self.reachability.clone());
         let done = ctx.blocking(move || {
             let update = body.and_then(|body| {
                 TableUpdate::decode(&body)
@@ -77,14 +85,34 @@ impl Routes {
                     .ok()
             });
             let needs_reply = update.is_some();
-            (router.apply(update, &agent), router, needs_reply)
+            (router.apply(update, &agent, &reachability), router.probes(&agent), router, needs_reply)
         });
         ctx.then(done, |routes, done, ctx| match done {
-            Ok((status, router, needs_reply)) => routes.applied(status, router, needs_reply, ctx),
+            Ok((status, probes, router, needs_reply)) => {
+                routes.probes = probes;
+                routes.applied(status, router, needs_reply, ctx);
+                if !routes.is_probing {
+                    routes.probe(ctx);
+                }
+            }
             Err(error) => {
                 tracing::error!(%error, "the router has failed; terminating the agent");
                 ctx.terminate_self();
             }
+        });
+    }
+
+    /// Probes in rounds for as long as there are peers. It does not hold the router, because a round may take seconds.
+    fn probe(&mut self, ctx: &mut Context<Self>) {
+        self.is_probing = !self.probes.is_empty();
+        if !self.is_probing {
+            return self.reachability.record(Vec::new());
+        }
+        let probes = self.probes.clone();
+        let silent = ctx.blocking(move || peers::probe(probes));
+        ctx.then(silent, |routes, silent, ctx| {
+            routes.reachability.record(silent.unwrap_or_default());
+            ctx.delay(peers::INTERVAL, Self::probe);
         });
     }
 

@@ -1,6 +1,7 @@
 //! Serves the stable addresses of services on this machine. Everything but the actor blocks. See [`mesos_discovery`].
 
 mod actor;
+mod peers;
 mod ports;
 mod proxy;
 
@@ -11,9 +12,10 @@ use std::sync::Arc;
 
 use mesos_api::resources::Resources;
 use mesos_api::v1::AgentInfo;
-use mesos_discovery::{Backend, Protocol, RouteFailure, RouterStatus, TableUpdate, VersionedTable};
+use mesos_discovery::{Backend, Instance, Protocol, RouteFailure, RouterStatus, TableUpdate, VersionedTable};
 
 pub(crate) use self::actor::Routes;
+use self::peers::{Path, Probes, Reachability};
 pub use self::ports::PortHolder;
 use self::ports::{EphemeralPorts, HostListeners};
 use self::proxy::Proxy;
@@ -35,6 +37,12 @@ struct DataPlane {
     /// Only for the kernel, whose rules would take a port from its listener. The proxy fails to bind such a port.
     listeners: Option<HostListeners>,
     file: PathBuf,
+}
+
+impl DataPlane {
+    fn path_to(&self, instance: &Instance) -> Option<Path> {
+        Path::to(instance, self.backend.tunnel_probe(instance))
+    }
 }
 
 impl Router {
@@ -74,8 +82,21 @@ impl Router {
         self.replica.table().services.values().flat_map(|it| &it.images).cloned().collect()
     }
 
+    /// Returns how to test the paths to other machines.
+    fn probes(&self, agent: &AgentInfo) -> Probes {
+        let (Some(plane), Some(id)) = (&self.data_plane, &agent.id) else { return Probes::new() };
+        let ports = Resources::from_checked(&agent.resources).ports();
+        let last_port = ports.iter().last().and_then(|range| u16::try_from(range.end).ok());
+        peers::probes(self.replica.table(), id.as_str(), last_port, |it| plane.path_to(it))
+    }
+
     /// Applies the update, if any, then makes the machine match the table, and saves the table.
-    pub(crate) fn apply(&mut self, update: Option<TableUpdate>, agent: &AgentInfo) -> RouterStatus {
+    fn apply(
+        &mut self,
+        update: Option<TableUpdate>,
+        agent: &AgentInfo,
+        peers: &Reachability,
+    ) -> RouterStatus {
         let (before, had_services) = (self.replica.revision(), self.has_services());
         if agent.id.is_none() {
             // A former agent stored this table, and may have belonged to another cluster.
@@ -88,6 +109,7 @@ impl Router {
         let Some(plane) = self.data_plane.as_mut().filter(|_| is_needed) else { return status };
 
         let mut table = self.replica.table().clone();
+        status.failures.extend(peers.withdraw(&mut table, |it| plane.path_to(it)));
         if let Some(holder) = &self.port_holder {
             let ports = table.services.values().flat_map(|it| &it.published);
             ports.filter(|it| it.protocol == Protocol::Tcp).for_each(|it| holder.release(it.port));

@@ -1,8 +1,10 @@
 //! The interface between an agent's router and its data plane.
 
+use std::net::SocketAddr;
+
 use serde::{Deserialize, Serialize};
 
-use crate::ServiceTable;
+use crate::{Instance, ServiceTable};
 
 /// Routes traffic on one agent.
 pub trait Backend: Send {
@@ -11,6 +13,11 @@ pub trait Backend: Send {
     /// It is idempotent, and is called again after a failure. When it returns, no new connection reaches an instance that is not
     /// published. A table without services removes everything. `agent_id` identifies the local instances.
     fn apply(&mut self, table: &ServiceTable, agent_id: &str) -> Vec<RouteFailure>;
+
+    /// If traffic to `instance` takes a tunnel, returns a TCP address at its far end that refuses connections.
+    fn tunnel_probe(&self, _instance: &Instance) -> Option<SocketAddr> {
+        None
+    }
 }
 
 /// Why an address of a service does not work on an agent.

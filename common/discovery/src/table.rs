@@ -1,5 +1,6 @@
 //! The contents of the service table. It is sent and stored as JSON, so a new field needs a default.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Subnet;
 
-/// The addresses of services. Masters have all services, and agents have the [routed](Service::is_routed) services.
+/// The addresses of services. Masters have all of it, and agents have [a part](Service::for_agents).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceTable {
@@ -42,7 +43,16 @@ pub struct Service {
 }
 
 impl Service {
-    /// Returns whether agents need to know the service.
+    /// Returns what agents need to know: all of a routed service, and the images of any other.
+    pub fn for_agents(&self) -> Option<Cow<'_, Service>> {
+        if self.is_routed() {
+            return Some(Cow::Borrowed(self));
+        }
+        (!self.images.is_empty())
+            .then(|| Cow::Owned(Service { images: self.images.clone(), ..Service::default() }))
+    }
+
+    /// Returns whether agents need the addresses of its instances.
     pub fn is_routed(&self) -> bool {
         self.stack.is_some() || !self.published.is_empty() || !self.extra_hosts.is_empty()
     }

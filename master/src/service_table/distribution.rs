@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use libprocess::{Message, Time, Upid};
 use mesos_api::v1::AgentId;
-use mesos_discovery::{Revision, RouterStatus, TableStatus, TableUpdate, VersionedTable};
+use mesos_discovery::{Revision, RouterStatus, Service, TableStatus, TableUpdate, VersionedTable};
 
 /// How long an agent may delay a confirmation. It covers a restart of the agent, whose kernel keeps routing meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,7 +86,7 @@ impl Distribution {
         let table = self.all.table();
         self.routed.set_owner(&table.framework_id, table.subnet);
         for id in changed {
-            self.routed.set_service(&id, table.services.get(&id).filter(|it| it.is_routed()));
+            self.routed.set_service(&id, table.services.get(&id).and_then(Service::for_agents).as_deref());
         }
         self.unconfirmed.push_back(Unconfirmed {
             received: self.all.revision(),
@@ -203,7 +203,7 @@ impl Distribution {
         }
         if let Some(&host) = silent.first() {
             let reason = "the agent does not confirm its routes; it may need an upgrade";
-            for service in services.keys() {
+            for (service, _) in services.iter().filter(|(_, it)| it.is_routed()) {
                 found.entry(service).or_insert((host, reason, 0)).2 += silent.len();
             }
         }

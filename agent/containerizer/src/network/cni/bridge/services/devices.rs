@@ -19,6 +19,8 @@ pub(super) const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 79, 9);
 pub(super) const TUNNEL_PORT: u16 = 4799;
 /// Privileged, so that an ordinary process on an agent cannot forge a tunnel packet.
 pub(super) const TUNNEL_SOURCE_PORTS: [u16; 2] = [512, 1023];
+/// The port at a machine's tunnel address with which its peers test the tunnel.
+pub(super) const PROBE_PORT: u16 = 9;
 /// VXLAN-GPE adds 36 bytes, but older kernels count an Ethernet header too.
 const TUNNEL_OVERHEAD: u32 = 50;
 const DEVICE_PREFIX: &str = "mesossv";

@@ -14,7 +14,7 @@ mod ruleset;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -250,6 +250,11 @@ impl Backend for KernelBackend {
         network.changed.notify_all();
         failures.extend(network.update_names(&applied));
         failures
+    }
+
+    fn tunnel_probe(&self, instance: &Instance) -> Option<SocketAddr> {
+        let agent = plan::ipv4(instance.overlay_ip.and(instance.agent_ip)?)?;
+        Some((plan::tunnel_address(agent), devices::PROBE_PORT).into())
     }
 }
 

@@ -36,7 +36,7 @@ impl Machine {
     }
 }
 
-fn ipv4(ip: IpAddr) -> Option<Ipv4Addr> {
+pub(super) fn ipv4(ip: IpAddr) -> Option<Ipv4Addr> {
     match ip.to_canonical() {
         IpAddr::V4(ip) => Some(ip),
         IpAddr::V6(_) => None,

@@ -6,7 +6,7 @@
 use std::fmt::Display;
 use std::net::Ipv4Addr;
 
-use super::devices::{ClusterId, GATEWAY, TUNNEL_PORT, TUNNEL_SOURCE_PORTS};
+use super::devices::{ClusterId, GATEWAY, PROBE_PORT, TUNNEL_PORT, TUNNEL_SOURCE_PORTS};
 use super::plan::{Plan, tunnel_address};
 use crate::network::cni::bridge::INTERFACE_PREFIX;
 use crate::network::cni::bridge::firewall::MASQUERADE_PRIVILEGED_PORTS;
@@ -171,6 +171,9 @@ impl Ruleset {
     fn stacks(&mut self, plan: &Plan, subnet: mesos_discovery::Subnet) {
         let (tunnel, group) = (self.cluster.tunnel(), self.cluster.interface_group());
         self.add("guard_prerouting", "meta nfproto != ipv4 accept");
+        // The kernel answers, because it also routes while the agent is down.
+        let probe = format!("ip daddr {} tcp dport {PROBE_PORT}", tunnel_address(self.agent_ip));
+        self.add("guard_prerouting", format!("iifname {tunnel} {probe} goto refuse"));
         self.add("guard_prerouting", format!("ip saddr != {subnet} ip daddr != {subnet} accept"));
         self.add("guard_prerouting", format!("iifgroup != {group} iifname != {tunnel} iif != lo drop"));
         self.add("guard_prerouting", "ct state established,related accept");
