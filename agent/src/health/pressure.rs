@@ -5,7 +5,8 @@
 //!    50,000 inodes are enough.
 //! 2. Under pressure, unused images and the sandboxes of terminated tasks are deleted first.
 //! 3. If the pressure lasts, the container that is furthest above its request is evicted, one at a time.
-//! 4. A container that is less than a tenth of the headroom above its request stays. Its end would not help.
+//! 4. A container that is less than a tenth of the headroom above its request stays, because its end would not help, unless
+//!    all together exceed their requests by the whole headroom.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,12 +44,13 @@ struct Pressure {
 
 impl Pressure {
     /// Rule 1. `fraction` is `--gc_disk_headroom`.
-    fn of(space: DiskSpace, fraction: f64) -> Option<Pressure> {
+    fn of(space: DiskSpace, fraction: f64) -> Vec<Pressure> {
         let all = [(Unit::Bytes, space.bytes, BYTES_ENOUGH), (Unit::Inodes, space.inodes, INODES_ENOUGH)];
-        all.into_iter().find_map(|(unit, capacity, enough)| {
+        let short = all.into_iter().filter_map(|(unit, capacity, enough)| {
             let headroom = enough.min((capacity.total as f64 * fraction) as u64);
             (capacity.available < headroom).then_some(Pressure { unit, capacity, headroom })
-        })
+        });
+        short.collect()
     }
 
     /// Rules 3 and 4. Returns the container to evict, and what to tell its owner.
@@ -57,8 +59,11 @@ impl Pressure {
             Unit::Bytes => it.used.bytes.saturating_sub(it.requested_bytes),
             Unit::Inodes => it.used.inodes,
         };
-        let worst =
-            footprints.iter().filter(|it| excess(it) > self.headroom / 10).max_by_key(|it| excess(it))?;
+        let are_many = footprints.iter().map(excess).sum::<u64>() > self.headroom;
+        let worst = footprints
+            .iter()
+            .max_by_key(|it| excess(it))
+            .filter(|it| are_many || excess(it) > self.headroom / 10)?;
         let Capacity { total, available } = self.capacity;
         let message = match self.unit {
             Unit::Bytes => format!(
@@ -84,7 +89,7 @@ pub(crate) struct Evictor {
     /// `--gc_disk_headroom`
     fraction: f64,
     /// As of the latest measurement.
-    pressure: Option<Pressure>,
+    pressure: Vec<Pressure>,
     is_in_round: bool,
 }
 
@@ -100,13 +105,13 @@ impl Evictor {
         collector: Pid<GarbageCollector>,
         fraction: f64,
     ) -> Evictor {
-        Evictor { containerizer, collector, fraction, pressure: None, is_in_round: false }
+        Evictor { containerizer, collector, fraction, pressure: Vec::new(), is_in_round: false }
     }
 
     /// Takes a measurement of the sandboxes' file system. Call it every [`TICK`].
     pub(super) fn measured(&mut self, space: DiskSpace, ctx: &mut Context<Self>) {
         self.pressure = Pressure::of(space, self.fraction);
-        if self.pressure.is_none() {
+        if self.pressure.is_empty() {
             return;
         }
         self.collector.call(move |collector, ctx| collector.prune(space.usage(), ctx));
@@ -129,13 +134,14 @@ impl Evictor {
     }
 
     fn evict(&mut self, ctx: &mut Context<Self>) {
-        let footprints = match self.pressure {
-            Some(_) => self.containerizer.footprints(),
-            None => Future::ready(Vec::new()),
+        let footprints = match self.pressure.is_empty() {
+            false => self.containerizer.footprints(),
+            true => Future::ready(Vec::new()),
         };
         ctx.then(footprints, |evictor, footprints, ctx| {
             let footprints = footprints.unwrap_or_default();
-            if let Some((container, message)) = evictor.pressure.and_then(|it| it.victim(&footprints)) {
+            if let Some((container, message)) = evictor.pressure.iter().find_map(|it| it.victim(&footprints))
+            {
                 tracing::warn!(%container, message, "evicting a container to free disk space");
                 evictor.containerizer.evict(container, message);
                 ctx.metrics().counter(EVICTIONS).inc();
@@ -153,24 +159,25 @@ mod tests {
 
     const MB: u64 = 1 << 20;
 
-    fn pressure(total_mb: u64, free_mb: u64, free_inodes: u64) -> Option<Pressure> {
+    fn pressure(total_mb: u64, free_mb: u64, free_inodes: u64) -> Vec<Pressure> {
         let bytes = Capacity { total: total_mb * MB, available: free_mb * MB };
         Pressure::of(DiskSpace { bytes, inodes: Capacity { total: 10_000, available: free_inodes } }, 0.1)
     }
 
     /// Each container has a name, its used and requested megabytes, and its inodes.
-    fn victim(pressure: Option<Pressure>, containers: &[(&str, u64, u64, u64)]) -> Option<String> {
+    fn victim(pressure: Vec<Pressure>, containers: &[(&str, u64, u64, u64)]) -> Option<String> {
         let footprints = containers.iter().map(|&(name, used, requested, inodes)| Footprint {
             container: name.into(),
             used: Allocated { bytes: used * MB, inodes },
             requested_bytes: requested * MB,
         });
-        pressure.unwrap().victim(&footprints.collect::<Vec<_>>()).map(|(id, _)| id.to_string())
+        let footprints = Vec::from_iter(footprints);
+        pressure.iter().find_map(|it| it.victim(&footprints)).map(|(id, _)| id.to_string())
     }
 
     #[test]
     fn a_large_disk_needs_less_than_its_fraction() {
-        let unit = |total, free, inodes| pressure(total, free, inodes).map(|it| it.unit);
+        let unit = |total, free, inodes| pressure(total, free, inodes).first().map(|it| it.unit);
         assert_eq!([unit(1_000, 100, 1_000), unit(1_000_000, 6_000, 1_000)], [None; 2]);
         assert_eq!([unit(1_000, 99, 1_000), unit(1_000_000, 5_000, 1_000)], [Some(Unit::Bytes); 2]);
         assert_eq!(unit(1_000, 100, 999), Some(Unit::Inodes));
@@ -181,6 +188,8 @@ mod tests {
         let containers = [("within", 600, 600, 10), ("above", 200, 50, 10), ("many", 120, 0, 5_000)];
         assert_eq!(victim(pressure(1_000, 50, 1_000), &containers).as_deref(), Some("above"));
         assert_eq!(victim(pressure(1_000, 500, 10), &containers).as_deref(), Some("many"));
+        assert_eq!(victim(pressure(1_000, 50, 10), &[("many", 1, 0, 5_000)]).as_deref(), Some("many"));
+        assert_eq!(victim(pressure(1_000, 50, 1_000), &[("small", 9, 0, 1); 12]).as_deref(), Some("small"));
     }
 
     #[test]
