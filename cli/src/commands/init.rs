@@ -41,8 +41,8 @@ pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
     let (keys, listed) = (setup.layout.keys(Master), Masters::File(setup.layout.masters_file()));
     if (setup.has_registry() || keys.has_certificate()) && listed.hosts().is_ok_and(|all| all.len() > 1) {
         let why = format!(
-            "this machine is one of the masters in {listed}. After a restore, list only this master there; \
-             otherwise see docs/secure.md#convert-an-existing-cluster"
+            "this machine is one of the masters in {listed}. After a restore, list only this master there, and delete \
+             `masters.learned` beside it; otherwise see docs/secure.md#convert-an-existing-cluster"
         );
         return Err(CommandError::Conflict(why).into());
     }

@@ -60,8 +60,9 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     master.others.extend(flag::shown(&services));
     master.others.extend(flag::shown(&listen));
     master.others.insert("port".to_owned(), port.to_string());
-    let masters = master.masters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let keys = listen.keys.as_deref().map(NodeKeys::open).transpose()?;
+    keys.iter().for_each(|keys| crate::setup::membership::add_learned(&mut master.masters, keys, port));
+    let masters = master.masters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let tls = match &keys {
         Some(keys) => Some(keys.secure_master(&mut master, certificate_lifetime)?),
         None => Tls::from_env()?,

@@ -1,4 +1,5 @@
-//! Keeps a machine's list of masters current, so that it finds the cluster after the masters that it joined are gone.
+//! A machine's two lists of masters. `masters` belongs to the operator. The agent keeps the members of the Raft group beside it, so
+//! that the machine finds the cluster after the masters that it joined are gone. See [`Masters::learned_file`].
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,25 +12,30 @@ use crate::output_file::write_durably;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) fn write(file: &Path, masters: &[HostPort]) -> anyhow::Result<()> {
+fn write_list(file: &Path, comment: &str, masters: &[HostPort]) -> anyhow::Result<()> {
     let lines: String = masters.iter().map(|master| format!("{master}\n")).collect();
-    write_durably(
-        file,
-        0o644,
-        format!("# The cluster's masters. The agent updates this file when they change.\n{lines}"),
-    )
+    write_durably(file, 0o644, format!("# {comment}\n{lines}"))
 }
 
-/// Adds the entries of `listed` by which a master on this machine finds itself. After a change of address, the operator's list
-/// has them before the group does.
-fn with_own_master(members: &[HostPort], listed: &Masters, agent_keys: &NodeKeys) -> Vec<HostPort> {
-    let has_master = NodeKeys::at(&agent_keys.dir().with_file_name("master-keys")).has_certificate();
-    let own = listed.hosts().unwrap_or_default().into_iter().filter(|it| has_master && is_local(it));
-    let mut all = members.to_vec();
-    if !members.iter().any(is_local) {
-        all.extend(own);
+/// Writes the operator's list, and forgets the learned masters.
+pub(super) fn write(file: &Path, masters: &[HostPort]) -> anyhow::Result<()> {
+    write_list(
+        file,
+        "The cluster's masters. The agent adds those that join later to masters.learned.",
+        masters,
+    )?;
+    super::remove(&Masters::learned_file(file))
+}
+
+/// Adds the other learned members to the `listed` masters of the master with these keys and this port. With an empty disk, the
+/// first master would otherwise take itself for the only one, and found a new cluster.
+pub(crate) fn add_learned(listed: &mut Vec<HostPort>, keys: &NodeKeys, port: u16) {
+    let mut others = Masters::learned(&keys.dir().with_file_name("masters"));
+    let is_own = |it: &HostPort| it.port() == port && is_local(it);
+    others.retain(|it| !listed.contains(it) && !is_own(it));
+    if !listed.is_empty() {
+        listed.extend(others);
     }
-    all
 }
 
 /// Starts a thread that marks the agent as joined once it has registered, and then records each membership change.
@@ -47,13 +53,12 @@ pub(crate) fn watch(agent: mesos_agent::Handle, keys: NodeKeys, masters: Masters
         if masters != Masters::File(file.clone()) {
             return;
         }
-        let mut recorded = masters.hosts().unwrap_or_default();
-        recorded.sort();
+        let mut recorded = Masters::learned(&file);
         loop {
             let mut members = agent.masters().wait(POLL_INTERVAL).unwrap_or_default();
             members.sort();
             if !members.is_empty() && members != recorded {
-                match write(&file, &with_own_master(&members, &masters, &keys)) {
+                match write_list(&Masters::learned_file(&file), "Written by the agent.", &members) {
                     Ok(()) => recorded = members,
                     Err(error) => tracing::warn!("could not update the list of masters: {error:#}"),
                 }

@@ -25,7 +25,7 @@ pub enum Masters {
     /// The masters registered in ZooKeeper. Written as `zk://z1:2181,z2:2181/mesos`.
     ZooKeeper(zookeeper::Address),
     /// A file that contains one of the other forms, reloaded every few seconds. Written as
-    /// `file:///etc/mesos/masters`.
+    /// `file:///etc/mesos/masters`. A list in it is extended by the [learned masters](Masters::learned_file).
     File(PathBuf),
 }
 
@@ -90,8 +90,29 @@ impl Masters {
     /// Fails if the file is unreadable, is invalid, or refers to another file.
     pub fn read(&self) -> Result<Masters, FileError> {
         match self {
-            Masters::File(path) => read(path),
+            Masters::File(path) => Ok(match read(path)? {
+                Masters::Listed(mut hosts) => {
+                    let mut learned = Masters::learned(path);
+                    learned.retain(|it| !hosts.contains(it));
+                    hosts.extend(learned.into_iter().take(MAX_MASTERS.saturating_sub(hosts.len())));
+                    Masters::Listed(hosts)
+                }
+                other => other,
+            }),
             _ => Ok(self.clone()),
+        }
+    }
+
+    /// Returns the file in which an agent keeps the current members of the Raft group, beside the operator's `list`.
+    pub fn learned_file(list: &Path) -> PathBuf {
+        list.with_extension("learned")
+    }
+
+    /// Returns the masters in [that file](Self::learned_file). It is only a cache, so a missing or damaged file has none.
+    pub fn learned(list: &Path) -> Vec<HostPort> {
+        match read(&Masters::learned_file(list)) {
+            Ok(Masters::Listed(hosts)) => hosts,
+            _ => Vec::new(),
         }
     }
 
@@ -263,6 +284,8 @@ mod tests {
         };
         assert!(matches!(masters.read(), Err(FileError::Unreadable { .. })));
         assert_eq!(read("# of rack 1\nm1\nm2:99, m3\n\n").unwrap().to_string(), "m1:5050,m2:99,m3:5050");
+        std::fs::write(Masters::learned_file(&path), "m4\nm1\n").unwrap();
+        assert_eq!(read("m1\n").unwrap().to_string(), "m1:5050,m4:5050");
         assert_eq!(read("master@10.0.0.1:1\n").unwrap().to_string(), "master@10.0.0.1:1");
         assert!(matches!(read(""), Err(FileError::Invalid { source: InvalidMasters::Empty, .. })));
         assert!(matches!(read("file:///x"), Err(FileError::Nested { .. })));
