@@ -659,10 +659,11 @@ fn masters_behind(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     masters(&seen.masters).filter_map(|row| {
         let host = &row.member.host_port;
         let behind = row.behind().filter(|n| *n > ENTRIES_BEHIND);
-        // A master that was already down when this leader started has never been heard from.
-        let elected = seen.snapshot.leading_since.filter(|_| row.member.voter && !row.member.leader);
+        // Only a leader gets regular answers, so silence counts from the election.
+        let elected = seen.snapshot.leading_since.filter(|_| !row.member.leader);
         let led_ms = elected.map(|at| (seen.monotonic - at).as_millis() as u64);
-        let silent = row.member.heard_ms_ago.or(led_ms).filter(|ms| *ms > SILENT_MS);
+        let heard_ms = row.member.heard_ms_ago.or(row.member.voter.then_some(u64::MAX));
+        let silent = heard_ms.zip(led_ms).map(|(heard, led)| heard.min(led)).filter(|ms| *ms > SILENT_MS);
         let (kind, what, detail) = match (silent, behind) {
             (Some(_), _) => (Kind::MasterSilent, format!("Master {host} is not responding"), String::new()),
             (None, Some(n)) => {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use libprocess::{Context, Time, Upid};
 use mesos_api::internal::{ClockReadingMessage, ReadClockMessage};
@@ -13,6 +14,10 @@ use super::{ViewSnapshot, viewer::Viewer};
 /// The largest skew that is not reported, in seconds. Readings with a longer round trip are discarded, so that the
 /// errors of two readings cannot add up to a report.
 const SKEW_MAX_SECS: f64 = 2.0;
+/// The time after which a round accepts no more readings.
+pub(super) const ROUND: Duration = Duration::from_secs(SKEW_MAX_SECS as u64);
+/// A leader whose clock is further off than this, in seconds, transfers its leadership.
+const LEADER_SKEW_MAX_SECS: f64 = 60.0;
 /// Agents probed per round. The agents of a larger cluster take turns.
 const AGENTS_PER_ROUND: usize = 1000;
 /// Outliers that are probed out of turn, so that they stay in the report.
@@ -40,6 +45,19 @@ impl ClockOffsets {
         let median = 0.0_f64.clamp(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2]);
         let skewed = all().filter(|(_, offset)| (**offset - median).abs() > SKEW_MAX_SECS);
         skewed.map(|(daemon, offset)| (daemon.clone(), offset - median)).collect()
+    }
+
+    /// Returns a standby with the right time, if the leader's clock is far off. Schedules, tokens and certificates all follow the
+    /// leader's clock, so that one clock would stop the whole cluster.
+    pub(super) fn better_leader(&self) -> Option<&str> {
+        let outliers = self.outliers();
+        outliers.first().filter(|(it, secs)| *it == Daemon::Leader && secs.abs() > LEADER_SKEW_MAX_SECS)?;
+        self.0.keys().filter(|it| outliers.iter().all(|(outlier, _)| outlier != *it)).find_map(
+            |it| match it {
+                Daemon::Standby(master) => Some(master.as_str()),
+                Daemon::Leader | Daemon::Agent(_) => None,
+            },
+        )
     }
 }
 
@@ -122,6 +140,17 @@ mod tests {
         assert_eq!(outliers(&[60.0]), [(peer(0), 60.0)]);
         assert_eq!(outliers(&[0.0, -60.0]), [(peer(1), -60.0)]);
         assert_eq!(outliers(&[60.0, 60.0]), [(Daemon::Leader, -60.0)]);
+    }
+
+    #[test]
+    fn a_leader_that_is_far_off_yields_to_a_standby_with_the_time_of_the_majority() {
+        let better = |offsets: &[f64]| {
+            ClockOffsets((0..).map(peer).zip(offsets.iter().copied()).collect())
+                .better_leader()
+                .map(str::to_owned)
+        };
+        assert_eq!(better(&[0.0, 99.0, 99.0, 99.0]).as_deref(), Some("1"));
+        assert_eq!([better(&[9.0, 9.0]), better(&[99.0]), better(&[0.0, 99.0])], [None, None, None]);
     }
 
     #[test]

@@ -9,12 +9,13 @@ use mesos_allocator::explain::Page;
 use mesos_api::internal::ClockReadingMessage;
 use mesos_auth::directory::Directory;
 use mesos_auth::{AuthPolicy, Permissions, Scope};
+use mesos_detector::HostPort;
 
 use super::events::{Event, Events};
 use super::history::{self, History, Point};
 use super::limited::FilteredSnapshots;
 use super::problems::{self, ProblemStartTimes};
-use super::skew::SkewMonitor;
+use super::skew::{self, SkewMonitor};
 use super::tabs::{RenderBatch, Sink, TICK, Tabs};
 use super::why::Subject;
 use super::{StandbyFaults, ViewQuery, ViewSnapshot, document};
@@ -184,6 +185,7 @@ impl Viewer {
             ctx.then(seen, |viewer, seen, ctx| {
                 let Ok(seen) = seen else { return };
                 viewer.skew.probe(&seen, ctx);
+                ctx.delay(skew::ROUND, |viewer, _| viewer.yield_to_a_better_clock());
                 viewer.poll_standbys(&seen, ctx);
                 let now = seen.monotonic;
                 let sampled =
@@ -196,6 +198,16 @@ impl Viewer {
                 });
             });
         });
+    }
+
+    /// The next sample repeats a transfer that has failed.
+    fn yield_to_a_better_clock(&self) {
+        let Some(master) = self.skew.offsets.better_leader().and_then(|it| it.parse::<HostPort>().ok())
+        else {
+            return;
+        };
+        tracing::warn!(%master, "the clock of this master differs from most machines'; transferring leadership");
+        drop(self.master.registrar(|registrar, ctx| registrar.transfer(master, ctx)));
     }
 
     /// A standby that does not answer is left out. It is a problem of its own.
