@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use libprocess::{Future, Id, Node, Pid, Upid};
 use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
+use mesos_api::usage::Group;
 use mesos_api::v1::{AgentInfo, ContainerId, DomainInfo};
 use mesos_checkpoint::{CheckpointError, FileSystem, Layout, Write};
 use mesos_containerizer::docker::{self, Docker, EngineError};
@@ -358,6 +359,13 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
         node.set_guard(guard);
     }
     agent.security.gate.report_authorizer_panics(node);
+    let security = agent.security.clone();
+    node.metrics().hide(move |client| {
+        let client = security.permissions(client.cloned());
+        let is_limited = !client.is_monitor() && !client.allow(mesos_auth::Action::ViewTask, None);
+        Group::ALL.iter().filter(|_| is_limited).map(|it| it.prefix).collect()
+    });
+    Group::ALL.iter().for_each(|it| node.metrics().label(it.pattern));
     // Fails if an earlier agent on this node has started the log.
     let _ = agent.security.gate.start_audit_log(node, Some(&work_dir));
     let has_shut_down = agent.has_shut_down.clone();

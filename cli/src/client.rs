@@ -38,6 +38,12 @@ pub(crate) struct ClusterFlags {
 }
 
 impl ClusterFlags {
+    /// Selects these masters, with a node's keys.
+    pub(crate) fn of_node(masters: &[HostPort], keys: &std::path::Path) -> ClusterFlags {
+        let (master, keys) = (Some(Masters::Listed(masters.to_vec())), Some(keys.to_owned()));
+        ClusterFlags { master, context: None, credential: None, keys }
+    }
+
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         Client::of(&self.masters()?)
     }

@@ -149,10 +149,12 @@ pub(crate) const ROTATION: Endpoint = at(
     "The progress of the latest rotation of the keys; POST starts one.",
 );
 
-// These two have no realm, because the credential is in the body.
+// These have no realm, because the credential is in the body.
 pub(crate) const CERTIFICATE: Endpoint =
     at("/nodes/certificate", PUBLIC, POST, "Issues a certificate to a joining or renewing node.")
         .max_body(16 << 10);
+pub(crate) const LEAVE: Endpoint =
+    at("/nodes/leave", PUBLIC, POST, "Drains or removes the agent that proves its key.").max_body(4 << 10);
 pub(crate) const KEYS: Endpoint =
     at("/nodes/keys", PUBLIC, POST, "Sends the current keys to a master that has missed a rotation.")
         .max_body(4 << 10);

@@ -103,7 +103,7 @@ pub struct Flags {
     /// Interval for pruning old unreachable and gone agents from the registry.
     #[arg(long, value_name = "DURATION", default_value = "15mins")]
     pub registry_gc_interval: flag::Duration,
-    /// Maximum time to keep an unreachable or gone agent in the registry.
+    /// Maximum time to keep an unreachable or gone agent in the registry. A gone agent is kept for at least a minute.
     #[arg(long, value_name = "DURATION", default_value = "2weeks")]
     pub registry_max_agent_age: flag::Duration,
     /// Maximum number of unreachable agents, and of gone agents, to keep in the registry.

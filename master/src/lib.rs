@@ -33,7 +33,7 @@ pub use cluster::offers::OfferRecord;
 pub use cluster::tasks::{TaskRecord, TaskSummary};
 pub use cluster::{ClusterChange, InvariantViolation, OperatorError, OperatorRequest};
 pub use flags::{BackupFlags, Flags, InvalidFlag, RegistryKind, SecurityFlags, StoreLimits};
-pub use leadership::{Contender, LeaderRequest, ListFaults, LocalMaster};
+pub use leadership::{Contender, GetNodeVersion, LeaderRequest, ListFaults, LocalMaster};
 pub use mesos_registry::{
     Backup, ImportError, InitialGroup, MachineKey, MemoryDisk, PendingRestore, Registrar, Registry,
     RegistryOperation, RestoreError, RestoreOptions, Storage, import_answer, import_log, read_directory,

@@ -1,7 +1,8 @@
 //! An operator drains an agent that runs tasks.
 
+use mesos_api::v1::{DurationInfo, KillPolicy};
 use mesos_testkit::framework::Framework;
-use mesos_testkit::{Cluster, SOON, eventually, get_json, post};
+use mesos_testkit::{Cluster, Daemon, SOON, eventually, get_json, post};
 use serde_json::json;
 
 fn call(cluster: &Cluster, kind: &str, agent: &str) -> (u16, String) {
@@ -59,4 +60,30 @@ fn drain_kills_tasks_and_blocks_launches_until_reactivation() {
     eventually(SOON, "it is active", || state() == "active");
     assert_eq!(since(), None);
     framework.until("later", "TASK_FINISHED");
+}
+
+#[test]
+fn a_cancelled_drain_launches_tasks_while_the_old_ones_terminate() {
+    let cluster = Cluster::open();
+    let (framework, dir) = (Framework::start(cluster.port), cluster.dir.path().display());
+    let script = format!(
+        "trap 'touch {dir}/killed' TERM; touch {dir}/ready; until [ -e {dir}/end ]; do sleep 0.1; done"
+    );
+    framework.launch_with("slow", &script, |task| {
+        task.kill_policy =
+            Some(KillPolicy { grace_period: Some(DurationInfo { nanoseconds: 600_000_000_000 }) });
+    });
+    eventually(SOON, "it runs", || cluster.dir.path().join("ready").exists());
+    let mut drain = Daemon::start(cluster.command().args(["agents", "drain", "S0", "--yes", "--gone"]));
+    eventually(SOON, "it is killed", || cluster.dir.path().join("killed").exists());
+    let agent = get_json(cluster.port, "/slaves")["slaves"][0]["id"].as_str().expect("an id").to_owned();
+    assert_eq!(call(&cluster, "REACTIVATE_AGENT", &agent).0, 400, "as in Apache Mesos");
+
+    assert_eq!(agents(&cluster, &["reactivate", "S0"]).0, Some(0));
+    assert_eq!(drain.wait(SOON).code(), Some(6));
+    framework.launch("later", "true");
+    framework.until("later", "TASK_FINISHED");
+    std::fs::write(cluster.dir.path().join("end"), "").expect("written");
+    assert_eq!(framework.until("slow", "TASK_KILLED").reason().as_str_name(), "REASON_AGENT_DRAINING");
+    assert_eq!(get_json(cluster.port, "/views/agents")["rows"][0]["state"], "active");
 }

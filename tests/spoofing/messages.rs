@@ -178,6 +178,7 @@ impl KnownIds {
             }
             "mesos.raft.Superseded" => encode(&(0u64, false), &mut out),
             "mesos.LineageRefused" => encode(&(self.group, u64::MAX), &mut out),
+            "mesos.GetNodeVersion" => {}
             "mesos.ListFaults" => encode(&None::<String>, &mut out),
             "mesos.raft.Hello" => self.hello(&mut out),
             "mesos.raft.Introduction" => {

@@ -3,9 +3,9 @@
 use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Upid};
 use mesos_api::internal::{
-    AcknowledgementBatchMessage, DrainSlaveMessage, FrameworkToExecutorMessage, KillTaskMessage,
-    RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage, ShutdownMessage,
-    StatusUpdateAcknowledgementMessage, UpdateFrameworkMessage,
+    AcknowledgementBatchMessage, CancelDrainMessage, DrainSlaveMessage, FrameworkToExecutorMessage,
+    KillTaskMessage, RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage,
+    ShutdownMessage, StatusUpdateAcknowledgementMessage, UpdateFrameworkMessage,
 };
 use mesos_api::v1::FrameworkId;
 use mesos_checkpoint::journal;
@@ -167,6 +167,12 @@ impl Agent {
         // Apache's master sends this only once, and after a failover before it confirms the reregistration.
         if self.accept_from_master(from, "drain", ctx) && self.state != AgentState::Terminating {
             self.act(ctx, |workload| workload.drain(message.config));
+        }
+    }
+
+    pub(super) fn cancel_drain(&mut self, from: &Upid, _: CancelDrainMessage, ctx: &mut Context<Self>) {
+        if self.accept_from_master(from, "cancel drain", ctx) {
+            self.act(ctx, |workload| workload.cancel_drain());
         }
     }
 

@@ -22,6 +22,7 @@ mod routes;
 pub(crate) mod session;
 mod to_executor;
 mod updates;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
@@ -168,6 +169,7 @@ pub struct Agent {
     pub(crate) start_time: Time,
     /// Rate-limits statistics requests to two per second.
     pub(crate) statistics: Limiter,
+    usage: usage::UsageMetrics,
     journal: Journal<Agent>,
     task_log: TaskLog,
     pub(crate) checkpoints: Checkpoints,
@@ -236,6 +238,7 @@ impl Agent {
             started: Time::EPOCH,
             start_time: Time::EPOCH,
             statistics: Limiter::new(2, Duration::from_secs(1)),
+            usage: usage::UsageMetrics::default(),
             journal: Journal::new(setup.host.disk),
             task_log: setup.task_log,
             checkpoints: Checkpoints::default(),
@@ -448,6 +451,7 @@ impl Process for Agent {
         ctx.install_from(Self::acknowledge);
         ctx.install_from(Self::acknowledge_all);
         ctx.install_from(Self::drain);
+        ctx.install_from(Self::cancel_drain);
         ctx.install_from(Self::shutdown);
         ctx.install_raw(TableUpdate::name(), Self::table_update);
         // From the master, or directly from a framework's driver.
@@ -463,6 +467,7 @@ impl Process for Agent {
         });
         (self.install_api)(self.security.gate.clone(), ctx);
         metrics::install(ctx);
+        self.publish_usage_later(ctx);
         self.recover(ctx);
     }
 

@@ -318,6 +318,10 @@ impl Agent {
             return;
         }
         self.connected(from, message.connection.unwrap_or_default(), ctx);
+        // The drain may have been cancelled meanwhile. If not, our master repeats it, which Apache's does not.
+        if self.registration.accepts_batches {
+            self.act(ctx, Workload::cancel_drain);
+        }
         for reconciliation in message.reconciliations {
             self.act(ctx, |workload| workload.reconcile(&reconciliation));
         }

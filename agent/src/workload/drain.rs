@@ -37,29 +37,45 @@ impl Workload {
         }
     }
 
+    /// Accepts tasks again. A kill cannot be taken back, so the current tasks still terminate, because of the drain.
+    pub(crate) fn cancel_drain(&mut self) {
+        if self.draining.is_some() {
+            info!("the drain is cancelled");
+            self.drained_tasks = self.tasks().map(|task| (task.framework_id, task.task_id)).collect();
+            self.end_drain();
+        }
+    }
+
     /// Finishes the drain once no framework is left, so that the agent accepts tasks again.
     pub(super) fn finish_drain(&mut self) {
-        if self.frameworks.is_empty() && self.draining.take().is_some() {
+        if self.frameworks.is_empty() && self.draining.is_some() {
             info!("drained");
-            self.drained_since = None;
-            let path = self.settings.layout.drain_config(&self.agent_id());
-            self.effects.push(Effect::Write(Write::Remove { path }.durable()));
+            self.end_drain();
         }
+    }
+
+    fn end_drain(&mut self) {
+        (self.draining, self.drained_since) = (None, None);
+        let path = self.settings.layout.drain_config(&self.agent_id());
+        self.effects.push(Effect::Write(Write::Remove { path }.durable()));
     }
 
     /// Sets `REASON_AGENT_DRAINING` on a kill update during a drain. With `mark_gone`, also turns
     /// `TASK_KILLED` into `TASK_GONE_BY_OPERATOR` for partition-aware frameworks.
     pub(super) fn apply_drain_reason(&self, framework_id: &FrameworkId, status: &mut TaskStatus) {
-        let Some(drain) = &self.draining else { return };
         let state = task_state::of(status);
-        if !matches!(state, TaskState::TaskKilling | TaskState::TaskKilled) {
+        let is_drained = || {
+            self.draining.is_some()
+                || self.drained_tasks.contains(&(framework_id.clone(), status.task_id.clone()))
+        };
+        if !matches!(state, TaskState::TaskKilling | TaskState::TaskKilled) || !is_drained() {
             return;
         }
         status.reason = Some(Reason::AgentDraining as i32);
         let framework = self.frameworks.get(framework_id);
         let is_aware = framework
             .is_some_and(|framework| is_capable_of(&framework.info, capability::Type::PartitionAware));
-        if drain.mark_gone() && is_aware && state == TaskState::TaskKilled {
+        if self.draining.is_some_and(|it| it.mark_gone()) && is_aware && state == TaskState::TaskKilled {
             status.state = TaskState::TaskGoneByOperator as i32;
         }
     }

@@ -137,8 +137,8 @@ impl Workload {
     /// Shuts down the executors of leased tasks, so that they can report their results before the supervisor kills them.
     pub(crate) fn lease_ending(&mut self) {
         let is_leased = |it: &&super::Executor| {
-            let mut labels = it.launched.values().flat_map(|task| &task.labels).flat_map(|it| &it.labels);
-            !it.has_no_process() && labels.any(|it| *it == mesos_api::lease::label())
+            let mut tasks = it.launched.values();
+            !it.has_no_process() && tasks.any(|task| mesos_api::lease::is_requested(task.labels.as_ref()))
         };
         let leased = self.executors().map(|(_, it)| it).filter(is_leased).map(|it| it.container_id.clone());
         Vec::from_iter(leased).iter().for_each(|container_id| self.shut_down(container_id));

@@ -299,7 +299,7 @@ impl Workload {
             ),
             rates: first.iter().flat_map(|task| Rate::all_in(&task.limits)).collect(),
             is_checkpointed: checkpoint,
-            is_leased: first.iter().any(mesos_api::lease::is_requested),
+            is_leased: first.iter().any(|it| mesos_api::lease::is_requested(it.labels.as_ref())),
             ..ContainerConfig::default()
         })
     }

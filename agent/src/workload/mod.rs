@@ -236,6 +236,8 @@ pub(crate) struct Workload {
     pub draining: Option<DrainConfig>,
     /// When the drain started, in seconds since the epoch.
     pub drained_since: Option<f64>,
+    /// The tasks that the latest cancelled drain has killed.
+    drained_tasks: std::collections::BTreeSet<(FrameworkId, TaskId)>,
     /// The agent is shutting down, so it does not wait for acknowledgements.
     terminating: bool,
     /// Why the task log may lack tasks that have run. Set until the agent has reregistered.
@@ -258,6 +260,7 @@ impl Workload {
             history_growth: 0,
             draining: None,
             drained_since: None,
+            drained_tasks: Default::default(),
             terminating: false,
             lost: None,
         }

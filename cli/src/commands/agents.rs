@@ -14,6 +14,7 @@ use serde::Deserialize;
 
 use crate::change::{Agent, ChangeFlags, counted, has_id, hosts, task_count, volume_id};
 use crate::client::{Client, with_query};
+use crate::error::CommandError;
 use crate::lists::ListFlags;
 use crate::output::{outln, span};
 use crate::vacate::Impact;
@@ -31,7 +32,7 @@ const QUERIED_AGENTS_MAX: usize = 50;
   mesos agents show a71                      details of one agent
   mesos agents drain a71 --grace=10mins      move its services, then kill its other tasks
   mesos agents drain rack:r7 --dry-run       show what would be killed
-  mesos agents reactivate a71                offer its resources again")]
+  mesos agents reactivate a71                offer its resources again, or cancel its drain")]
 pub(crate) struct AgentsFlags {
     #[command(subcommand)]
     change: Option<AgentsCommand>,
@@ -59,7 +60,8 @@ enum AgentsCommand {
     },
     /// Stop offering the agents' resources. Running tasks are not affected.
     Deactivate(AgentSelection),
-    /// Resume offering the resources of drained or deactivated agents.
+    /// Resume offering the resources of drained or deactivated agents, or cancel their drain. Tasks that are already being
+    /// killed still terminate.
     Reactivate(AgentSelection),
     /// Mark agents as permanently gone and report their tasks as gone. This cannot be undone.
     Gone(AgentSelection),
@@ -128,7 +130,7 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
         }
         AgentsCommand::Reactivate(named) => {
             let active = |_: &Agent| "active".to_owned();
-            let call = |agent_id| call::ReactivateAgent { agent_id };
+            let call = |agent_id| call::ReactivateAgent { agent_id, cancel_drain: Some(true) };
             named.change(call, "their resources are offered again", false, active)
         }
         AgentsCommand::Gone(named) => {
@@ -200,7 +202,7 @@ fn describe_unknown_loss(host: &str, kept: &[&str]) -> String {
 }
 
 /// Fetches an agent's current state. `None` if it is no longer listed.
-pub(super) fn current_state(client: &Client, id: &str) -> anyhow::Result<Option<Agent>> {
+fn current_state(client: &Client, id: &str) -> anyhow::Result<Option<Agent>> {
     #[derive(Deserialize)]
     struct Agents {
         rows: Vec<Agent>,
@@ -218,6 +220,11 @@ fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Resu
         let (mut waiting, mut empty, mut left) = (Vec::new(), Vec::new(), 0.0);
         for agent in agents {
             match current_state(client, &agent.id)? {
+                Some(now) if now.state == "active" => {
+                    return Err(
+                        CommandError::Conflict(format!("{}: the drain was cancelled", now.host)).into()
+                    );
+                }
                 Some(now) if !matches!(&*now.state, "drained" | "gone") => {
                     left += now.tasks;
                     waiting.push(agent);
@@ -230,7 +237,9 @@ fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Resu
                 Some(_) => eprint!(" … {left}"),
                 None => {
                     let (hosts, tasks) = (hosts(&waiting), counted(left, "task"));
-                    eprint!("{hosts}: draining (Ctrl-C does not stop it), {tasks}");
+                    eprint!(
+                        "{hosts}: draining (`mesos agents reactivate` cancels it, Ctrl-C does not), {tasks}"
+                    );
                 }
             }
         }

@@ -4,7 +4,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Subcommand};
-use mesos_auth::directory::nodes::{JoinTokenRow, NodeRole, NodeRow, RotationStatus, join_token_id};
+use mesos_auth::directory::nodes::{
+    JoinTokenRow, NodeRole, NodeRow, NodeState, RotationStatus, join_token_id,
+};
 
 use crate::change::ChangeFlags;
 use crate::client::{Client, ClusterFlags, percent_encode};
@@ -14,6 +16,7 @@ use crate::lists::{List, OutputFlags, column, print_all};
 use crate::output::{now, outln, span};
 use crate::setup::daemon::Daemon;
 use crate::setup::layout::LayoutFlags;
+use crate::setup::leave::{self, LeaveFlags};
 use crate::setup::token::JoinToken;
 use crate::{flags, http};
 
@@ -25,10 +28,12 @@ static NODES: List<NodeRow> = List {
     columns: &[
         column("HOST", |row| row.hostname.clone()),
         column("ADDRESS", |row| row.address.clone()),
+        column("STATE", |row| row.state.to_string()),
+        column("VERSION", |row| row.version.clone().unwrap_or_else(|| "-".to_owned())),
+        column("JOINED", |row| format!("{} ago", span((now() - row.joined_at as f64).max(0.0)))),
         column("CERTIFICATE", |row| match row.expires_at {
-            _ if row.revoked => "revoked".to_owned(),
-            Some(at) => time_left(at),
-            None => "-".to_owned(),
+            Some(at) if row.state != NodeState::Revoked => time_left(at),
+            _ => "-".to_owned(),
         }),
         column("NAME", |row| row.name.clone()),
     ],
@@ -60,7 +65,8 @@ fn time_left(expires_at: u64) -> String {
   mesos nodes token --role=master --for=10mins
   mesos nodes remove a71                     lock a machine out
   mesos nodes rotate-keys                    after the theft of a master, or of a copy of its keys
-  sudo mesos nodes start                     start this machine's daemons, also without systemd")]
+  sudo mesos nodes start                     start this machine's daemons, also without systemd
+  sudo mesos nodes leave                     drain this machine, and undo `mesos join`")]
 pub(crate) struct NodesFlags {
     #[command(subcommand)]
     command: Option<NodesCommand>,
@@ -125,6 +131,11 @@ enum NodesCommand {
     Start(LayoutFlags),
     /// Stop the daemons of this machine. Tasks of checkpointing frameworks keep running.
     Stop(LayoutFlags),
+    /// Take this machine out of its cluster, so that it can join another.
+    ///
+    /// Drains the agent, stops the daemons, revokes and deletes their keys, and removes their firewall rules, devices and routes.
+    /// Volumes stay on the disk. If it fails, correct the cause and run it again.
+    Leave(LeaveFlags),
 }
 
 pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
@@ -175,6 +186,7 @@ pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
             }
             result?;
         }
+        NodesCommand::Leave(flags) => leave::run(flags)?,
         NodesCommand::Stop(layout) => {
             for (role, daemon) in daemons(&layout)?.into_iter().rev() {
                 daemon.stop()?;
@@ -230,9 +242,12 @@ fn nodes(client: &Client) -> anyhow::Result<Vec<NodeRow>> {
 
 /// Finds exactly one node. Hostnames are not unique, and a stolen agent can report any hostname.
 fn find(mut rows: Vec<NodeRow>, word: &str) -> Result<NodeRow, CommandError> {
-    rows.retain(|row| row.name == word || (!row.revoked && (row.hostname == word || row.address == word)));
+    rows.retain(|row| {
+        row.name == word || (row.state != NodeState::Revoked && (row.hostname == word || row.address == word))
+    });
     if rows.len() > 1 {
-        let names: Vec<_> = rows.iter().map(|row| format!("{} at {}", row.name, row.address)).collect();
+        let names: Vec<_> =
+            rows.iter().map(|row| format!("{} at {} ({})", row.name, row.address, row.state)).collect();
         return Err(CommandError::Usage(format!(
             "`{word}` matches several nodes; name one of {}",
             names.join(", ")

@@ -93,7 +93,7 @@ impl NodeKeys {
         write_durably(&self.0.join(file), if file.ends_with(".crt") { 0o644 } else { 0o600 }, contents)
     }
 
-    pub(super) fn certificate(&self) -> anyhow::Result<NodeCertificate> {
+    pub(crate) fn certificate(&self) -> anyhow::Result<NodeCertificate> {
         NodeCertificate::parse(&self.read("node.crt")?)
             .with_context(|| format!("`{}/node.crt` is damaged", self.0.display()))
     }
@@ -191,7 +191,7 @@ impl NodeKeys {
     }
 
     /// Returns a certificate signing request for the node's key, as PEM.
-    pub(super) fn csr(&self, authority: &Anchor) -> anyhow::Result<String> {
+    pub(crate) fn csr(&self, authority: &Anchor) -> anyhow::Result<String> {
         NodeKey::csr(&self.read("node.key")?, authority).context("`node.key` is not a key")
     }
 

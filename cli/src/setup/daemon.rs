@@ -84,23 +84,60 @@ impl Daemon {
         if self.pid().is_some() {
             return Ok(());
         }
-        let mut settings = Settings::read(&self.layout.generated_settings(self.role))?;
-        settings.0.extend(Settings::read(&self.layout.operator_settings(self.role))?.0);
-        let ip: IpAddr = settings
-            .get("ip")
-            .map_or(Ok(Ipv4Addr::LOCALHOST.into()), str::parse)
-            .context("invalid MESOS_IP")?;
-        let port: u16 = settings.get("port").unwrap_or_default().parse().context("invalid MESOS_PORT")?;
-        let listens = || TcpStream::connect((ip, port)).is_ok();
-        ensure!(!listens(), "the {} cannot start, because another process listens on port {port}", self.role);
+        let (settings, (_, port)) = (self.settings()?, self.listener()?);
+        ensure!(
+            !self.is_listening(),
+            "the {} cannot start, because another process listens on port {port}",
+            self.role
+        );
         let (role, stdout) = (self.role, tempfile::tempfile().context("could not create a temporary file")?);
         let child = self.spawn(settings, stdout.try_clone()?);
         self.child = Some(child.with_context(|| format!("could not start the {role}"))?);
         // A master listens before it has checked its flags and opened its registry.
+        let configured = Daemon::new(&self.layout, role);
         self.wait_until("start", || match role {
             NodeRole::Master => stdout.metadata().is_ok_and(|it| it.len() > 0),
-            NodeRole::Agent => listens(),
+            NodeRole::Agent => configured.is_listening(),
         })
+    }
+
+    /// The generated flags, overridden by the operator's.
+    pub(super) fn settings(&self) -> anyhow::Result<Settings> {
+        let mut settings = Settings::read(&self.layout.generated_settings(self.role))?;
+        settings.0.extend(Settings::read(&self.layout.operator_settings(self.role))?.0);
+        Ok(settings)
+    }
+
+    /// Returns its `--ip`, unless that is unspecified, and its `--port`.
+    pub(super) fn listener(&self) -> anyhow::Result<(Option<IpAddr>, u16)> {
+        let settings = self.settings()?;
+        let ip: Option<IpAddr> =
+            settings.get("ip").map(str::parse).transpose().context("invalid MESOS_IP")?;
+        let port = settings.get("port").unwrap_or_default().parse().context("invalid MESOS_PORT")?;
+        Ok((ip.filter(|it| !it.is_unspecified()), port))
+    }
+
+    pub(super) fn is_listening(&self) -> bool {
+        let connect = |(ip, port): (Option<IpAddr>, u16)| {
+            TcpStream::connect((ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), port))
+        };
+        self.listener().is_ok_and(|it| connect(it).is_ok())
+    }
+
+    /// Kills the containers of a stopped agent, and removes its firewall rules, devices and routes.
+    pub(super) fn clean_up(&self) -> anyhow::Result<()> {
+        if !self.is_configured() || !self.layout.work_dir(self.role).exists() {
+            return Ok(());
+        }
+        let output = self.command(self.settings()?)?.arg("--recover=cleanup").output()?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "could not clean up after the agent: {}", error.trim());
+        Ok(())
+    }
+
+    /// Keeps its unit from starting at the next boot.
+    pub(super) fn disable(&self) -> anyhow::Result<()> {
+        self.unit.iter().try_for_each(|unit| systemctl("disable", unit))
     }
 
     /// Like [`start`](Self::start), but also waits for a new agent process to register, as its systemd unit does.
@@ -131,7 +168,7 @@ impl Daemon {
             let tasks =
                 if self.role == NodeRole::Agent { ", and its tasks may still be running" } else { "" };
             let why = format!(
-                "this {} was removed from the cluster{tasks}; to join again, see docs/secure.md#remove-a-machine",
+                "this {} was removed from the cluster{tasks}; to join again, run `mesos nodes leave` first",
                 self.role
             );
             return Err(CommandError::NotAllowed(why).into());
@@ -139,9 +176,7 @@ impl Daemon {
         Ok(())
     }
 
-    fn spawn(&self, settings: Settings, stdout: File) -> anyhow::Result<Child> {
-        let stderr =
-            File::options().create(true).write(true).truncate(true).mode(0o600).open(self.stderr_file())?;
+    fn command(&self, settings: Settings) -> anyhow::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
         // With `--quiet`, only a fatal error goes to stderr, which is not rotated.
         command.args([&self.role.to_string(), &self.keys_argument(), "--quiet"]).current_dir("/");
@@ -149,6 +184,13 @@ impl Daemon {
             .env_clear()
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
             .envs(settings.0);
+        Ok(command)
+    }
+
+    fn spawn(&self, settings: Settings, stdout: File) -> anyhow::Result<Child> {
+        let stderr =
+            File::options().create(true).write(true).truncate(true).mode(0o600).open(self.stderr_file())?;
+        let mut command = self.command(settings)?;
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
         if self.role == NodeRole::Master {
             command.env(READY_ON_STDOUT, "1").stdout(stdout);

@@ -6,12 +6,14 @@ pub(crate) mod daemon;
 pub(crate) mod diagnosis;
 pub(crate) mod flags;
 pub(crate) mod layout;
+pub(crate) mod leave;
 pub(crate) mod membership;
 mod settings;
 pub(crate) mod token;
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -29,6 +31,13 @@ use crate::keys::enroll::MachineNames;
 use crate::output::{outln, shell_word};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Deletes a file or a directory, if it exists. Does not follow symlinks.
+fn remove(path: &Path) -> anyhow::Result<()> {
+    let Ok(found) = path.symlink_metadata() else { return Ok(()) };
+    let removed = if found.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
+    removed.with_context(|| format!("could not delete `{}`", path.display()))
+}
 
 /// A machine that is being set up.
 pub(crate) struct Setup {
@@ -56,7 +65,7 @@ impl Setup {
         if roles.iter().all(|role| layout.keys(*role).has_joined()) {
             return Err(CommandError::AlreadyExists(format!(
                 "this machine already belongs to a cluster, with its keys in `{}`. `mesos nodes start` starts its daemons, and \
-                 `mesos nodes token` lets other machines join. To start over, see docs/secure.md#remove-a-machine",
+                 `mesos nodes token` lets other machines join. To start over, run `mesos nodes leave`",
                 dir.display()
             ))
             .into());
@@ -94,7 +103,7 @@ impl Setup {
         for keys in [NodeRole::Master, NodeRole::Agent].map(|role| self.layout.keys(role)) {
             if keys.has_cluster() && Some(keys.read("authority.crt")?.as_str()) != authority {
                 let why = format!(
-                    "`{}` has the keys of another cluster; to leave it, see docs/secure.md#remove-a-machine",
+                    "`{}` has the keys of another cluster; to leave it, run `mesos nodes leave`",
                     keys.dir().display()
                 );
                 return Err(CommandError::Conflict(why).into());

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use crate::v1::{Label, TaskInfo};
+use crate::v1::{Label, Labels};
 
 const LABEL_KEY: &str = "mesos.at_most_once";
 
@@ -21,9 +21,9 @@ pub fn label() -> Label {
     Label { key: LABEL_KEY.to_owned(), value: Some("true".to_owned()) }
 }
 
-/// Returns whether a task has that [`label`].
-pub fn is_requested(task: &TaskInfo) -> bool {
-    task.labels.iter().flat_map(|it| &it.labels).any(|it| it.key == LABEL_KEY && it.value() == "true")
+/// Returns whether a task's labels have that [`label`].
+pub fn is_requested(labels: Option<&Labels>) -> bool {
+    labels.is_some_and(|it| it.labels.contains(&label()))
 }
 
 /// How much longer an agent's leased tasks may run.

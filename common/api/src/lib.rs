@@ -52,6 +52,7 @@ pub mod store;
 mod task_state;
 #[cfg(feature = "timestamp")]
 mod timestamp;
+pub mod usage;
 pub mod vacate;
 pub mod views;
 pub mod wire;

@@ -140,6 +140,7 @@ pub(crate) fn send_agent(to: &Upid, message: AgentMessage, ctx: &mut Context<Mas
         AgentMessage::UpdateFramework(m) => ctx.send(to, (*m).clone()),
         AgentMessage::Acknowledge(m) => ctx.send(to, m),
         AgentMessage::Drain(m) => ctx.send(to, m),
+        AgentMessage::CancelDrain => ctx.send(to, mesos_api::internal::CancelDrainMessage {}),
         AgentMessage::Checkpoint(m) => ctx.send(to, m),
         AgentMessage::Apply(m) => ctx.send(to, *m),
         AgentMessage::AcknowledgeOperation(m) => ctx.send(to, m),

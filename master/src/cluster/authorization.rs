@@ -219,7 +219,7 @@ impl Cluster {
                 may(Action::Drain) && (!config.mark_gone() || may(Action::MarkGone))
             }
             OperatorRequest::Deactivate(_) => may(Action::Deactivate),
-            OperatorRequest::Reactivate(_) => may(Action::Reactivate),
+            OperatorRequest::Reactivate(_) | OperatorRequest::CancelDrain(_) => may(Action::Reactivate),
             OperatorRequest::Convert(agent_id, operation) => {
                 may_convert(permissions, operation, &|it| self.creator(agent_id, it))
             }

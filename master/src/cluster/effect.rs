@@ -66,6 +66,7 @@ pub(crate) enum AgentMessage {
     UpdateFramework(Arc<UpdateFrameworkMessage>),
     Acknowledge(StatusUpdateAcknowledgementMessage),
     Drain(DrainSlaveMessage),
+    CancelDrain,
     /// The complete list of the agent's dynamic reservations and persistent volumes.
     Checkpoint(CheckpointResourcesMessage),
     /// Sent instead of `Checkpoint` to agents that track operations.

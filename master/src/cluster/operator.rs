@@ -24,8 +24,10 @@ pub enum OperatorRequest {
     Drain(AgentId, DrainConfig),
     /// Stop offering the agent's resources.
     Deactivate(AgentId),
-    /// Resume offering the agent's resources.
+    /// Resume offering the agent's resources. Refused while it is draining, as in Apache Mesos.
     Reactivate(AgentId),
+    /// Like `Reactivate`, also while the agent is draining. Tasks that are being killed still terminate.
+    CancelDrain(AgentId),
     /// Apply a reservation or volume operation to an agent's unallocated resources.
     Convert(AgentId, Box<Operation>),
     /// Atomically set the quota guarantees and limits of roles.
@@ -164,7 +166,12 @@ impl Cluster {
             OperatorRequest::MarkGone(id) => self.mark_gone(&id),
             OperatorRequest::Drain(id, config) => self.drain_agent(&id, config),
             OperatorRequest::Deactivate(id) => self.deactivate_agent(&id),
-            OperatorRequest::Reactivate(id) => self.reactivate_agent(&id),
+            OperatorRequest::Reactivate(id) if self.draining(&id).is_some() => {
+                Err(OperatorError::Refused(format!(
+                    "agent {id} is still draining; it can be reactivated when it is drained, or with 'cancel_drain'"
+                )))
+            }
+            OperatorRequest::Reactivate(id) | OperatorRequest::CancelDrain(id) => self.reactivate_agent(&id),
             OperatorRequest::Convert(id, operation) => self.convert_free(&id, *operation),
             OperatorRequest::UpdateQuota { configs, force } => self.update_quota(configs, force),
             OperatorRequest::SetQuota { role, guarantee, force } => self.set_quota(role, &guarantee, force),

@@ -62,8 +62,9 @@ impl Cluster {
                 }
             }
             Continuation::OrderWritten { id, kind } => {
-                if matches!(*kind, RegistryOperation::MarkDrained(_)) {
-                    self.agents.finish_transition(&id, AgentTransition::MarkDrained);
+                if matches!(*kind, RegistryOperation::MarkDrained(_) | RegistryOperation::ReactivateAgent(_))
+                {
+                    self.agents.finish_transition(&id, AgentTransition::EndDrain);
                 }
                 if result.is_ok() {
                     self.apply_order(&id, &kind);

@@ -104,12 +104,12 @@ impl Issuance {
             keys: (role == NodeRole::Master).then(|| self.keys.files()),
         };
         let record = NodeRecord {
-            revoked: false,
             hostname: request.hostname,
             address: request.address.to_string(),
             granted_hosts,
             expires_at: authority.expiry(self.now),
             key_generation: self.keys.generation(),
+            ..NodeRecord::default()
         };
         Ok((record, response))
     }

@@ -55,6 +55,7 @@ impl Process for Identity {
         ctx.serve(endpoints::SECRETS, master.on_leader(Self::secrets));
         ctx.serve(endpoints::NODES, master.on_leader(Self::nodes));
         ctx.serve(endpoints::REMOVE_NODE, master.on_leader(Self::remove_node));
+        ctx.serve(endpoints::LEAVE, master.on_leader(Self::leave));
         ctx.serve(endpoints::JOIN_TOKENS, master.on_leader(Self::join_tokens));
         ctx.serve(endpoints::REVOKE_JOIN_TOKEN, master.on_leader(Self::revoke_join_token));
         ctx.serve(endpoints::ROTATION, master.on_leader(Self::rotation));

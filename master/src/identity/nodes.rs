@@ -1,20 +1,29 @@
 //! `/nodes`: lets cluster admins list and remove nodes, and manage join tokens.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use libprocess::http::{Answer, Method, Response, StatusCode};
-use libprocess::{Context, Future, quoted};
+use libprocess::{Context, Future, Upid, quoted};
+use mesos_api::v1::DrainConfig;
+use mesos_auth::authority::NodeKey;
 use mesos_auth::directory::Directory;
 use mesos_auth::directory::nodes::{
-    JoinTokenRow, NewJoinToken, NodeError, NodeRecord, NodeRole, NodeRow, is_host,
+    JoinTokenRow, LeaveRequest, LeaveStep, NewJoinToken, NodeError, NodeRecord, NodeRole, is_host,
 };
-use mesos_detector::HostPort;
+use mesos_auth::gate::ACCOUNT_HEADER;
+use mesos_detector::{CONTENDER, HostPort};
+use mesos_http::product_version_of;
+use mesos_registry::MemberStatus;
 use serde_json::json;
 use uuid::Uuid;
 
 use super::Identity;
 use super::directory::EditError;
-use crate::{LeaderRequest, Snapshot};
+use crate::{GetNodeVersion, LeaderRequest, OperatorError, OperatorRequest, Snapshot};
+
+/// A standby that takes longer to answer is listed as down.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) fn not_managed() -> Response {
     EditError::NotManaged.response(status_of)
@@ -35,53 +44,121 @@ pub(super) fn status_of(error: &NodeError) -> StatusCode {
     }
 }
 
+/// A member of the Raft group.
+struct Member {
+    host_port: String,
+    /// Its node's name and release, if it has answered.
+    node: Option<(String, String)>,
+}
+
+/// A member that does not answer may be any node at its address, or any node at all if there are no more nodes than members.
+fn may_be_member(name: &str, directory: &Directory, members: &[Member]) -> bool {
+    let Some((_, node)) = directory.masters().find(|(other, _)| *other == name) else { return false };
+    let is_at = |it: HostPort| it.host() == node.address || it.host() == node.hostname;
+    members.iter().any(|member| match &member.node {
+        Some((other, _)) => other == name,
+        None => directory.masters().count() <= members.len() || member.host_port.parse().is_ok_and(is_at),
+    })
+}
+
+fn revoke(directory: &mut Directory, name: &str) -> Result<(), NodeError> {
+    directory.nodes.get_mut(name).ok_or(NodeError::UnknownNode)?.revoked = true;
+    Ok(())
+}
+
 impl Identity {
     /// `GET /nodes`.
     pub(super) fn nodes(&mut self, call: LeaderRequest, ctx: &mut Context<Self>) -> Answer {
-        self.for_node_admin(&call, ctx, |_, directory, ctx| {
-            let list = move || {
-                let rows = directory.nodes.iter().map(|(name, node)| NodeRow {
-                    name: name.clone(),
-                    hostname: node.hostname.clone(),
-                    address: node.address.clone(),
-                    revoked: node.revoked,
-                    expires_at: (NodeRole::of(name) == Some(NodeRole::Agent)).then_some(node.expires_at),
-                });
-                Response::json(json!(rows.collect::<Vec<_>>()).to_string())
-            };
-            ctx.blocking(list).into()
+        let cluster = call.cluster.clone();
+        self.for_node_admin(&call, ctx, |this, directory, ctx| {
+            let members = this.members(ctx);
+            let response = ctx.and_then(members, |_, members, ctx| {
+                ctx.blocking(move || {
+                    let of_agents = cluster.agents().filter(|it| !it.is_absent()).filter_map(|it| {
+                        Some((it.pid.certificate()?.to_owned(), product_version_of(&it.version).into_owned()))
+                    });
+                    let versions = members.into_iter().filter_map(|it| it.node).chain(of_agents).collect();
+                    Response::json(json!(directory.node_rows(&versions)).to_string())
+                })
+            });
+            response.into()
         })
+    }
+
+    /// Asks the members of the Raft group which nodes they are. The group knows them only by address.
+    fn members(&self, ctx: &mut Context<Self>) -> Future<Vec<Member>> {
+        ctx.and_then(self.master.registrar(|registrar, ctx| registrar.members(ctx)), |_, members, ctx| {
+            let ask = |member: MemberStatus| {
+                let address = if member.leader { Some(ctx.upid().address()) } else { member.address };
+                let reply =
+                    address.map(|it| ctx.ask(Upid::new(CONTENDER, it), GetNodeVersion, VERSION_TIMEOUT));
+                let node = reply.map_or(Future::ready(None), |it| it.outcome().map(|it| it.ok().flatten()));
+                node.map(|node| Member { host_port: member.host_port, node })
+            };
+            Future::all(Vec::from_iter(members.into_iter().map(ask)))
+        })
+    }
+
+    /// `POST /nodes/leave`: lets an agent drain and remove itself.
+    pub(super) fn leave(&mut self, call: LeaderRequest, ctx: &mut Context<Self>) -> Answer {
+        let LeaderRequest { request, cluster, .. } = call;
+        let Some(managed) = self.security.managed.clone() else { return not_managed().into() };
+        let authenticated = ctx.blocking(move || {
+            let LeaveRequest { csr, step } = serde_json::from_slice(&request.body).ok()?;
+            let (key, keys) = (NodeKey::from_csr(&csr).ok()?, managed.keyring()?.get());
+            let name = key.is_for(keys.authority.anchor()).then(|| key.name(NodeRole::Agent))?;
+            Some((managed.directory.get().nodes.get(&name)?.revoked, name, step))
+        });
+        let response = ctx.and_then(authenticated, move |this, authenticated, ctx| {
+            let Some((is_revoked, name, step)) = authenticated else {
+                let why = "only an agent that `mesos nodes` lists can leave, with `mesos nodes leave`";
+                return Future::ready(Response::text(StatusCode::FORBIDDEN, why));
+            };
+            let answer = |n_tasks: usize| Response::json(n_tasks.to_string()).header(ACCOUNT_HEADER, &name);
+            // Without an edit, so that a stolen key cannot fill the queue of edits.
+            if is_revoked {
+                return Future::ready(answer(0));
+            } else if step == LeaveStep::Revoke {
+                let success = answer(0);
+                return this.edit_nodes(success, ctx, move |directory| revoke(directory, &name));
+            }
+            let agent = cluster.agents().find(|it| it.pid.certificate() == Some(name.as_str()));
+            let Some(agent) = agent.filter(|it| !it.is_absent()) else {
+                return Future::ready(Response::text(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "its agent is not connected",
+                ));
+            };
+            let success = answer(agent.tasks.len());
+            if cluster.admin_states.get(&agent.id).is_some_and(|it| it.drain.is_some()) {
+                return Future::ready(success);
+            }
+            let drained =
+                this.master.operate(OperatorRequest::Drain(agent.id.clone(), DrainConfig::default()));
+            drained.map(|result| match result {
+                Ok(()) => success,
+                Err(OperatorError::NotLeading) => crate::redirect::no_leader(),
+                Err(error) => Response::text(StatusCode::CONFLICT, error.to_string()),
+            })
+        });
+        response.into()
     }
 
     /// `POST /nodes/remove?name=NAME`. Idempotent.
     pub(super) fn remove_node(&mut self, call: LeaderRequest, ctx: &mut Context<Self>) -> Answer {
         let name = call.request.query.get("name").cloned().unwrap_or_default();
         self.for_node_admin(&call, ctx, |this, directory, ctx| {
-            if this.may_be_member(&name, &directory, call.cluster.masters()) {
-                let why = "revoking a member of the Raft group could break the quorum; run `mesos masters remove` first";
-                return Response::text(StatusCode::CONFLICT, why).into();
-            }
-            this.edit_nodes(Response::ok(), ctx, move |directory| {
-                directory.nodes.get_mut(&name).ok_or(NodeError::UnknownNode)?.revoked = true;
-                Ok(())
-            })
+            let is_master = NodeRole::of(&name) == Some(NodeRole::Master);
+            let members = if is_master { this.members(ctx) } else { Future::ready(Vec::new()) };
+            let response = ctx.and_then(members, move |this, members, ctx| {
+                if may_be_member(&name, &directory, &members) {
+                    let why = "revoking a member of the Raft group could break the quorum; run `mesos masters remove` first";
+                    return Future::ready(Response::text(StatusCode::CONFLICT, why));
+                }
+                this.edit_nodes(Response::ok(), ctx, move |directory| revoke(directory, &name))
+            });
+            response.into()
         })
-    }
-
-    /// Returns whether the node `name` is a master of the Raft group. The group knows its members only by address.
-    fn may_be_member(&self, name: &str, directory: &Directory, members: &[String]) -> bool {
-        let masters = || directory.masters();
-        let Some((_, node)) = masters().find(|(other, _)| *other == name) else { return false };
-        let members = members.iter().filter_map(|it| it.parse::<HostPort>().ok());
-        let members: Vec<_> = members.collect();
-        let n_members_there =
-            members.iter().filter(|it| it.host() == node.address || it.host() == node.hostname).count();
-        // A machine that has joined again has more records than members. Its latest record is the member.
-        let n_newer =
-            masters().filter(|(_, it)| it.address == node.address && it.expires_at > node.expires_at).count();
-        self.security.managed.as_ref().is_some_and(|own| own.name == name)
-            || masters().count() <= members.len()
-            || n_newer < n_members_there
     }
 
     /// `GET /nodes/tokens` lists the valid join tokens. `POST` creates a token, and returns its secret.
@@ -111,6 +188,7 @@ impl Identity {
             this.edit_nodes(Response::text(StatusCode::OK, secret.clone()), ctx, move |directory| {
                 directory.add_join_token(new, &secret, creator, now)
             })
+            .into()
         })
     }
 
@@ -121,6 +199,7 @@ impl Identity {
             this.edit_nodes(Response::ok(), ctx, move |directory| {
                 directory.join_tokens.remove(&id).map(drop).ok_or(NodeError::UnknownToken)
             })
+            .into()
         })
     }
 
@@ -168,8 +247,8 @@ impl Identity {
         success: Response,
         ctx: &mut Context<Self>,
         edit: impl FnOnce(&mut Directory) -> Result<(), NodeError> + Send + 'static,
-    ) -> Answer {
+    ) -> Future<Response> {
         let edited = self.edit_directory(ctx, edit);
-        edited.map(move |edited| edited.map_or_else(|error| error.response(status_of), |()| success)).into()
+        edited.map(move |edited| edited.map_or_else(|error| error.response(status_of), |()| success))
     }
 }

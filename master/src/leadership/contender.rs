@@ -46,6 +46,11 @@ pub struct ListFaults {
     pub keys: Option<String>,
 }
 
+/// Asks a master's contender for its node name, in a managed cluster, and for its release.
+#[derive(Serialize, Deserialize, Message)]
+#[message(name = "mesos.GetNodeVersion", reply = Option<(String, String)>)]
+pub struct GetNodeVersion;
+
 /// The `contender` actor. Spawns and supervises this node's registrar and master.
 pub struct Contender {
     template: MasterTemplate,
@@ -455,6 +460,10 @@ impl Process for Contender {
             ctx.reply(ClockReadingMessage { nonce: message.nonce, time });
         });
         ctx.install_ask(Self::list_faults);
+        ctx.install_ask(|this: &mut Self, _: GetNodeVersion, _: &mut Context<Self>| {
+            let own = this.template.setup.security.managed.as_ref();
+            own.map(|it| (it.name.clone(), mesos_http::VERSION.to_owned()))
+        });
         ctx.pull_gauge("contender/watchers", |this| this.watchers.len() as f64);
         ctx.pull_gauge("contender/leads", |this| f64::from(u8::from(this.leads())));
         self.start(ctx);

@@ -6,6 +6,6 @@ mod local;
 mod own_address;
 mod template;
 
-pub use contender::{Contender, ListFaults};
+pub use contender::{Contender, GetNodeVersion, ListFaults};
 pub use local::{LeaderRequest, LocalMaster};
 pub(crate) use template::MasterTemplate;

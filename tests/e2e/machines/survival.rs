@@ -173,6 +173,7 @@ fn a_monitor_sees_the_problems_as_metrics_and_nothing_else() {
     let token = admin.ok(&["accounts", "token", "prometheus"]);
     let get = |path: &str| cluster.request(cluster.port, "GET", path, Some(&token), "");
     cluster.ok(&["run", "checkout", "--no-wait", "--cpus=0.1", "--", "false"]);
+    cluster.ok(&["run", "idle", "--no-wait", "--cpus=0.1", "--", "sleep", "1000"]);
     let service = format!(r#"service="/{}/checkout""#, mesos_testkit::TEAM);
     for line in [
         r#"master_problems{kind="crashing"} 1"#.to_owned(),
@@ -184,7 +185,8 @@ fn a_monitor_sees_the_problems_as_metrics_and_nothing_else() {
     }
     let agents: serde_json::Value = serde_json::from_str(&admin.ok(&["agents", "-o", "json"])).expect("JSON");
     let agent = agents[0]["id"].as_str().expect("an ID");
-    assert_eq!(get(&format!("/relay/agents/{agent}/metrics")).0, 200);
+    let usage = format!(r#"services_mem_used{{service="/{}/idle"}}"#, mesos_testkit::TEAM);
+    eventually(SOON, &usage, || get(&format!("/relay/agents/{agent}/metrics")).1.contains(&usage));
     assert_eq!([get(&format!("/relay/agents/{agent}/flags")).0, get("/flags").0], [403; 2]);
     assert!(!get("/services/v2/apps").1.contains("checkout"));
     assert_eq!(cluster.request(cluster.port, "GET", "/metrics", Some(&cluster.member().token), "").0, 403);

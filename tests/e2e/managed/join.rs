@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesos_auth::authority::{Authority, NodeCertificate, NodeKey};
-use mesos_auth::directory::nodes::NodeRole;
+use mesos_auth::directory::nodes::{NodeRole, NodeRow, NodeState};
 use mesos_testkit::{Cluster, SOON, capture, eventually, eventually_is, free_port};
 use rcgen::{CertificateParams, KeyPair};
 
@@ -163,8 +163,12 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
         fs::read_to_string(&cache).unwrap_or_default().matches("127.0.0.1").count()
     });
     eventually_is(SOON, "the first machine lists all masters", 3, || {
-        read(cluster.dir.path(), "masters").matches("127.0.0.1").count()
+        fs::read_to_string(cluster.dir.path().join("masters.learned"))
+            .unwrap_or_default()
+            .matches("127.0.0.1")
+            .count()
     });
+    assert_eq!(read(cluster.dir.path(), "masters").matches("127.0.0.1").count(), 1, "the operator's list");
     let token = admin.ok(&["nodes", "token"]);
     admin.ok(&["nodes", "stop", &dir_flag(cluster.dir.path())]);
     let joined = cluster.join("a1", &[&token]);
@@ -233,4 +237,44 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     eventually(SOON, "the node is listed", || admin.run(&["nodes"]).stdout.contains(&name));
     admin.ok(&["nodes", "remove", &name, "--yes"]);
     wait_for_agents(&cluster, 1);
+}
+
+/// Returns the state and the version of each node, in the order in which they have joined.
+fn nodes(cluster: &Cluster) -> Vec<(NodeState, bool)> {
+    let (_, body) = cluster.request(cluster.port, "GET", "/master/nodes", Some(&cluster.admin().token), "");
+    let rows: Vec<NodeRow> = serde_json::from_str(&body).unwrap_or_default();
+    rows.iter().map(|it| (it.state, it.version.as_deref() == Some(env!("CARGO_PKG_VERSION")))).collect()
+}
+
+#[test]
+fn nodes_tells_a_replaced_machine_from_its_successor() {
+    use NodeState::{Down, Replaced, Up};
+    let cluster = Cluster::start();
+    let (admin, token) = (cluster.admin(), cluster.admin().ok(&["nodes", "token"]));
+    assert_eq!(cluster.join("old", &[&token, "--hostname=a2"]).code, Some(0));
+    admin.ok(&["nodes", "stop", &dir_flag(&cluster.machine_dir("old"))]);
+    eventually_is(SOON, "it is down", vec![(Up, true), (Up, true), (Down, false)], || nodes(&cluster));
+    assert_eq!(cluster.join("new", &[&token, "--hostname=a2"]).code, Some(0));
+    assert_eq!(nodes(&cluster)[2..], [(Replaced, false), (Up, true)]);
+}
+
+#[test]
+fn a_leading_master_leaves_and_joins_again() {
+    use NodeState::{Revoked, Up};
+    let cluster = Cluster::start();
+    let (admin, port) = (cluster.admin(), free_port());
+    let token = admin.ok(&["nodes", "token", "--role=master"]);
+    let ports = [format!("--port={port}"), format!("--services_port={}", free_port())];
+    let join = || cluster.join("m2", &[&token, "--master", &ports[0], &ports[1]]);
+    assert_eq!(join().code, Some(0));
+    admin.ok(&["masters", "transfer", &format!("127.0.0.1:{port}")]);
+    let leave = ["nodes", "leave", &dir_flag(&cluster.machine_dir("m2"))];
+    assert_eq!(admin.run(&leave).code, Some(2), "a program has to say --yes");
+    admin.ok(&[&leave[..], &["--yes"]].concat());
+    assert_eq!(admin.run(&leave).code, Some(3), "nothing is left");
+    assert_eq!(admin.ok(&["masters", "-o", "name"]).lines().count(), 1);
+    let joined = join();
+    assert_eq!(joined.code, Some(0), "{joined:?}");
+    let expected = [Up, Up, Revoked, Revoked, Up, Up].map(|it| (it, it == Up));
+    eventually_is(SOON, "the new nodes are up", expected.to_vec(), || nodes(&cluster));
 }

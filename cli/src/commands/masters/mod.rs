@@ -246,6 +246,15 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
         Some(MastersCommand::Remove(master)) => ("remove", master),
         Some(MastersCommand::Transfer(master)) => ("transfer", master),
     };
+    list(&change_membership(&cluster, change, changed)?)
+}
+
+/// `change` is `add`, `remove` or `transfer`. Returns the masters that know the result.
+pub(crate) fn change_membership(
+    cluster: &ClusterFlags,
+    change: &str,
+    changed: HostPort,
+) -> anyhow::Result<Vec<HostPort>> {
     let client = cluster.client()?;
     let masters = client.masters();
     // The leader reports whatever keeps this from listing the members.
@@ -271,7 +280,7 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
     let others: Vec<HostPort> = masters.iter().filter(|master| **master != changed).cloned().collect();
     let masters = if change == "remove" && !others.is_empty() { &others[..] } else { masters };
     let _ = retry(|| group(masters), Group::is_from_leader);
-    list(masters)
+    Ok(masters.to_vec())
 }
 
 fn warn_of_missing_files(lagging: anyhow::Result<BTreeSet<String>>) {

@@ -1,7 +1,6 @@
 //! `scontrol`.
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
 use mesos_api::v1::master::call;
 use mesos_batch_api::{Action, ClusterView, JobId, NodeState, Refusal};
@@ -10,13 +9,7 @@ use nix::sys::signal::{SigSet, Signal};
 
 use super::connection::{check_hosts, connect_to, load_jobs, master};
 use super::{clock, finish};
-use crate::client::Client;
-use crate::commands::agents::current_state;
 use crate::submitter::environment;
-
-/// How long `State=RESUME` waits for the tasks to exit that `State=DOWN` has killed.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(45);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
     let Scontrol { command, is_one_line, clusters } = Scontrol::parse(args, &environment(), clock())?;
@@ -76,10 +69,7 @@ fn update_nodes(cluster: &ClusterView, hosts: &[String], state: NodeState) -> an
     for node in cluster.nodes.iter().filter(|it| hosts.contains(&it.host) && it.state != state) {
         let agent_id = node.agent_id.as_str().into();
         match state {
-            NodeState::Up => {
-                wait_while_draining(&master, &node.agent_id)?;
-                master.call(call::ReactivateAgent { agent_id })?;
-            }
+            NodeState::Up => master.call(call::ReactivateAgent { agent_id, cancel_drain: Some(true) })?,
             NodeState::Drain => master.call(call::DeactivateAgent { agent_id })?,
             NodeState::Down => {
                 master.call(call::DrainAgent {
@@ -91,16 +81,4 @@ fn update_nodes(cluster: &ClusterView, hosts: &[String], state: NodeState) -> an
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// The master refuses to reactivate an agent until its drain is complete.
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-fn wait_while_draining(master: &Client, agent_id: &str) -> anyhow::Result<()> {
-    let deadline = Instant::now() + DRAIN_TIMEOUT;
-    while Instant::now() < deadline
-        && current_state(master, agent_id)?.is_some_and(|it| it.state == "draining")
-    {
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(())
 }

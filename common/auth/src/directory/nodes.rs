@@ -1,5 +1,7 @@
 //! Nodes, and the tokens with which they join. All times are in seconds since the Unix epoch.
 
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -72,6 +74,12 @@ pub struct NodeRecord {
     /// How many rotations of the keys preceded that certificate.
     #[prost(uint32, tag = "6")]
     pub key_generation: u32,
+    /// Counts the nodes in the order in which they have joined. Unlike a date, it does not depend on a clock.
+    #[prost(uint64, tag = "7")]
+    pub number: u64,
+    /// When it joined. For display only.
+    #[prost(uint64, tag = "8")]
+    pub joined_at: u64,
 }
 
 /// A token for `mesos join`.
@@ -131,9 +139,52 @@ pub struct NodeRow {
     pub name: String,
     pub hostname: String,
     pub address: String,
-    pub revoked: bool,
+    pub state: NodeState,
+    /// The release that its daemon runs. `None` unless it is up.
+    pub version: Option<String>,
+    pub joined_at: u64,
     /// `None` for a master, which signs its own certificates.
     pub expires_at: Option<u64>,
+}
+
+/// What the leader knows of a node. Displayed as in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeState {
+    /// Its daemon is connected.
+    Up,
+    /// Its daemon is not connected.
+    Down,
+    /// It is down, and a node with its role and hostname has joined after it. Its certificate is still valid.
+    Replaced,
+    /// Its certificate is revoked.
+    Revoked,
+}
+
+impl fmt::Display for NodeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// The body of `POST /nodes/leave`, with which an agent takes a step out of the cluster. The response is the number of tasks that
+/// it still has.
+#[derive(Serialize, Deserialize)]
+pub struct LeaveRequest {
+    /// A certificate signing request, as PEM. It proves the node's key, also if the certificate has expired.
+    pub csr: String,
+    /// What to do.
+    pub step: LeaveStep,
+}
+
+/// The steps of leaving, in their order. Each may be repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LeaveStep {
+    /// Drain the node's agent.
+    Drain,
+    /// Revoke the node's certificate. Its tasks must have stopped, because they are replaced at once.
+    Revoke,
 }
 
 /// The body of `POST /nodes/certificate`, with which a node joins or renews its certificate.
@@ -203,7 +254,7 @@ pub enum NodeError {
     #[error("this join token is not for {0}s; an admin creates one with `mesos nodes token --role={0}`")]
     WrongRole(NodeRole),
     #[error(
-        "this node was removed from the cluster; to join again, delete its keys directory and run `mesos join`"
+        "this node was removed from the cluster; to join again, run `mesos nodes leave` and `mesos join`"
     )]
     Removed,
     #[error(
@@ -382,16 +433,49 @@ impl Directory {
             Some(old) if old.revoked => return Err(NodeError::Removed),
             Some(old) => {
                 record.expires_at = record.expires_at.max(old.expires_at);
+                (record.number, record.joined_at) = (old.number, old.joined_at);
                 // Otherwise a stolen key could hide from `mesos nodes remove HOST` by renewing.
                 if NodeRole::of(&name) == Some(NodeRole::Agent) {
                     record.hostname.clone_from(&old.hostname);
                 }
             }
             None if self.nodes.len() >= NODES_MAX => return Err(NodeError::TooManyNodes),
-            None => {}
+            None => {
+                let last = self.nodes.values().map(|it| it.number).max().unwrap_or_default();
+                (record.number, record.joined_at) = (last + 1, now);
+            }
         }
         self.nodes.insert(name, record);
         Ok(())
+    }
+
+    /// Lists the nodes in the order in which they have joined. `versions` has the release of each connected node, by name.
+    pub fn node_rows(&self, versions: &BTreeMap<String, String>) -> Vec<NodeRow> {
+        let mut nodes = Vec::from_iter(&self.nodes);
+        nodes.sort_by_key(|(_, node)| Reverse(node.number));
+        let mut later = BTreeSet::new();
+        let rows = nodes.into_iter().map(|(name, node)| {
+            let (is_agent, version) = (NodeRole::of(name) == Some(NodeRole::Agent), versions.get(name));
+            let state = match version {
+                _ if node.revoked => NodeState::Revoked,
+                Some(_) => NodeState::Up,
+                None if later.contains(&(is_agent, &node.hostname)) => NodeState::Replaced,
+                None => NodeState::Down,
+            };
+            later.extend((!node.revoked).then_some((is_agent, &node.hostname)));
+            NodeRow {
+                name: name.clone(),
+                hostname: node.hostname.clone(),
+                address: node.address.clone(),
+                state,
+                version: version.filter(|_| state == NodeState::Up).cloned(),
+                joined_at: node.joined_at,
+                expires_at: is_agent.then_some(node.expires_at),
+            }
+        });
+        let mut rows = Vec::from_iter(rows);
+        rows.reverse();
+        rows
     }
 }
 

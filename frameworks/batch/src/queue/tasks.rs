@@ -83,6 +83,10 @@ impl Counts {
         self.0.iter().find(|(_, set)| set.contains(index)).map_or(0, |(count, _)| *count)
     }
 
+    pub(super) fn sum(&self) -> u64 {
+        self.0.iter().map(|(count, set)| u64::from(*count) * set.len()).sum()
+    }
+
     pub(super) fn increment(&mut self, indices: &IndexSet) {
         let mut groups = intersect_all(&self.0, indices);
         groups.insert(0, indices.difference(&union(groups.values())));

@@ -17,6 +17,8 @@ pub(crate) struct Totals {
     pub(crate) ready: u64,
     /// The pending tasks that are held, or that wait for a dependency or a time.
     pub(crate) blocked: u64,
+    /// How often the tasks of these jobs were started again.
+    pub(crate) restarts: u64,
 }
 
 impl Queue {
@@ -27,6 +29,7 @@ impl Queue {
             let (totals, n_ready) =
                 (by_role.entry(&*record.job.spec.role).or_default(), record.ready(now).len());
             totals.jobs += 1;
+            totals.restarts += record.tasks.restarts.sum();
             totals.ready += n_ready;
             totals.blocked += record.tasks.pending.len() - n_ready;
         }

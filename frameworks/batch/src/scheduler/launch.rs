@@ -34,6 +34,7 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
         ..ExecutorInfo::default()
     };
     labels.extend(job.spec.at_most_once.then(mesos_api::lease::label));
+    labels.push(mesos_api::usage::Group::QUEUE_ROLE.label(&job.spec.role));
     let unlimited =
         job.spec.request.memory.is_none().then(|| ("mem".to_owned(), Scalar { value: f64::INFINITY }));
     TaskInfo {

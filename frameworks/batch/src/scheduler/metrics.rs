@@ -20,11 +20,12 @@ pub struct QueueMetrics(Metrics);
 /// Reads one value of [`Totals`].
 type Value = fn(&Totals) -> u64;
 
-const GAUGES: [(&str, Value); 4] = [
+const GAUGES: [(&str, Value); 5] = [
     ("jobs_active", |it| it.jobs),
     ("tasks_running", |it| it.running),
     ("tasks_ready", |it| it.ready),
     ("tasks_blocked", |it| it.blocked),
+    ("tasks_restarts", |it| it.restarts),
 ];
 
 impl QueueMetrics {

@@ -26,9 +26,6 @@ impl AgentAdminState {
             }
             (RegistryOperation::MarkDrained(_), _) => Err(Refused::NotDraining(id.to_string())),
             (RegistryOperation::DeactivateAgent(_), _) => Ok(AgentAdminState { deactivated: true, ..self }),
-            (RegistryOperation::ReactivateAgent(_), _) if is_draining => {
-                Err(Refused::StillDraining(id.to_string()))
-            }
             (RegistryOperation::ReactivateAgent(_), _) if !self.any() => {
                 Err(Refused::NotDeactivated(id.to_string()))
             }
@@ -149,7 +146,7 @@ mod tests {
             ("admit a", ""),
             ("drained a", "agent a is not draining"),
             ("drain a", "a off DRAINING, AGENT_DRAINING"),
-            ("reactivate a", "agent a is still draining; it can be reactivated when it is drained"),
+            ("reactivate a", ""),
             ("drain a", "a off DRAINING, AGENT_DRAINING"),
             ("drained a", "a off DRAINED, AGENT_DRAINING"),
             ("drained a", "agent a is not draining"),

@@ -73,9 +73,6 @@ pub enum Refused {
     /// Only a deactivated agent can be reactivated.
     #[error("agent {0} is not deactivated")]
     NotDeactivated(String),
-    /// An agent cannot be reactivated until draining has finished.
-    #[error("agent {0} is still draining; it can be reactivated when it is drained")]
-    StillDraining(String),
     /// A compare-and-set on the store failed.
     #[error("the entry `{}` has {}", libprocess::quoted(name), match *version {
         Version::NONE => "no version: it does not exist".to_owned(),

@@ -88,7 +88,7 @@ pub enum RegistryOperation {
     /// Deactivates an admitted or unreachable agent.
     #[prost(message, tag = "16")]
     DeactivateAgent(AgentId),
-    /// Reactivates an agent. Rejected if it is active or still draining.
+    /// Reactivates an agent, and cancels its drain. Rejected if it is active.
     #[prost(message, tag = "17")]
     ReactivateAgent(AgentId),
     /// Modifies a principal's store entries. Rejected on a version mismatch, or if a limit would be exceeded.

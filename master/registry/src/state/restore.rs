@@ -37,14 +37,13 @@ impl Registry {
 
     /// Marks the registry as restored. `version` is a random, non-zero version for the store's entries.
     pub(crate) fn begin_restore(&mut self, taken_at_ms: Option<u64>, version: u64) -> Result<(), Refused> {
-        // The agent may have been reactivated since the backup, and an operator cannot cancel a drain.
+        // The agent may have been reactivated since the backup, so a drain must not go on.
         let cancelled_drains: Vec<_> = self
             .admin_states()
             .filter(|(_, it)| it.drain.is_some_and(|drain| drain.state() == DrainState::Draining))
             .map(|(id, _)| id.clone())
             .collect();
         for id in &cancelled_drains {
-            self.order(id, &RegistryOperation::MarkDrained(id.clone()))?;
             self.order(id, &RegistryOperation::ReactivateAgent(id.clone()))?;
             self.order(id, &RegistryOperation::DeactivateAgent(id.clone()))?;
         }

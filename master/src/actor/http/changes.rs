@@ -44,7 +44,11 @@ pub(super) fn request_of(call: Call) -> Result<OperatorRequest, CallError> {
             OperatorRequest::Deactivate(call.deactivate_agent.ok_or_else(missing)?.agent_id)
         }
         call::Type::ReactivateAgent => {
-            OperatorRequest::Reactivate(call.reactivate_agent.ok_or_else(missing)?.agent_id)
+            let it = call.reactivate_agent.ok_or_else(missing)?;
+            match it.cancel_drain() {
+                true => OperatorRequest::CancelDrain(it.agent_id),
+                false => OperatorRequest::Reactivate(it.agent_id),
+            }
         }
         call::Type::UpdateQuota => {
             let it = call.update_quota.ok_or_else(missing)?;

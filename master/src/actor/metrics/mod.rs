@@ -3,6 +3,8 @@
 mod frameworks;
 mod gauges;
 
+use mesos_api::usage::Group;
+
 pub(crate) use frameworks::{PerFramework, event_name};
 pub(crate) use gauges::{Gauges, install};
 
@@ -12,8 +14,8 @@ pub(crate) const LABELS: [&str; 6] = [
     "master/problems/{kind}",
     "master/notices/{kind}",
     "services/{service}/problems/{kind}",
-    "services/{service}",
-    "batch/roles/{role}",
+    Group::SERVICE.pattern,
+    Group::QUEUE_ROLE.pattern,
 ];
 
 /// Returns the prefixes of the metrics that name what the client may not see in the lists.
@@ -23,8 +25,8 @@ pub(crate) fn hidden_from(client: &mesos_auth::Permissions) -> Vec<&'static str>
         return Vec::new();
     }
     const NAMED: [(&str, &[mesos_auth::Action]); 7] = [
-        ("services/", &[ViewTask]),
-        ("batch/roles/", &[ViewRole]),
+        (Group::SERVICE.prefix, &[ViewTask]),
+        (Group::QUEUE_ROLE.prefix, &[ViewRole]),
         ("frameworks/", &[ViewFramework]),
         ("master/frameworks/", &[ViewFramework, ViewRole]),
         ("allocator/mesos/roles/", &[ViewRole]),

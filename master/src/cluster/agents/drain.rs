@@ -74,16 +74,25 @@ impl Cluster {
         Ok(())
     }
 
-    /// Resumes offering an agent's resources.
+    /// Resumes offering an agent's resources, and cancels its drain.
     ///
     /// # Errors
     ///
-    /// Fails if the agent is unknown or gone. The registry rejects the operation if the agent is active or
-    /// still draining.
+    /// Fails if the agent is unknown, gone, or being marked gone. The registry rejects the operation if the agent is active.
     pub(crate) fn reactivate_agent(&mut self, id: &AgentId) -> Result<(), OperatorError> {
         self.check_known(id)?;
+        if self.agents.marking_gone().contains(id) {
+            return Err(OperatorError::WritePending(id.to_string()));
+        }
+        // If its last task terminates meanwhile, the drain must not go on to mark the agent gone.
+        self.agents.begin_transition(id, AgentTransition::EndDrain);
         self.write_order(id, RegistryOperation::ReactivateAgent(id.clone()));
         Ok(())
+    }
+
+    /// Returns the configuration of the agent's drain, until it is drained.
+    pub(crate) fn draining(&self, id: &AgentId) -> Option<DrainConfig> {
+        self.agents.admin_state(id).drain.filter(|it| it.state() == DrainState::Draining).map(|it| it.config)
     }
 
     fn check_known(&self, id: &AgentId) -> Result<(), OperatorError> {
@@ -105,9 +114,11 @@ impl Cluster {
     /// Applies a drain, deactivation or reactivation that the registry has committed.
     pub(crate) fn apply_order(&mut self, id: &AgentId, kind: &RegistryOperation) {
         let Ok(admin_state) = self.agents.admin_state(id).after(id, kind) else { return };
+        let is_cancelled = self.draining(id).is_some() && admin_state.drain.is_none();
         self.agents.set_admin_state(id, admin_state);
-        if self.agents.get(id).is_none() {
-            return;
+        let Some(pid) = self.agents.get(id).map(|it| it.pid.clone()) else { return };
+        if is_cancelled {
+            self.send(&pid, AgentMessage::CancelDrain);
         }
         if matches!(kind, RegistryOperation::DrainAgent(_) | RegistryOperation::ReactivateAgent(_)) {
             self.agents.set_drain_sent(id, None);
@@ -123,10 +134,9 @@ impl Cluster {
     /// Sends `DrainSlaveMessage` to a draining agent, unless a scheduler is still moving its tasks. Called repeatedly,
     /// because the message may be lost.
     pub(crate) fn resend_drain(&mut self, id: &AgentId) {
-        let drain = self.agents.admin_state(id).drain.filter(|drain| drain.state() == DrainState::Draining);
-        let Some(drain) = drain else { return };
+        let Some(config) = self.draining(id) else { return };
         if let Some(agent) = self.agents.get(id).filter(|it| it.connected) {
-            let Some(config) = self.due_drain(agent, drain.config) else {
+            let Some(config) = self.due_drain(agent, config) else {
                 let since = agent.drain_held_since.unwrap_or(self.now);
                 self.agents.set_drain_held(id, Some(since));
                 return self.check_drained(id);
@@ -141,22 +151,21 @@ impl Cluster {
     /// Marks a draining agent drained or gone once it has no tasks or operations, and every terminal update
     /// is acknowledged.
     pub(crate) fn check_drained(&mut self, id: &AgentId) {
-        let drain = self.agents.admin_state(id).drain.filter(|drain| drain.state() == DrainState::Draining);
-        let Some(drain) = drain else { return };
+        let Some(config) = self.draining(id) else { return };
         let empty = self
             .agents
             .get(id)
             .is_some_and(|agent| agent.connected && agent.tasks.is_empty() && agent.operations.is_empty());
-        if !empty || self.agents.has_pending_write(id) || self.agents.marking_drained().contains(id) {
+        if !empty || self.agents.has_pending_write(id) || self.agents.ending_drain().contains(id) {
             return;
         }
-        if drain.config.mark_gone() {
+        if config.mark_gone() {
             if let Err(error) = self.mark_gone(id) {
                 tracing::warn!(agent = %id, %error, "could not mark the drained agent gone");
             }
             return;
         }
-        self.agents.begin_transition(id, AgentTransition::MarkDrained);
+        self.agents.begin_transition(id, AgentTransition::EndDrain);
         self.write_order(id, RegistryOperation::MarkDrained(id.clone()));
     }
 

@@ -28,7 +28,8 @@ pub(crate) enum AgentTransition {
     Remove,
     MarkUnreachable,
     MarkGone,
-    MarkDrained,
+    /// Marks it drained, or reactivates it.
+    EndDrain,
 }
 
 /// All agents, by state.
@@ -49,7 +50,7 @@ pub(crate) struct Agents {
     removing: BTreeSet<AgentId>,
     marking_unreachable: BTreeSet<AgentId>,
     marking_gone: BTreeSet<AgentId>,
-    marking_drained: BTreeSet<AgentId>,
+    ending_drain: BTreeSet<AgentId>,
     /// When each agent became unreachable, oldest first.
     unreachable: ByAge<Time>,
     /// Snapshots of unreachable agents, for read endpoints. Excludes agents that an earlier master marked
@@ -95,8 +96,8 @@ impl Agents {
         &self.marking_gone
     }
 
-    pub(crate) fn marking_drained(&self) -> &BTreeSet<AgentId> {
-        &self.marking_drained
+    pub(crate) fn ending_drain(&self) -> &BTreeSet<AgentId> {
+        &self.ending_drain
     }
 
     pub(crate) fn unreachable(&self) -> &ByAge<Time> {
@@ -271,7 +272,7 @@ impl Agents {
             AgentTransition::Remove => &mut self.removing,
             AgentTransition::MarkUnreachable => &mut self.marking_unreachable,
             AgentTransition::MarkGone => &mut self.marking_gone,
-            AgentTransition::MarkDrained => &mut self.marking_drained,
+            AgentTransition::EndDrain => &mut self.ending_drain,
         }
     }
 

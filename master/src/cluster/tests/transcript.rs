@@ -83,6 +83,7 @@ impl ClusterFixture {
             AgentMessage::AcknowledgeOperation(_) => "acknowledge the operation".to_owned(),
             AgentMessage::ReconcileOperations(m) => format!("reconcile {} operations", m.operations.len()),
             AgentMessage::Drain(m) => format!("drain mark_gone={}", m.config.mark_gone()),
+            AgentMessage::CancelDrain => "cancel the drain".to_owned(),
             AgentMessage::Acknowledge(m) => format!("acknowledge {}", m.task_id),
             AgentMessage::LeaseRenewed(m) => format!("lease {}", m.nonce),
             AgentMessage::Disconnected => "disconnected".to_owned(),

@@ -33,6 +33,7 @@ pub(in crate::core) fn task(
         amounts.filter_map(|(name, limit)| Some((name.to_owned(), value::Scalar { value: limit?.amount() })));
     let mut labels = labels(&template.labels);
     labels.labels.extend(spec.needs_lease().then(mesos_api::lease::label));
+    labels.labels.push(mesos_api::usage::Group::SERVICE.label(id.as_str()));
     let info = TaskInfo {
         name: name(id),
         task_id: instance.task_id().into(),
