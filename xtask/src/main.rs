@@ -63,6 +63,11 @@ const TASKS: &[Task] = &[
                  tests/privileged/machines/run nemesis:: --nocapture",
     },
     Task {
+        name: "soak",
+        about: "Check that the daemons stop growing; takes [JOBS], by default 50000, and deploys once for every 100 (root)",
+        script: "SOAK_JOBS=${1:-50000} tests/privileged/machines/run soak:: --nocapture",
+    },
+    Task {
         name: "simulations",
         about: "Simulate more clusters, upgrades and groups of masters than the tests do; takes [SEEDS], by default 200",
         script: "CLUSTER_SEEDS=${1:-200} cargo test --workspace --test simulated -- --nocapture clusters_heal an_upgrade

@@ -6,6 +6,7 @@ mod network;
 mod offers;
 mod resets;
 mod restore;
+mod runbooks;
 mod survival;
 mod vacate;
 mod waits;

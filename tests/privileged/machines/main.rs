@@ -5,7 +5,9 @@ mod addresses;
 mod failover;
 mod leases;
 mod nemesis;
+mod peers;
 mod routes;
+mod soak;
 mod stack;
 mod stalls;
 

@@ -1,13 +1,49 @@
 //! Requests and commands from the test's host, as a client sends them while faults happen.
 
+use std::cell::OnceCell;
+use std::process::Command;
 use std::time::Duration;
 
 use mesos_client::HttpClient;
-use mesos_testkit::{CapturedOutput, SOON, capture, eventually_ok, mesos};
+use mesos_testkit::{CapturedOutput, Cluster, Person, SOON, binary, capture, eventually_ok};
 use rand::seq::SliceRandom;
 use serde_json::Value;
 
-pub(super) const MASTERS: [&str; 3] = ["m1:5050", "m2:5050", "m3:5050"];
+pub(super) const MASTERS: [&str; 3] = ["10.0.0.1:5050", "10.0.0.2:5050", "10.0.0.3:5050"];
+
+/// The admin's credentials.
+#[derive(Clone)]
+pub(super) struct Session {
+    admin: Person,
+    http: HttpClient,
+}
+
+thread_local! {
+    /// A thread belongs to one cluster, whose network it is in.
+    static SESSION: OnceCell<Session> = const { OnceCell::new() };
+}
+
+impl Session {
+    pub(super) fn of(cluster: &Cluster) -> Session {
+        Session { admin: cluster.admin(), http: cluster.client(Some(&cluster.admin().token)) }
+    }
+
+    pub(super) fn current() -> Session {
+        SESSION.with(|it| it.get().cloned()).expect("the thread is signed in")
+    }
+
+    /// Signs this thread in.
+    pub(super) fn enter(self) {
+        SESSION.with(|it| assert!(it.set(self).is_ok(), "the thread is already signed in"));
+    }
+}
+
+/// `program`, with the environment in which `mesos` is signed in.
+pub(super) fn signed_in(program: &std::path::Path) -> Command {
+    let mut command = Session::current().admin.program(program);
+    command.env("MESOS_MASTER", MASTERS.join(","));
+    command
+}
 
 /// What a client knows about its request.
 #[derive(Debug)]
@@ -23,7 +59,7 @@ pub(super) enum Outcome {
 
 fn send(master: &str, method: &str, path: &str, body: &Value) -> Outcome {
     let address = master.parse().expect("an address");
-    let Ok(mut connection) = HttpClient::new().connect(&address, Duration::from_secs(3)) else {
+    let Ok(mut connection) = Session::current().http.connect(&address, Duration::from_secs(3)) else {
         return Outcome::NotDelivered;
     };
     let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -71,7 +107,7 @@ pub(super) fn apply(method: &str, path: &str, body: &Value) {
 
 /// Runs `mesos ARGS` against the cluster.
 pub(super) fn cli(args: &[&str]) -> CapturedOutput {
-    capture(mesos().args(args).env("MESOS_MASTER", MASTERS.join(",")))
+    capture(signed_in(&binary()).args(args))
 }
 
 /// Repeats `mesos ARGS` until it exits with 0. Returns its stdout.

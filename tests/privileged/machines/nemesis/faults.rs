@@ -1,7 +1,6 @@
 //! The faults. Each one is repaired before the next one starts. Unless a fault is brief, `mesos status` must report it,
 //! and must exit with 0 after the repair.
 
-use std::fs::{self, File};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -11,7 +10,7 @@ use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use serde_json::Value;
 
 use super::client::{MASTERS, apply, cli, cli_succeeds, items, wait_for, wait_until_quiet};
-use super::machines::{WORKER, check_daemons, power_off, power_on, set_clock, wait_for_agents};
+use super::machines::{WORKER, check_daemons, erase_master, power_off, power_on, set_clock, wait_for_agents};
 use super::workload::{Definition, FIRST_MARKER, Workload, service_processes};
 use super::{SeededRng, log};
 
@@ -34,14 +33,22 @@ pub(super) enum Fault {
     RebootChanged,
     /// The clock of the leader's machine or of the worker is off by an hour or a year.
     WrongClock,
-    /// An agent's disk runs out of bytes or of inodes.
+    /// A daemon's disk runs out of bytes or of inodes.
     FullDisk,
+    /// A task takes all memory of its machine.
+    FullMemory,
+    /// A file of a stopped master's registry is truncated, or has a wrong byte.
+    DamagedRegistry,
+    /// The same happens to the task log of a stopped agent.
+    DamagedTaskLog,
+    /// The same happens to the cluster key of a running master.
+    DamagedKey,
     /// All masters lose their disks, and are restored from a backup that lacks the newest app.
     Restore,
 }
 
 impl Fault {
-    pub(super) const ALL: [Fault; 14] = [
+    pub(super) const ALL: [Fault; 18] = [
         Fault::KillLeader,
         Fault::KillTwoMasters,
         Fault::KillAgent,
@@ -55,6 +62,10 @@ impl Fault {
         Fault::RebootChanged,
         Fault::WrongClock,
         Fault::FullDisk,
+        Fault::FullMemory,
+        Fault::DamagedRegistry,
+        Fault::DamagedTaskLog,
+        Fault::DamagedKey,
         Fault::Restore,
     ];
 
@@ -79,19 +90,23 @@ impl Length {
 
 /// What `mesos status` has to report.
 #[derive(Debug)]
-enum Report {
+pub(super) enum Report {
     /// A problem whose text has all these words.
     Problem(Vec<String>),
     NoLeader,
 }
 
 impl Report {
-    fn problem(words: &[&str]) -> Report {
+    pub(super) fn problem(words: &[&str]) -> Report {
         Report::Problem(words.iter().map(|word| word.to_string()).collect())
     }
 
-    fn check(&self) -> anyhow::Result<()> {
+    /// Panics if one of `healthy_masters` is reported as dead.
+    pub(super) fn check(&self, healthy_masters: &[&str]) -> anyhow::Result<()> {
         let output = cli(&["status", "--output=json"]);
+        for master in healthy_masters {
+            assert!(!output.stdout.contains(&format!("Master {master} is not responding")), "{output:?}");
+        }
         let is_reported = match (self, output.code) {
             (Report::NoLeader, Some(5)) => true,
             (Report::Problem(words), Some(8)) => {
@@ -112,6 +127,8 @@ pub(super) struct Nemesis<'a> {
     pub(super) workload: &'a Workload,
     pub(super) rng: SeededRng,
     pub(super) report_within: Duration,
+    /// The masters that no fault has hit since the cluster was last quiet.
+    pub(super) healthy_masters: Vec<&'static str>,
 }
 
 impl Nemesis<'_> {
@@ -120,14 +137,20 @@ impl Nemesis<'_> {
         let (leader, any) = (self.cluster.leader(), self.rng.random_range(0..=WORKER));
         let n = match fault {
             Fault::KillAgent | Fault::PauseAgent | Fault::DisconnectAny | Fault::FullDisk => any,
+            Fault::FullMemory | Fault::DamagedTaskLog => any,
+            Fault::DamagedRegistry | Fault::DamagedKey => any % WORKER,
             Fault::RebootChanged => WORKER,
             Fault::WrongClock if any == WORKER => WORKER,
             _ => leader,
         };
         let host = self.machine(n).hostname.clone();
         log(format!("{fault:?}, {length:?}, on {host}"));
+        let hits_several = matches!(fault, Fault::KillTwoMasters | Fault::PowerOffAll | Fault::Restore);
+        self.healthy_masters.retain(|it| !hits_several && MASTERS.get(n) != Some(it));
         let (role, daemon_is_missing) = match fault {
-            Fault::KillLeader | Fault::PauseLeader => (Role::Master, Report::problem(&["master", &host])),
+            Fault::KillLeader | Fault::PauseLeader => {
+                (Role::Master, Report::problem(&["master", MASTERS[n]]))
+            }
             _ => (Role::Agent, Report::problem(&["agent", &host])),
         };
         match fault {
@@ -185,12 +208,17 @@ impl Nemesis<'_> {
                 set_clock(self.machine(n), 0);
             }
             Fault::FullDisk => self.fill_disk(n, length),
+            Fault::FullMemory => self.fill_memory(n),
+            Fault::DamagedRegistry => self.damage_registry(n),
+            Fault::DamagedTaskLog => self.damage_task_log(n),
+            Fault::DamagedKey => self.damage_key(n, length),
             Fault::Restore => self.restore(),
         }
         if length != Length::Brief {
             let repaired = Instant::now();
             wait_for_agents(self.cluster);
             wait_until_quiet();
+            self.healthy_masters = MASTERS.into();
             log(format!("  quiet after {:.1} s", repaired.elapsed().as_secs_f64()));
         }
         check_daemons(self.cluster);
@@ -207,12 +235,13 @@ impl Nemesis<'_> {
         }
     }
 
-    fn hold(&mut self, length: Length, report: &Report) {
-        self.hold_until(length, || report.check());
+    pub(super) fn hold(&mut self, length: Length, report: &Report) {
+        let healthy_masters = self.healthy_masters.clone();
+        self.hold_until(length, || report.check(&healthy_masters));
     }
 
     /// Returns when the fault is to be repaired.
-    fn hold_until(&mut self, length: Length, is_reported: impl FnMut() -> anyhow::Result<()>) {
+    pub(super) fn hold_until(&mut self, length: Length, is_reported: impl FnMut() -> anyhow::Result<()>) {
         if length == Length::Brief {
             return std::thread::sleep(Duration::from_millis(self.rng.random_range(200..3000)));
         }
@@ -242,31 +271,12 @@ impl Nemesis<'_> {
         machine.ip = [10, 0, 0, last_byte].into();
         machine.hostname = format!("worker-{last_byte}");
         machine.mem_mb = self.rng.random_range(3000..5000);
-        machine.agent_flags.set(&[
-            &format!("--resources=cpus:{}", self.rng.random_range(2..8)),
-            &format!("--attributes=master:false;rack:r{last_byte}"),
+        // The operator's settings override those of `mesos join`.
+        machine.env.extend([
+            ("MESOS_IP".to_owned(), machine.ip.to_string()),
+            ("MESOS_RESOURCES".to_owned(), format!("cpus:{}", self.rng.random_range(2..8))),
+            ("MESOS_ATTRIBUTES".to_owned(), format!("master:false;rack:r{last_byte}")),
         ]);
-    }
-
-    fn fill_disk(&mut self, n: usize, length: Length) {
-        let (ballast, of_inodes) = (self.machine(n).dir.join("agent/ballast"), self.rng.random());
-        let report = Report::problem(&[if of_inodes { "inode" } else { "disk" }, &self.machine(n).hostname]);
-        fs::create_dir(&ballast).expect("a directory");
-        let mut files = (0_u64..).map(|n| ballast.join(n.to_string()));
-        let mut fill = || {
-            for mut file in files.by_ref().map_while(|path| File::create(path).ok()) {
-                if !of_inodes && std::io::copy(&mut std::io::repeat(0), &mut file).is_err() {
-                    break;
-                }
-            }
-        };
-        fill();
-        self.hold_until(length, || {
-            // Takes what the garbage collector has freed.
-            fill();
-            report.check()
-        });
-        fs::remove_dir_all(&ballast).expect("removed");
     }
 
     fn restore(&mut self) {
@@ -288,7 +298,7 @@ impl Nemesis<'_> {
 
         self.cluster.masters.iter_mut().for_each(Daemon::kill);
         for machine in &self.cluster.machines[..WORKER] {
-            fs::remove_dir_all(machine.dir.join("master")).expect("removed");
+            erase_master(machine);
         }
         let work_dir = format!("--work_dir={}", self.machine(0).dir.join("master").display());
         cli_succeeds(&["masters", "restore", MASTERS[0], &format!("--from={backup}"), &work_dir]);

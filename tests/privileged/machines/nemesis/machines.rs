@@ -1,11 +1,11 @@
-//! Three machines with a master and an agent, and a worker. Each has its own clock and a small disk for its agent.
+//! Three machines with a master and an agent, and a worker. Each has its own clock and a small disk for each daemon.
 
 use std::fs;
 use std::path::Path;
 
 use mesos_testkit::{Cluster, Machine, Role, output_of, script};
 
-use super::client::{get, items, wait_for};
+use super::client::{Session, get, items, wait_for};
 
 /// The index of the machine without a master.
 pub(super) const WORKER: usize = 3;
@@ -17,12 +17,11 @@ pub(super) fn start(dir: &Path) -> Cluster {
     let mut own_dir = tempfile::tempdir_in(dir).expect("a directory");
     // The caller keeps the logs of a violation.
     own_dir.disable_cleanup(true);
-    let mut cluster = Cluster::builder()
-        .open()
+    let cluster = Cluster::builder()
         .network()
         .masters(WORKER)
         .workers(1)
-        .master_flags(&["--services", "--agent_ping_timeout=2secs"])
+        .master_flags(&["--agent_ping_timeout=2secs"])
         .agent_flags(&["--resources=cpus:4"])
         // The dynamic loader expands `$LIB`; see ld.so(8).
         .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1")
@@ -30,20 +29,19 @@ pub(super) fn start(dir: &Path) -> Cluster {
         .env("FAKETIME_CACHE_DURATION", "1")
         .env("NO_FAKE_STAT", "1")
         .dir(own_dir)
-        .build();
-    for n in 0..=WORKER {
-        let machine = &mut cluster.machines[n];
-        output_of(
-            script("mkdir agent; mount -t tmpfs -o size=128m,nr_inodes=20000 disk agent")
-                .current_dir(&machine.dir),
-        );
-        machine.agent_flags.set(&[&format!("--attributes=master:{};rack:r0", n != WORKER)]);
-        machine
-            .env
-            .push(("FAKETIME_TIMESTAMP_FILE".to_owned(), machine.dir.join("clock").display().to_string()));
-        set_clock(machine, 0);
-        power_on(&mut cluster, n);
-    }
+        .start_with(|machine| {
+            // A master accepts shipped files only while it has 512 MB free.
+            let mounts = "mkdir master agent
+                          mount -t tmpfs -o size=640m,nr_inodes=20000 disk master
+                          mount -t tmpfs -o size=128m,nr_inodes=20000 disk agent";
+            output_of(script(mounts).current_dir(&machine.dir));
+            let has_master = machine.hostname.starts_with('m');
+            machine.agent_flags.set(&[&format!("--attributes=master:{has_master};rack:r0")]);
+            let clock = machine.dir.join("clock").display().to_string();
+            machine.env.push(("FAKETIME_TIMESTAMP_FILE".to_owned(), clock));
+            set_clock(machine, 0);
+        });
+    Session::of(&cluster).enter();
     wait_for_agents(&cluster);
     cluster
 }
@@ -59,6 +57,11 @@ pub(super) fn power_on(cluster: &mut Cluster, n: usize) {
 pub(super) fn power_off(cluster: &mut Cluster, n: usize) {
     cluster.machines[n].power_off();
     cluster.masters.get_mut(n).into_iter().chain([&mut cluster.agents[n]]).for_each(|daemon| daemon.kill());
+}
+
+/// Empties the disk of a stopped master.
+pub(super) fn erase_master(machine: &Machine) {
+    output_of(script("find master -mindepth 1 -delete").current_dir(&machine.dir));
 }
 
 /// Steps the wall clock of the daemons, within two seconds.

@@ -1,4 +1,4 @@
-//! Injects faults into a cluster of four machines while clients use it, in the manner of Jepsen's nemesis.
+//! Injects faults into a cluster of four machines from `mesos init` while clients use it, in the manner of Jepsen's nemesis.
 //!
 //! `cargo xtask machines` runs a short, fixed list of faults. `cargo xtask nemesis` draws faults from seeds. Timing is
 //! real, so two runs of a seed are similar, not identical. `faults.rs` checks what `mesos status` reports, and
@@ -12,11 +12,13 @@
 //! | `NEMESIS_JOBS` | how many seeds run at once; by default, one for each core |
 
 mod client;
+mod damage;
 mod faults;
 mod machines;
 mod queue;
 mod workload;
 
+use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use mesos_testkit::SOON;
@@ -43,9 +45,14 @@ fn the_cluster_reports_faults_and_recovers_from_them() {
 /// Shares the machine with other tests, so it does not check how soon a problem is reported.
 fn short_run() {
     let has_passed = run(0, SOON, |nemesis| {
-        for fault in
-            [Fault::RebootChanged, Fault::WrongClock, Fault::FullDisk, Fault::PowerOffLeader, Fault::Restore]
-        {
+        for fault in [
+            Fault::RebootChanged,
+            Fault::WrongClock,
+            Fault::FullDisk,
+            Fault::DamagedRegistry,
+            Fault::PowerOffLeader,
+            Fault::Restore,
+        ] {
             nemesis.inject(fault, Length::UntilReported);
         }
     });
@@ -92,11 +99,19 @@ fn long_run(seeds: &str) {
 /// Runs `inject` against a new cluster, and returns whether all invariants held.
 fn run(seed: u64, report_within: Duration, inject: impl FnOnce(&mut Nemesis<'_>) + Send) -> bool {
     let dir = tempfile::Builder::new().prefix(&format!("nemesis-{seed}-")).tempdir().expect("a directory");
+    // Tasks run as `nobody`, and record their starts here.
+    std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o777)).expect("our own directory");
     let test = || {
         let mut rng = SeededRng::seed_from_u64(seed);
         let mut cluster = machines::start(dir.path());
         let workload = Workload::start(dir.path(), rng.random());
-        inject(&mut Nemesis { cluster: &mut cluster, workload: &workload, rng, report_within });
+        inject(&mut Nemesis {
+            cluster: &mut cluster,
+            workload: &workload,
+            rng,
+            report_within,
+            healthy_masters: Vec::new(),
+        });
         workload.check(&cluster);
         machines::check_daemons(&mut cluster);
     };

@@ -9,11 +9,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use mesos_testkit::{Cluster, binary, capture, program};
+use mesos_testkit::{Cluster, binary, capture};
 use rand::Rng;
 
 use super::SeededRng;
-use super::client::{MASTERS, cli_succeeds, wait_for};
+use super::client::{cli_succeeds, signed_in, wait_for};
 use super::workload::Client;
 use crate::lines;
 
@@ -34,9 +34,7 @@ impl BatchJobs {
     pub(super) fn new(parent: &Path) -> BatchJobs {
         let dir = parent.join("queue");
         fs::create_dir(&dir).expect("a directory");
-        for (path, mode) in [(parent, 0o755), (&dir, 0o777)] {
-            fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("our own directory");
-        }
+        fs::set_permissions(&dir, fs::Permissions::from_mode(0o777)).expect("our own directory");
         // Jobs run as `nobody`, who may have no access to the build directory.
         let (binary, link) = (binary(), dir.join("mesos"));
         fs::hard_link(&binary, &link).or_else(|_| fs::copy(&binary, &link).map(drop)).expect("a copy");
@@ -64,11 +62,9 @@ impl Client for BatchJobs {
             self.dir.display()
         );
         // A request to a leader that loses power takes a minute to fail, and would delay the next fault.
-        let mut submit = program("timeout".as_ref());
+        let mut submit = signed_in("timeout".as_ref());
         submit.args(["--foreground", "--signal=KILL", "10"]).arg(binary());
-        let output = capture(
-            submit.args(arguments.split(' ')).env("MESOS_MASTER", MASTERS.join(",")).current_dir(&self.dir),
-        );
+        let output = capture(submit.args(arguments.split(' ')).current_dir(&self.dir));
         if output.code == Some(0) {
             let id = output.stdout.trim().parse().expect("a job ID");
             assert_eq!(self.acknowledged.insert(id, name), None, "two jobs have the ID {id}");

@@ -5,6 +5,7 @@
 //! | store | no acknowledged write is lost, no rejected write is applied, and no read is stale |
 //! | apps | the last acknowledged definition is in effect, and exactly its processes run |
 //! | databases | a database never runs twice at once, and always starts with the same volume |
+//! | singleton | an app without a volume that asks to run at most once never runs twice at once |
 //! | scheduled app | no run starts twice, every run ends, and a later run starts |
 //! | batch jobs | every acknowledged job or gang completes under its own ID, and never runs twice at once |
 //! | array | every step has exactly one result |
@@ -18,12 +19,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::ensure;
-use mesos_testkit::{Cluster, Daemon, Machine, SOON, mesos};
+use mesos_testkit::{Cluster, Daemon, Machine, SOON, binary};
 use parking_lot::{RwLock, RwLockWriteGuard};
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
-use super::client::{MASTERS, Outcome, apply, get, items, request, wait_for, wait_until_quiet};
+use super::client::{Outcome, Session, apply, get, items, request, signed_in, wait_for, wait_until_quiet};
 use super::machines::wait_for_agents;
 use super::queue::BatchJobs;
 use super::{SeededRng, log};
@@ -33,6 +34,7 @@ use crate::lines;
 pub(super) const FIRST_MARKER: u64 = 100_000;
 /// Each database's name and marker, and whether it runs beside a master.
 const DATABASES: [(&str, u64, bool); 2] = [("orders", 900_001, false), ("users", 900_002, true)];
+const SINGLETON_MARKER: u64 = 900_003;
 const ARRAY_STEPS: u64 = 100;
 
 pub(super) trait Client: Send {
@@ -60,12 +62,14 @@ impl Workload {
     /// Tasks record their starts in `dir`.
     pub(super) fn start(dir: &Path, seed: u64) -> Workload {
         start_databases(dir);
+        start_singleton(dir);
         let array = start_array(dir);
         let pause = Arc::new(RwLock::new(()));
         let spawn = |mut client: Box<dyn Client>, mean_interval_ms: u64| {
-            let ((stop, stopped), pause) = (channel(), pause.clone());
+            let ((stop, stopped), pause, session) = (channel(), pause.clone(), Session::current());
             let mut rng = SeededRng::seed_from_u64(seed ^ mean_interval_ms);
             let thread = std::thread::spawn(move || {
+                session.enter();
                 loop {
                     let interval = Duration::from_millis(rng.random_range(0..2 * mean_interval_ms));
                     if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
@@ -101,7 +105,7 @@ impl Workload {
         let clients: Vec<_> = self.clients.into_iter().map(stop).collect();
         wait_for_agents(cluster);
         let mut summary: Vec<_> = clients.iter().map(|client| client.check(cluster)).collect();
-        summary.push(check_databases(&self.dir));
+        summary.extend([check_databases(&self.dir), check_singleton(&self.dir)]);
         check_array(&self.dir, &mut self.array);
 
         apply("DELETE", "/services/v2/groups/?force=true", &Value::Null);
@@ -231,6 +235,7 @@ impl Client for Apps {
         wait_for("exactly the defined services run", || {
             let apps = get("/services/v2/apps")?;
             let mut wanted = DATABASES.map(|(_, marker, _)| marker).to_vec();
+            wanted.push(SINGLETON_MARKER);
             for (n, possible) in self.possible.iter().enumerate() {
                 let id = format!("/app{n}");
                 let defined =
@@ -319,13 +324,31 @@ fn check_databases(dir: &Path) -> String {
     format!("{} starts of databases", starts.concat().len())
 }
 
+/// Every start records whether another instance holds the lock. Marathon's strategy of zeros implies the lease.
+fn start_singleton(dir: &Path) {
+    let file = dir.join("singleton").display().to_string();
+    let app = json!({
+        "id": "singleton", "cpus": 0.1, "mem": 32,
+        "cmd": format!("exec >> {file}; flock -n 1 && echo alone || echo in use; exec sleep {SINGLETON_MARKER}"),
+        "upgradeStrategy": { "minimumHealthCapacity": 0, "maximumOverCapacity": 0 },
+        "unreachableStrategy": { "inactiveAfterSeconds": 0, "expungeAfterSeconds": 0 },
+    });
+    apply("POST", "/services/v2/apps", &app);
+}
+
+fn check_singleton(dir: &Path) -> String {
+    let starts = lines(dir.join("singleton"));
+    assert!(!starts.is_empty() && starts.iter().all(|it| it == "alone"), "the singleton found {starts:?}");
+    format!("{} starts of the singleton", starts.len())
+}
+
 fn start_array(dir: &Path) -> Daemon {
     let log = File::create(dir.join("array.log")).expect("a log file");
     // A backup has no shipped files, so after a restore the client has to upload them again.
     let shipped = dir.join("shipped");
-    fs::create_dir(&shipped).expect("a directory");
+    fs::create_dir_all(&shipped).expect("a directory");
     fs::write(shipped.join("script"), format!("[ -e {}/hurry ] || sleep 3", dir.display())).expect("written");
-    let mut command = mesos();
+    let mut command = signed_in(&binary());
     command
         .args([
             "submit",
@@ -336,13 +359,16 @@ fn start_array(dir: &Path) -> Daemon {
             "--resources=cpus:0.1;mem:64",
         ])
         .args(["--", "sh", "script"]);
-    command.env("MESOS_MASTER", MASTERS.join(",")).current_dir(shipped);
+    command.current_dir(shipped);
     Daemon::start(command.stdout(log.try_clone().expect("a descriptor")).stderr(log))
 }
 
 fn check_array(dir: &Path, array: &mut Daemon) {
     fs::write(dir.join("hurry"), "").expect("written");
-    array.wait(SOON);
+    // A leader whose clock is a year ahead refuses the client's token. The same command reattaches.
+    if array.wait(SOON).code() == Some(4) {
+        start_array(dir).wait(SOON);
+    }
     let step = |line: &String| serde_json::from_str::<Value>(line).expect("JSON")["step"].as_u64();
     let mut steps: Vec<_> =
         lines(dir.join("shipped/array.results/results.jsonl")).iter().filter_map(step).collect();

@@ -140,9 +140,15 @@ impl ClusterBuilder {
 
     /// Starts the cluster, and waits until a master leads and all agents are registered.
     pub fn start(self) -> Cluster {
+        self.start_with(|_| {})
+    }
+
+    /// Like `start`, and calls `prepare` for each machine before it boots.
+    pub fn start_with(self, prepare: impl FnMut(&mut Machine)) -> Cluster {
         let (is_open, n_machines) = (self.is_open, self.n_masters + self.n_workers);
         let first_agent = if self.has_dedicated_masters { self.n_masters } else { 0 };
         let mut cluster = self.build();
+        cluster.machines.iter_mut().for_each(prepare);
         cluster.machines.iter_mut().for_each(Machine::boot);
         if is_open {
             (0..cluster.masters.len()).for_each(|n| cluster.start_master(n));
