@@ -96,8 +96,6 @@ impl Services {
             let left = revision.removals.remove(&id).map(|it| it.version);
             let Some(mut spec) = new else {
                 let version = revision.services.remove(&id).or(left).unwrap_or_default();
-                // A later service of the same name may meet other data.
-                stack.results.retain(|it, _| *it != id || request.prunes);
                 revision.removals.insert(id, Removal { version, is_pruned: request.prunes });
                 continue;
             };

@@ -209,8 +209,10 @@ impl Services {
             let Some(managed) = self.all.get(*service) else { return false };
             let is_as_good = |config| {
                 let spec = stack.versions(service).map(|(_, it)| it).find(|it| it.config == config);
-                spec.zip(stack.spec_in(good, service))
-                    .is_some_and(|(spec, good)| good.has_same_template(spec))
+                // A restart keeps the template, but another run of a one-off service changes the data again.
+                spec.zip(stack.spec_in(good, service)).is_some_and(|(spec, good)| {
+                    if managed.is_once() { good.config == config } else { good.has_same_template(spec) }
+                })
             };
             managed.instances.values().any(|it| managed.of(it).may_change_data() && !is_as_good(it.config))
         };
@@ -381,7 +383,16 @@ impl Services {
             paths.filter_map(|path| dependents.get(&path)).flatten().any(|other| *other != id)
         };
         let free: Vec<_> = due.into_iter().filter(|id| !is_needed(id)).cloned().collect();
-        free.iter().for_each(|id| self.delete(id, now));
+        for id in &free {
+            let with_data = self.all.get(id).filter(|it| it.service().template.has_persistent_volumes());
+            if let Some(stack_id) = with_data.map(|it| it.stack.clone())
+                && let Some(stack) = self.stacks.get_mut(&stack_id)
+            {
+                stack.forget_results(|other, _| other == id);
+                self.dirty.stacks.insert(stack_id);
+            }
+            self.delete(id, now);
+        }
     }
 
     /// Returns whether the latest revision is good, and its removals are complete.

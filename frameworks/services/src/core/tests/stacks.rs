@@ -202,11 +202,30 @@ fn an_automatic_rollback_does_not_start_what_a_client_has_stopped() {
 }
 
 #[test]
-fn a_one_off_that_was_removed_runs_again() {
-    let stack = [service("init", "finish", &[]), service("web", "web", &[])];
+fn a_result_outlives_its_service_but_not_its_data() {
+    let stack = [service("db", "db", &[]), service("init", "finish", &["db"]), service("web", "web", &[])];
     let mut world = running(&stack);
     world.remove("/s/init");
+    assert_eq!((world.outcome_of(&stack), world.n_launches("finish")), (Outcome::Good, 1));
+    assert_eq!(world.outcome_of(&stack[2..]), Outcome::Good);
+    world.services.destroy_named_volume(&id("/s"), "data", world.now).unwrap();
     assert_eq!((world.outcome_of(&stack), world.n_launches("finish")), (Outcome::Good, 2));
+}
+
+#[test]
+fn a_failed_rerun_stays_failed() {
+    let stack = [service("init", "migrate", &[])];
+    let mut world = ServicesFixture::new(&["a"]);
+    let end_with = |world: &mut ServicesFixture, state| {
+        world.run(5);
+        world.send_status(&world.task_ids()[0], state);
+        world.run(30);
+    };
+    world.deploy(json!(stack), true).unwrap();
+    end_with(&mut world, TaskState::TaskFinished);
+    world.change("/s/init", Cause::Restart, |_| {}).unwrap();
+    end_with(&mut world, TaskState::TaskFailed);
+    assert_eq!(kept_because(world.outcome_of(&stack)), NoRollback::ChangedData("/s/init".to_owned()));
 }
 
 #[test]
