@@ -133,8 +133,9 @@ enum NodesCommand {
     Stop(LayoutFlags),
     /// Take this machine out of its cluster, so that it can join another.
     ///
-    /// Drains the agent, stops the daemons, revokes and deletes their keys, and removes their firewall rules, devices and routes.
-    /// Volumes stay on the disk. If it fails, correct the cause and run it again.
+    /// Drains the agent, stops the daemons, revokes their certificates, and removes their firewall rules, devices and routes.
+    /// Volumes stay on the disk, and so do a master's state and keys. Ctrl-C and `mesos agents reactivate` cancel the drain. If it
+    /// fails, correct the cause and run it again.
     Leave(LeaveFlags),
 }
 

@@ -3,7 +3,7 @@
 //! 1. The agent is drained, stopped and cleaned up, and only then revoked, so that no task overlaps with its replacement.
 //! 2. The master leaves the Raft group, and is revoked and stopped.
 //! 3. A daemon's keys and settings go last, so running an interrupted command again resumes it.
-//! 4. No volume is deleted, and neither is the state of a master whose departure the other masters have not confirmed.
+//! 4. Only the agent's keys are deleted. A master may have the last good copy of the cluster's keys, or of a job's files.
 
 use std::path::Path;
 use std::time::Duration;
@@ -136,7 +136,8 @@ fn remove_agent(layout: &Layout, masters: Option<&[HostPort]>) -> anyhow::Result
     daemon.stop()?;
     daemon.clean_up()?;
     masters.iter().try_for_each(|masters| take(LeaveStep::Revoke, masters).map(drop))?;
-    uninstall(layout, Agent, remove)?;
+    uninstall(layout, Agent)?;
+    remove(keys.dir())?;
     outln!(
         "the agent has left; its sandboxes, images and volumes stay in {}",
         layout.work_dir(Agent).display()
@@ -146,57 +147,52 @@ fn remove_agent(layout: &Layout, masters: Option<&[HostPort]>) -> anyhow::Result
 
 fn remove_master(layout: &Layout, masters: Option<&[HostPort]>) -> anyhow::Result<()> {
     let (keys, daemon) = (layout.keys(Master), Daemon::new(layout, Master));
-    let Some(masters) = masters else {
-        daemon.stop()?;
-        // A backup is useless without the keys.
-        let suffix = format!("left-{}", crate::output::now() as u64);
-        let keep = |dir: &Path| {
-            let kept = dir.with_extension(&suffix);
-            if dir.exists() {
-                std::fs::rename(dir, &kept)
-                    .with_context(|| format!("could not rename `{}`", dir.display()))?;
-                outln!("kept {}", kept.display());
-            }
-            Ok(())
-        };
-        keep(&layout.work_dir(Master).join("registry"))?;
-        uninstall(layout, Master, keep)?;
-        outln!("the master has left");
-        return Ok(());
-    };
-    let (http, own) = (keys.client()?, own_entry(layout, masters)?);
-    let others = Vec::from_iter(masters.iter().filter(|it| Some(*it) != own).cloned());
-    if let Some(own) = own {
-        change_membership(&ClusterFlags::of_node(masters, keys.dir()), "remove", own.clone())
-            .context("could not leave the Raft group")?;
-    }
-    // This is refused for a member of the group, so no member is stopped.
-    if keys.has_certificate() && !is_removed(&http, &Masters::Listed(others.clone())) {
-        send_to_any(
-            &http,
-            &others,
-            "POST",
-            &format!("/master/nodes/remove?name={}", keys.certificate()?.name),
-            "",
-        )?;
+    if let Some(masters) = masters {
+        let (http, own) = (keys.client()?, own_entry(layout, masters)?);
+        if let Some(own) = own {
+            change_membership(&ClusterFlags::of_node(masters, keys.dir()), "remove", own.clone())
+                .context("could not leave the Raft group")?;
+        }
+        let others = Vec::from_iter(masters.iter().filter(|it| Some(*it) != own).cloned());
+        // This is refused for a member of the group, so no member is stopped.
+        if keys.has_certificate() && !is_removed(&http, &Masters::Listed(others.clone())) {
+            send_to_any(
+                &http,
+                &others,
+                "POST",
+                &format!("/master/nodes/remove?name={}", keys.certificate()?.name),
+                "",
+            )?;
+        }
     }
     daemon.stop()?;
-    // The directory itself may be a mount point.
-    std::fs::read_dir(layout.work_dir(Master))
-        .into_iter()
-        .flatten()
-        .try_for_each(|it| remove(&it?.path()))?;
-    uninstall(layout, Master, remove)?;
-    outln!("the master has left; the cluster has {}", counted(others.len() as f64, "master"));
+    let suffix = format!("left-{}", crate::output::now() as u64);
+    let (state, kept_keys) = (layout.work_dir(Master).join(&suffix), keys.dir().with_extension(&suffix));
+    set_aside(&layout.work_dir(Master), &state)
+        .with_context(|| format!("could not fill `{}`", state.display()))?;
+    uninstall(layout, Master)?;
+    std::fs::rename(keys.dir(), &kept_keys)
+        .with_context(|| format!("could not rename `{}`", keys.dir().display()))?;
+    outln!(
+        "the master has left; its state stays in {}, and the cluster's keys in {}",
+        state.display(),
+        kept_keys.display()
+    );
+    eprintln!(
+        "before you give this machine away, delete both, {} and the logins in ~/.config/mesos",
+        layout.backup_dir().display()
+    );
     Ok(())
 }
 
-fn uninstall(
-    layout: &Layout,
-    role: NodeRole,
-    dispose_of_keys: impl Fn(&Path) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
+/// Moves the entries of `dir` into its new subdirectory `kept`. `dir` itself may be a mount point.
+fn set_aside(dir: &Path, kept: &Path) -> std::io::Result<()> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().collect::<Result<Vec<_>, _>>()?;
+    std::fs::create_dir_all(kept)?;
+    entries.iter().try_for_each(|it| std::fs::rename(it.path(), kept.join(it.file_name())))
+}
+
+fn uninstall(layout: &Layout, role: NodeRole) -> anyhow::Result<()> {
     Daemon::new(layout, role).disable()?;
-    [layout.pid_file(role), layout.generated_settings(role)].iter().try_for_each(|it| remove(it))?;
-    dispose_of_keys(layout.keys(role).dir())
+    [layout.pid_file(role), layout.generated_settings(role)].iter().try_for_each(|it| remove(it))
 }

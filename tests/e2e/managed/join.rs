@@ -271,7 +271,9 @@ fn a_leading_master_leaves_and_joins_again() {
     let leave = ["nodes", "leave", &dir_flag(&cluster.machine_dir("m2"))];
     assert_eq!(admin.run(&leave).code, Some(2), "a program has to say --yes");
     admin.ok(&[&leave[..], &["--yes"]].concat());
-    assert_eq!(admin.run(&leave).code, Some(3), "nothing is left");
+    assert_eq!(admin.run(&leave).code, Some(3), "it belongs to no cluster");
+    let mut kept = mesos_testkit::script("ls master-keys.left-*/token.key master/left-*/registry");
+    mesos_testkit::output_of(kept.current_dir(cluster.machine_dir("m2")));
     assert_eq!(admin.ok(&["masters", "-o", "name"]).lines().count(), 1);
     let joined = join();
     assert_eq!(joined.code, Some(0), "{joined:?}");
