@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::Path;
 
-use mesos_batch_api::{Command, JobSpec, Memory, Program, Request, Submission};
+use mesos_batch_api::{Command, JobSpec, Memory, Program, Query, Request, Submission};
 use mesos_client::Client;
 use mesos_client::queue::QueueClient;
 use mesos_testkit::{Cluster, output_of, script};
@@ -74,10 +74,11 @@ fn run_jobs(cluster: &Cluster, queue: &QueueClient, numbers: std::ops::Range<usi
             threads.into_iter().flat_map(|it| it.join().expect("no panic")).map(|id| id.to_string()),
         )
     });
-    until("the jobs complete", || {
-        let states = cluster.ok(&["slurm", "sacct", "-nPX", "-o", "State", "-j", &ids.join(",")]);
-        states.lines().filter(|it| *it == "COMPLETED").count() == ids.len()
-    });
+    // Without `ended_since`, a query lists only the active jobs.
+    let active = Query { limit: Some(1), ..Query::default() };
+    until("the queue is empty", || queue.query(&active).is_ok_and(|it| it.jobs.is_empty()));
+    let states = cluster.ok(&["slurm", "sacct", "-nPX", "-o", "State", "-j", &ids.join(",")]);
+    assert_eq!(states.lines().filter(|it| *it == "COMPLETED").count(), ids.len(), "{states}");
 }
 
 fn deploy(cluster: &Cluster, file: &Path, version: usize) {
