@@ -82,7 +82,8 @@ fn apps(it: &mut Operator, cluster: &Cluster) {
     cluster.ok(&["run", "huge", "--no-wait", "--cpus=3.99", "--", "sleep 1000"]);
     it.check("mesos apps not:state:running", "huge");
     cluster.ok(&["apps", "remove", &format!("/{TEAM}/huge"), "--yes"]);
-    cluster.ok(&["submit", "--detach", "--name=report", "--chdir=/", "--", "true"]);
+    let submit = ["submit", "--detach", "--name=report", "--chdir=/", "--", "true"];
+    mesos_testkit::output_of(cluster.command().args(submit).current_dir(&cluster.dir));
     it.check("mesos jobs", "report");
     it.check("mesos tasks agent:HOST", "web");
 }
