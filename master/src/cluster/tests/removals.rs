@@ -259,9 +259,6 @@ fn agent_is_drained_when_its_last_terminal_update_is_acknowledged() {
         let config = mesos_api::v1::DrainConfig { mark_gone: Some(mark_gone), ..Default::default() };
         world.cluster.drain_agent(&id("S0").into(), config).unwrap();
         world.settle();
-        // The registry refuses this.
-        world.cluster.reactivate_agent(&id("S0").into()).unwrap();
-        world.settle();
         world.status(1, "t1", TaskState::TaskKilled);
         assert!(
             world.registry.admin_states().all(|(_, it)| it.drain.unwrap().state() == DrainState::Draining)
