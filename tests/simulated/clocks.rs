@@ -1,4 +1,4 @@
-//! A wrong wall clock is reported, and disturbs neither the leader nor its services.
+//! A wrong wall clock is reported, does not lead, and disturbs no service.
 
 use std::time::Duration;
 
@@ -28,19 +28,19 @@ fn only_the_daemon_with_the_wrong_clock_is_reported() {
     }
     let app = json!({ "id": "web", "cmd": "sleep", "cpus": 1, "mem": 64, "instances": 2 });
     change(&mut world, &Method::POST, "/services/v2/apps", &app);
-    let leader = world.leader_node();
     for node in world.daemon_nodes() {
+        let leader = world.leader_node();
         for direction in ["ahead", "behind"] {
             let now = world.sim.now();
             world.sim.clock(node).set_wall_time(if direction == "ahead" { now + YEAR } else { now - YEAR });
             let found = problems(&mut world);
             assert_eq!(found.matches("The clock of").count(), 1, "{found}");
             assert!(found.contains(&format!("is 365 days {direction}")), "{found}");
-            assert_eq!(found.contains("The clock of the leading"), Some(node) == leader, "{found}");
+            assert_eq!(world.leader_node() != leader, Some(node) == leader, "only a wrong leader yields");
         }
         let now = world.sim.now();
         world.sim.clock(node).set_wall_time(now);
         assert!(!problems(&mut world).contains("The clock of"));
     }
-    assert_eq!((world.leader_node(), world.tasks()), (leader, (2, 2)));
+    assert_eq!(world.tasks(), (2, 2));
 }
