@@ -331,10 +331,6 @@ impl Services {
         if let Some(NamedVolume { id, agent_id, role, .. }) = self.named_volumes.0.remove(&path) {
             self.unneeded.insert(id, UnneededVolumes { agent_id, role, since: now, missing_since: None });
             (self.dirty.volumes, self.dirty.unneeded) = (true, true);
-            if let Some(stack) = self.stacks.get_mut(group) {
-                stack.forget_results(|id, spec| mounted(id, spec).contains(&path));
-                self.dirty.stacks.insert(group.clone());
-            }
         }
         Ok(())
     }

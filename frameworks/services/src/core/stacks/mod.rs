@@ -55,7 +55,7 @@ pub(crate) struct Stack {
     /// The specs that the revisions refer to, by service and version. Each has a store entry of its own.
     #[serde(skip)]
     specs: BTreeMap<PathId, BTreeMap<Timestamp, Spec>>,
-    /// How one-off services have ended, by service and template. A result outlives its service, but [not its data](Self::forget_results).
+    /// How one-off services have ended, by service and template. A result lasts as long as a revision has its template.
     results: BTreeMap<PathId, BTreeMap<Timestamp, Exits>>,
     last_good: Option<u64>,
     /// A service that may have changed data since the last good revision.
@@ -241,25 +241,6 @@ impl Stack {
 
     fn unresolved(&self) -> impl Iterator<Item = (&PathId, &Spec)> {
         self.specs_of(self.latest()).filter(|(_, spec)| !spec.is_resolved())
-    }
-
-    /// Forgets the results that describe deleted data: in every revision with that template, `is_deleted` holds for the one-off
-    /// service or for a service that it needs.
-    pub(in crate::core) fn forget_results(&mut self, is_deleted: impl Fn(&PathId, &ServiceSpec) -> bool) {
-        let mut results = std::mem::take(&mut self.results);
-        for (id, by_config) in &mut results {
-            by_config.retain(|config, _| {
-                self.revisions.iter().any(|revision| {
-                    let Some(spec) = self.spec_in(revision, id).filter(|it| it.config == *config) else {
-                        return false;
-                    };
-                    let has_lost =
-                        |id| self.spec_in(revision, id).is_some_and(|it| is_deleted(id, &it.effective(id)));
-                    !spec.written.needs.keys().chain([id]).any(has_lost)
-                })
-            });
-        }
-        self.results = results;
     }
 
     /// Returns the template of a kept spec whose instances can run `spec`. `preferred` is tried first.

@@ -95,6 +95,8 @@ impl Services {
                 continue;
             }
             let result = stack.results.get(service).and_then(|it| it.get(&managed.latest_config())).cloned();
+            // Returning to a spec that has failed asks for another try.
+            let result = result.filter(|it| it.fault.is_none());
             self.move_target(service, stack.latest().cause.is_rollback(), result, now);
             self.settle(service, now);
             has_moved = true;
@@ -383,16 +385,7 @@ impl Services {
             paths.filter_map(|path| dependents.get(&path)).flatten().any(|other| *other != id)
         };
         let free: Vec<_> = due.into_iter().filter(|id| !is_needed(id)).cloned().collect();
-        for id in &free {
-            let with_data = self.all.get(id).filter(|it| it.service().template.has_persistent_volumes());
-            if let Some(stack_id) = with_data.map(|it| it.stack.clone())
-                && let Some(stack) = self.stacks.get_mut(&stack_id)
-            {
-                stack.forget_results(|other, _| other == id);
-                self.dirty.stacks.insert(stack_id);
-            }
-            self.delete(id, now);
-        }
+        free.iter().for_each(|id| self.delete(id, now));
     }
 
     /// Returns whether the latest revision is good, and its removals are complete.

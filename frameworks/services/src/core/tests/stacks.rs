@@ -202,14 +202,21 @@ fn an_automatic_rollback_does_not_start_what_a_client_has_stopped() {
 }
 
 #[test]
-fn a_result_outlives_its_service_but_not_its_data() {
-    let stack = [service("db", "db", &[]), service("init", "finish", &["db"]), service("web", "web", &[])];
+fn a_result_outlives_its_service() {
+    let stack = [service("init", "finish", &[]), service("web", "web", &[])];
     let mut world = running(&stack);
     world.remove("/s/init");
     assert_eq!((world.outcome_of(&stack), world.n_launches("finish")), (Outcome::Good, 1));
-    assert_eq!(world.outcome_of(&stack[2..]), Outcome::Good);
-    world.services.destroy_named_volume(&id("/s"), "data", world.now).unwrap();
-    assert_eq!((world.outcome_of(&stack), world.n_launches("finish")), (Outcome::Good, 2));
+}
+
+#[test]
+fn a_failed_one_off_is_tried_again_after_a_rollback() {
+    let mut world = running(&[service("init", "finish", &[])]);
+    for n_launches in [1, 2] {
+        assert!(matches!(world.outcome_of(&[service("init", "crash", &[])]), Outcome::Failed { .. }));
+        world.roll_back_to(1);
+        assert_eq!((world.n_launches("finish"), world.n_launches("crash")), (1, n_launches));
+    }
 }
 
 #[test]
