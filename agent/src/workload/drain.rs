@@ -37,7 +37,7 @@ impl Workload {
         }
     }
 
-    /// Accepts tasks again. A kill cannot be taken back, so the current tasks still terminate, because of the drain.
+    /// Accepts tasks again. The drain has already killed the current tasks, so they still terminate with its reason.
     pub(crate) fn cancel_drain(&mut self) {
         if self.draining.is_some() {
             info!("the drain is cancelled");

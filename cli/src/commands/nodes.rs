@@ -134,8 +134,8 @@ enum NodesCommand {
     /// Take this machine out of its cluster, so that it can join another.
     ///
     /// Drains the agent, stops the daemons, revokes their certificates, and removes their firewall rules, devices and routes.
-    /// Volumes stay on the disk, and so do a master's state and keys. Ctrl-C and `mesos agents reactivate` cancel the drain. If it
-    /// fails, correct the cause and run it again.
+    /// Volumes stay on the disk, and so do a master's state and keys. To cancel during the drain, press Ctrl-C, and then run
+    /// `mesos agents reactivate`. If it fails, correct the cause and run it again.
     Leave(LeaveFlags),
 }
 

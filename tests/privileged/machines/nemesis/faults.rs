@@ -271,7 +271,7 @@ impl Nemesis<'_> {
         machine.ip = [10, 0, 0, last_byte].into();
         machine.hostname = format!("worker-{last_byte}");
         machine.mem_mb = self.rng.random_range(3000..5000);
-        // The operator's settings override those of `mesos join`.
+        // The operator's settings override the generated settings.
         machine.env.extend([
             ("MESOS_IP".to_owned(), machine.ip.to_string()),
             ("MESOS_RESOURCES".to_owned(), format!("cpus:{}", self.rng.random_range(2..8))),
