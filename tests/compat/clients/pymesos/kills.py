@@ -50,8 +50,14 @@ class Framework(Scheduler):
         return {name for name in self.heard if all(state in LIVE for state in self.states(name))}
 
     def launch(self, driver, kinds, name, command):
-        until("an offer", lambda: self.offers)
-        offers = [self.offers.pop(key) for key in list(self.offers)]
+        offers = []
+
+        def take_offers():
+            # The driver's thread may remove a rescinded offer at any time.
+            offers.extend(filter(None, (self.offers.pop(key, None) for key in list(self.offers))))
+            return offers
+
+        until("an offer", take_offers)
         operations = [self.operation(offers[0], kind, f"{name}-{kind}", command) for kind in kinds]
         driver.acceptOffers([offer["id"] for offer in offers], operations, {"refuse_seconds": 0})
 
