@@ -401,10 +401,14 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
         apps.run(&["status"]).1.contains("mesos apps rollback /s")
     });
     apps.check(&["apps", "remove", "/s/migrate", "--yes"], 2, "/s/server waits for /s/migrate");
+    apps.check(&["apps", "rollback", "/s", "--dry_run"], 8, "does not run, because it has completed");
+    apps.check(&["apps", "restart", "/s/migrate", "--dry_run"], 8, "runs once");
     apps.check(&["apps", "rollback", "/s", "--yes"], 0, "/s/server: 1 running");
     assert_eq!(tasks(), before, "neither the migration nor the server has started again");
     let history = apps.check(&["apps", "history", "/s"], 0, "rollback");
     assert_eq!((history.matches("good").count(), history.matches("failed").count()), (2, 1), "{history}");
+    let history = apps.check(&["apps", "history", "/s", "-o", "json"], 0, "");
+    assert_eq!(serde_json::from_str::<Vec<serde_json::Value>>(&history).unwrap()[2]["cause"], "rollback");
 
     apps.check(&["apps", "run", "/s/server", "--", "echo", "hello"], 0, "hello");
     apps.check(&["apps", "run", "/s/server", "--", "sh", "-c", "exit 9"], 9, "");

@@ -8,9 +8,15 @@ use super::api::Services;
 use crate::output::{Rows, now, print, span};
 
 /// Lists the revisions, or prints the source file or else the specs of one.
-pub(super) fn run(services: &Services, name: &str, revision: Option<u64>) -> anyhow::Result<ExitCode> {
+pub(super) fn run(
+    services: &Services,
+    name: &str,
+    revision: Option<u64>,
+    as_json: bool,
+) -> anyhow::Result<ExitCode> {
     let id = services.find_stack(name)?;
     match revision.map(|it| services.specs(&id, Some(it))).transpose()? {
+        None if as_json => print(&format!("{}\n", serde_json::json!(services.stack(&id, None)?.history))),
         None => print(&table(&services.stack(&id, None)?, usize::MAX)),
         Some(specs) => match specs.source {
             Some(source) => print(&source),

@@ -120,6 +120,9 @@ enum AppsCommand {
         /// Print this revision's Compose file, or else its specs.
         #[arg(value_name = "REVISION")]
         revision: Option<u64>,
+        /// Print the revisions as JSON, oldest first.
+        #[arg(short = 'o', long = "output", value_name = "FORMAT", value_parser = ["json"], conflicts_with = "revision")]
+        output: Option<String>,
         #[command(flatten)]
         at: SchedulerFlags,
         #[command(flatten)]
@@ -170,8 +173,8 @@ pub(crate) fn run(flags: AppsFlags) -> anyhow::Result<ExitCode> {
             apply(&go, |services| Ok(Change::Rollback { stack: services.find_stack(&name)?, revision }))
         }
         AppsCommand::Promote { name, go } => promote(&name, &go),
-        AppsCommand::History { name, revision, at, cluster } => {
-            history::run(&at.of(cluster.client()?), &name, revision)
+        AppsCommand::History { name, revision, output, at, cluster } => {
+            history::run(&at.of(cluster.client()?), &name, revision, output.is_some())
         }
         AppsCommand::Run { name, command, go } => run_once::run(&name, command, &go),
     }

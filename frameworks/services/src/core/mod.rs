@@ -82,8 +82,8 @@ pub(super) use pool::Mismatch;
 pub(super) use ports::{AssignedPort, assigned_ports, check_address};
 pub(super) use shares::check_shares;
 pub(super) use stacks::{
-    ChangeError, Deletion, Edit, Edits, Refresh, Request, Revision, SERVICES_MAX, Spec, Stack, Transition,
-    Turnover,
+    ChangeError, Deletion, Edit, Edits, OneOff, Refresh, Request, Revision, SERVICES_MAX, Spec, Stack,
+    Transition, Turnover,
 };
 
 use super::access::Audience;

@@ -28,6 +28,14 @@ impl Exits {
         *self == Exits::default()
     }
 
+    pub(super) fn completed_on(agents: Vec<String>) -> Exits {
+        Exits { completed: agents, ..Exits::default() }
+    }
+
+    pub(super) fn n_completed(&self) -> usize {
+        self.completed.len()
+    }
+
     pub(super) fn includes(&self, agent: &str) -> bool {
         self.completed.iter().chain(&self.failed).any(|it| it == agent)
     }
@@ -49,11 +57,6 @@ impl ManagedService {
         self.has_given_up()
             && (self.fallback_version().is_some()
                 || self.placed_instances().any(|it| it.config != self.config))
-    }
-
-    /// Returns how a one-off service has ended with its current template.
-    pub(super) fn result(&self) -> Option<&Exits> {
-        (self.is_once() && self.wanted == 0 && !self.exits.is_empty()).then_some(&self.exits)
     }
 
     /// Takes `wanted` as the number of instances that the spec asks for. Failed instances get another try, unless they are the

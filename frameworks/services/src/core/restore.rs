@@ -309,7 +309,7 @@ impl Services {
             return None;
         } else if !self.all.get(&id)?.has_moved() {
             // Whatever the service had to wait for has happened since the backup.
-            self.move_target(&id, false, None, now);
+            self.move_target(&id, false, Vec::new(), now);
         }
         let managed = self.all.get_mut(&id)?;
         let is_checked = !spec.template.health_checks.is_empty();

@@ -257,13 +257,13 @@ impl ManagedService {
 }
 
 impl Services {
-    /// Makes the latest spec of a service the target of its instances. The caller settles it. `result` is how a one-off service has ended with that
-    /// spec's template before.
+    /// Makes the latest spec of a service the target of its instances. The caller settles it. `result` has the agents on
+    /// which a one-off service has completed with that spec before.
     pub(super) fn move_target(
         &mut self,
         id: &PathId,
         is_rollback: bool,
-        result: Option<Exits>,
+        result: Vec<String>,
         now: Timestamp,
     ) {
         let Some(managed) = self.all.get_mut(id) else { return };
@@ -284,8 +284,8 @@ impl Services {
         managed.wanted = new.instances;
         managed.begin_schedule(now);
         managed.begin_lifecycle(is_new_config);
-        if let Some(result) = result.filter(|_| is_new_config || old.is_none()) {
-            managed.exits = result;
+        if !result.is_empty() && (is_new_config || old.is_none()) {
+            managed.exits = Exits::completed_on(result);
         }
         let n_more = managed.wanted.saturating_sub(wanted_before);
         self.recall_spares(id, n_more);

@@ -203,6 +203,11 @@ impl Call<'_, '_> {
             let why = format!("{id} has no instances to restart; `mesos apps scale {id} 1` starts one");
             return Err(ApiError::new(409, why));
         }
+        if self.scheduler.services.spec(&id).is_some_and(|it| !it.is_resolved()) {
+            let why =
+                format!("the image of {id} has not been pulled; wait for its deploy, or roll that back");
+            return Err(ApiError::new(409, why));
+        }
         Ok((id, Some(service)))
     }
 

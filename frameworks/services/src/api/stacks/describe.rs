@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::diff;
-use crate::core::{Edit, Edits, Request, Services, Turnover};
+use crate::core::{Edit, Edits, OneOff, Request, Services, Turnover};
 use crate::spec::{Limit, PathId, RolloutPolicy, ServiceSpec, TaskTemplate, name_label};
 use crate::stacks::{Action, Plan, ServicePlan, StackPlan};
 
@@ -41,8 +41,8 @@ pub(super) fn plan(services: &Services, request: &Request, edits: &Edits) -> Pla
     plan
 }
 
-fn service(id: &PathId, Edit { action, old, new, turnover }: &Edit) -> ServicePlan {
-    let (summary, details) = match (old.as_ref(), new.as_ref()) {
+fn service(id: &PathId, Edit { action, old, new, turnover, one_off }: &Edit) -> ServicePlan {
+    let (mut summary, details) = match (old.as_ref(), new.as_ref()) {
         (None, Some(new)) => (created(&new.written), provisions(&new.written)),
         (Some(old), Some(new)) => {
             let mut details = diff::between(&old.written, &new.written);
@@ -59,6 +59,18 @@ fn service(id: &PathId, Edit { action, old, new, turnover }: &Edit) -> ServicePl
         }
         (None, None) => ("is being removed".to_owned(), Vec::new()),
     };
+    let stays = |why| {
+        format!("; does not run, because it has {why} with this spec (`mesos apps restart {id}` runs it)")
+    };
+    summary += &match one_off {
+        Some(OneOff::Runs) => "; runs once".to_owned(),
+        Some(OneOff::Completed) => stays("completed"),
+        Some(OneOff::Failed) => stays("failed"),
+        Some(OneOff::DependsOnDigest) => {
+            "; runs once, unless it has completed with the tag's digest".to_owned()
+        }
+        None => String::new(),
+    };
     ServicePlan { action: *action, summary, details }
 }
 
@@ -67,10 +79,8 @@ fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turn
     let stops_first = new.capacity().max_surge == 0.0 || old.stops_first();
     let replaces = if old.mode.schedule().is_some() && new.mode.schedule().is_some() {
         "changes its later runs".to_owned()
-    } else if old.instances == 0 || new.instances == 0 {
+    } else if old.instances == 0 || new.instances == 0 || new.mode.is_once() {
         "changes".to_owned()
-    } else if new.mode.is_once() {
-        "runs, unless it has a result for this spec".to_owned()
     } else if n_replaced == 0 && turnover.current == 0 {
         format!("starts {}", counted(turnover.wanted))
     } else if n_replaced == 0 {

@@ -4,7 +4,7 @@
 //!    the wanted state. Nothing is queued, locked or inherited.
 //! 2. Nothing starts or stops for a revision until all its images are resolved to digests.
 //! 3. A service moves to its new spec when its own dependencies hold for their new specs. `converge` does the rest.
-//! 4. A one-off service has a result for each template, and does not run again while that result is kept.
+//! 4. A one-off service does not run again with a template that it has completed with, unless it is restarted.
 //! 5. A revision is good once every service has been ready. Only then are the services that it prunes removed.
 //! 6. If a service fails, the last good revision is applied again, unless there is none, or a changed one-off service or
 //!    a changed service with a writable volume has started since. Then no further instance is replaced.
@@ -15,6 +15,7 @@
 //! | `apply` | stores a plan as new revisions |
 //! | `pulls` | rule 2 |
 //! | `needs` | rule 3 |
+//! | `results` | rule 4 |
 //! | `reconcile` | rules 3 to 6 |
 //! | `status` | what clients see |
 
@@ -23,6 +24,7 @@ mod needs;
 mod plan;
 mod pulls;
 mod reconcile;
+mod results;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,8 +37,9 @@ pub(crate) use self::plan::{ChangeError, Edit, Edits, Refresh, Request, Turnover
 pub(super) use self::pulls::Pull;
 #[cfg(test)]
 pub(super) use self::reconcile::PromoteError;
+pub(crate) use self::results::OneOff;
+use self::results::Results;
 use super::Timestamp;
-use super::restart::Exits;
 use crate::access::Audience;
 use crate::spec::{PathId, ServiceSpec, length_of};
 use crate::stacks::{Action, Cause, RevisionState};
@@ -55,8 +58,7 @@ pub(crate) struct Stack {
     /// The specs that the revisions refer to, by service and version. Each has a store entry of its own.
     #[serde(skip)]
     specs: BTreeMap<PathId, BTreeMap<Timestamp, Spec>>,
-    /// How one-off services have ended, by service and template. A result lasts as long as a revision has its template.
-    results: BTreeMap<PathId, BTreeMap<Timestamp, Exits>>,
+    results: Results,
     last_good: Option<u64>,
     /// A service that may have changed data since the last good revision.
     changed_data: Option<PathId>,
@@ -99,6 +101,8 @@ pub(crate) struct Spec {
     /// Identifies the template by the version that introduced it. Specs with the same template share instances.
     pub(crate) config: Timestamp,
     pub(crate) image: Option<ResolvedImage>,
+    /// Whether it has its `config` from a restart.
+    pub(crate) is_restart: bool,
     /// The version that last changed the template. Unlike `config`, it ignores restarts and does not return to an earlier time.
     pub(crate) changed_at: Timestamp,
 }
@@ -308,11 +312,6 @@ impl Stack {
         self.specs.retain(|id, specs| {
             specs.retain(|version, _| used.contains(&(id.clone(), *version)));
             !specs.is_empty()
-        });
-        self.results.retain(|id, results| {
-            let specs = || self.specs.get(id).into_iter().flat_map(BTreeMap::values);
-            results.retain(|config, _| specs().any(|it| it.config == *config));
-            !results.is_empty()
         });
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{SERVICES_MAX, Spec, Stack};
+use super::{OneOff, SERVICES_MAX, Spec, Stack};
 use crate::core::dependencies::OrderError;
 use crate::core::rollout::Hold;
 use crate::core::{Instance, ManagedService, Services, Timestamp};
@@ -59,6 +59,8 @@ pub(crate) struct Edit {
     /// Its `config` is the default timestamp if the template is new.
     pub(crate) new: Option<Spec>,
     pub(crate) turnover: Turnover,
+    /// `None` unless the new spec is of a one-off service with instances.
+    pub(crate) one_off: Option<OneOff>,
 }
 
 /// What becomes of a service's tasks on the way to a spec. See [`ManagedService::plan`].
@@ -116,6 +118,7 @@ impl Services {
                     old: self.spec(&id).cloned(),
                     new: None,
                     turnover: Turnover::default(),
+                    one_off: None,
                 },
             };
             edits.entry(self.stack_for(&id, request)).or_default().insert(id, edit);
@@ -202,7 +205,9 @@ impl Services {
         let turnover = self.all.get(id).map(|managed| {
             managed.plan(&new, managed.placed_instances().map(|it| (it.id.as_str(), Some(it))))
         });
-        Edit { action, old: old.cloned(), new: Some(new), turnover: turnover.unwrap_or_default() }
+        let one_off = (new.written.mode.is_once() && new.written.instances > 0)
+            .then(|| stack.map_or(OneOff::Runs, |it| self.predict_run(it, id, &new)));
+        Edit { action, old: old.cloned(), new: Some(new), turnover: turnover.unwrap_or_default(), one_off }
     }
 }
 
@@ -228,12 +233,14 @@ fn new_spec(
         written: Arc::new(written),
         config: Timestamp::default(),
         image,
+        is_restart: request.cause == Cause::Restart,
         changed_at: Timestamp::default(),
     };
     if let Some(stack) = stack.filter(|_| request.cause != Cause::Restart) {
         // After a failed restart, the last good revision's instances still serve.
         let good = stack.last_good().and_then(|it| stack.spec_in(it, id)).filter(|_| restored.is_some());
         spec.config = stack.known_config(id, &spec, good.or(old)).unwrap_or_default();
+        spec.is_restart = old.is_some_and(|it| it.is_restart && it.config == spec.config);
     }
     spec
 }

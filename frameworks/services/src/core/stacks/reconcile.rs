@@ -94,9 +94,7 @@ impl Services {
             {
                 continue;
             }
-            let result = stack.results.get(service).and_then(|it| it.get(&managed.latest_config())).cloned();
-            // Returning to a spec that has failed asks for another try.
-            let result = result.filter(|it| it.fault.is_none());
+            let result = stack.spec(service).map(|it| self.result_of(stack, service, it)).unwrap_or_default();
             self.move_target(service, stack.latest().cause.is_rollback(), result, now);
             self.settle(service, now);
             has_moved = true;
@@ -186,16 +184,8 @@ impl Services {
         };
         let is_excused = self.all.get(id).is_some_and(|it| !it.has_moved())
             && self.waits_for(stack, id).is_none_or(is_supervised);
-        let (Some(stack), Some(managed)) = (self.stacks.get_mut(stack_id), self.all.get_mut(id)) else {
-            return;
-        };
+        let Some(managed) = self.all.get_mut(id) else { return };
         managed.observe_progress(is_excused, now);
-        if let Some(result) = managed.result()
-            && stack.results.entry(id.clone()).or_default().insert(managed.config, result.clone()).as_ref()
-                != Some(result)
-        {
-            self.dirty.stacks.insert(stack_id.clone());
-        }
         if managed.has_moved() && managed.is_settled() {
             managed.finish_rollout();
             self.dirty.services.insert(id.clone());

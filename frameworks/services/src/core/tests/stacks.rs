@@ -1,6 +1,7 @@
 //! Revisions of the stack `/s`: dependencies, one-off services, pruning, rollbacks and digests.
 
 use super::*;
+use crate::core::OneOff;
 use crate::stacks::{FailureReason, NoRollback, Outcome, Phase};
 
 pub(super) fn service(name: &str, cmd: &str, needs: &[&str]) -> Value {
@@ -210,6 +211,23 @@ fn a_result_outlives_its_service() {
 }
 
 #[test]
+fn a_result_outlives_its_revision_and_the_plan_says_so() {
+    let mut world = running(&[service("init", "finish 0", &[])]);
+    for n in 1..30 {
+        assert_eq!(world.outcome_of(&[service("init", &format!("finish {n}"), &[])]), Outcome::Good);
+    }
+    assert!(world.stack().revision(1).is_none());
+    assert_eq!(world.outcome_of(&[service("init", "finish 0", &[])]), Outcome::Good);
+    assert_eq!(world.n_launches("finish 0"), 1);
+
+    let request = world.services.rollback_request(&id("/s"), 20).unwrap();
+    for (cause, expected) in [(Cause::Rollback, OneOff::Completed), (Cause::Restart, OneOff::Runs)] {
+        let edits = world.services.plan(&Request { cause, ..request.clone() }).unwrap();
+        assert_eq!(edits[&id("/s")][&id("/s/init")].one_off, Some(expected));
+    }
+}
+
+#[test]
 fn a_failed_one_off_is_tried_again_after_a_rollback() {
     let mut world = running(&[service("init", "finish", &[])]);
     for n_launches in [1, 2] {
@@ -220,7 +238,7 @@ fn a_failed_one_off_is_tried_again_after_a_rollback() {
 }
 
 #[test]
-fn a_failed_rerun_stays_failed() {
+fn a_failed_rerun_stays_failed_until_a_rollback_which_runs_nothing() {
     let stack = [service("init", "migrate", &[])];
     let mut world = ServicesFixture::new(&["a"]);
     let end_with = |world: &mut ServicesFixture, state| {
@@ -233,6 +251,33 @@ fn a_failed_rerun_stays_failed() {
     world.change("/s/init", Cause::Restart, |_| {}).unwrap();
     end_with(&mut world, TaskState::TaskFailed);
     assert_eq!(kept_because(world.outcome_of(&stack)), NoRollback::ChangedData("/s/init".to_owned()));
+    world.roll_back_to(1);
+    assert_eq!((world.n_launches("migrate"), world.services.phase(&id("/s/init"))), (2, Phase::Completed));
+}
+
+#[test]
+fn a_completion_counts_although_a_rollback_has_overtaken_it() {
+    let mut world = running(&[service("init", "finish", &[])]);
+    let next = [service("init", "migrate", &[])];
+    world.deploy(json!(next), true).unwrap();
+    world.run(5);
+    let (task, rollback) = (world.task_ids().remove(0), world.services.rollback_request(&id("/s"), 1));
+    world.services.update(&rollback.unwrap(), "rollback", world.now).unwrap();
+    world.send_status(&task, TaskState::TaskFinished);
+    world.run(30);
+    assert_eq!((world.outcome_of(&next), world.n_launches("migrate")), (Outcome::Good, 1));
+}
+
+#[test]
+fn the_hash_of_a_template_stays_the_same() {
+    let mut world = running(&[service("db", "db", &[]), service("init", "finish", &[])]);
+    world.services.salt = "salt".to_owned();
+    let hash = |name| world.services.template_hash(&world.services.spec(&id(name)).unwrap().written);
+    // Otherwise the stored results no longer match, and migrations run again after an upgrade.
+    assert_eq!(
+        [hash("/s/db"), hash("/s/init")],
+        ["9cdf2fec023d2640d8ec80408633afc7", "1c97cf76e271fcb6ad9f2e7da522531b"]
+    );
 }
 
 #[test]
