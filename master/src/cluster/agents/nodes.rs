@@ -23,7 +23,7 @@ impl Cluster {
             || self.node_of(from).is_some_and(|node| owns_agent_id(node, id.as_str()))
     }
 
-    fn agents_of_node(&self, node: &str) -> Vec<&Agent> {
+    pub(super) fn agents_of_node(&self, node: &str) -> Vec<&Agent> {
         self.agents.registered().with_prefix(agent_id_prefix(node)).collect()
     }
 

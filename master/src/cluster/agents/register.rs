@@ -60,6 +60,9 @@ impl Cluster {
                 return self.send(from, message);
             }
         }
+        if self.displaces_leased_tasks(from, None) {
+            return;
+        }
         if let Some(last) = &message.last_registration {
             // Frameworks find volumes by their reservation, so they cannot tell a copy from the original.
             if has_volumes
@@ -140,7 +143,6 @@ impl Cluster {
         self.count("master/slave_registrations");
         // Another agent may have reregistered at this address during the registry write.
         self.remove_other_agent_at(&pid, Some(&id));
-        self.replace_recovered(&message.slave, &pid);
         if let Some(last) = &message.last_registration {
             self.forget_removed(&last.agent_id);
         }

@@ -75,7 +75,7 @@ impl Cluster {
         if let Err(why) = valid {
             return self.refuse_agent(from, info, &message.checkpointed_resources, &why);
         }
-        if !self.may_agent_register(from, info) {
+        if !self.may_agent_register(from, info) || self.displaces_leased_tasks(from, Some(&id)) {
             return;
         }
         if !self.claim_id(&id, info, from, message.last_registration.as_ref(), message.epoch.as_ref())

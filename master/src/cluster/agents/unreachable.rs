@@ -3,7 +3,7 @@
 //! The limit covers agents that miss pings and agents that do not reregister in time. An agent that recovers
 //! while it is queued stays registered.
 
-use mesos_api::v1::{AgentId, AgentInfo};
+use mesos_api::v1::AgentId;
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Effect, Timeout};
@@ -38,20 +38,6 @@ impl Cluster {
             MissingAgents::Remove => missing.iter().for_each(|id| self.schedule_removal(id, Cause::Missing)),
             MissingAgents::Wait(after) => self.push(Effect::Delay { after, then: Timeout::Recovery }),
             MissingAgents::Exit(why) => self.fatal = Some(why),
-        }
-    }
-
-    /// Schedules the removal of recovered agents with the same host and port as `new`. An agent that
-    /// restarted without its ID during a failover never reregisters, so its frameworks need not wait for the
-    /// timeout.
-    pub(super) fn replace_recovered(&mut self, new: &AgentInfo, from: &libprocess::Upid) {
-        let same_address = |it: &AgentInfo| it.port == new.port && it.hostname == new.hostname;
-        let recovered =
-            self.agents.recovered().iter().filter(|(_, info)| new.port.is_some() && same_address(info));
-        let replaced: Vec<_> =
-            recovered.map(|(id, _)| id.clone()).filter(|id| self.may_use_id(from, id)).collect();
-        for id in replaced {
-            self.schedule_removal(&id, Cause::Replaced);
         }
     }
 
@@ -90,7 +76,6 @@ impl Cluster {
                 Cause::Unhealthy => "health check timed out",
                 Cause::Disconnected { .. } => "the agent did not reregister in time",
                 Cause::Missing => "the agent did not reregister after a failover of the master",
-                Cause::Replaced => "a new agent has its address",
             };
             if self.still_applies(&id, cause) && self.mark_unreachable(&id, text) {
                 self.count("master/slave_shutdowns_completed");
@@ -107,7 +92,7 @@ impl Cluster {
             Cause::Disconnected { connection } => {
                 self.agents.get(id).is_some_and(|agent| !agent.connected && agent.connection == connection)
             }
-            Cause::Missing | Cause::Replaced => self.agents.recovered().contains_key(id),
+            Cause::Missing => self.agents.recovered().contains_key(id),
         }
     }
 }

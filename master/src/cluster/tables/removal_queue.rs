@@ -15,8 +15,6 @@ pub(crate) enum RemovalCause {
     Disconnected { connection: u64 },
     /// The agent was recovered from the registry at failover and did not reregister.
     Missing,
-    /// The agent was recovered from the registry, but a new agent registered from its host and port.
-    Replaced,
 }
 
 /// At most one permit is reserved at a time.

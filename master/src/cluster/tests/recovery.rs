@@ -120,22 +120,10 @@ fn a_framework_may_return_before_its_agents() {
 }
 
 #[test]
-fn an_agent_that_restarted_without_its_id_during_a_failover_is_replaced() {
+fn a_new_leader_waits_for_an_agent_although_another_has_its_address() {
     let mut world = ClusterFixture::running(framework()).failover();
-    world.stream(known());
-    world.log.clear();
-    world.agent(2, "cpus:4;mem:1024");
-    assert_eq!(world.cluster.agents.recovered().len(), 1, "another port");
-    world.agent(1, "cpus:4;mem:1024");
-    assert!(world.cluster.agents.recovered().is_empty());
-    assert_eq!(world.registry.unreachable().count(), 1);
-    world.expect(expect![[r#"
-        agent at 2
-        -> agent registered S1
-        agent at 1
-        -> agent registered S2
-        -> framework lost S0
-    "#]]);
+    world.stream(known()).agent(1, "cpus:4;mem:1024");
+    assert_eq!(world.cluster.agents.recovered().len(), 1, "it may hold a lease of the earlier leader");
 }
 
 #[test]

@@ -74,6 +74,27 @@ fn an_agent_is_not_unreachable_while_it_holds_a_lease_and_gets_none_afterwards()
 }
 
 #[test]
+fn a_newcomer_at_the_address_of_a_leased_task_waits_for_the_lease() {
+    for (labels, waits) in [(vec![mesos_api::lease::label()], true), (Vec::new(), false)] {
+        let mut world = ClusterFixture::new();
+        world.stream(FrameworkInfo { checkpoint: Some(true), ..framework() });
+        world.agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");
+        let labels = Some(mesos_api::v1::Labels { labels });
+        world.accept(&["O0"], vec![launch(vec![TaskInfo { labels, ..command("t1", "cpus:1;mem:64") }])]);
+        let (s0, start) = (mesos_api::v1::AgentId::from(id("S0")), world.cluster.now);
+        world
+            .cluster
+            .renew_lease(&pid(1), mesos_api::internal::RenewLeaseMessage { agent_id: s0.clone(), nonce: 7 });
+        world.cluster.agent_exited(&pid(1));
+        world.agent(1, "cpus:4;mem:1024");
+        assert_eq!(world.cluster.agents.get(&s0).is_some(), waits);
+        world.cluster.at(start + cluster_config().total_ping_timeout);
+        world.agent(1, "cpus:4;mem:1024");
+        assert!(world.cluster.agents.get(&s0).is_none());
+    }
+}
+
+#[test]
 fn health_checks_and_reregistration_timeouts_share_the_limit() {
     let mut world = four();
     world.cluster.agent_exited(&pid(2));
