@@ -17,6 +17,7 @@ pub(crate) mod probe;
 pub mod secrets;
 pub mod stdio;
 pub mod terminal;
+pub(crate) mod unlinked;
 pub mod user_namespace;
 pub(crate) mod users;
 pub mod wait_status;

@@ -21,6 +21,7 @@ use super::start::Runtime;
 use super::{Containerizer, Footprint, measurement, metrics};
 use crate::docker::is_for_docker;
 use crate::host::long_wait::on_own_thread;
+use crate::host::unlinked::unlinked;
 use crate::images::{Images, PruneError};
 use crate::isolators::disk::own_tree;
 use crate::isolators::{Isolation, Usage};
@@ -255,16 +256,27 @@ impl Containers {
         let running = self.containers.iter().filter(|(id, it)| id.parent.is_none() && it.ended.is_none());
         let ask = |(id, entry): (&ContainerId, &ContainerEntry)| {
             let (id, sandbox) = (id.clone(), entry.sandbox.clone());
+            let family =
+                Vec::from_iter(self.containers.keys().filter(|it| *it.root() == id).map(ToString::to_string));
             let resources = entry.pid.dispatch(|container, _| container.resources().to_vec());
-            resources.outcome().map(move |resources| Some((id, sandbox, resources.ok()?)))
+            resources.outcome().map(move |resources| Some((id, sandbox, family, resources.ok()?)))
         };
         let all = Future::all(running.map(ask).collect::<Vec<_>>());
         ctx.and_then(all, |it, all, ctx| {
             let settings = it.settings.clone();
             on_own_thread(ctx, move || {
-                let measure = |(container, sandbox, resources): (ContainerId, PathBuf, Vec<Resource>)| {
+                let measure = |(container, sandbox, family, resources): (
+                    ContainerId,
+                    PathBuf,
+                    Vec<String>,
+                    Vec<Resource>,
+                )| {
                     let tree = own_tree(&settings.layout, &container, &sandbox, &resources);
-                    let used = mesos_checkpoint::allocated(&tree.roots);
+                    let mut used = mesos_checkpoint::allocated(&tree.roots);
+                    let pids = family.iter().flat_map(|it| settings.supervisor.processes(it));
+                    let hidden = unlinked(pids, &sandbox);
+                    used.bytes += hidden.bytes;
+                    used.inodes += hidden.inodes;
                     Footprint { container, used, requested_bytes: tree.quota.unwrap_or(0) }
                 };
                 all.into_iter().flatten().map(measure).collect()

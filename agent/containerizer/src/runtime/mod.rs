@@ -32,7 +32,8 @@ use crate::images::PruneError;
 use crate::isolators::Usage;
 use crate::plan::{ContainerConfig, ResourceLimits};
 
-/// The disk space that the end of a top-level container would free: its sandbox and its changes to its image.
+/// The disk space that the end of a top-level container would free: its sandbox, its changes to its image, and the
+/// unlinked files that it holds open.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Footprint {
     /// The container.
