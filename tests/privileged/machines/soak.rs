@@ -1,7 +1,8 @@
 //! A member runs jobs and deploys on a cluster from `mesos init`, and the daemons stop growing. `cargo xtask soak` runs it.
 //!
-//! Only the number of old sandboxes differs from the defaults, which keep more than a run makes. The daemons' logs are left out,
-//! because they rotate later than that too.
+//! Only the number of old sandboxes differs from the defaults, which keep more than a run makes. The daemons' logs and the audit
+//! log are left out, because they rotate later than that too. The queue's history has room for about 100,000 plain jobs, so each
+//! job has a comment that does not compress, and the history is full after about half of the run.
 
 use std::fs;
 use std::path::Path;
@@ -10,18 +11,21 @@ use mesos_batch_api::{Command, JobSpec, Memory, Program, Query, Request, Submiss
 use mesos_client::Client;
 use mesos_client::queue::QueueClient;
 use mesos_testkit::{Cluster, output_of, script};
+use rand::distr::{Alphanumeric, SampleString};
 
 use crate::until;
 
 const JOBS_PER_DEPLOY: usize = 100;
 const N_SAMPLES: usize = 20;
+const COMMENT_BYTES: usize = 1024;
 const SUBMITTERS: usize = 4;
-/// Each series, and by how much its peak may rise from the third quarter of the run to the last, beyond a tenth.
+/// Each series, and by how much its peak may rise from the third quarter of the run to the last. The Raft log is a
+/// sawtooth.
 const SERIES: [(&str, u64); 7] = [
-    ("master MB", 4),
-    ("agent MB", 4),
+    ("master MB", 8),
+    ("agent MB", 2),
     ("supervisor MB", 1),
-    ("master disk MB", 4),
+    ("master disk MB", 40),
     ("agent disk MB", 4),
     ("master inodes", 10),
     ("agent inodes", 100),
@@ -30,7 +34,7 @@ const SERIES: [(&str, u64); 7] = [
 fn sample(cluster: &Cluster) -> [u64; 7] {
     let du = |options: &str, dir: &str| -> u64 {
         // Files may disappear meanwhile.
-        let command = format!("du -sx {options} {dir} 2> /dev/null | cut -f1");
+        let command = format!("du -sx --exclude=audit {options} {dir} 2> /dev/null | cut -f1");
         output_of(script(&command).current_dir(&cluster.machines[0].dir)).parse().expect("a number")
     };
     let supervisor = format!("supervisor {}", cluster.machines[0].dir.display());
@@ -53,9 +57,10 @@ fn run_jobs(cluster: &Cluster, queue: &QueueClient, numbers: std::ops::Range<usi
     let submit = |n: usize| {
         let request =
             Request { cpus_per_task: Some(0.5), memory: Some(Memory::PerNode(64)), ..Request::default() };
+        let comment = Alphanumeric.sample_string(&mut rand::rng(), COMMENT_BYTES);
         let submission = Submission {
             key: n.to_string(),
-            spec: JobSpec { name: format!("job{n}"), request, ..JobSpec::default() },
+            spec: JobSpec { name: format!("job{n}"), comment, request, ..JobSpec::default() },
             program: Program {
                 command: Command::Argv(vec!["true".to_owned()]),
                 directory: "/".to_owned(),
@@ -120,9 +125,6 @@ fn the_daemons_reach_a_plateau() {
     for (n, (name, slack)) in SERIES.into_iter().enumerate() {
         let peaks =
             Vec::from_iter(samples.chunks(N_SAMPLES / 4).filter_map(|it| it.iter().map(|it| it[n]).max()));
-        assert!(
-            peaks[3] <= peaks[2] + peaks[2] / 10 + slack,
-            "{name} has these peaks in the quarters of the run: {peaks:?}"
-        );
+        assert!(peaks[3] <= peaks[2] + slack, "{name} has these peaks in the quarters of the run: {peaks:?}");
     }
 }
