@@ -23,6 +23,8 @@ pub(crate) enum DaemonStatus {
     Ready(String),
     /// An agent that has not registered yet.
     Starting(String),
+    /// A master that may yet find its log corrupt.
+    Opening,
 }
 
 /// Returns whether systemd supervises this process.
@@ -33,15 +35,19 @@ pub(crate) fn is_enabled() -> bool {
 /// Starts a thread that notifies systemd until the process exits. The daemon's actor answers `ask`, so the
 /// watchdog fires if the actor hangs.
 pub(crate) fn start(ask: impl Fn() -> Future<DaemonStatus> + Send + 'static) -> std::io::Result<()> {
-    if std::env::var_os(READY_ON_STDOUT).is_some() {
-        writeln!(std::io::stdout(), "ready")?;
-    }
-    if !is_enabled() {
+    let has_parent = std::env::var_os(READY_ON_STDOUT).is_some();
+    if !is_enabled() && !has_parent {
         return Ok(());
     }
+    let send = move |states: &[NotifyState]| {
+        if has_parent && states.iter().any(|it| matches!(it, NotifyState::Ready)) {
+            let _ = writeln!(std::io::stdout(), "ready");
+        }
+        send_states(states);
+    };
     let interval = sd_notify::watchdog_enabled().map_or(INTERVAL, |limit| INTERVAL.min(limit / 3));
     let thread = std::thread::Builder::new().name("systemd".to_owned());
-    thread.spawn(move || follow(interval, ask, send_states)).map(drop)
+    thread.spawn(move || follow(interval, ask, send)).map(drop)
 }
 
 /// Notifies systemd that the daemon is shutting down.
@@ -61,15 +67,16 @@ fn follow(interval: Duration, ask: impl Fn() -> Future<DaemonStatus>, send_state
     let (mut is_ready, mut told) = (false, (String::new(), started));
     loop {
         // Without a reply, nothing is sent and the watchdog expires.
-        if let Ok(state) = ask().wait(interval) {
+        if let Ok(ref state @ (DaemonStatus::Ready(ref words) | DaemonStatus::Starting(ref words))) =
+            ask().wait(interval)
+        {
             let ready =
                 !is_ready && (matches!(state, DaemonStatus::Ready(_)) || started.elapsed() > READY_TIMEOUT);
-            let (DaemonStatus::Ready(words) | DaemonStatus::Starting(words)) = state;
-            if ready || words != told.0 || told.1.elapsed() >= interval {
-                let mut states = vec![NotifyState::Status(&words), NotifyState::Watchdog];
+            if ready || *words != told.0 || told.1.elapsed() >= interval {
+                let mut states = vec![NotifyState::Status(words), NotifyState::Watchdog];
                 states.extend(ready.then_some(NotifyState::Ready));
                 send_states(&states);
-                told = (words, Instant::now());
+                told = (words.clone(), Instant::now());
             }
             is_ready |= ready;
         }

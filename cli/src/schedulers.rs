@@ -127,8 +127,11 @@ pub(crate) fn start(
             admit: Box::new(move |request| local.admit(request)),
         }
     };
-    let shipments =
-        ShipmentStore::new(master.work_dir.as_ref().map(|dir| dir.join("shipping")), *shipping_size);
+    let shipments = ShipmentStore::new(
+        master.work_dir.as_ref().map(|dir| dir.join("shipping")),
+        *shipping_size,
+        mesos_master::disk_shortage,
+    );
     let shipments = Some(node.spawn(store::ID, shipments)?);
     let allowed_roles = queue.roles.clone();
     let settings = mesos_batch::Settings {

@@ -36,8 +36,8 @@ pub use flags::{BackupFlags, Flags, InvalidFlag, RegistryKind, SecurityFlags, St
 pub use leadership::{Contender, GetNodeVersion, LeaderRequest, ListFaults, LocalMaster};
 pub use mesos_registry::{
     Backup, ImportError, InitialGroup, MachineKey, MemoryDisk, PendingRestore, Registrar, Registry,
-    RegistryOperation, RestoreError, RestoreOptions, Storage, import_answer, import_log, read_directory,
-    restore,
+    RegistryOperation, RestoreError, RestoreOptions, Storage, disk_shortage, import_answer, import_log,
+    read_directory, restore,
 };
 pub use redirect::NotLeading;
 pub use snapshot::{Fault, Report, Snapshot};

@@ -1,6 +1,6 @@
 //! Checks on every master whether it could restart and lead now, and reports what would keep it from that.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use libprocess::{Context, Process};
@@ -11,6 +11,11 @@ use mesos_auth::keyring::Keyring;
 use crate::{Fault, LocalMaster};
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// The pause between two scrubs of the log is at least this, and at least [`SCRUB_PAUSE_FACTOR`] times as long as a scrub.
+const SCRUB_PAUSE: Duration = Duration::from_secs(10);
+const SCRUB_PAUSE_FACTOR: u32 = 200;
+/// A stall during a scrub must not suspend the next for hours.
+const SCRUB_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// How many seconds ahead an expiry is announced.
 pub(crate) const EXPIRY_NOTICE_SECS: u64 = 30 * 86_400;
 
@@ -38,6 +43,7 @@ impl Process for SelfCheck {
             self.master.report(Fault::NoBackups, Some("its master has no --backup_dir".to_owned()));
         }
         self.check(ctx);
+        ctx.delay(SCRUB_PAUSE, Self::scrub);
     }
 }
 
@@ -50,7 +56,7 @@ impl SelfCheck {
         let (Subject { registry, keyring, .. }, now) = (self.subject.clone(), Timestamp::of(ctx.wall_time()));
         let faults = ctx.blocking(move || {
             [
-                (Fault::Disk, registry.and_then(|it| mesos_registry::disk_shortage(&it))),
+                (Fault::Disk, registry.and_then(|it| full_disk(&it))),
                 (Fault::Keys, keyring.as_ref().and_then(|it| Some(it.check_store().err()?.to_string()))),
                 (Fault::CaExpiry, keyring.as_ref().and_then(|it| ca_expiry(it, now))),
             ]
@@ -60,6 +66,24 @@ impl SelfCheck {
             ctx.delay(INTERVAL, Self::check);
         });
     }
+
+    fn scrub(&mut self, ctx: &mut Context<Self>) {
+        let (registry, started) = (self.subject.registry.clone(), ctx.now());
+        let damage = ctx.blocking(move || mesos_registry::scrub(&registry?));
+        ctx.then(damage, move |this, damage, ctx| {
+            this.master.report(Fault::Log, damage.ok().flatten());
+            ctx.delay(
+                SCRUB_PAUSE.max((ctx.now() - started) * SCRUB_PAUSE_FACTOR).min(SCRUB_PAUSE_MAX),
+                Self::scrub,
+            );
+        });
+    }
+}
+
+fn full_disk(registry: &Path) -> Option<String> {
+    let lack = mesos_registry::disk_shortage(registry)?;
+    let reserve_mb = mesos_registry::reserve_bytes(registry) >> 20;
+    Some(format!("{} has {lack}, and a reserve of {reserve_mb} MB", registry.display()))
 }
 
 fn ca_expiry(keyring: &Keyring, now: Timestamp) -> Option<String> {

@@ -56,7 +56,7 @@ impl InProcessCluster {
         };
         let master = mesos_master::start(&master_node, flags).expect("a master");
         master_node
-            .spawn(store::ID, ShipmentStore::new(Some(dir.path().join("shipping")), 1 << 20))
+            .spawn(store::ID, ShipmentStore::new(Some(dir.path().join("shipping")), 1 << 20, |_| None))
             .expect("a store");
         let agent_node = node("slave(1)");
         let mut flags = mesos_agent::Flags::new(master_node.address().to_string(), dir.path().join("agent"));

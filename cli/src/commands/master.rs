@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use libprocess::Tls;
+use libprocess::{Future, Tls};
 use mesos_api::flag;
 use mesos_detector::HostPort;
 
@@ -135,7 +135,13 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     crate::watchdog::start(mesos, own_node.clone(), &[mesos_master::PROCESS_ID, mesos_master::ALLOCATOR_ID])?;
     let contender = master.contender.clone();
     notify::start(move || {
-        contender.dispatch(|contender, _| contender.status_line()).flatten().map(notify::DaemonStatus::Ready)
+        let status = contender.dispatch(|contender, ctx| {
+            ctx.and_then(contender.has_opened_registry(), |contender, is_open, _| match is_open {
+                true => contender.status_line().map(notify::DaemonStatus::Ready),
+                false => Future::ready(notify::DaemonStatus::Opening),
+            })
+        });
+        status.flatten()
     })?;
     // The future is abandoned if the master's actors terminate without a reason.
     let fatal =

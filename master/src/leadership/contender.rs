@@ -187,6 +187,11 @@ impl Contender {
         self.registrar.clone()
     }
 
+    /// Whether the registry's log has been opened and verified.
+    pub fn has_opened_registry(&self) -> Future<bool> {
+        self.registrar.as_ref().map_or(Future::ready(false), |it| it.dispatch(|it, _| it.is_open()))
+    }
+
     /// A human-readable status of this node's master, obtained from the master actor.
     pub fn status_line(&self) -> Future<String> {
         match &self.master {

@@ -219,6 +219,12 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all
 }
 
+/// Returns whether an agent's node was removed, so that nobody expects it back.
+fn has_left(seen: &ViewSnapshot, agent_id: &str) -> bool {
+    let mut nodes = seen.snapshot.directory.iter().flat_map(|it| &it.nodes);
+    nodes.any(|(name, node)| node.revoked && mesos_auth::peers::owns_agent_id(name, agent_id))
+}
+
 fn lost_agents(seen: &ViewSnapshot) -> Vec<Problem> {
     let snapshot = &seen.snapshot;
     // A restarted agent has a new ID, while its old ID stays in the registry for days.
@@ -234,7 +240,7 @@ fn lost_agents(seen: &ViewSnapshot) -> Vec<Problem> {
     ];
     for (kind, state, _) in kinds.into_iter().filter(|(.., occurs)| *occurs) {
         let lost: Vec<_> = agents(snapshot)
-            .filter(|agent| agent.state() == state)
+            .filter(|agent| agent.state() == state && !has_left(seen, agent.id()))
             .filter(|agent| {
                 let info = agent.info();
                 state == "disconnected"
@@ -369,7 +375,8 @@ fn framework_problems(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
 
 /// Reports the agents in the registry that have not reregistered with this leader.
 fn missing_agents(seen: &ViewSnapshot) -> Option<Problem> {
-    let hosts: Vec<_> = seen.snapshot.recovered.values().map(|info| info.hostname.as_str()).collect();
+    let missing = seen.snapshot.recovered.iter().filter(|(id, _)| !has_left(seen, id.as_str()));
+    let hosts: Vec<_> = missing.map(|(_, info)| info.hostname.as_str()).collect();
     let (what, detail) = match hosts[..] {
         [] => return None,
         [host] => (format!("Agent {host} is missing since the master failover"), String::new()),

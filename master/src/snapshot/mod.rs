@@ -34,6 +34,8 @@ pub enum Fault {
     Extension(String),
     /// The registry's disk is nearly full.
     Disk,
+    /// The registry's log is corrupt.
+    Log,
     /// The master's keys are damaged, or differ from the leader's.
     Keys,
     /// The certificate of the CA expires soon.

@@ -44,11 +44,13 @@ fn the_task_that_fills_the_disk_is_evicted() {
         "head -c 40M /dev/zero > data; exec sleep 1000",
     ]);
     let before = cluster.ok(&["tasks", "state:running", "-o", "name"]);
-    let output = cluster.run(&["execute", "--disk=10", "--command=cat /dev/zero > zeros; sleep 1000"]);
-    assert!(
-        output.stderr.contains("Evicted: it used") && output.stderr.contains("requested 10 MB"),
-        "{output:?}"
-    );
+    for hog in ["cat /dev/zero > zeros", "exec 3> zeros; rm zeros; cat /dev/zero >&3"] {
+        let output = cluster.run(&["execute", "--disk=10", &format!("--command={hog}; sleep 1000")]);
+        assert!(
+            output.stderr.contains("Evicted: it used") && output.stderr.contains("requested 10 MB"),
+            "{output:?}"
+        );
+    }
     cluster.ok(&["execute", "--command=head -c 50M /dev/zero > data"]);
     assert_eq!(cluster.ok(&["tasks", "state:running", "-o", "name"]), before);
 }
@@ -149,6 +151,18 @@ fn a_clock_that_is_a_year_ahead_deletes_no_token() {
     set_clock("+0");
     cluster.start_master(0);
     eventually(SOON, "the token is valid again", || admin.run(&["accounts", "tokens"]).code == Some(0));
+}
+
+#[test]
+fn a_corrupt_log_is_reported_before_the_restart_that_it_fails() {
+    let mut cluster = Cluster::builder().start();
+    let dir = cluster.machines[0].dir.clone();
+    let files = "$(find master/registry/log -name '*.raftlog' | sort | head -1)";
+    shell(&dir, &format!("dd if=/dev/urandom of={files} bs=100 seek=2 count=1 conv=notrunc status=none"));
+    assert_eq!(status_with(&cluster, "The log of master"), Some(8));
+    cluster.masters[0] = mesos_testkit::Daemon::default();
+    let started = capture(mesos_testkit::mesos().args(["nodes", "start", "--dir"]).arg(&dir));
+    assert!(started.code != Some(0) && started.stderr.contains("is corrupt"), "{started:?}");
 }
 
 #[test]

@@ -58,7 +58,8 @@ fn upload(user: &User<'_>, id: u64, root: &TempDir) -> Result<u64, ShipError> {
 
 #[test]
 fn a_copy_has_modes_and_symlinks_and_an_edit_sends_little() {
-    let (disk, big, copy) = (RefCell::new(Disk::new(None, 1 << 30)), noise(0, 3 << 20), tempdir().unwrap());
+    let (disk, big, copy) =
+        (RefCell::new(Disk::new(None, 1 << 30, |_| None)), noise(0, 3 << 20), tempdir().unwrap());
     let (alice, source) = (User("alice", &disk), directory(&[("a.sh", b"1"), ("data/big", &big)]));
     fs::set_permissions(source.path().join("a.sh"), PermissionsExt::from_mode(0o4700)).unwrap();
     symlink(source.path().join("data/big"), source.path().join("link")).unwrap();
@@ -154,8 +155,15 @@ fn a_hostile_archive_writes_nothing_outside() {
 }
 
 #[test]
+fn a_full_disk_refuses_uploads() {
+    let disk = RefCell::new(Disk::new(None, 1 << 30, |_| Some("3 MB free".to_owned())));
+    let error = upload(&User("alice", &disk), 1, &directory(&[("a", b"a")])).unwrap_err();
+    assert!(error.to_string().contains("its disk has 3 MB free"), "{error}");
+}
+
+#[test]
 fn space_is_bounded_and_reclaimed_once_no_job_needs_it() {
-    let disk = RefCell::new(Disk::new(None, 400 << 10));
+    let disk = RefCell::new(Disk::new(None, 400 << 10, |_| None));
     let (alice, bob) = (User("alice", &disk), User("bob", &disk));
     let [first, second] = [1, 2].map(|seed| directory(&[("a", &noise(seed, 100 << 10))]));
     let now =
@@ -183,7 +191,7 @@ fn space_is_bounded_and_reclaimed_once_no_job_needs_it() {
 
 #[test]
 fn a_new_master_gets_copies_that_expire_with_the_originals() {
-    let [old, new, full] = [1 << 30, 1 << 30, 1].map(|limit| RefCell::new(Disk::new(None, limit)));
+    let [old, new, full] = [1 << 30, 1 << 30, 1].map(|limit| RefCell::new(Disk::new(None, limit, |_| None)));
     let copy = tempdir().unwrap();
     upload(&User("alice", &old), 1, &directory(&[("a", b"1")])).unwrap();
     old.borrow_mut()
@@ -200,7 +208,7 @@ fn a_new_master_gets_copies_that_expire_with_the_originals() {
 
 #[test]
 fn a_record_is_not_stored_without_its_chunks() {
-    let disk = RefCell::new(Disk::new(None, 1 << 30));
+    let disk = RefCell::new(Disk::new(None, 1 << 30, |_| None));
     let record = Operation::PutRecord(INPUT.to_owned(), Data(hash(b"lost").to_vec()));
     assert_eq!(Remote::new(&User("alice", &disk), 1).call(record).unwrap(), Reply::Missing);
 }
@@ -216,7 +224,7 @@ fn an_oversized_file_does_not_keep_the_others_back() {
 
 #[test]
 fn dependencies_conflict_unless_one_started_from_the_version_of_the_other() {
-    let disk = RefCell::new(Disk::new(None, 1 << 30));
+    let disk = RefCell::new(Disk::new(None, 1 << 30, |_| None));
     let alice = User("alice", &disk);
     // The job reads the file `f`, and overwrites it with its ID.
     let run = |id: u64, input: &[(&str, &[u8])], after: &[u64]| -> Result<String, ShipError> {

@@ -34,9 +34,9 @@ pub(super) use files::{FENCED, read_lineage, write_lineage};
 use guard::GuardedFileSystem;
 pub use import::{ImportError, import_answer, import_log};
 pub(super) use log::Log;
-pub use log::LogError;
+pub use log::{LogError, scrub};
 pub use memory::MemoryDisk;
-pub use reserve::disk_shortage;
+pub use reserve::{disk_shortage, reserve_bytes};
 pub use restore::{RestoreError, RestoreOptions, read_directory, restore};
 use system::System;
 

@@ -96,20 +96,19 @@ impl Reserve {
     }
 }
 
-/// Describes what the disk of the registry in `directory` lacks, if less is free than its reserve should hold. Blocks.
+/// Describes what a master's disk lacks, such as `3 MB free`, if less is free than a reserve should hold. Blocks.
 pub fn disk_shortage(directory: &Path) -> Option<String> {
     let space = Space::of(directory).ok()?;
-    let lack = match space.has_inodes {
-        true if space.available_bytes >= space.reserve_bytes => return None,
-        true => format!("{} MB free", space.available_bytes >> 20),
-        false => "no inodes left".to_owned(),
-    };
-    let n_pieces = fs::read_dir(Reserve::new(directory).directory()).map_or(0, Iterator::count) as u64;
-    Some(format!(
-        "{} has {lack}, and a reserve of {} MB",
-        directory.display(),
-        (n_pieces * PIECE_BYTES) >> 20
-    ))
+    match space.has_inodes {
+        true if space.available_bytes >= space.reserve_bytes => None,
+        true => Some(format!("{} MB free", space.available_bytes >> 20)),
+        false => Some("no inodes left".to_owned()),
+    }
+}
+
+/// Returns what is left of the reserve of the registry in `directory`, in bytes. Blocks.
+pub fn reserve_bytes(directory: &Path) -> u64 {
+    fs::read_dir(Reserve::new(directory).directory()).map_or(0, Iterator::count) as u64 * PIECE_BYTES
 }
 
 #[cfg(test)]

@@ -77,6 +77,11 @@ impl Registrar {
         size
     }
 
+    /// Whether the log has been opened and verified.
+    pub fn is_open(&self) -> bool {
+        matches!(self.state, State::Open(_) | State::Fenced(..))
+    }
+
     /// Whether this master has left its group for good, because the cluster was restored from a backup.
     pub fn is_fenced(&self) -> bool {
         matches!(self.state, State::Fenced(..))

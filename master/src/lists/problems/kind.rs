@@ -47,6 +47,7 @@ kinds! {
         MasterSilent: "master_silent", "a-master-is-not-responding";
         MasterBehind: "master_behind", "a-master-is-behind";
         MasterDiskFull: "master_disk_full", "the-disk-of-a-master-is-full";
+        MasterLog: "master_log", "the-log-of-a-master-is-corrupt";
         MasterKeys: "master_keys", "the-keys-of-a-master-are-wrong";
         EvenMasters: "even_masters", "the-number-of-masters-is-even";
         NoBackups: "no_backups", "no-backups-are-scheduled";

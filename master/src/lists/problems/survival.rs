@@ -38,6 +38,7 @@ pub(super) fn master_faults(seen: &ViewSnapshot) -> Vec<Problem> {
         let of = |kind, what| problem(kind, what, why, "mesos masters");
         Some(match fault {
             Fault::Disk => of(Kind::MasterDiskFull, format!("The disk of master {master} is full")),
+            Fault::Log => of(Kind::MasterLog, format!("The log of master {master} is corrupt")),
             Fault::Keys => Problem {
                 min_age_secs: ROTATION_SECS,
                 ..of(Kind::MasterKeys, format!("The keys of master {master} are wrong"))

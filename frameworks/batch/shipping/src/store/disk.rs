@@ -33,8 +33,6 @@ const NAME_BYTES_MAX: usize = 80;
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// What each directory entry is charged in addition to its content, so that the quota bounds inodes too.
 const ENTRY_BYTES: u64 = 4096;
-/// The free space that is left for the registry, which shares the filesystem.
-const FREE_BYTES_MIN: u64 = 512 << 20;
 /// The maximum number of summaries in a reply.
 pub(crate) const SUMMARIES_MAX: usize = 256;
 
@@ -72,11 +70,15 @@ impl From<io::Error> for StoreError {
     }
 }
 
+/// Describes what the disk of a directory lacks, such as `3 MB free`, if it counts as full. May block.
+pub type Shortage = fn(&Path) -> Option<String>;
+
 pub(crate) struct Disk {
     /// If `None`, the first request creates `temporary`.
     root: Option<PathBuf>,
     temporary: Option<TempDir>,
     limit: u64,
+    shortage: Shortage,
     /// Bytes by owner directory. `None` until it is measured.
     usage: Option<BTreeMap<PathBuf, u64>>,
     /// Of the shipments that no job needs, by directory.
@@ -101,8 +103,8 @@ impl Paths {
 }
 
 impl Disk {
-    pub(crate) fn new(root: Option<PathBuf>, limit: u64) -> Disk {
-        Disk { root, temporary: None, limit, usage: None, countdowns: Countdowns::default() }
+    pub(crate) fn new(root: Option<PathBuf>, limit: u64, shortage: Shortage) -> Disk {
+        Disk { root, temporary: None, limit, shortage, usage: None, countdowns: Countdowns::default() }
     }
 
     /// A write is fsynced when this returns.
@@ -254,13 +256,8 @@ impl Disk {
 
     fn charge(&mut self, root: &Path, owner: &Path, n_bytes: u64) -> Result<(), StoreError> {
         create_durably(root)?;
-        let filesystem = rustix::fs::statvfs(root).map_err(io::Error::from)?;
-        if filesystem.f_bavail.saturating_mul(filesystem.f_frsize) < FREE_BYTES_MIN {
-            return Err(io::Error::other(format!(
-                "its disk has less than {} MiB free",
-                FREE_BYTES_MIN >> 20
-            ))
-            .into());
+        if let Some(lack) = (self.shortage)(root) {
+            return Err(io::Error::other(format!("its disk has {lack}")).into());
         }
         let usage = match &mut self.usage {
             Some(usage) => usage,

@@ -16,6 +16,7 @@ use mesos_api::expiry::Clocks;
 use mesos_detector::{CONTENDER, HostPort, LeaderIs, WatchLeader};
 use serde::{Deserialize, Serialize};
 
+pub use self::disk::Shortage;
 use self::disk::{Disk, ShipmentKey, Summary, owner_key};
 use self::quorum::Tally;
 use self::repair::Replica;
@@ -95,6 +96,7 @@ pub fn sweep(store: &Pid<ShipmentStore>, active: Vec<(String, u64)>) {
 pub struct ShipmentStore {
     directory: Option<PathBuf>,
     limit: u64,
+    shortage: Shortage,
     /// On its own thread, which starts with the first request.
     disk: Option<Pid<Disk>>,
     n_disk_requests: usize,
@@ -159,10 +161,12 @@ impl Process for ShipmentStore {
 
 impl ShipmentStore {
     /// Keeps up to `limit` bytes in `directory`, or else in a temporary directory. One owner may use half of the limit.
-    pub fn new(directory: Option<PathBuf>, limit: u64) -> ShipmentStore {
+    /// Uploads are refused while `shortage` finds the disk full.
+    pub fn new(directory: Option<PathBuf>, limit: u64, shortage: Shortage) -> ShipmentStore {
         ShipmentStore {
             directory: directory.map(|it| std::path::absolute(&it).unwrap_or(it)),
             limit,
+            shortage,
             disk: None,
             n_disk_requests: 0,
             leader: None,
@@ -322,8 +326,11 @@ impl ShipmentStore {
 
     fn disk(&mut self, ctx: &mut Context<Self>) -> Option<Pid<Disk>> {
         if self.disk.is_none() {
-            let spawned =
-                ctx.spawn_dedicated(ID, "shipping-disk", Disk::new(self.directory.clone(), self.limit));
+            let spawned = ctx.spawn_dedicated(
+                ID,
+                "shipping-disk",
+                Disk::new(self.directory.clone(), self.limit, self.shortage),
+            );
             self.disk =
                 spawned.inspect_err(|error| tracing::warn!(%error, "cannot store shipped files")).ok();
         }

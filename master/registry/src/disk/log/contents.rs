@@ -31,6 +31,13 @@ enum AcknowledgedError {
     MissingFile,
 }
 
+/// Whether the log may grow while it is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writer {
+    Stopped,
+    Running,
+}
+
 pub(super) struct Contents {
     pub(super) head: Head,
     pub(super) stored: Stored,
@@ -42,6 +49,7 @@ impl Contents {
         guard: &GuardedFileSystem<F>,
         path: &Path,
         sizes: Sizes,
+        writer: Writer,
     ) -> Result<Option<Contents>, LogError> {
         let file = path.join("acknowledged");
         let acknowledged = match std::fs::exists(&file) {
@@ -62,7 +70,7 @@ impl Contents {
                 Some(_) => Err(corrupt(path, "`log` is empty, but writes to it had been acknowledged")),
             };
         };
-        check_acknowledged(contents.head.write, acknowledged)
+        check_acknowledged(contents.head.write, acknowledged, writer)
             .map_err(|what| corrupt(path, what.to_string()))?;
         Ok(Some(contents))
     }
@@ -117,10 +125,12 @@ fn last_acknowledged<F: FileSystem>(guard: &GuardedFileSystem<F>, file: &Path) -
 
 /// Compares the last write with the watermark. A crash can lose at most the last write, or its entry in
 /// `acknowledged`.
-fn check_acknowledged(last: u64, acknowledged: Option<u64>) -> Result<(), AcknowledgedError> {
+fn check_acknowledged(last: u64, acknowledged: Option<u64>, writer: Writer) -> Result<(), AcknowledgedError> {
     match acknowledged {
         Some(number) if number > last => Err(AcknowledgedError::LostWrites { last, number }),
-        Some(number) if number + 1 < last => Err(AcknowledgedError::StaleFile { last, number }),
+        Some(number) if number + 1 < last && writer == Writer::Stopped => {
+            Err(AcknowledgedError::StaleFile { last, number })
+        }
         None if last > 1 => Err(AcknowledgedError::MissingFile),
         _ => Ok(()),
     }

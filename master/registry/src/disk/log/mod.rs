@@ -5,6 +5,7 @@
 //! startup the log must agree with both.
 
 mod contents;
+mod scrub;
 
 use std::fs::File;
 use std::io;
@@ -12,13 +13,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use contents::Contents;
+use contents::{Contents, Writer};
 use parking_lot::Mutex;
 use protobuf::Message as _;
 use raft::eraftpb::Entry;
 use raft_engine::env::FileSystem;
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
+pub use self::scrub::scrub;
 use super::acknowledged::AckWatermark;
 use super::{Disk, GuardedFileSystem, Job, System};
 use crate::raft::{Stored, StoredSnapshot, Write};
@@ -128,8 +130,12 @@ impl Log {
 
     /// Reads and verifies the log in `path` without modifying it. Returns `None` if there is no log.
     pub(super) fn read(path: &Path) -> Result<Option<Stored>, LogError> {
-        let contents =
-            Contents::read(&GuardedFileSystem::read_only(Arc::new(System::default())), path, Sizes::DEFAULT)?;
+        let contents = Contents::read(
+            &GuardedFileSystem::read_only(Arc::new(System::default())),
+            path,
+            Sizes::DEFAULT,
+            Writer::Stopped,
+        )?;
         Ok(contents.map(|contents| contents.stored))
     }
 }
@@ -141,7 +147,8 @@ impl<F: FileSystem> Log<F> {
         id: u64,
         sizes: Sizes,
     ) -> Result<(Self, Stored), LogError> {
-        let contents = Contents::read(&GuardedFileSystem::read_only(Arc::clone(&files)), path, sizes)?;
+        let contents =
+            Contents::read(&GuardedFileSystem::read_only(Arc::clone(&files)), path, sizes, Writer::Stopped)?;
         let guard = GuardedFileSystem::new(files);
         let directory = path.join("log");
         std::fs::create_dir_all(&directory).map_err(|source| disk_error(&guard, &directory, source))?;
