@@ -118,7 +118,7 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Responds with the result of `answer`, once its changes are durable. Rejects additions to a full store.
+    /// Responds with the result of `answer`, once its changes are durable.
     pub fn answer_now<S: Hosted>(
         self,
         hosted: &mut S,
@@ -126,11 +126,6 @@ impl Exchange {
         answer: impl FnOnce(&mut S, &mut SchedulerCalls<'_, S>, &str, Request, Permissions) -> Response,
     ) {
         let Exchange { path, request, permissions, promise } = self;
-        if !hosted.pending_writes().has_room_for(Default::default())
-            && matches!(request.method, Method::POST | Method::PUT | Method::PATCH)
-        {
-            return promise.set(message(StatusCode::INSUFFICIENT_STORAGE, super::FULL));
-        }
         let answered = answer(hosted, calls, path, request, permissions);
         hosted.pending_writes().defer(DeferredEffect::Respond(promise, Box::new(answered)));
         hosted.after_change(calls);

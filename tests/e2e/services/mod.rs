@@ -159,9 +159,14 @@ fn full_store_rejects_changes_and_the_scheduler_keeps_running() {
     let (status, why) = (0..20).map(create).find(|(status, _)| *status != 201).expect("a refusal");
     assert_eq!(status, 507, "{status} {why}");
     assert!(why.contains("--max_store_entries"), "{status} {why}");
-    for app in ["a0", "a1"] {
-        assert_eq!(send(port, "DELETE", &format!("/services/v2/apps/{app}"), &Value::Null).0, 200);
-    }
+    assert_eq!(send(port, "DELETE", "/services/v2/apps/a0", &Value::Null).0, 200);
+    mesos_testkit::output_of(mesos().args([
+        "apps",
+        "remove",
+        "a1",
+        "--yes",
+        &format!("--master=127.0.0.1:{port}"),
+    ]));
     assert_eq!(create(20).0, 201);
 }
 

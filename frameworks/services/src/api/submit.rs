@@ -39,7 +39,8 @@ impl Call<'_, '_> {
             needed = Size { entries: needed.entries + 3, bytes: needed.bytes + 2 * (length + old) as u64 };
         }
         needed.bytes += request.source.as_ref().map_or(0, |it| it.len() as u64);
-        if needed.entries > 0 && !self.scheduler.pending_writes().has_room_for(needed) {
+        let adds = needed.entries > 0 || groups.values().any(Option::is_some);
+        if adds && !self.scheduler.pending_writes().has_room_for(needed) {
             return Err(ApiError::new(507, FULL));
         }
         self.check_shares(request, groups, needed).map_err(|error| ApiError::new(507, error.to_string()))
