@@ -131,7 +131,7 @@ enum AppsCommand {
     /// Run a command once in a new container with an app's image, variables, volumes and network.
     ///
     /// Prints its output, and exits with its status. It has no stdin, and gets none of the app's traffic. After Ctrl-C it keeps
-    /// running as an app of its own, until `mesos apps remove`.
+    /// running as an app of its own, until `mesos apps remove`. --timeout limits only the wait for its start.
     Run {
         #[arg(value_name = "APP")]
         name: String,

@@ -32,8 +32,9 @@ impl Exits {
         Exits { completed: agents, ..Exits::default() }
     }
 
-    pub(super) fn n_completed(&self) -> usize {
-        self.completed.len()
+    /// Returns the number of instances that have ended for good.
+    pub(super) fn len(&self) -> usize {
+        self.completed.len() + self.failed.len()
     }
 
     pub(super) fn includes(&self, agent: &str) -> bool {
@@ -116,8 +117,7 @@ impl Services {
         if policy.condition == Restart::Always || !counts || instance.config != managed.config {
             return false;
         }
-        let n_instances =
-            (managed.wanted + managed.exits.completed.len() + managed.exits.failed.len()) as u64;
+        let n_instances = (managed.wanted + managed.exits.len()) as u64;
         let exits = &mut managed.exits;
         let is_finished = status.state() == TaskState::TaskFinished;
         let has_completed = is_finished && !service.is_server();

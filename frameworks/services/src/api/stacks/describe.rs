@@ -79,6 +79,10 @@ fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turn
     let stops_first = new.capacity().max_surge == 0.0 || old.stops_first();
     let replaces = if old.mode.schedule().is_some() && new.mode.schedule().is_some() {
         "changes its later runs".to_owned()
+    } else if new.mode.schedule().is_some() {
+        "runs only on its schedule from now on".to_owned()
+    } else if old.mode.is_once() && n_running > turnover.current {
+        "kills its current run".to_owned()
     } else if old.instances == 0 || new.instances == 0 || new.mode.is_once() {
         "changes".to_owned()
     } else if n_replaced == 0 && turnover.current == 0 {
@@ -243,7 +247,9 @@ fn unchecked_port(spec: &ServiceSpec) -> Option<String> {
     let is_checked = !spec.template.health_checks.is_empty() || spec.template.readiness_check.is_some();
     let has_fallback = spec.instances > 1 || spec.capacity().max_surge > 0.0;
     (!spec.template.network.published_ports().is_empty() && !is_checked && has_fallback && secs <= default.min_healthy_seconds).then(|| {
-        format!("no health check, so an upgrade loses requests if it takes over {secs} s to listen; add `healthcheck` or --check")
+        // The image is not pulled yet.
+        let unless = if spec.template.image.is_some() { "unless its image has one, " } else { "" };
+        format!("no health check, so {unless}an upgrade loses requests if it takes over {secs} s to listen; add `healthcheck` or --check")
     })
 }
 
@@ -351,6 +357,15 @@ mod tests {
                 "{spec:?}"
             );
         }
+    }
+
+    #[test]
+    fn the_plan_says_what_becomes_of_a_one_off_service() {
+        let [once, scheduled] = [json!("once"), json!({"scheduled": {"cron": "@yearly"}})]
+            .map(|mode| spec(json!({"instances": 1, "mode": mode})));
+        let running = Turnover { stopped: vec![String::new()], ..Turnover::default() };
+        assert_eq!(changed(Action::Replace, &once, &once, &running), "kills its current run");
+        assert!(changed(Action::Replace, &once, &scheduled, &Turnover::default()).contains("schedule"));
     }
 
     #[test]

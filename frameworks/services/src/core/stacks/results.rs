@@ -78,15 +78,18 @@ impl Services {
 
     pub(super) fn predict_run(&self, stack: &Stack, id: &PathId, spec: &Spec) -> OneOff {
         let current = self.all.get(id).filter(|it| it.is_started && !it.is_being_deleted);
-        let n_completed = match current.filter(|it| it.config == spec.config) {
-            Some(managed) if managed.has_given_up() => return OneOff::Failed,
-            Some(managed) => managed.exits.n_completed(),
+        let (n_ended, has_failed) = match current.filter(|it| it.config == spec.config) {
+            Some(managed) => (managed.exits.len(), managed.has_given_up()),
             None if !spec.is_resolved() && !self.results(stack, id, spec).is_empty() => {
                 return OneOff::DependsOnDigest;
             }
-            None => self.result_of(stack, id, spec).len(),
+            None => (self.result_of(stack, id, spec).len(), false),
         };
-        if n_completed >= spec.written.instances { OneOff::Completed } else { OneOff::Runs }
+        match has_failed {
+            _ if n_ended < spec.written.instances => OneOff::Runs,
+            true => OneOff::Failed,
+            false => OneOff::Completed,
+        }
     }
 
     /// Rule 1.

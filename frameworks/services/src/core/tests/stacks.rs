@@ -228,6 +228,20 @@ fn a_result_outlives_its_revision_and_the_plan_says_so() {
 }
 
 #[test]
+fn the_plan_of_a_failed_one_off_says_whether_more_instances_run() {
+    for (instances, expected) in [(1, OneOff::Failed), (2, OneOff::Runs)] {
+        let mut world = ServicesFixture::new(&["a"]);
+        assert!(matches!(world.outcome_of(&[service("init", "crash", &[])]), Outcome::Failed { .. }));
+        let spec = world.services.spec(&id("/s/init")).unwrap().written.with_instances(instances);
+        let request = Request { services: [(id("/s/init"), Some(spec))].into(), ..Request::default() };
+        assert_eq!(world.services.plan(&request).unwrap()[&id("/s")][&id("/s/init")].one_off, Some(expected));
+        world.request(request).unwrap();
+        world.run(30);
+        assert_eq!(world.n_launches("crash"), instances);
+    }
+}
+
+#[test]
 fn a_failed_one_off_is_tried_again_after_a_rollback() {
     let mut world = running(&[service("init", "finish", &[])]);
     for n_launches in [1, 2] {
