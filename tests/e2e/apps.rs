@@ -411,6 +411,9 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     assert_eq!(serde_json::from_str::<Vec<serde_json::Value>>(&history).unwrap()[2]["cause"], "rollback");
 
     apps.check(&["apps", "run", "/s/server", "--", "echo", "hello"], 0, "hello");
+    let input = std::fs::File::open(directory.path().join("compose.yaml")).unwrap();
+    let piped = capture(apps.cluster.command().args(["apps", "run", "/s/server", "--", "cat"]).stdin(input));
+    assert!(piped.code == Some(2) && piped.stderr.contains("would not get this input"), "{piped:?}");
     apps.check(&["apps", "run", "/s/server", "--", "sh", "-c", "exit 9"], 9, "");
     assert_eq!(apps.check(&["apps", "-o", "name"], 0, ""), "/s/migrate\n/s/server");
 }

@@ -1,11 +1,14 @@
 //! `mesos apps run`: a one-off command with the image, volumes and network of a service.
 
+use std::io::{IsTerminal, Read};
+use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use mesos_agent::wait_status::shell_status_in;
 use mesos_services::stacks::{Change, Outcome, StackStatus};
+use nix::poll::{PollFd, PollFlags, poll};
 
 use super::api::{NOT_A_SCHEDULER, Services};
 use super::apply::{DeploymentFlags, request};
@@ -14,6 +17,8 @@ use crate::commands::logs;
 use crate::error::CommandError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How many milliseconds a parent has to close an empty pipe.
+const EOF_WAIT_MS: u16 = 2000;
 
 /// Exits with the status of the command.
 pub(super) fn run(name: &str, command: Vec<String>, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
@@ -21,6 +26,10 @@ pub(super) fn run(name: &str, command: Vec<String>, go: &DeploymentFlags) -> any
     let change = request(Change::RunOnce { service: services.find(name)?.id().to_owned(), command });
     if go.change.dry_run {
         return go.apply(&services, change);
+    }
+    if may_have_input() {
+        let why = "the command would not get this input; use `mesos exec`, which passes it on, or add `< /dev/null`";
+        return Err(CommandError::Usage(why.to_owned()).into());
     }
     let id = services.apply(&change)?.stacks.into_keys().next().context(NOT_A_SCHEDULER)?;
     eprintln!("running as {id}");
@@ -33,6 +42,13 @@ pub(super) fn run(name: &str, command: Vec<String>, go: &DeploymentFlags) -> any
         .apply(&request(Change::Remove(vec![id.clone()])))
         .with_context(|| format!("could not remove {id}"))?;
     result
+}
+
+/// Returns whether stdin is redirected, and not at its end. A command such as `cat > file` would take lost input for none.
+fn may_have_input() -> bool {
+    let stdin = std::io::stdin();
+    let is_readable = || poll(&mut [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)], EOF_WAIT_MS) == Ok(1);
+    !stdin.is_terminal() && (!is_readable() || stdin.lock().read(&mut [0]).is_ok_and(|n| n > 0))
 }
 
 fn attend(services: &Services, id: &str, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {

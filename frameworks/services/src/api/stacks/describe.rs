@@ -59,6 +59,13 @@ fn service(id: &PathId, Edit { action, old, new, turnover, one_off }: &Edit) -> 
         }
         (None, None) => ("is being removed".to_owned(), Vec::new()),
     };
+    if old
+        .as_ref()
+        .zip(new.as_ref())
+        .is_some_and(|(old, new)| kills_run(&old.written, &new.written, turnover))
+    {
+        summary += "; kills its current run";
+    }
     let stays = |why| {
         format!("; does not run, because it has {why} with this spec (`mesos apps restart {id}` runs it)")
     };
@@ -81,8 +88,6 @@ fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turn
         "changes its later runs".to_owned()
     } else if new.mode.schedule().is_some() {
         "runs only on its schedule from now on".to_owned()
-    } else if old.mode.is_once() && n_running > turnover.current {
-        "kills its current run".to_owned()
     } else if old.instances == 0 || new.instances == 0 || new.mode.is_once() {
         "changes".to_owned()
     } else if n_replaced == 0 && turnover.current == 0 {
@@ -103,6 +108,13 @@ fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turn
         Action::Unchanged => "unchanged".to_owned(),
         _ => "changes".to_owned(),
     }
+}
+
+/// Returns whether a one-off or scheduled service loses a task that is running.
+fn kills_run(old: &ServiceSpec, new: &ServiceSpec, turnover: &Turnover) -> bool {
+    let continues = old.mode.schedule().is_some() && new.mode.schedule().is_some() && new.instances > 0;
+    let n_kept = if new.instances == 0 { 0 } else { turnover.current };
+    !old.mode.is_continuous() && !continues && turnover.running() > n_kept
 }
 
 /// Returns whether an upgrade that stops first stops all instances at once.
@@ -364,7 +376,12 @@ mod tests {
         let [once, scheduled] = [json!("once"), json!({"scheduled": {"cron": "@yearly"}})]
             .map(|mode| spec(json!({"instances": 1, "mode": mode})));
         let running = Turnover { stopped: vec![String::new()], ..Turnover::default() };
-        assert_eq!(changed(Action::Replace, &once, &once, &running), "kills its current run");
+        let suspended = scheduled.with_instances(0);
+        let changes = [(&once, &once), (&once, &scheduled), (&scheduled, &once), (&scheduled, &suspended)];
+        assert!(changes.iter().all(|(old, new)| kills_run(old, new, &running)));
+        assert!(
+            !kills_run(&scheduled, &scheduled, &running) && !kills_run(&once, &once, &Turnover::default())
+        );
         assert!(changed(Action::Replace, &once, &scheduled, &Turnover::default()).contains("schedule"));
     }
 
