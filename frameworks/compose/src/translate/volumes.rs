@@ -252,7 +252,7 @@ impl Service<'_> {
                     "what the service writes to `{source}` would be lost; add `:ro`, or use a named volume"
                 )));
             } else if is_kept {
-                self.warn(node, format!("`{source}` is writable, so it is copied once into the volume `{name}` on an agent; add `:ro` if each deploy should ship it"));
+                self.warn(node, format!("`{source}` is writable, so it is copied into the volume `{name}` on an agent, only while that is empty; add `:ro` if each deploy should ship it"));
                 self.add_volume(mount, name, None)?;
             } else if !read_only {
                 self.warn(node, format!("`{source}` is mounted read-only, because changes to it would be lost; add `:ro`, or use a volume"));

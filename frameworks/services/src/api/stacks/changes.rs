@@ -204,9 +204,7 @@ impl Call<'_, '_> {
             return Err(ApiError::new(409, why));
         }
         if self.scheduler.services.spec(&id).is_some_and(|it| !it.is_resolved()) {
-            let why =
-                format!("the image of {id} has not been pulled; wait for its deploy, or roll that back");
-            return Err(ApiError::new(409, why));
+            return Err(not_pulled(&id));
         }
         Ok((id, Some(service)))
     }
@@ -249,7 +247,7 @@ impl Call<'_, '_> {
     /// supersedes nor fails a revision.
     fn run_once(&mut self, name: &str, command: Vec<String>) -> Result<Request, ApiError> {
         let (id, _) = self.current(name)?;
-        let service = ServiceSpec::clone(self.service(&id)?.0.enforced());
+        let service = self.scheduler.services.spec_to_lend(&id).ok_or_else(|| not_pulled(&id))?;
         if service.template.has_persistent_volumes() {
             return Err(ApiError::new(
                 409,
@@ -261,6 +259,13 @@ impl Call<'_, '_> {
         let (new_stacks, services) = ([id.clone()].into(), self.accept([(id, service.as_one_off(command))])?);
         Ok(Request { services, new_stacks, beside, cause: Cause::Deploy, ..Request::default() })
     }
+}
+
+fn not_pulled(id: &PathId) -> ApiError {
+    ApiError::new(
+        409,
+        format!("the image of {id} has not been pulled; wait for its deploy, or deploy it again"),
+    )
 }
 
 /// Keeps two versions of a single instance from writing to one host path at the same time, unless the client has chosen.

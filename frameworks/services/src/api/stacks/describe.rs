@@ -105,6 +105,9 @@ fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turn
         Action::Replace => replaces,
         Action::Pull => format!("if its tag has moved, {replaces}"),
         Action::Retry => "has failed, and is tried again".to_owned(),
+        Action::Unchanged if n_replaced > 0 && new.mode.is_continuous() => {
+            format!("unchanged, but an earlier revision has yet to reach it: {replaces}")
+        }
         Action::Unchanged => "unchanged".to_owned(),
         _ => "changes".to_owned(),
     }
@@ -397,6 +400,10 @@ mod tests {
             let replaced = vec![String::new(); n_replaced];
             let turnover = Turnover { wanted: 3, current, replaced, stopped: Vec::new() };
             assert_eq!(changed(Action::Replace, &spec, &spec, &turnover), summary);
+            assert_eq!(
+                changed(Action::Unchanged, &spec, &spec, &turnover).ends_with(summary),
+                n_replaced > 0
+            );
         }
     }
 }

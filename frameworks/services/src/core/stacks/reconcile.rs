@@ -1,6 +1,7 @@
 //! Brings the services of a stack to its latest revision, and decides how that revision ends.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::{Request, Stack, Transition};
 use crate::core::rollout::Halt;
@@ -212,6 +213,15 @@ impl Services {
         if found.is_some() {
             stack.changed_data = found;
             self.dirty.stacks.insert(id.clone());
+        }
+    }
+
+    /// Returns the spec for a one-off command beside the service `id`: the one that it runs, or else waits with. `None` until
+    /// its image is resolved, because the image may add volumes.
+    pub(crate) fn spec_to_lend(&self, id: &PathId) -> Option<Arc<ServiceSpec>> {
+        match self.all.get(id).filter(|it| it.is_started) {
+            Some(managed) => Some(managed.enforced().clone()),
+            None => self.spec(id).filter(|it| it.is_resolved()).map(|it| it.effective(id)),
         }
     }
 

@@ -161,6 +161,16 @@ fn a_revision_runs_its_digest_whatever_the_registry_does() {
 }
 
 #[test]
+fn a_one_off_command_needs_the_resolved_image() {
+    let (mut world, stack) = (ServicesFixture::new(&["a"]), [service("image", "web", &[])]);
+    for digest in [None, Some(1)] {
+        world.digest = digest;
+        world.outcome_of(&stack);
+        assert_eq!(world.services.spec_to_lend(&id("/s/image")).is_some(), digest.is_some());
+    }
+}
+
+#[test]
 fn a_newer_revision_supersedes_an_unfinished_one() {
     let mut world = running(&[service("web", "web 1", &[])]);
     world.deploy(json!([service("web", "hang", &[])]), false).unwrap();
