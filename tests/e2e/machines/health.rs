@@ -7,7 +7,7 @@ use std::process::Command;
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
     Cluster, Daemon, Role, SOON, agent_command, eventually, eventually_is, get, get_json, post,
-    processes_with, program, sleepers, unique_sleep, wait_for_no_problems, wait_for_problem,
+    is_blocked_by_fsfreeze, program, sleepers, unique_sleep, wait_for_no_problems, wait_for_problem,
 };
 use serde_json::{Value, json};
 
@@ -186,9 +186,7 @@ fn a_task_is_not_reported_as_killed_while_its_write_is_blocked_in_the_kernel() {
     let volume = SmallDisk(other.path().join("agent"));
     let (framework, file) = (Framework::start(cluster.port), volume.0.join("file").display().to_string());
     framework.launch("writes", &format!("touch {file}"));
-    eventually(SOON, "the write blocks", || {
-        processes_with(&file).into_iter().filter_map(mesos_agent::Stat::of).any(|it| it.state == 'D')
-    });
+    eventually(SOON, "the write blocks", || is_blocked_by_fsfreeze(&file));
     framework.kill("writes");
     // This task runs longer than the kill grace period.
     framework.launch("other", "sleep 10");

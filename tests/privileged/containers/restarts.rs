@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use mesos_testkit::{
-    Daemon, SOON, agent_command_at, eventually, eventually_is, get, mesos, processes_with, unique_sleep,
+    Daemon, SOON, agent_command_at, eventually, eventually_is, get, is_blocked_by_fsfreeze, mesos, processes_with, unique_sleep,
 };
 use serde_json::json;
 
@@ -244,7 +244,7 @@ fn restarted_agent_does_not_wait_for_the_cgroups_of_a_task_on_a_hung_disk() {
         (Framework::start(cluster.port), format!("{}/disk/file", frozen.0.path().display()));
     framework.launch("writes", &format!("touch {file}"));
     let states = || processes_with(&file).into_iter().filter_map(mesos_agent::Stat::of);
-    eventually(SOON, "the write blocks", || states().any(|it| it.state == 'D'));
+    eventually(SOON, "the write blocks", || is_blocked_by_fsfreeze(&file));
     framework.kill("writes");
     let is_orphan = |it: mesos_agent::Stat| {
         let parent = fs::read_to_string(format!("/proc/{}/cmdline", it.parent));

@@ -182,6 +182,14 @@ pub fn processes_with(marker: &str) -> Vec<u32> {
     pids().filter(|pid| *pid != std::process::id()).filter(has_marker).collect()
 }
 
+/// Returns whether a process with `marker` on its command line waits for a frozen file system. Needs root.
+///
+/// The state `D` does not tell: a shell is in it during each `vfork`, and any process during a page fault.
+pub fn is_blocked_by_fsfreeze(marker: &str) -> bool {
+    let kernel_stack = |pid| std::fs::read_to_string(format!("/proc/{pid}/stack")).ok();
+    processes_with(marker).into_iter().filter_map(kernel_stack).any(|it| it.contains("mnt_want_write"))
+}
+
 /// The processes whose working directory is below `dir`, such as the containers of an agent.
 pub fn processes_in(dir: &Path) -> Vec<u32> {
     let is_inside =
