@@ -58,9 +58,11 @@ impl Node {
         Diagnostic { key: self.key.to_string(), ..Diagnostic::at(&self.source.path, self.line, message) }
     }
 
+    /// Quotes what was found, unless that may be the value of a variable.
     pub(crate) fn expected(&self, what: impl Display) -> Diagnostic {
         let found = match &self.value {
             Value::Null => "nothing".to_owned(),
+            Value::Text(_) if self.key.split('.').any(|it| it == "environment") => "a string".to_owned(),
             Value::Text(text) => format!("`{:.100}`", text.escape_debug().to_string()),
             Value::List(_) => "a list".to_owned(),
             Value::Map(_) => "a mapping".to_owned(),

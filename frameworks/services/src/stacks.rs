@@ -145,7 +145,7 @@ pub struct StackPlan {
     pub base: u64,
     /// The resulting revision. It equals `base` if nothing changes.
     pub revision: u64,
-    /// The services that the change names, by ID.
+    /// The services that the change names, and those that it may unblock, by ID.
     pub services: BTreeMap<String, ServicePlan>,
 }
 
@@ -346,7 +346,7 @@ pub enum FailureReason {
     Exited,
     #[error("an instance did not become healthy before the deadline")]
     Deadline,
-    #[error("no agent had room for an instance before the deadline")]
+    #[error("no agent met its constraints and had room before the deadline")]
     Unplaced,
     #[error("it waited for {0} until the deadline")]
     Dependency(String),
@@ -388,7 +388,7 @@ pub struct ServiceStatus {
     pub outdated: usize,
     /// Whether the instances have health checks.
     pub is_checked: bool,
-    /// The digest that its tag was resolved to.
+    /// The digest of the spec that its instances converge to. It changes only when the service moves to a new spec.
     pub digest: Option<String>,
     /// The progress of an image pull. For display.
     pub pull_progress: Option<String>,

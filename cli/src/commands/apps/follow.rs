@@ -38,10 +38,10 @@ pub(super) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
         shown.draw();
         if begin.elapsed() > timeout {
             let (state, after) = (shown.text(), span(begin.elapsed().as_secs_f64()));
-            let stack = plan.stacks.keys().find(|id| !ended.contains_key(id)).map_or("", String::as_str);
-            let why = format!(
-                "timed out after {after}; the scheduler continues:\n{state}\nTo go back: mesos apps rollback {stack}"
-            );
+            let stack = plan.stacks.iter().find(|(id, it)| !ended.contains_key(id) && !only_removes(it));
+            let back =
+                stack.map(|(id, _)| format!("\nTo go back: mesos apps rollback {id}")).unwrap_or_default();
+            let why = format!("timed out after {after}; the scheduler continues:\n{state}{back}");
             return Err(CommandError::TimedOut(why).into());
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -54,6 +54,10 @@ pub(super) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
     last.map_or(Ok(()), Err)
 }
 
+fn only_removes(plan: &StackPlan) -> bool {
+    plan.services.values().all(|it| it.action == Action::Remove)
+}
+
 /// `status` is `None` if the stack no longer exists.
 fn conclude(
     services: &Services,
@@ -63,7 +67,7 @@ fn conclude(
 ) -> anyhow::Result<()> {
     match status {
         Some(status) => return report::outcome(services, plan, status),
-        None if plan.services.values().all(|it| it.action == Action::Remove) => {}
+        None if only_removes(plan) => {}
         None => {
             let why = format!(
                 "{id}: the change was accepted, but its outcome is unknown: the stack has been removed since, or you may not view it"

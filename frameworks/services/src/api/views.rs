@@ -84,12 +84,12 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
         |alive: bool| running().filter(|it| it.task.as_ref().and_then(Task::is_alive) == Some(alive)).count();
     let (service, phase) = (managed.service(), services.phase(id));
     let blocked_by = if let stacks::Phase::Blocked(failed) = &phase { Some(failed.clone()) } else { None };
+    let has_failed = matches!(phase, stacks::Phase::Failed(_));
     let state = if is_held {
         "unknown"
     } else if phase == stacks::Phase::Canary {
         "canary"
-    } else if managed.has_given_up() || matches!(phase, stacks::Phase::Failed(_)) && managed.hold().is_some()
-    {
+    } else if managed.has_given_up() || has_failed && managed.hold().is_some() {
         "failed"
     } else if blocked_by.is_some() {
         "blocked"
@@ -102,7 +102,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
     } else if managed.to_launch > 0 {
         "waiting"
     } else if !managed.is_done() {
-        "deploying"
+        if has_failed { "failed" } else { "deploying" }
     } else if service.instances == 0 {
         "suspended"
     } else if !disconnected_agents.is_empty() {

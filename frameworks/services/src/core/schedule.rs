@@ -18,6 +18,8 @@ const STEP_BACK_SECS: u64 = 3600;
 pub(crate) enum RunError {
     #[error("has no schedule")]
     NotScheduled,
+    #[error("has not been deployed yet; see `mesos apps show`")]
+    NotDeployed,
     #[error("is suspended; scale it to 1")]
     Suspended,
     #[error("has not finished its previous run")]
@@ -112,9 +114,12 @@ impl Services {
 
     /// Starts a run now. Its predecessor must have ended.
     pub(crate) fn start_run(&mut self, id: &PathId, now: Timestamp) -> Result<(), RunError> {
-        let managed =
-            self.all.get_mut(id).filter(|it| it.schedule.is_some()).ok_or(RunError::NotScheduled)?;
-        if managed.enforced().instances == 0 {
+        let is_scheduled =
+            |it: &&mut ManagedService| it.schedule.is_some() || it.service().mode.schedule().is_some();
+        let managed = self.all.get_mut(id).filter(is_scheduled).ok_or(RunError::NotScheduled)?;
+        if managed.schedule.is_none() {
+            return Err(RunError::NotDeployed);
+        } else if managed.enforced().instances == 0 {
             return Err(RunError::Suspended);
         }
         if managed.has_active_run() || !managed.instances.is_empty() {

@@ -195,7 +195,7 @@ impl ServiceSpec {
         }
     }
 
-    fn mounts_at(&self, path: &str) -> bool {
+    pub(crate) fn mounts_at(&self, path: &str) -> bool {
         let mounts = self.template.mounts.iter().map(|it| &it.target);
         let mut targets = mounts.chain(self.template.volumes.keys()).chain(self.template.files.keys());
         // A tmpfs above the path would discard what the image wants kept.

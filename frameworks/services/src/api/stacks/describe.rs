@@ -6,24 +6,34 @@ use std::path::Path;
 use serde_json::json;
 
 use super::diff;
-use crate::core::{Edit, Edits, OneOff, Request, Services, Turnover};
+use crate::core::{Edit, Edits, OneOff, Request, Services, Spec, Turnover};
 use crate::spec::{Limit, PathId, RolloutPolicy, ServiceSpec, TaskTemplate, name_label};
-use crate::stacks::{Action, Plan, ServicePlan, StackPlan};
+use crate::stacks::{Action, Cause, Plan, ServicePlan, StackPlan};
 
-pub(super) fn plan(services: &Services, request: &Request, edits: &Edits) -> Plan {
+/// Compares with what runs, which is not the latest revision if that has failed or has not ended.
+pub(super) fn plan(
+    services: &Services,
+    request: &Request,
+    edits: &Edits,
+    is_visible: impl Fn(&PathId) -> bool,
+) -> Plan {
     let mut plan = Plan::default();
     let mut n_changed = 0;
     for (stack, edits) in edits {
         let base = services.stacks.get(stack).map_or(0, |it| it.latest().number);
         let revision = base + u64::from(services.revises(stack, edits, request.cause));
-        let described = edits.iter().map(|(id, edit)| (id.to_string(), service(id, edit)));
+        // Scaling and removing are judged by their own services.
+        let may_unblock = revision > base && !matches!(request.cause, Cause::Scale | Cause::Remove);
+        let pending = if may_unblock { services.pending_edits(stack, edits) } else { Default::default() };
+        let edits = || edits.iter().chain(pending.iter().filter(|(id, _)| is_visible(id)));
+        let described = edits().map(|(id, edit)| (id.to_string(), service(id, edit)));
         plan.stacks.insert(stack.to_string(), StackPlan { base, revision, services: described.collect() });
-        for (id, edit) in edits {
+        for (id, edit) in edits() {
             let new = edit.new.as_ref().map(|it| &*it.written);
-            // The new image is not known yet, and is taken to have the volumes of the old image.
-            let risks = edit.old.as_ref().zip(new).map(|(old, new)| match &old.image {
-                Some(image) => risks_to_data(&old.effective(id), &new.with_image(id, image)),
-                None => risks_to_data(&old.written, new),
+            // An image that is not resolved yet must have the volumes of the old image: see `pulls`.
+            let risks = edit.base.as_ref().zip(edit.new.as_ref()).map(|(old, new)| {
+                let image = new.image.clone().or(old.image.clone().filter(|_| !new.is_resolved()));
+                risks_to_data(&old.effective(id), &Spec { image, ..new.clone() }.effective(id))
             });
             let mut risks = risks.unwrap_or_default();
             if let Some(new) = new.filter(|_| edit.old.as_ref().is_some_and(|it| it.written.instances == 0)) {
@@ -41,15 +51,18 @@ pub(super) fn plan(services: &Services, request: &Request, edits: &Edits) -> Pla
     plan
 }
 
-fn service(id: &PathId, Edit { action, old, new, turnover, one_off }: &Edit) -> ServicePlan {
-    let (mut summary, details) = match (old.as_ref(), new.as_ref()) {
+fn service(id: &PathId, Edit { action, base, new, turnover, one_off, .. }: &Edit) -> ServicePlan {
+    let old = base.as_ref();
+    let (mut summary, details) = match (old, new.as_ref()) {
         (None, Some(new)) => (created(&new.written), provisions(&new.written)),
         (Some(old), Some(new)) => {
             let mut details = diff::between(&old.written, &new.written);
             if let (Some(old), Some(new)) = (&old.image, &new.image) {
                 diff::compare("digest", &json!(old.digest), &json!(new.digest), &mut details);
             }
-            (changed(*action, &old.effective(id), &new.written, turnover), details)
+            let action =
+                if *action != Action::Pull && old.config != new.config { Action::Replace } else { *action };
+            (changed(action, &old.effective(id), &new.written, turnover), details)
         }
         (Some(old), None) => {
             let deleted = persistent_volumes(&old.written).map(|it| {
@@ -59,11 +72,7 @@ fn service(id: &PathId, Edit { action, old, new, turnover, one_off }: &Edit) -> 
         }
         (None, None) => ("is being removed".to_owned(), Vec::new()),
     };
-    if old
-        .as_ref()
-        .zip(new.as_ref())
-        .is_some_and(|(old, new)| kills_run(&old.written, &new.written, turnover))
-    {
+    if old.zip(new.as_ref()).is_some_and(|(old, new)| kills_run(&old.written, &new.written, turnover)) {
         summary += "; kills its current run";
     }
     let stays = |why| {
@@ -105,9 +114,7 @@ fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turn
         Action::Replace => replaces,
         Action::Pull => format!("if its tag has moved, {replaces}"),
         Action::Retry => "has failed, and is tried again".to_owned(),
-        Action::Unchanged if n_replaced > 0 && new.mode.is_continuous() => {
-            format!("unchanged, but an earlier revision has yet to reach it: {replaces}")
-        }
+        Action::Unchanged if n_replaced > 0 && new.mode.is_continuous() => replaces,
         Action::Unchanged => "unchanged".to_owned(),
         _ => "changes".to_owned(),
     }

@@ -83,7 +83,8 @@ impl Call<'_, '_> {
         let Proposal { mut request, groups, warnings } = self.proposal_for(body.change)?;
         self.check(&mut request, &groups)?;
         let services = &self.scheduler.services;
-        let mut plan = describe::plan(services, &request, &services.plan(&request)?);
+        let mut plan =
+            describe::plan(services, &request, &services.plan(&request)?, |id| self.find(id).is_some());
         plan.warnings.extend(warnings);
         for (id, new) in &groups {
             let lines = plan.groups.entry(id.to_string()).or_default();

@@ -133,7 +133,10 @@ impl Services {
             .range::<PathId, _>(&group..)
             .take_while(|(it, _)| it.as_str().starts_with(group.as_str()));
         below.filter(|(other, _)| *other != id && other.parent() == group).any(|(id, other)| {
-            let latest = self.spec(id).map(|it| it.effective(id));
+            // Until its image is resolved, a spec lacks the image's volumes, and replaces nothing.
+            let latest =
+                self.spec(id).and_then(|it| if it.is_resolved() { Some(it) } else { self.current_spec(id) });
+            let latest = latest.map(|it| it.effective(id));
             let kept = latest.as_ref().map(|it| it.written_volumes()).unwrap_or_default();
             let mut alive =
                 other.instances.values().filter(|it| it.task.as_ref().is_some_and(|it| !it.has_terminated()));

@@ -163,6 +163,12 @@ impl Spec {
             .map_or_else(|| self.written.clone(), |image| Arc::new(self.written.with_image(id, image)))
     }
 
+    /// Returns a `VOLUME` of this spec's image that the image of `next` lacks, unless either spec has a mount of its own for it.
+    fn dropped_volume<'a>(&'a self, next: &'a Spec) -> Option<&'a String> {
+        let mut dropped = self.image.as_ref()?.volumes.difference(&next.image.as_ref()?.volumes);
+        dropped.find(|path| !self.written.mounts_at(path) && !next.written.mounts_at(path))
+    }
+
     /// Returns whether the instances of one spec would do for the other. That a restart was requested does not matter.
     fn has_same_template(&self, other: &Spec) -> bool {
         self.config == other.config

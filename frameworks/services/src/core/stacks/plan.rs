@@ -55,7 +55,10 @@ pub(crate) enum ChangeError {
 #[derive(Debug, Clone)]
 pub(crate) struct Edit {
     pub(crate) action: Action,
+    /// Its latest spec.
     pub(crate) old: Option<Spec>,
+    /// The spec that a person should compare `new` with: the one that runs, except for a scaling, which moves nothing.
+    pub(crate) base: Option<Spec>,
     /// Its `config` is the default timestamp if the template is new.
     pub(crate) new: Option<Spec>,
     pub(crate) turnover: Turnover,
@@ -116,6 +119,7 @@ impl Services {
                 None => Edit {
                     action: Action::Remove,
                     old: self.spec(&id).cloned(),
+                    base: self.current_spec(&id).cloned(),
                     new: None,
                     turnover: Turnover::default(),
                     one_off: None,
@@ -174,6 +178,14 @@ impl Services {
         self.stack_of(id).filter(|_| self.has_service(id))?.spec(id)
     }
 
+    /// Returns the spec that the instances of a service converge to now. That is an earlier spec than the latest while the service waits or is
+    /// blocked.
+    pub(crate) fn current_spec(&self, id: &PathId) -> Option<&Spec> {
+        let (managed, latest) = self.all.get(id).zip(self.spec(id))?;
+        let is_behind = managed.is_started && managed.config != latest.config;
+        self.stack_of(id)?.spec_at(id, managed.enforced).filter(|_| is_behind).or(Some(latest))
+    }
+
     fn stack_for(&self, id: &PathId, request: &Request) -> PathId {
         let parent = id.parent();
         match self.all.get(id) {
@@ -182,6 +194,24 @@ impl Services {
             None if request.new_stacks.contains(&parent) || self.stacks.contains_key(&parent) => parent,
             None => id.clone(),
         }
+    }
+
+    /// Returns the edits of the services that have yet to reach their latest spec, and that `edits` do not name. The next revision may let them.
+    pub(crate) fn pending_edits(
+        &self,
+        stack: &PathId,
+        edits: &BTreeMap<PathId, Edit>,
+    ) -> BTreeMap<PathId, Edit> {
+        let specs = self.stacks.get(stack).into_iter().flat_map(|it| it.specs_of(it.latest()));
+        let is_behind = |id, latest: &Spec| {
+            self.all.get(id).is_some_and(|it| !it.is_started || it.config != latest.config)
+        };
+        let pending = specs.filter(|(id, spec)| !edits.contains_key(*id) && is_behind(*id, spec));
+        pending
+            .map(|(id, it)| {
+                (id.clone(), self.edit_to(id, it.clone(), Action::Unchanged, self.stacks.get(stack)))
+            })
+            .collect()
     }
 
     fn edit(&self, id: &PathId, written: ServiceSpec, request: &Request, refreshed: &BTreeSet<&str>) -> Edit {
@@ -202,12 +232,28 @@ impl Services {
                 }
             }
         };
+        self.edit_to(id, new, action, stack)
+    }
+
+    fn edit_to(&self, id: &PathId, new: Spec, action: Action, stack: Option<&Stack>) -> Edit {
         let turnover = self.all.get(id).map(|managed| {
             managed.plan(&new, managed.placed_instances().map(|it| (it.id.as_str(), Some(it))))
         });
         let one_off = (new.written.mode.is_once() && new.written.instances > 0)
             .then(|| stack.map_or(OneOff::Runs, |it| self.predict_run(it, id, &new)));
-        Edit { action, old: old.cloned(), new: Some(new), turnover: turnover.unwrap_or_default(), one_off }
+        let base = match action {
+            Action::Scale => self.spec(id),
+            Action::Unchanged if self.all.get(id).is_some_and(|it| !it.is_started) => None,
+            _ => self.current_spec(id),
+        };
+        Edit {
+            action,
+            old: self.spec(id).cloned(),
+            base: base.cloned(),
+            new: Some(new),
+            turnover: turnover.unwrap_or_default(),
+            one_off,
+        }
     }
 }
 

@@ -36,10 +36,23 @@ pub(in crate::core) struct Pull {
     pub(in crate::core) since: Timestamp,
     /// The task's ID and its agent's ID.
     task: Option<(String, String)>,
-    pub(super) progress: Option<String>,
+    progress: Option<String>,
+    /// Whether no agent has suited for longer than an offer takes.
+    is_unplaced: bool,
     /// The agents that could not pull the image, and the last reason.
     failed_agents: BTreeSet<String>,
     error: Option<String>,
+}
+
+impl Pull {
+    /// Describes what the pull for `spec` does, or what it waits for.
+    pub(super) fn describe(&self, spec: &ServiceSpec) -> Option<String> {
+        if !self.is_unplaced || self.task.is_some() {
+            return self.progress.clone();
+        }
+        let constraints = spec.template.constraints.iter().map(|it| format!(", and meets `{it}`"));
+        Some(format!("waiting for an agent that its role may use{}", String::from_iter(constraints)))
+    }
 }
 
 impl Services {
@@ -68,6 +81,7 @@ impl Services {
             pull.task.take_if(|(_, agent)| self.absent_agents.contains(agent));
             let waited = now.secs_since(pull.since);
             let has_tried_all = self.agents.responsive().all(|it| pull.failed_agents.contains(it));
+            pull.is_unplaced = pull.task.is_none() && waited > AGENT_WAIT_SECS;
             let deadline = spec.written.update.rollout.unwrap_or_default().deadline_seconds;
             match &pull.error {
                 Some(error) if pull.task.is_none() && (has_tried_all || waited >= AGENT_WAIT_SECS) => {
@@ -220,6 +234,13 @@ impl Services {
         let current = stack.versions(id).rev().map(|(_, it)| it).find(|it| it.config == managed.config);
         spec.config = stack.known_config(id, &spec, current).unwrap_or(version);
         let stack_id = managed.stack.clone();
+        // The plan was made without this image, so nobody has agreed to that.
+        if let Some(path) = self.current_spec(id).and_then(|it| it.dropped_volume(&spec)) {
+            let why = format!(
+                "the service keeps data in the `VOLUME` {path}, which the new image lacks. Add {path} to its `volumes` to keep that mounted, or remove the service to start without it"
+            );
+            return self.fail_service(id, FailureReason::Image(why));
+        }
         // It may take the ports of a service that it replaces.
         let leaving = stack.latest().removals.keys().map(|it| (it.clone(), None));
         let changed = leaving.chain([(id.clone(), Some(ServiceSpec::clone(&spec.effective(id))))]).collect();

@@ -49,9 +49,8 @@ impl Services {
     /// Returns the progress of the pull that a service waits for.
     pub(crate) fn pull_progress(&self, id: &PathId) -> Option<String> {
         let tasks = self.all.get(id)?.instances.values().flat_map(|it| &it.task);
-        let of_revision =
-            self.pulls.get(id).filter(|it| self.pulled_spec(id, it).is_some()).map(|it| &it.progress);
-        of_revision.into_iter().chain(tasks.map(|it| &it.pull_progress)).find_map(Clone::clone)
+        let of_revision = self.pulls.get(id).and_then(|it| it.describe(&self.pulled_spec(id, it)?.written));
+        of_revision.into_iter().chain(tasks.filter_map(|it| it.pull_progress.clone())).next()
     }
 
     /// Returns the status of a service, without its addresses.
@@ -74,7 +73,7 @@ impl Services {
             stable: managed.counts().new,
             outdated: managed.outdated_instances().count(),
             is_checked: !managed.enforced().template.health_checks.is_empty(),
-            digest: self.spec(id).and_then(|it| Some(it.image.as_ref()?.digest.clone())),
+            digest: self.current_spec(id).and_then(|it| Some(it.image.as_ref()?.digest.clone())),
             pull_progress: self.pull_progress(id),
             fault: managed.fault(),
             has_crashed: managed.has_given_up() || managed.ongoing_crashes().is_some(),

@@ -111,6 +111,8 @@ struct ServicesFixture {
     launched: Vec<TaskInfo>,
     /// What the registry resolves any tag to. `None` while it is down.
     digest: Option<u8>,
+    /// The `VOLUME`s of every image.
+    image_volumes: BTreeSet<String>,
     /// The minimum number of healthy instances that every withdrawal or kill must leave.
     keep: usize,
 }
@@ -130,6 +132,7 @@ impl ServicesFixture {
             tasks: BTreeMap::new(),
             launched: Vec::new(),
             digest: Some(0),
+            image_volumes: BTreeSet::new(),
             keep: 0,
         }
     }
@@ -200,7 +203,9 @@ impl ServicesFixture {
         self.tasks.remove(task_id);
         let (state, message) = match self.digest {
             Some(n) => {
-                let image = ResolvedImage { digest: format!("sha256:{n:064}"), ..ResolvedImage::default() };
+                let volumes = self.image_volumes.clone();
+                let image =
+                    ResolvedImage { digest: format!("sha256:{n:064}"), volumes, ..ResolvedImage::default() };
                 (TaskState::TaskFinished, json!(image).to_string())
             }
             None => (TaskState::TaskFailed, "the registry is down".to_owned()),

@@ -161,6 +161,35 @@ fn a_revision_runs_its_digest_whatever_the_registry_does() {
 }
 
 #[test]
+fn an_image_that_drops_a_volume_is_refused_before_anything_stops() {
+    let (mut world, stack) = (ServicesFixture::new(&["a"]), [service("image", "db", &[])]);
+    world.image_volumes = ["/db/data".to_owned()].into();
+    assert_eq!(world.outcome_of(&stack), Outcome::Good);
+    let tasks = world.task_ids();
+    (world.digest, world.image_volumes) = (Some(1), ["/db".to_owned()].into());
+    let outcome = world.outcome_of(&stack);
+    assert!(
+        matches!(&outcome, Outcome::RolledBack { failure, .. } if matches!(failure.reason, FailureReason::Image(_))),
+        "{outcome:?}"
+    );
+    assert_eq!(world.task_ids(), tasks);
+    world.image_volumes = ["/db/data", "/logs"].map(str::to_owned).into();
+    assert_eq!((world.outcome_of(&stack), world.digests().as_str()), (Outcome::Good, "1"));
+}
+
+#[test]
+fn a_blocked_service_is_compared_with_the_spec_that_it_runs() {
+    let stack = |init, web| [service("init", init, &[]), service("web", web, &["init"])];
+    let mut world = running(&stack("finish", "web 1"));
+    assert!(matches!(world.outcome_of(&stack("crash", "web 2")), Outcome::Failed { .. }));
+    let (services, web) = (&world.services, id("/s/web"));
+    let first = world.stack().spec_in(world.stack().last_good().unwrap(), &web).unwrap();
+    assert_eq!(services.current_spec(&web).unwrap().written, first.written);
+    let pending = services.pending_edits(&id("/s"), &BTreeMap::new());
+    assert_eq!(Vec::from_iter(pending.iter().map(|(id, it)| (id, it.turnover.replaced.len()))), [(&web, 1)]);
+}
+
+#[test]
 fn a_one_off_command_needs_the_resolved_image() {
     let (mut world, stack) = (ServicesFixture::new(&["a"]), [service("image", "web", &[])]);
     for digest in [None, Some(1)] {
