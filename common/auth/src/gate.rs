@@ -10,7 +10,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 pub use custom::{Access, CUSTOM_ROUTE_HEADER};
-use libprocess::http::{Guard, HeaderMap, Principal, Realm, RequestInfo, Response, StatusCode, header};
+use libprocess::http::{
+    Guard, HeaderMap, Principal, Realm, Request, RequestInfo, Response, StatusCode, header,
+};
 use libprocess::{Node, quoted};
 use mesos_api::error::ErrorCode;
 use mesos_api::parts::Extensions;
@@ -31,6 +33,16 @@ pub const ACCOUNT_HEADER: &str = "mesos-account";
 /// A panic is attributed to all concurrent requests of the client, which may include changes.
 const AUTHORIZER_PANICKED: &str = "A custom authorizer panicked while it decided what you may view; the daemon's log has the \
                                    message. If this request was a change, check whether it was applied.";
+
+/// A request that the leading master lets through to a scheduler beside it.
+pub struct Admitted {
+    /// The request, whose client is authenticated.
+    pub request: Request,
+    /// What the client may do.
+    pub permissions: Permissions,
+    /// While the disk of a master is full, the error for a request that would add something.
+    pub no_space: Option<String>,
+}
 
 /// A daemon's HTTP authentication and authorization policy.
 #[derive(Clone, Debug, Default)]

@@ -37,7 +37,7 @@ use mesos_api::store::{List, Store, StoreError};
 use mesos_api::v1::framework_info::Capability;
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, Labels};
-use mesos_auth::Permissions;
+use mesos_auth::gate::Admitted;
 use mesos_detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
 use mesos_discovery::Subnet;
 use mesos_driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
@@ -64,9 +64,18 @@ const RESTART: Duration = Duration::from_secs(5);
 const FAILURE_DELAY: Duration = Duration::from_millis(200);
 /// The delay before retrying while the store is unavailable.
 const RETRY: Duration = Duration::from_millis(100);
-/// The message of a 507 Insufficient Storage response.
-pub const FULL: &str =
-    "the store is full; delete something, or raise the masters' --max_store_entries and --max_store_size";
+
+/// Why a client may not add to the store. The status is 507 Insufficient Storage.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum NoRoom {
+    #[error(
+        "the store is full; delete something, or raise the masters' --max_store_entries and --max_store_size"
+    )]
+    Store,
+    #[error("{0}")]
+    Disk(String),
+}
 
 /// Why a scheduler's stored state cannot be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -158,9 +167,9 @@ pub trait Hosted: Scheduler {
     fn receive(&mut self, calls: &mut SchedulerCalls<'_, Self>, exchange: Exchange);
 }
 
-/// Authenticates a request. Resolves to the request and the client's permissions, or to the response that
+/// Authenticates a request. Resolves to the admitted request, or to the response that
 /// rejects it. A redirect means that the client passed all checks but another master is the leader.
-pub type Admit = Box<dyn Fn(Request) -> Future<Result<(Request, Permissions), Response>> + Send>;
+pub type Admit = Box<dyn Fn(Request) -> Future<Result<Admitted, Response>> + Send>;
 
 /// Configuration of a [`Host`].
 pub struct Options {

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::commits::Commits;
 use super::usage::Usage;
-use super::{DeferredEffect, Entry, Hosted, LoadError, parts};
+use super::{DeferredEffect, Entry, Hosted, LoadError, NoRoom, parts};
 
 /// The delay before retrying a write while the store is unavailable.
 const RETRY: Duration = Duration::from_millis(500);
@@ -33,6 +33,8 @@ pub struct PendingWrites<S: Hosted> {
     usage: Usage,
     is_writing: bool,
     is_held: bool,
+    /// From the latest request. See [`mesos_auth::gate::Admitted::no_space`].
+    pub(super) no_space: Option<String>,
     commits: Commits,
     waiting: Vec<DeferredEffect<S::Effect>>,
 }
@@ -48,6 +50,7 @@ impl<S: Hosted> PendingWrites<S> {
             usage,
             is_writing: false,
             is_held: list.restore_pending,
+            no_space: None,
             commits,
             waiting: Vec::new(),
         }
@@ -68,10 +71,17 @@ impl<S: Hosted> PendingWrites<S> {
         self.commits.add(entries.into_iter().inspect(note));
     }
 
-    /// Returns whether a client may add `more`. The last 10% of the store is reserved for launches, task
-    /// states and deletions.
-    pub fn has_room_for(&self, more: Size) -> bool {
-        self.usage.stays_below(90, more)
+    /// Checks that a client may add `more`.
+    ///
+    /// # Errors
+    ///
+    /// The last 10% of the store, and the reserve of a full disk, are for launches, task states and deletions.
+    pub fn check_room(&self, more: Size) -> Result<(), NoRoom> {
+        match &self.no_space {
+            Some(why) => Err(NoRoom::Disk(why.clone())),
+            None if self.usage.stays_below(90, more) => Ok(()),
+            None => Err(NoRoom::Store),
+        }
     }
 
     /// Returns the size of the entries whose keys `is_own` accepts. Takes time in proportion to the whole store.

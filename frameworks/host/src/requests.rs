@@ -7,6 +7,7 @@ use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCod
 use libprocess::{Context, Future, Pid, Process, Promise, Time};
 use mesos_api::error::ErrorCode;
 use mesos_auth::Permissions;
+use mesos_auth::gate::Admitted;
 use mesos_driver::{SchedulerCalls, SchedulerProcess};
 
 use super::proxy::{self, LeaderAddress, Proxied};
@@ -44,15 +45,9 @@ impl<S: Hosted> Host<S> {
         ctx.then((self.options.admit)(request), move |host, admitted, ctx| {
             match (admitted, &host.scheduler, proxied) {
                 (Ok(Ok(_)), None, Some(proxied)) => promise.follow(proxied.send(ctx)),
-                (Ok(Ok((mut request, permissions))), ..) => {
-                    proxy::receive(&mut request, &host.options.url);
-                    host.handle_when_started(
-                        path,
-                        (request, permissions),
-                        ctx.now() + START_WAIT,
-                        promise,
-                        ctx,
-                    );
+                (Ok(Ok(mut admitted)), ..) => {
+                    proxy::receive(&mut admitted.request, &host.options.url);
+                    host.handle_when_started(path, admitted, ctx.now() + START_WAIT, promise, ctx);
                 }
                 (Ok(Err(answer)), _, Some(proxied)) if answer.status.is_redirection() => {
                     promise.follow(proxied.send(ctx))
@@ -67,7 +62,7 @@ impl<S: Hosted> Host<S> {
     fn handle_when_started(
         &mut self,
         path: &'static str,
-        (request, permissions): (Request, Permissions),
+        admitted: Admitted,
         until: Time,
         promise: Promise<Response>,
         ctx: &mut Context<Self>,
@@ -77,13 +72,13 @@ impl<S: Hosted> Host<S> {
         }
         match &self.scheduler {
             Some(scheduler) => {
-                let answer = dispatch_request(scheduler, path, request, permissions).outcome();
+                let answer = dispatch_request(scheduler, path, admitted).outcome();
                 let lost = |_| unavailable(LOST).header(ErrorCode::HEADER, &ErrorCode::Interrupted.name());
                 promise.follow(answer.map(move |answer| answer.unwrap_or_else(lost)));
             }
             None if self.master.is_some() && ctx.now() < until => {
                 ctx.delay(START_WAIT / 100, move |host, ctx| {
-                    host.handle_when_started(path, (request, permissions), until, promise, ctx)
+                    host.handle_when_started(path, admitted, until, promise, ctx)
                 });
             }
             None => promise.set(unavailable(STARTING)),
@@ -95,13 +90,16 @@ impl<S: Hosted> Host<S> {
 fn dispatch_request<S: Hosted>(
     scheduler: &Pid<SchedulerProcess<S>>,
     path: &'static str,
-    request: Request,
-    permissions: Permissions,
+    Admitted { request, permissions, no_space }: Admitted,
 ) -> Future<Response> {
     let (promise, answer) = Promise::new();
     let exchange = Exchange { path, request, permissions, promise };
-    scheduler
-        .call(move |process, ctx| process.with(ctx, |hosted: &mut S, calls| hosted.receive(calls, exchange)));
+    scheduler.call(move |process, ctx| {
+        process.with(ctx, |hosted: &mut S, calls| {
+            hosted.pending_writes().no_space = no_space;
+            hosted.receive(calls, exchange)
+        })
+    });
     answer
 }
 

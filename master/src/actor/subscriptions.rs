@@ -156,6 +156,11 @@ impl Master {
         }
     }
 
+    /// Returns the error for a client that would add to the log. See [`Fault::NoSpace`].
+    pub(crate) fn no_space(&self) -> Option<&String> {
+        self.faults.get(&Fault::NoSpace)
+    }
+
     /// Returns the allocator, which runs while this master leads.
     pub(crate) fn allocator(&self) -> Option<&Pid<AllocatorProcess>> {
         self.allocator.as_ref()

@@ -9,18 +9,18 @@ use serde_json::json;
 
 use super::Identity;
 use super::directory::EditError;
-use crate::LeaderRequest;
+use crate::{Fault, LeaderRequest};
 
 impl Identity {
     /// `GET /secrets` lists the secrets of the client's teams. `POST /secrets/TEAM/NAME` sets a secret, and
     /// `DELETE` removes it. `GET /secrets?fingerprint_key=TEAM` returns that team's key for fingerprints.
     pub(super) fn secrets(&mut self, call: LeaderRequest, ctx: &mut Context<Self>) -> Answer {
-        let LeaderRequest { request, permissions, .. } = call;
+        let LeaderRequest { request, permissions, cluster } = call;
         let (Some(managed), Some(keyring)) = (self.security.managed.clone(), self.keyring()) else {
             return EditError::NotManaged.response(status).into();
         };
         if request.method != Method::GET {
-            let changed = self.change_secret(keyring, &request, ctx);
+            let changed = self.change_secret(keyring, &request, cluster.faults.get(&Fault::NoSpace), ctx);
             return changed.unwrap_or_else(|error| EditError::Rejected(error).response(status).into());
         }
         if !request.rest.is_empty() {
@@ -46,6 +46,7 @@ impl Identity {
         &mut self,
         keyring: Keyring,
         request: &Request,
+        full_disk: Option<&String>,
         ctx: &mut Context<Self>,
     ) -> Result<Answer, SecretError> {
         let name: SecretName = request.rest.join("/").parse()?;
@@ -58,6 +59,10 @@ impl Identity {
         } else {
             let (value, updated_at) =
                 (SetSecret::parse(&request.body)?, ctx.wall_time().as_secs_f64() as u64);
+            name.check_value(&keyring.get().fingerprint_key(name.team()), &value)?;
+            if let Some(why) = full_disk {
+                return Ok(Response::text(StatusCode::INSUFFICIENT_STORAGE, why.clone()).into());
+            }
             let updated_by = permissions.name().unwrap_or_default().to_owned();
             // Inside the edit, so that no secret gets a key that an earlier edit in the queue retires.
             self.edit_directory(ctx, move |directory| {
@@ -88,7 +93,7 @@ fn status(error: &SecretError) -> StatusCode {
         }
         SecretError::OtherTeam { .. } => StatusCode::FORBIDDEN,
         SecretError::NoTeam(_) | SecretError::NotFound(_) => StatusCode::NOT_FOUND,
-        SecretError::Full { .. } => StatusCode::CONFLICT,
+        SecretError::Full { .. } | SecretError::OtherValue(_) => StatusCode::CONFLICT,
         SecretError::Encrypt | SecretError::Decrypt(_) => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }

@@ -8,6 +8,7 @@ use mesos_allocator::Allocator;
 use mesos_api::store::{List, Query, Store, StoreError, Transaction, Version};
 use mesos_api::v1::MasterInfo;
 use mesos_auth::Permissions;
+use mesos_auth::gate::Admitted;
 use mesos_registry::{Leadership, Registrar};
 
 use super::Contender;
@@ -136,12 +137,12 @@ impl LocalMaster {
     /// # Errors
     ///
     /// Resolves to a redirect to the leader, or to a 503, if this master is not the leader.
-    pub fn admit(&self, request: Request) -> Future<Result<(Request, Permissions), Response>> {
+    pub fn admit(&self, request: Request) -> Future<Result<Admitted, Response>> {
         let admitted = self.with_master(|master, ctx| {
             let permissions = master.permissions(&request);
-            Future::ready(
-                master.redirect_if_not_leader(&request, ctx).map_or(Ok((request, permissions)), Err),
-            )
+            let redirect = master.redirect_if_not_leader(&request, ctx);
+            let no_space = master.no_space().cloned();
+            Future::ready(redirect.map_or(Ok(Admitted { request, permissions, no_space }), Err))
         });
         admitted.map(|admitted| admitted.unwrap_or_else(|| Err(crate::redirect::no_leader())))
     }

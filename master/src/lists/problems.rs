@@ -16,6 +16,7 @@ use mesos_api::views;
 use mesos_registry::LineageConflict;
 
 use self::kind::Kind;
+pub(super) use self::survival::no_space;
 use self::workloads::absent_schedulers;
 pub(super) use self::workloads::conditions;
 use super::ViewSnapshot;

@@ -19,7 +19,7 @@ use super::skew::{self, SkewMonitor};
 use super::tabs::{RenderBatch, Sink, TICK, Tabs};
 use super::why::Subject;
 use super::{StandbyFaults, ViewQuery, ViewSnapshot, document};
-use crate::{Change, LeaderRequest, ListFaults, LocalMaster, Snapshot};
+use crate::{Change, Fault, LeaderRequest, ListFaults, LocalMaster, Snapshot};
 
 pub(super) struct Viewer {
     master: LocalMaster,
@@ -220,8 +220,10 @@ impl Viewer {
                 .map(|failing| Some((name, failing.ok()?)))
         });
         let answers = Future::all(Vec::from_iter(answers));
-        ctx.then(answers, |viewer, answers, _| {
+        let snapshot = seen.snapshot.clone();
+        ctx.then(answers, move |viewer, answers, _| {
             viewer.standby_faults = answers.unwrap_or_default().into_iter().flatten().collect();
+            viewer.master.report(Fault::NoSpace, problems::no_space(&snapshot, &viewer.standby_faults));
         });
     }
 

@@ -34,6 +34,8 @@ pub enum Fault {
     Extension(String),
     /// The registry's disk is nearly full.
     Disk,
+    /// Some master has the fault `Disk`, so the leader refuses what clients would add to the log. Its description is the error.
+    NoSpace,
     /// The registry's log is corrupt.
     Log,
     /// The master's keys are damaged, or differ from the leader's.

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
-    Cluster, Daemon, Role, SOON, agent_command, eventually, eventually_is, get, get_json, post,
-    is_blocked_by_fsfreeze, program, sleepers, unique_sleep, wait_for_no_problems, wait_for_problem,
+    Cluster, Daemon, Role, SOON, agent_command, eventually, eventually_is, get, get_json,
+    is_blocked_by_fsfreeze, post, program, sleepers, unique_sleep, wait_for_no_problems, wait_for_problem,
 };
 use serde_json::{Value, json};
 

@@ -64,22 +64,23 @@ fn a_master_works_and_restarts_on_a_full_disk() {
     let secret = images.path().join("secret");
     shell(&disk.0, "! cat /dev/zero > zeros 2> /dev/null");
     assert_eq!(status_with(&cluster, "The disk of master"), Some(8));
-    // More than the log has preallocated.
-    for _ in 0..70 {
-        shell(images.path(), "head -c 45000 /dev/urandom > secret");
-        cluster.ok(&[
-            "secrets",
-            "set",
-            &format!("{}/filler", mesos_testkit::TEAM),
-            &format!("--file={}", secret.display()),
-        ]);
-    }
+    shell(images.path(), "head -c 45000 /dev/urandom > secret");
+    let (name, file) = (format!("{}/filler", mesos_testkit::TEAM), format!("--file={}", secret.display()));
+    let is_refused = |args: &[&str]| {
+        let output = cluster.run(args);
+        output.code != Some(0) && output.stderr.contains("is full, so nothing can be added")
+    };
+    eventually(SOON, "a secret is refused", || is_refused(&["secrets", "set", &name, &file]));
+    assert!(is_refused(&["run", "other", "--cpus=0.1", "--", "sleep", "1000"]));
+    assert!(is_refused(&["slurm", "sbatch", "--wrap=true"]));
+    cluster.ok(&["apps", "scale", "web", "0", "--yes", "--no-wait"]);
     cluster.start_master(0);
     eventually(SOON, "the app is removed", || {
         cluster.run(&["apps", "remove", "web", "--yes"]).code == Some(0)
     });
     shell(&disk.0, "rm zeros");
     eventually(SOON, "the cluster is healthy", || cluster.admin().run(&["status"]).code == Some(0));
+    eventually(SOON, "a secret is stored", || cluster.run(&["secrets", "set", &name, &file]).code == Some(0));
 }
 
 #[test]

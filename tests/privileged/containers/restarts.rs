@@ -6,7 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use mesos_testkit::{
-    Daemon, SOON, agent_command_at, eventually, eventually_is, get, is_blocked_by_fsfreeze, mesos, processes_with, unique_sleep,
+    Daemon, SOON, agent_command_at, eventually, eventually_is, get, is_blocked_by_fsfreeze, mesos,
+    processes_with, unique_sleep,
 };
 use serde_json::json;
 

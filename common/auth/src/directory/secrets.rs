@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use libprocess::quoted;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use super::Directory;
 
@@ -18,6 +19,8 @@ const CLUSTER_ROLES: [&str; 2] = ["*", "marathon"];
 pub const VALUE_MAX: usize = 64 << 10;
 /// The maximum length of `TEAM/NAME`.
 const NAME_MAX: usize = 255;
+/// The number of hexadecimal digits in a fingerprint. See [`fingerprinted`].
+const FINGERPRINT_LEN: usize = 16;
 /// The maximum number of secrets, and their total size in MiB. Every master keeps all secrets in memory.
 const TEAM_MAX: (usize, usize) = (1_000, 2);
 const CLUSTER_MAX: (usize, usize) = (20_000, 32);
@@ -86,6 +89,10 @@ pub enum SecretError {
     InvalidBody,
     #[error("the value of a secret must have 1 to {VALUE_MAX} bytes")]
     InvalidSize,
+    #[error(
+        "`{0}` ends with the fingerprint of another value, because `mesos deploy` has stored it; change the value in the stack's files and deploy them, or use an `external` secret"
+    )]
+    OtherValue(SecretName),
     #[error("there is no team `{0}`; a cluster admin creates it with `mesos teams add {0}`")]
     NoTeam(String),
     #[error("there is no secret `{0}`; see `mesos secrets`")]
@@ -126,6 +133,22 @@ impl SecretName {
         Ok(name)
     }
 
+    /// Checks that a name that ends with a fingerprint is given the value of that fingerprint. `key` is the team's fingerprint key.
+    ///
+    /// # Errors
+    ///
+    /// `OtherValue`.
+    pub fn check_value(&self, key: &str, value: &[u8]) -> Result<(), SecretError> {
+        let is_fingerprint =
+            |it: &str| it.len() == FINGERPRINT_LEN && it.bytes().all(|it| it.is_ascii_hexdigit());
+        match self.0.rsplit_once('.') {
+            Some((stem, end)) if is_fingerprint(end) && fingerprinted(stem, key, value) != self.0 => {
+                Err(SecretError::OtherValue(self.clone()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the team that owns the secret.
     pub fn team(&self) -> &str {
         team_of(&self.0)
@@ -135,6 +158,17 @@ impl SecretName {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// Returns `NAME.FINGERPRINT`, a name that can have no other value. A spec that refers to it therefore changes with the value.
+/// `key` is the fingerprint key of the team.
+pub fn fingerprinted(name: &str, key: &str, value: &[u8]) -> String {
+    let parts = [key.as_bytes(), name.as_bytes(), value];
+    let hash =
+        parts.iter().fold(Sha256::new(), |hash, part| hash.chain_update(part).chain_update([0])).finalize();
+    let fingerprint: String =
+        hash.iter().take(FINGERPRINT_LEN / 2).map(|byte| format!("{byte:02x}")).collect();
+    format!("{name}.{fingerprint}")
 }
 
 fn team_of(name: &str) -> &str {
@@ -212,6 +246,14 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_with_a_fingerprint_has_one_value() {
+        let name: SecretName = fingerprinted("eng/shop/db", "key", b"old").parse().unwrap();
+        assert_eq!(name.check_value("key", b"old"), Ok(()));
+        assert_eq!(name.check_value("key", b"new"), Err(SecretError::OtherValue(name.clone())));
+        assert_eq!("eng/tls.cafe".parse::<SecretName>().unwrap().check_value("key", b"new"), Ok(()));
+    }
 
     #[test]
     fn a_role_may_refer_only_to_the_secrets_of_its_team() {

@@ -3,7 +3,7 @@
 use libprocess::http::{Response, StatusCode};
 use libprocess::quoted;
 use mesos_host::access::Denied;
-use mesos_host::{BodyError, FULL};
+use mesos_host::{BodyError, NoRoom};
 
 use crate::queue::QueueError;
 
@@ -64,8 +64,8 @@ pub(crate) enum ApiError {
     NotRegistered,
     #[error("the queue is paused after a restore; see `mesos masters diff`")]
     Held,
-    #[error("{FULL}")]
-    Full,
+    #[error(transparent)]
+    Full(#[from] NoRoom),
     #[error(transparent)]
     Share(#[from] mesos_auth::share::ShareExceeded),
 }
@@ -94,7 +94,7 @@ impl From<ApiError> for Response {
             }
             Busy => StatusCode::TOO_MANY_REQUESTS,
             NotRegistered | WorkerUnknown => StatusCode::SERVICE_UNAVAILABLE,
-            Full | Share(_) => StatusCode::INSUFFICIENT_STORAGE,
+            Full(_) | Share(_) => StatusCode::INSUFFICIENT_STORAGE,
         };
         Response::text(status, error.to_string())
     }

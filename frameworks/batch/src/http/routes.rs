@@ -209,7 +209,7 @@ impl JobScheduler {
             let own = self.queue.size_of(call.identity.name());
             self.pending_writes().check_share(call.identity.name(), own, more)?;
         }
-        self.pending_writes().has_room_for(more).then_some(()).ok_or(ApiError::Full)
+        Ok(self.pending_writes().check_room(more)?)
     }
 
     fn check_not_held(&mut self) -> Result<(), ApiError> {

@@ -219,10 +219,3 @@ fn ignored(key: &str) -> String {
     };
     format!("ignored: {reason}")
 }
-
-/// Returns the first `n_bytes` of the SHA-256 of the NUL-terminated `parts`, in hexadecimal.
-fn digest(parts: &[&[u8]], n_bytes: usize) -> String {
-    use sha2::{Digest, Sha256};
-    let hasher = parts.iter().fold(Sha256::new(), |hasher, part| hasher.chain_update(part).chain_update([0]));
-    hasher.finalize().iter().take(n_bytes).map(|byte| format!("{byte:02x}")).collect()
-}

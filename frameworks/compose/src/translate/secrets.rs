@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use mesos_auth::directory::secrets::fingerprinted;
 use mesos_discovery::Feature;
 use mesos_services::spec::{EnvValue, Mount, MountSource, SHIPPED_BYTES_MAX};
 
-use super::{Service, digest, features, files, units};
+use super::{Service, features, files, units};
 use crate::diagnostic::Result;
 use crate::load::{read_at_most, unreadable};
 use crate::node::Node;
@@ -132,10 +133,7 @@ impl Service<'_> {
             (Some(name), _) => Secret::Stored(name.to_owned()),
             (None, Some(store)) => {
                 let (name, value) = (format!("{}/{name}", store.prefix), contents(declared)?);
-                let name = format!(
-                    "{name}.{}",
-                    digest(&[store.fingerprint_key.as_bytes(), name.as_bytes(), &value], 8)
-                );
+                let name = fingerprinted(&name, &store.fingerprint_key, &value);
                 // The store holds no empty values.
                 if value.is_empty() {
                     Secret::Inline(value)

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::store::Size;
 use mesos_auth::share::ShareExceeded;
-use mesos_host::{FULL, Hosted as _};
+use mesos_host::Hosted as _;
 
 use super::marathon::GroupEdits;
 use super::{ApiError, Call};
 use crate::core::{Request, Timestamp};
 use crate::spec::{PathId, ServiceSpec, length_of};
+use crate::stacks::Cause;
 
 /// The ID and the version of a request's revisions.
 pub(super) struct Submitted {
@@ -39,9 +40,12 @@ impl Call<'_, '_> {
             needed = Size { entries: needed.entries + 3, bytes: needed.bytes + 2 * (length + old) as u64 };
         }
         needed.bytes += request.source.as_ref().map_or(0, |it| it.len() as u64);
-        let adds = needed.entries > 0 || groups.values().any(Option::is_some);
-        if adds && !self.scheduler.pending_writes().has_room_for(needed) {
-            return Err(ApiError::new(507, FULL));
+        // Stopping a service may be the way to make room.
+        let is_stop =
+            request.cause == Cause::Scale && request.services.values().flatten().all(|it| it.instances == 0);
+        if needed.entries > 0 && !is_stop || groups.values().any(Option::is_some) {
+            let room = self.scheduler.pending_writes().check_room(needed);
+            room.map_err(|error| ApiError::new(507, error.to_string()))?;
         }
         self.check_shares(request, groups, needed).map_err(|error| ApiError::new(507, error.to_string()))
     }

@@ -50,12 +50,14 @@ impl Master {
                 Err(why) => Response::text(StatusCode::BAD_REQUEST, why.to_string()).into(),
             };
         }
-        match change(&request) {
-            Ok(change) => {
+        match (change(&request), self.no_space()) {
+            // A framework retries this error, and does not abort.
+            (Ok(change), Some(why)) if !change.set.is_empty() => answer(unavailable::<()>(why)).into(),
+            (Ok(change), _) => {
                 let changed = self.change_entries(owner, change, ctx);
                 changed.map(|changed| answer(changed.map(|version| TransactionResponse { version }))).into()
             }
-            Err(refused) => refused.into(),
+            (Err(refused), _) => refused.into(),
         }
     }
 

@@ -4,8 +4,9 @@ use mesos_api::views::ProblemRow;
 use mesos_auth::directory::accounts::TokenKind;
 
 use super::{Kind, PER_KIND_MAX, Problem, ViewSnapshot, counted};
-use crate::Fault;
+use crate::lists::StandbyFaults;
 use crate::self_check::EXPIRY_NOTICE_SECS;
+use crate::{Fault, Snapshot};
 
 /// The kinds that do not make the cluster unhealthy.
 pub(super) const NOTICES: [Kind; 3] = [Kind::EvenMasters, Kind::NoBackups, Kind::Expiring];
@@ -25,16 +26,29 @@ fn problem(kind: Kind, what: String, detail: &str, command: &str) -> Problem {
     }
 }
 
+/// Returns the faults of all masters, each with its master and its description.
+fn faults<'a>(
+    leader: &'a Snapshot,
+    standbys: &'a StandbyFaults,
+) -> impl Iterator<Item = (String, &'a Fault, &'a String)> {
+    let name = format!("{}:{}", leader.info.hostname(), leader.info.port);
+    let own = leader.faults.iter().map(move |(fault, why)| (name.clone(), fault, why));
+    let others = standbys.iter().flat_map(|(name, all)| all.iter().map(|(it, why)| (name.clone(), it, why)));
+    own.chain(others)
+}
+
+/// Returns the description of [`Fault::NoSpace`]. Every master stores every write, so one full disk is enough, as with etcd's
+/// alarm `NOSPACE`. The reserve is then left to deletions and task states.
+pub(in crate::lists) fn no_space(leader: &Snapshot, standbys: &StandbyFaults) -> Option<String> {
+    let (master, ..) = faults(leader, standbys).find(|(_, fault, _)| **fault == Fault::Disk)?;
+    Some(format!(
+        "the disk of master {master} is full, so nothing can be added; stop or remove what fills it, or see `mesos status`"
+    ))
+}
+
 /// Reports the faults that matter on a standby too.
 pub(super) fn master_faults(seen: &ViewSnapshot) -> Vec<Problem> {
-    let info = &seen.snapshot.info;
-    let leader = format!("{}:{}", info.hostname(), info.port);
-    let own = seen.snapshot.faults.iter().map(|(fault, why)| (&leader, fault, why));
-    let others = seen
-        .standby_faults
-        .iter()
-        .flat_map(|(master, all)| all.iter().map(move |(it, why)| (master, it, why)));
-    let describe = |(master, fault, why): (&String, &Fault, &String)| {
+    let describe = |(master, fault, why): (String, &Fault, &String)| {
         let of = |kind, what| problem(kind, what, why, "mesos masters");
         Some(match fault {
             Fault::Disk => of(Kind::MasterDiskFull, format!("The disk of master {master} is full")),
@@ -51,7 +65,7 @@ pub(super) fn master_faults(seen: &ViewSnapshot) -> Vec<Problem> {
             _ => return None,
         })
     };
-    own.chain(others).filter_map(describe).collect()
+    faults(&seen.snapshot, &seen.standby_faults).filter_map(describe).collect()
 }
 
 pub(super) fn notices(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {

@@ -95,7 +95,8 @@ impl Api {
                 store: store.clone(),
                 url: String::new(),
                 admit: Box::new(move |request| {
-                    Future::ready(Ok((request, Permissions::named(acls.clone(), None))))
+                    let permissions = Permissions::named(acls.clone(), None);
+                    Future::ready(Ok(mesos_auth::gate::Admitted { request, permissions, no_space: None }))
                 }),
             }
         };
