@@ -429,3 +429,19 @@ fn a_reader_never_gets_a_stale_copy_of_a_directory_that_is_written() {
         .for_each(|it| assert_refused(beside(it), "would not share"));
     assert!(beside("./data:/e").is_ok());
 }
+
+#[test]
+fn nothing_shares_the_volume_of_a_global_service() {
+    let global = "deploy: {mode: global}";
+    let stack = |a: &str, b: &str, other: &str| {
+        translate(&format!(
+            "services: {{a: {{image: i, volumes: ['d:/d'], {a}}}, b: {{image: i, volumes: ['{other}'], {b}}}}}\nvolumes: {{d: {{}}, e: {{}}}}"
+        ))
+    };
+    for (a, b, other) in
+        [(global, "", "d:/d:ro"), ("", global, "d:/d"), (global, global, "d:/d"), ("", global, "e:/e:ro")]
+    {
+        assert_refused(stack(a, b, other), "no other mount would see its files");
+    }
+    assert!(stack(global, "", "e:/d").is_ok() && stack("", "", "d:/d").is_ok());
+}

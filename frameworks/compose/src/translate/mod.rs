@@ -80,7 +80,8 @@ impl Project {
             return Err(self.root.diagnostic(why).into());
         }
         stack.inactive.extend(inactive.iter().map(|(name, _)| target.id(name)));
-        let (mut listeners, mut local_mounts) = (BTreeMap::new(), BTreeSet::new());
+        let (mut listeners, mut local_mounts, mut volumes) =
+            (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
         for &(name, node) in &active {
             let id = target.path(name, node)?;
             if stack.services.contains_key(&id) {
@@ -99,6 +100,7 @@ impl Project {
                 unmet: &mut stack.unmet,
                 listeners: &mut listeners,
                 local_mounts: &mut local_mounts,
+                volumes: &mut volumes,
             };
             match service.translate(&id) {
                 Ok(spec) => _ = stack.services.insert(id, spec),
@@ -158,6 +160,8 @@ struct Service<'a> {
     listeners: &'a mut BTreeMap<u16, u64>,
     /// The local paths that the stack mounts, and whether each becomes a volume.
     local_mounts: &'a mut BTreeSet<(PathBuf, bool)>,
+    /// The volumes that the stack mounts, and whether a global service does.
+    volumes: &'a mut BTreeMap<String, bool>,
 }
 
 impl<'a> Service<'a> {

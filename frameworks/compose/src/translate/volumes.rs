@@ -168,7 +168,13 @@ impl Service<'_> {
 
     fn add_volume(&mut self, mount: Mount<'_>, name: String, size: Option<u64>) -> Result<()> {
         let Mount { node, source, target, read_only, no_copy, .. } = mount;
-        if self.spec.mode.is_global() {
+        let is_global = self.spec.mode.is_global();
+        let other = self.volumes.insert(name.clone(), is_global);
+        if other.is_some_and(|is_other_global| is_other_global || is_global) || is_global && read_only {
+            return Err(node.diagnostic(format!(
+                "each instance of a global service has its own volume `{name}`, so no other mount would see its files. Use a path on the agents, or a service that is not global"
+            )));
+        } else if is_global {
             self.warn(node, format!("each instance of a global service has its own writable volume `{name}`, which is deleted with the service"));
             self.spec.template.labels.insert(name_label(&target), name);
             let volume =

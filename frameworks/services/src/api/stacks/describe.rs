@@ -68,7 +68,11 @@ fn service(id: &PathId, Edit { action, base, new, turnover, one_off, .. }: &Edit
             let deleted = persistent_volumes(&old.written).map(|it| {
                 format!("the data in its persistent volumes will be deleted: {it} of each instance")
             });
-            (format!("removed, with {}", instances(&old.written)), deleted.into_iter().collect())
+            let volumes = &old.effective(id).template.volumes;
+            let kept = volumes
+                .iter()
+                .map(|(path, it)| format!("its data at {path} stays in the volume `{}`", it.name));
+            (format!("removed, with {}", instances(&old.written)), deleted.into_iter().chain(kept).collect())
         }
         (None, None) => ("is being removed".to_owned(), Vec::new()),
     };
@@ -105,7 +109,7 @@ fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turn
         format!("keeps {}, already with this spec", counted(turnover.current.min(turnover.wanted)))
     } else if turnover.current > 0 {
         format!("replaces {n_replaced} of {}", counted(n_running))
-    } else if stops_first && has_downtime(old, new) {
+    } else if stops_first && has_downtime(old, new) && (!new.mode.is_global() || n_running == 1) {
         format!("replaces {}, with downtime: it stops first", counted(n_running))
     } else {
         format!("replaces {}", counted(n_running))
@@ -133,9 +137,7 @@ fn has_downtime(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let may_stop_all =
         new.capacity().min_available == 0.0 && (parallelism == 0 || parallelism >= new.instances);
     let must_stop = old.instances == 1 && (old.stops_first() || new.stops_first());
-    (may_stop_all || must_stop)
-        && new.update.rollout.is_none_or(|it| it.canaries == 0)
-        && !new.mode.is_global()
+    (may_stop_all || must_stop) && new.update.rollout.is_none_or(|it| it.canaries == 0)
 }
 
 fn counted(n: usize) -> String {
