@@ -165,16 +165,23 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
                 return Err(CommandError::Conflict(why).into());
             }
             on.flags.confirm(&format!("{}: the data in volume {id} will be deleted", agent.host), true)?;
-            if found.shared.is_some()
-                && parse_persistence_id(id).is_some()
-                && volume.destroy_named(&client, &agent)?
-            {
-                return Ok(ExitCode::SUCCESS);
-            }
-            convert(&client, &agent, on.wait, |agent_id| call::DestroyVolumes {
+            let is_named =
+                found.shared.is_some() && parse_persistence_id(id).is_some() && release(&client, id)?;
+            // The scheduler would wait for an offer, and an agent with a full disk gets none.
+            let destroyed = convert(&client, &agent, on.wait, |agent_id| call::DestroyVolumes {
                 agent_id,
                 volumes: vec![found.clone()],
-            })?;
+            });
+            if is_named {
+                // The scheduler may have been first.
+                let remains = || {
+                    anyhow::Ok(resources_of(&client, &agent.id)?.iter().any(|it| volume_id(it) == Some(id)))
+                };
+                destroyed.or_else(|error| if remains()? { Err(error) } else { Ok(()) })?;
+                outln!("{}: volume {id} destroyed", agent.host);
+                return Ok(ExitCode::SUCCESS);
+            }
+            destroyed?;
             let role = role_of(&found).unwrap_or_default();
             outln!("{}: volume {id} destroyed. Its disk stays reserved for {role}", agent.host);
         }
@@ -231,32 +238,6 @@ impl VolumeArgs {
         Ok(agents.flat_map(|it| it.allocated_resources).any(|it| volume_id(&it) == Some(&self.id)))
     }
 
-    /// Destroys a named volume through the service scheduler. Returns false if the scheduler does not know the volume.
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-    fn destroy_named(&self, client: &Client, agent: &Agent) -> anyhow::Result<bool> {
-        let (host, id) = (&agent.host, &self.id);
-        match Services::of(client).ask("DELETE", &with_query("/volumes", &[("id", id)]), None) {
-            Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => {
-                return Ok(false);
-            }
-            Ok(Value::Null) => return Ok(false),
-            result => result?,
-        };
-        let pending = format!("{host}: volume {id} will be destroyed when the agent is next offered");
-        if !self.on.wait.wait {
-            outln!("{pending}");
-            return Ok(true);
-        }
-        for _ in 0..120 {
-            if resources_of(client, &agent.id)?.iter().all(|it| volume_id(it) != Some(id)) {
-                outln!("{host}: volume {id} destroyed");
-                return Ok(true);
-            }
-            std::thread::sleep(std::time::Duration::from_millis(250));
-        }
-        Err(CommandError::TimedOut(pending).into())
-    }
-
     fn find(&self) -> anyhow::Result<(Client, Agent, Resource)> {
         let (client, agent) = self.on.find()?;
         let there = resources_of(&client, &agent.id)?;
@@ -267,6 +248,14 @@ impl VolumeArgs {
                 Err(CommandError::NotFound(why).into())
             }
         }
+    }
+}
+
+/// Takes a named volume from the service scheduler, which then frees its reservation. Returns false if the scheduler does not know it.
+fn release(client: &Client, id: &str) -> anyhow::Result<bool> {
+    match Services::of(client).ask("DELETE", &with_query("/volumes", &[("id", id)]), None) {
+        Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(false),
+        reply => Ok(!reply?.is_null()),
     }
 }
 
