@@ -20,6 +20,8 @@ use crate::{BackupFlags, ClusterEvent, Fault, LeaderRequest, LocalMaster, Operat
 const RETRY: Duration = Duration::from_secs(5);
 /// A backup that takes longer is reported until it completes. A network file system may hang without an error.
 const SLOW: Duration = Duration::from_secs(10);
+/// How often the last backup is looked for.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 const NOT_A_CLUSTER_ADMIN: &str =
     "Backups and restores need a cluster admin (`mesos accounts add NAME --admin`)";
@@ -35,6 +37,8 @@ pub(crate) struct Backups {
     /// `None` while a backup is being written.
     next: Option<Timer>,
     failure: Option<String>,
+    /// The file of the last backup.
+    latest: Option<PathBuf>,
 }
 
 impl Process for Backups {
@@ -46,13 +50,14 @@ impl Process for Backups {
         if self.flags.backup_dir.is_some() {
             self.master.subscribe(ctx, Self::follow_leadership);
             self.schedule(RETRY, ctx);
+            self.check_latest(ctx);
         }
     }
 }
 
 impl Backups {
     pub(crate) fn new(master: LocalMaster, (flags, admins): (BackupFlags, AdminAddresses)) -> Backups {
-        Backups { master, flags, admins, leading_on: None, next: None, failure: None }
+        Backups { master, flags, admins, leading_on: None, next: None, failure: None, latest: None }
     }
 
     /// A new leader writes a backup at once.
@@ -61,11 +66,28 @@ impl Backups {
             ClusterEvent::Standby => self.leading_on = None,
             ClusterEvent::Leading(cluster) => {
                 self.leading_on = Some(cluster.info.hostname().to_owned());
-                if self.next.take().is_some_and(|next| next.cancel()) {
-                    self.back_up(ctx);
-                }
+                self.back_up_now(ctx);
             }
             _ => {}
+        }
+    }
+
+    /// Replaces a backup that has been deleted, or whose disk has been unmounted, so that a recent one exists or a failure is reported.
+    fn check_latest(&mut self, ctx: &mut Context<Self>) {
+        let latest = self.latest.clone();
+        let lost = ctx.blocking(move || latest.filter(|it| !it.exists()));
+        ctx.then(lost, |this, lost, ctx| {
+            if this.latest.take_if(|latest| lost.is_ok_and(|it| it.as_ref() == Some(latest))).is_some() {
+                this.back_up_now(ctx);
+            }
+            ctx.delay(CHECK_INTERVAL, Self::check_latest);
+        });
+    }
+
+    /// Does nothing while a backup is being written.
+    fn back_up_now(&mut self, ctx: &mut Context<Self>) {
+        if self.next.take().is_some_and(|next| next.cancel()) {
+            self.back_up(ctx);
         }
     }
 
@@ -91,7 +113,8 @@ impl Backups {
         let saved = ctx.blocking(move || save(&backup, &directory, keep));
         ctx.then(saved, move |this, saved, ctx| {
             slow.cancel();
-            let error = saved.unwrap_or_else(|error| Err(io::Error::other(error))).err();
+            let saved = saved.unwrap_or_else(|error| Err(io::Error::other(error)));
+            let error = saved.map(|file| this.latest = Some(file)).err();
             this.schedule(if error.is_some() { interval.min(RETRY) } else { interval }, ctx);
             this.set_failure(error.map(|error| format!("cannot write to {place}: {error}")));
         });
@@ -185,8 +208,8 @@ impl Backups {
     }
 }
 
-/// Writes `TIME_LINEAGE_INDEX.backup`, then deletes the expired backups. Blocks.
-fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<()> {
+/// Writes `TIME_LINEAGE_INDEX.backup`, deletes the expired backups, and returns the new file. Blocks.
+fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<PathBuf> {
     // Creating the directory would hide an unmounted disk.
     if !fs::exists(directory)? {
         return Err(io::Error::other("the directory does not exist; mount its disk, or create it"));
@@ -198,7 +221,8 @@ fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<()> {
     let names = fs::read_dir(directory)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     expired(names, backup.lineage(), keep)
         .into_iter()
-        .try_for_each(|name| fs::remove_file(directory.join(name)))
+        .try_for_each(|name| fs::remove_file(directory.join(name)))?;
+    Ok(path)
 }
 
 /// Returns all backups of `lineage` except the newest `keep`, by log index, because the clock may have been wrong.

@@ -322,7 +322,7 @@ impl Flag {
 }
 
 /// Returns the lines of a list file, without blank lines and `#` comments.
-fn entries(file: &str) -> Vec<&str> {
+pub(crate) fn entries(file: &str) -> Vec<&str> {
     file.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
 }
 

@@ -14,6 +14,7 @@ use super::{SHUTDOWN_TIMEOUT, first, interrupted, node_builder, start_node, wait
 use crate::flags::{ListenFlags, LogFlags};
 use crate::keys::{NodeKeys, renewal};
 use crate::schedulers::ServicesFlags;
+use crate::setup::restart_check::{RestartCheck, Start};
 use crate::{Mesos, notify, schedulers as services};
 
 /// How long a ZooKeeper that does not respond may delay the exit.
@@ -105,7 +106,11 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     let user = services.services_user;
     let queue = services::queue_settings(&master, tls.as_ref())?;
     let tls_hostname = master.hostname.clone().filter(|host| tls.is_some() && !host.contains(':'));
+    let start = listen.keys.as_ref().and_then(|keys| Start::read(keys, master.clone(), own_node.address()));
     let master = mesos.start_master(&own_node, master)?;
+    if let Some(start) = start {
+        own_node.spawn("restart-check", RestartCheck { master: master.local(), start: start.into() })?;
+    }
     if services.services {
         // `--advertise_port` applies only to the master's own port.
         let listen = ListenFlags { advertise_port: None, ..listen };

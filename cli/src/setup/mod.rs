@@ -8,6 +8,7 @@ pub(crate) mod flags;
 pub(crate) mod layout;
 pub(crate) mod leave;
 pub(crate) mod membership;
+pub(crate) mod restart_check;
 mod settings;
 pub(crate) mod token;
 

@@ -27,6 +27,15 @@ enum OwnAddressError {
 }
 
 impl Flags {
+    /// Checks `--masters` as the start of a master at `address` does. May block on DNS.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless the list has exactly one entry for that master, at which the others can reach it.
+    pub fn check_masters(&self, address: SocketAddr) -> Result<(), InvalidFlag> {
+        self.initial_group(address).map(drop)
+    }
+
     /// The initial Raft group from the flags, and this master's entry in it. May block on DNS.
     pub(crate) fn initial_group(&self, address: SocketAddr) -> Result<InitialGroup, InvalidFlag> {
         if self.masters.is_empty() {

@@ -40,6 +40,8 @@ pub enum Fault {
     Log,
     /// The master's keys are damaged, or differ from the leader's.
     Keys,
+    /// The master's files of settings are invalid, or have changed since its start.
+    Settings,
     /// The certificate of the CA expires soon.
     CaExpiry,
     /// No backups are scheduled.

@@ -85,6 +85,26 @@ fn a_master_works_and_restarts_on_a_full_disk() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
+fn a_member_destroys_the_volume_that_has_filled_the_disk() {
+    let images = shared_dir();
+    let (cluster, _disk) = on_a_small_disk(images.path());
+    TestImage::default().save(&images.path().join("db:1.tar"));
+    let file = images.path().join("compose.yaml");
+    let db = "image: 'db:1', command: [/bin/sh, -c, 'cat /dev/zero > /data/zeros; exec sleep 1000'], volumes: ['data:/data'], stop_grace_period: 0s";
+    fs::write(&file, format!("services: {{db: {{{db}}}}}\nvolumes: {{data: {{x-mesos: {{size: 10M}}}}}}"))
+        .expect("written");
+    output_of(cluster.command().arg("deploy").arg(file).args(["--yes", "--no-wait", "--stack=shop"]));
+    eventually(SOON, "the agent gets no offers", || cluster.admin().ok(&["agents"]).contains("unhealthy"));
+    cluster.ok(&["apps", "remove", "db", "--yes"]);
+    let volumes: serde_json::Value =
+        serde_json::from_str(&cluster.ok(&["volumes", "-o", "json"])).expect("JSON");
+    let [host, id] = ["host", "id"].map(|it| volumes[0][it].as_str().expect("a string"));
+    cluster.ok(&["volumes", "destroy", host, id, "--yes"]);
+    cluster.ok(&["execute", "--command=head -c 50M /dev/zero > data"]);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn only_the_images_that_no_revision_needs_are_deleted() {
     let images = shared_dir();
     let (cluster, _disk) = on_a_small_disk(images.path());
@@ -177,6 +197,36 @@ fn status_checks_the_keys_of_every_master() {
     assert_eq!(status_with(&cluster, "its stored keys are not the keys that it uses"), Some(8));
     cluster.start_master(1);
     assert_eq!(status_with(&cluster, "they differ from the leader's"), Some(8));
+}
+
+#[test]
+fn status_checks_the_settings_of_a_master_and_a_lost_backup_is_replaced() {
+    let cluster = Cluster::start();
+    let (dir, backups) = (&cluster.machines[0].dir, cluster.dir.path().join("backups"));
+    let n_backups = || {
+        fs::read_dir(&backups)
+            .expect("a directory")
+            .flatten()
+            .filter(|it| it.path().extension() == Some("backup".as_ref()))
+            .count()
+    };
+    eventually(SOON, "the first backup", || n_backups() > 0);
+    shell(&backups, "rm *.backup");
+    for (file, text, problem) in [
+        ("masters", "", "masters`: "),
+        ("masters", "192.0.2.1:1", "192.0.2.1:1"),
+        ("master.init.env", "", "has changed since it started"),
+    ] {
+        let before = fs::read(dir.join(file)).expect("read");
+        fs::write(dir.join(file), text).expect("written");
+        // The CLI would look for the master in the same list.
+        let problems =
+            || cluster.request(cluster.port, "GET", "/views/problems", Some(&cluster.admin().token), "").1;
+        eventually(SOON, problem, || problems().contains(problem));
+        fs::write(dir.join(file), before).expect("written");
+    }
+    eventually(SOON, "the cluster is healthy", || cluster.admin().run(&["status"]).code == Some(0));
+    eventually(SOON, "another backup", || n_backups() > 0);
 }
 
 #[test]

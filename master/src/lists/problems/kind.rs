@@ -49,6 +49,7 @@ kinds! {
         MasterDiskFull: "master_disk_full", "the-disk-of-a-master-is-full";
         MasterLog: "master_log", "the-log-of-a-master-is-corrupt";
         MasterKeys: "master_keys", "the-keys-of-a-master-are-wrong";
+        MasterSettings: "master_settings", "a-master-may-not-restart-with-its-settings";
         EvenMasters: "even_masters", "the-number-of-masters-is-even";
         NoBackups: "no_backups", "no-backups-are-scheduled";
         Expiring: "expiring", "a-credential-expires-soon";

@@ -53,6 +53,9 @@ pub(super) fn master_faults(seen: &ViewSnapshot) -> Vec<Problem> {
         Some(match fault {
             Fault::Disk => of(Kind::MasterDiskFull, format!("The disk of master {master} is full")),
             Fault::Log => of(Kind::MasterLog, format!("The log of master {master} is corrupt")),
+            Fault::Settings => {
+                of(Kind::MasterSettings, format!("Master {master} may not restart with its settings"))
+            }
             Fault::Keys => Problem {
                 min_age_secs: ROTATION_SECS,
                 ..of(Kind::MasterKeys, format!("The keys of master {master} are wrong"))
