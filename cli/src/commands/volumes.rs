@@ -177,8 +177,20 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
                 let remains = || {
                     anyhow::Ok(resources_of(&client, &agent.id)?.iter().any(|it| volume_id(it) == Some(id)))
                 };
-                destroyed.or_else(|error| if remains()? { Err(error) } else { Ok(()) })?;
-                outln!("{}: volume {id} destroyed", agent.host);
+                if let Err(error) = destroyed
+                    && remains()?
+                {
+                    let why = format!(
+                        "{}: volume {id} will be destroyed when the agent is next offered, but not now: {error:#}",
+                        agent.host
+                    );
+                    return Err(CommandError::TimedOut(why).into());
+                }
+                outln!(
+                    "{}: volume {id} {}destroyed",
+                    agent.host,
+                    if on.wait.wait { "" } else { "is being " }
+                );
                 return Ok(ExitCode::SUCCESS);
             }
             destroyed?;

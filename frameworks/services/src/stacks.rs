@@ -129,7 +129,7 @@ pub struct Plan {
 impl Plan {
     /// Returns the plans of all services, by ID.
     pub fn services(&self) -> BTreeMap<&String, &ServicePlan> {
-        self.stacks.values().flat_map(|it| &it.services).collect()
+        self.stacks.values().flat_map(|it| it.services.iter().chain(&it.pending)).collect()
     }
 
     /// Returns whether applying the plan would do nothing.
@@ -145,8 +145,10 @@ pub struct StackPlan {
     pub base: u64,
     /// The resulting revision. It equals `base` if nothing changes.
     pub revision: u64,
-    /// The services that the change names, and those that it may unblock, by ID.
+    /// The services that the change names, by ID.
     pub services: BTreeMap<String, ServicePlan>,
+    /// The other services that have yet to reach their latest spec, by ID. The change may unblock them.
+    pub pending: BTreeMap<String, ServicePlan>,
 }
 
 /// What a [`Change`] does to one service. It never has the value of an environment variable or a file.

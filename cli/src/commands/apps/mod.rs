@@ -226,6 +226,7 @@ fn promote(name: &str, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     outln!("{id}: promoted");
     let revision = stack.history.last().map_or(0, |it| it.number);
     let promoted = ServicePlan { action: Action::Replace, summary: String::new(), details: Vec::new() };
-    let plan = StackPlan { base: revision, revision, services: [(id, promoted)].into() };
+    let plan =
+        StackPlan { base: revision, revision, services: [(id, promoted)].into(), ..StackPlan::default() };
     go.wait(&services, &Plan { stacks: [(stack.id, plan)].into(), ..Plan::default() })
 }

@@ -37,6 +37,7 @@ pub(super) fn run(name: &str, command: Vec<String>, go: &DeploymentFlags) -> any
         eprintln!("`mesos logs app:{id}` shows its output, and `mesos apps remove {id}` removes it");
         return Ok(ExitCode::SUCCESS);
     }
+    eprintln!("Ctrl-C leaves it running; `mesos apps remove {id}` stops it");
     let result = attend(&services, &id, go);
     services
         .apply(&request(Change::Remove(vec![id.clone()])))

@@ -10,7 +10,6 @@ use super::marathon::GroupEdits;
 use super::{ApiError, Call};
 use crate::core::{Request, Timestamp};
 use crate::spec::{PathId, ServiceSpec, length_of};
-use crate::stacks::Cause;
 
 /// The ID and the version of a request's revisions.
 pub(super) struct Submitted {
@@ -40,10 +39,14 @@ impl Call<'_, '_> {
             needed = Size { entries: needed.entries + 3, bytes: needed.bytes + 2 * (length + old) as u64 };
         }
         needed.bytes += request.source.as_ref().map_or(0, |it| it.len() as u64);
-        // Stopping a service may be the way to make room.
-        let is_stop =
-            request.cause == Cause::Scale && request.services.values().flatten().all(|it| it.instances == 0);
-        if needed.entries > 0 && !is_stop || groups.values().any(Option::is_some) {
+        // Stopping instances may be the way to make room.
+        let is_smaller = |id, new: &ServiceSpec| {
+            let old = self.scheduler.services.spec(id).map(|it| &it.written);
+            old.is_some_and(|old| new.instances < old.instances && old.has_same_template(new))
+        };
+        let adds =
+            request.services.iter().any(|(id, new)| new.as_ref().is_some_and(|it| !is_smaller(id, it)));
+        if adds || groups.values().any(Option::is_some) {
             let room = self.scheduler.pending_writes().check_room(needed);
             room.map_err(|error| ApiError::new(507, error.to_string()))?;
         }

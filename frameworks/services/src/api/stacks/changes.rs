@@ -160,8 +160,7 @@ impl Call<'_, '_> {
                 continue;
             }
             warnings.extend(
-                (!is_kept)
-                    .then(|| format!("{id} is not in the files, and keeps running; --prune removes it")),
+                (!is_kept).then(|| format!("{id} is not in the files, and stays; --prune removes it")),
             );
             // A revision that has failed may have been about to prune it.
             if services.stacks.get(stack).is_some_and(|it| it.latest().is_pruning(id)) {

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::diff;
 use crate::core::{Edit, Edits, OneOff, Request, Services, Spec, Turnover};
 use crate::spec::{Limit, PathId, RolloutPolicy, ServiceSpec, TaskTemplate, name_label};
-use crate::stacks::{Action, Cause, Plan, ServicePlan, StackPlan};
+use crate::stacks::{Action, Plan, ServicePlan, StackPlan};
 
 /// Compares with what runs, which is not the latest revision if that has failed or has not ended.
 pub(super) fn plan(
@@ -22,13 +22,24 @@ pub(super) fn plan(
     for (stack, edits) in edits {
         let base = services.stacks.get(stack).map_or(0, |it| it.latest().number);
         let revision = base + u64::from(services.revises(stack, edits, request.cause));
-        // Scaling and removing are judged by their own services.
-        let may_unblock = revision > base && !matches!(request.cause, Cause::Scale | Cause::Remove);
-        let pending = if may_unblock { services.pending_edits(stack, edits) } else { Default::default() };
-        let edits = || edits.iter().chain(pending.iter().filter(|(id, _)| is_visible(id)));
-        let described = edits().map(|(id, edit)| (id.to_string(), service(id, edit)));
-        plan.stacks.insert(stack.to_string(), StackPlan { base, revision, services: described.collect() });
-        for (id, edit) in edits() {
+        let mut pending =
+            if revision > base { services.pending_edits(stack, edits) } else { Default::default() };
+        pending.retain(|id, _| is_visible(id));
+        let described = edits.iter().map(|(id, edit)| (id.to_string(), service(id, edit))).collect();
+        let waiting = pending.iter().map(|(id, edit)| {
+            let plan = service(id, edit);
+            (
+                id.to_string(),
+                ServicePlan { summary: format!("once nothing blocks it: {}", plan.summary), ..plan },
+            )
+        });
+        plan.stacks.insert(
+            stack.to_string(),
+            StackPlan { base, revision, services: described, pending: waiting.collect() },
+        );
+        let may_move = |it: &&Edit| matches!(it.effect, Action::Replace | Action::Scale | Action::Update);
+        n_changed += edits.values().filter(may_move).count();
+        for (id, edit) in edits.iter().chain(&pending) {
             let new = edit.new.as_ref().map(|it| &*it.written);
             // An image that is not resolved yet must have the volumes of the old image: see `pulls`.
             let risks = edit.base.as_ref().zip(edit.new.as_ref()).map(|(old, new)| {
@@ -40,7 +51,6 @@ pub(super) fn plan(
                 risks.extend(other_writer(services, request, id, new));
             }
             plan.needs_confirmation |= edit.action == Action::Remove || !risks.is_empty();
-            n_changed += usize::from(matches!(edit.action, Action::Replace | Action::Scale | Action::Update));
             let is_new =
                 edit.old.as_ref().zip(new).is_none_or(|(old, new)| !old.written.has_same_template(new));
             let advice = new.filter(|_| is_new).into_iter().flat_map(advice);
@@ -51,7 +61,7 @@ pub(super) fn plan(
     plan
 }
 
-fn service(id: &PathId, Edit { action, base, new, turnover, one_off, .. }: &Edit) -> ServicePlan {
+fn service(id: &PathId, Edit { effect: action, base, new, turnover, one_off, .. }: &Edit) -> ServicePlan {
     let old = base.as_ref();
     let (mut summary, details) = match (old, new.as_ref()) {
         (None, Some(new)) => (created(&new.written), provisions(&new.written)),
@@ -60,9 +70,7 @@ fn service(id: &PathId, Edit { action, base, new, turnover, one_off, .. }: &Edit
             if let (Some(old), Some(new)) = (&old.image, &new.image) {
                 diff::compare("digest", &json!(old.digest), &json!(new.digest), &mut details);
             }
-            let action =
-                if *action != Action::Pull && old.config != new.config { Action::Replace } else { *action };
-            (changed(action, &old.effective(id), &new.written, turnover), details)
+            (changed(*action, &old.effective(id), &new.written, turnover), details)
         }
         (Some(old), None) => {
             let deleted = persistent_volumes(&old.written).map(|it| {

@@ -55,6 +55,8 @@ pub(crate) enum ChangeError {
 #[derive(Debug, Clone)]
 pub(crate) struct Edit {
     pub(crate) action: Action,
+    /// Like `action`, but `Replace` also if an earlier revision has made the change that replaces what runs.
+    pub(crate) effect: Action,
     /// Its latest spec.
     pub(crate) old: Option<Spec>,
     /// The spec that a person should compare `new` with: the one that runs, except for a scaling, which moves nothing.
@@ -118,6 +120,7 @@ impl Services {
                 Some(written) => self.edit(&id, written, request, &refreshed),
                 None => Edit {
                     action: Action::Remove,
+                    effect: Action::Remove,
                     old: self.spec(&id).cloned(),
                     base: self.current_spec(&id).cloned(),
                     new: None,
@@ -209,7 +212,16 @@ impl Services {
         let pending = specs.filter(|(id, spec)| !edits.contains_key(*id) && is_behind(*id, spec));
         pending
             .map(|(id, it)| {
-                (id.clone(), self.edit_to(id, it.clone(), Action::Unchanged, self.stacks.get(stack)))
+                (
+                    id.clone(),
+                    self.edit_to(
+                        id,
+                        it.clone(),
+                        Action::Unchanged,
+                        self.stacks.get(stack),
+                        &Request::default(),
+                    ),
+                )
             })
             .collect()
     }
@@ -232,10 +244,17 @@ impl Services {
                 }
             }
         };
-        self.edit_to(id, new, action, stack)
+        self.edit_to(id, new, action, stack, request)
     }
 
-    fn edit_to(&self, id: &PathId, new: Spec, action: Action, stack: Option<&Stack>) -> Edit {
+    fn edit_to(
+        &self,
+        id: &PathId,
+        new: Spec,
+        action: Action,
+        stack: Option<&Stack>,
+        request: &Request,
+    ) -> Edit {
         let turnover = self.all.get(id).map(|managed| {
             managed.plan(&new, managed.placed_instances().map(|it| (it.id.as_str(), Some(it))))
         });
@@ -246,8 +265,10 @@ impl Services {
             Action::Unchanged if self.all.get(id).is_some_and(|it| !it.is_started) => None,
             _ => self.current_spec(id),
         };
+        let effect = base.map_or(Action::Create, |it| compare(it, &new, request));
         Edit {
             action,
+            effect: if matches!(effect, Action::Create | Action::Replace) { effect } else { action },
             old: self.spec(id).cloned(),
             base: base.cloned(),
             new: Some(new),

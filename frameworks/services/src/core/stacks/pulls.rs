@@ -237,7 +237,7 @@ impl Services {
         // The plan was made without this image, so nobody has agreed to that.
         if let Some(path) = self.current_spec(id).and_then(|it| it.dropped_volume(&spec)) {
             let why = format!(
-                "the service keeps data in the `VOLUME` {path}, which the new image lacks. Add {path} to its `volumes` to keep that mounted, or remove the service to start without it"
+                "the new image lacks the `VOLUME` {path}, where the service may keep data. Add {path} to its `volumes` to keep that mounted, or remove the service to start without it"
             );
             return self.fail_service(id, FailureReason::Image(why));
         }
