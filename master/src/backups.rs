@@ -28,6 +28,19 @@ const NOT_A_CLUSTER_ADMIN: &str =
 const NOT_AN_ADMINISTRATOR: &str = "Backups and restores need unrestricted `view_tasks`, `deploy_services`, \
                                     `destroy_volumes` and `mark_agents_gone` in --acls";
 
+/// A file as it was written. Object stores change modification times, and each needless backup would rotate an older one away.
+#[derive(Clone, PartialEq)]
+struct Saved {
+    path: PathBuf,
+    size: u64,
+}
+
+impl Saved {
+    fn at(path: PathBuf) -> io::Result<Saved> {
+        Ok(Saved { size: path.metadata()?.len(), path })
+    }
+}
+
 pub(crate) struct Backups {
     master: LocalMaster,
     flags: BackupFlags,
@@ -37,8 +50,8 @@ pub(crate) struct Backups {
     /// `None` while a backup is being written.
     next: Option<Timer>,
     failure: Option<String>,
-    /// The file of the last backup.
-    latest: Option<PathBuf>,
+    /// The last backup.
+    latest: Option<Saved>,
 }
 
 impl Process for Backups {
@@ -72,10 +85,11 @@ impl Backups {
         }
     }
 
-    /// Replaces a backup that has been deleted, or whose disk has been unmounted, so that a recent one exists or a failure is reported.
+    /// Replaces a backup that has been deleted or truncated, or whose disk has been unmounted, so that a recent one exists or a failure is reported.
     fn check_latest(&mut self, ctx: &mut Context<Self>) {
         let latest = self.latest.clone();
-        let lost = ctx.blocking(move || latest.filter(|it| !it.exists()));
+        let lost =
+            ctx.blocking(move || latest.filter(|it| !Saved::at(it.path.clone()).is_ok_and(|now| now == *it)));
         ctx.then(lost, |this, lost, ctx| {
             if this.latest.take_if(|latest| lost.is_ok_and(|it| it.as_ref() == Some(latest))).is_some() {
                 this.back_up_now(ctx);
@@ -209,7 +223,7 @@ impl Backups {
 }
 
 /// Writes `TIME_LINEAGE_INDEX.backup`, deletes the expired backups, and returns the new file. Blocks.
-fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<PathBuf> {
+fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<Saved> {
     // Creating the directory would hide an unmounted disk.
     if !fs::exists(directory)? {
         return Err(io::Error::other("the directory does not exist; mount its disk, or create it"));
@@ -222,7 +236,7 @@ fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<PathBuf> {
     expired(names, backup.lineage(), keep)
         .into_iter()
         .try_for_each(|name| fs::remove_file(directory.join(name)))?;
-    Ok(path)
+    Saved::at(path)
 }
 
 /// Returns all backups of `lineage` except the newest `keep`, by log index, because the clock may have been wrong.

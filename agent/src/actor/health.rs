@@ -28,10 +28,14 @@ impl Agent {
                         .iter()
                         .filter_map(|it| self.workload.settings.layout.data_disk(it))
                         .collect(),
+                    volumes: resources
+                        .iter()
+                        .filter_map(|it| self.workload.settings.layout.volume(it))
+                        .collect(),
                 });
             }
             Event::Conditions(conditions) => self.change_health(ctx, |health| health.conditions = conditions),
-            Event::FullDisks(disks) => self.change_health(ctx, |health| health.full_disks = disks),
+            Event::StorageFaults(disks) => self.change_health(ctx, |health| health.storage_faults = disks),
             Event::DropLaunches if is_registered => self.drop_pending_launches(ctx),
             Event::DropLaunches => {}
         }

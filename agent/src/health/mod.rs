@@ -19,7 +19,7 @@ use mesos_containerizer::host::environment::DEFAULT_PATH;
 use mesos_containerizer::{ContainerConfig, Containerizer, Report, ReportKind, Termination};
 
 pub(crate) use self::pressure::Evictor;
-use self::verdict::{DiskProbe, Health, TICK, shortage};
+use self::verdict::{DiskProbe, Health, TICK, missing_volumes, shortage};
 
 /// How long a test launch may take before it is destroyed and counts as failed.
 const TEST_LAUNCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,6 +33,8 @@ pub(crate) struct Subject {
     pub write_error: Option<String>,
     /// The `PATH` and `MOUNT` disks that have volumes.
     pub data_disks: BTreeSet<PathBuf>,
+    /// The directories of all persistent volumes.
+    pub volumes: BTreeSet<PathBuf>,
 }
 
 /// What the monitor tells or asks its agent.
@@ -41,8 +43,8 @@ pub(crate) enum Event {
     Describe(Promise<Subject>),
     /// The machine's faults have changed.
     Conditions(Vec<AgentCondition>),
-    /// The full data disks have changed.
-    FullDisks(Vec<AgentCondition>),
+    /// The full data disks or the missing volumes have changed.
+    StorageFaults(Vec<AgentCondition>),
     /// The disk has been hung for so long that pending launches should move to other agents.
     DropLaunches,
 }
@@ -62,7 +64,9 @@ pub(crate) struct HealthMonitor {
     subject: Subject,
     health: Health,
     /// `None` during a measurement, so that a hung data disk blocks only one thread.
-    full_disks: Option<Vec<AgentCondition>>,
+    storage_faults: Option<Vec<AgentCondition>>,
+    /// The volumes that the last measurement did not find.
+    absent_volumes: BTreeSet<PathBuf>,
 }
 
 impl HealthMonitor {
@@ -71,7 +75,8 @@ impl HealthMonitor {
             links,
             subject: Subject::default(),
             health: Health::default(),
-            full_disks: Some(Vec::new()),
+            storage_faults: Some(Vec::new()),
+            absent_volumes: BTreeSet::new(),
         }
     }
 
@@ -93,7 +98,7 @@ impl HealthMonitor {
                 monitor.links.agent.call(Event::DropLaunches);
             }
             monitor.probe_disk(ctx);
-            monitor.measure_data_disks(ctx);
+            monitor.check_storage(ctx);
             monitor.test_launch(ctx);
             ctx.delay(TICK, Self::tick);
         });
@@ -139,20 +144,29 @@ impl HealthMonitor {
     }
 
     /// Separate from the probe, so that a hung data disk does not make the agent unhealthy.
-    fn measure_data_disks(&mut self, ctx: &mut Context<Self>) {
-        let (disk, roots) = (self.links.disk.clone(), self.subject.data_disks.clone());
-        let Some(before) = self.full_disks.take_if(|full| !full.is_empty() || !roots.is_empty()) else {
+    fn check_storage(&mut self, ctx: &mut Context<Self>) {
+        let (roots, volumes) = (self.subject.data_disks.clone(), self.subject.volumes.clone());
+        let Some(before) = self.storage_faults.take_if(|faults| !faults.is_empty() || !volumes.is_empty())
+        else {
             return;
         };
-        let full = ctx.blocking(move || {
-            roots.iter().filter_map(|root| shortage(root, disk.space(root)?)).collect::<Vec<_>>()
+        let (disk, layout) = (self.links.disk.clone(), self.links.layout.clone());
+        let checked = ctx.blocking(move || {
+            let full = roots.iter().filter_map(|root| shortage(root, disk.space(root)?));
+            (Vec::from_iter(full), absent(&*disk, &layout, volumes))
         });
-        ctx.then(full, move |monitor, full, _| {
-            let full = full.unwrap_or_default();
-            if full != before {
-                monitor.links.agent.call(Event::FullDisks(full.clone()));
+        ctx.then(checked, move |monitor, checked, _| {
+            let (mut faults, absent) = checked.unwrap_or_default();
+            // A volume is absent for a moment when it is created or destroyed.
+            let missing = &absent & &monitor.absent_volumes;
+            faults.extend(missing_volumes(missing.len()));
+            if faults != before {
+                missing
+                    .iter()
+                    .for_each(|it| tracing::error!(path = %it.display(), "a persistent volume is missing"));
+                monitor.links.agent.call(Event::StorageFaults(faults.clone()));
             }
-            monitor.full_disks = Some(full);
+            (monitor.storage_faults, monitor.absent_volumes) = (Some(faults), absent);
         });
     }
 
@@ -198,6 +212,18 @@ fn probe(disk: &dyn Disk, directories: &[PathBuf]) -> DiskProbe {
         Some(format!("{} in {}", error.source().unwrap_or(&error), directory.display()))
     });
     DiskProbe { spaces: directories.iter().filter_map(|directory| disk.space(directory)).collect(), error }
+}
+
+/// Returns the volumes that have been used, and whose directories do not exist.
+fn absent(disk: &dyn Disk, layout: &Layout, mut volumes: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+    for parent in BTreeSet::from_iter(volumes.iter().filter_map(|it| Some(it.parent()?.to_owned()))) {
+        match disk.list(&parent) {
+            Ok(names) => names.iter().for_each(|name| _ = volumes.remove(&parent.join(name))),
+            Err(_) => volumes.retain(|it| it.parent() != Some(&parent)),
+        }
+    }
+    volumes.retain(|it| matches!(disk.read(&layout.new_volume(it)), Ok(None)));
+    volumes
 }
 
 fn test_container(id: ContainerId, sandbox: PathBuf) -> ContainerConfig {

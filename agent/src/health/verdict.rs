@@ -172,6 +172,12 @@ pub(crate) fn shortage(root: &Path, space: DiskSpace) -> Option<AgentCondition> 
     Some(AgentCondition { r#type: Some(kind.into()), message })
 }
 
+/// Does not name the volumes, because all teams see the message.
+pub(crate) fn missing_volumes(n: usize) -> Option<AgentCondition> {
+    let message = format!("persistent volumes whose directory is gone: {n}; the agent's log names them");
+    (n > 0).then(|| AgentCondition { r#type: Some(Type::VolumeMissing.into()), message })
+}
+
 /// Returns whether too little is available. A disk that `was_low` needs half as much again, so that it does not flap.
 /// That is at most 7.5 %, less than the garbage collector frees by default.
 fn is_low(capacity: Capacity, min: u64, was_low: bool) -> bool {

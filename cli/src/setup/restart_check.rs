@@ -6,7 +6,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use libprocess::{Context, Process};
 use mesos_auth::directory::nodes::NodeRole::Master;
@@ -18,11 +18,14 @@ use crate::keys::NodeKeys;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The contents of a file, or else its size. The package's master may not read its own flags.
-type Contents = Result<Vec<u8>, Option<u64>>;
+/// The lines of a file without its comments, or else its modification time. The package's master may not read its own flags.
+type Contents = Result<String, SystemTime>;
 
 fn contents(file: &Path) -> Contents {
-    fs::read(file).map_err(|_| fs::metadata(file).ok().map(|it| it.len()))
+    match (fs::read_to_string(file), fs::metadata(file).and_then(|it| it.modified())) {
+        (Err(_), Ok(modified)) => Err(modified),
+        (text, _) => Ok(crate::args::entries(&text.unwrap_or_default()).join("\n")),
+    }
 }
 
 /// What a master has started with.

@@ -203,7 +203,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(lost_agents(seen));
     all.extend(missing_agents(seen));
     all.extend(unhealthy_agents(seen).take(PER_KIND_MAX));
-    all.extend(full_data_disks(seen).take(PER_KIND_MAX));
+    all.extend(storage_faults(seen).take(PER_KIND_MAX));
     all.extend(absent_schedulers(seen).into_iter().take(PER_KIND_MAX));
     all.extend(failed_tasks(seen));
     all.extend(framework_problems(seen).take(PER_KIND_MAX));
@@ -487,16 +487,16 @@ fn reservation_shortfalls(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> 
     })
 }
 
-fn full_data_disks(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
-    let all = seen.snapshot.agents.values().take_while(|_| seen.snapshot.sums.n_with_full_disks > 0);
-    all.filter(|agent| agent.connected && !agent.full_disks.is_empty()).map(|agent| Problem {
-        key: format!("full disks {}", agent.id),
-        what: format!("A data disk of {} is full", agent.info.hostname),
-        detail: agent.full_disks.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("; "),
+fn storage_faults(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
+    let all = seen.snapshot.agents.values().take_while(|_| seen.snapshot.sums.n_with_storage_faults > 0);
+    all.filter(|agent| agent.connected && !agent.storage_faults.is_empty()).map(|agent| Problem {
+        key: format!("storage {}", agent.id),
+        what: format!("A volume on {} is full or missing", agent.info.hostname),
+        detail: agent.storage_faults.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("; "),
         link: format!("#/agents/{}", agent.id),
         see: "Agent",
         command: "mesos volumes".to_owned(),
-        ..Problem::new(Kind::DataDiskFull)
+        ..Problem::new(Kind::VolumeStorage)
     })
 }
 

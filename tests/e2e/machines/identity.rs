@@ -286,6 +286,16 @@ fn a_local_cluster_answers_its_first_request() {
 }
 
 #[test]
+fn a_volume_that_disappears_under_its_task_is_reported() {
+    let it = Fixture::start();
+    let [volumes, moved] = ["agent/volumes", "moved"].map(|name| it.dir.path().join(name));
+    fs::rename(&volumes, &moved).expect("moved");
+    wait_for_problem(&it.masters(), "volumes whose directory is gone: 1");
+    fs::rename(&moved, &volumes).expect("moved");
+    wait_for_no_problems(&it.masters());
+}
+
+#[test]
 fn a_missing_volume_is_not_replaced_by_an_empty_one() {
     let mut it = Fixture::start();
     let [volumes, unmounted] = ["agent/volumes", "unmounted"].map(|name| it.dir.path().join(name));

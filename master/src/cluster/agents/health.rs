@@ -17,9 +17,9 @@ const MESSAGE_CHARS_MAX: usize = 512;
 impl Cluster {
     /// Handles `AgentHealthMessage`.
     pub(crate) fn agent_health(&mut self, from: &Upid, message: AgentHealthMessage) {
-        let AgentHealthMessage { agent_id, conditions, full_disks, failing_extensions } = message;
+        let AgentHealthMessage { agent_id, conditions, storage_faults, failing_extensions } = message;
         if self.agent_of(&agent_id, from).is_some() {
-            self.update_conditions(&agent_id, &conditions, &full_disks);
+            self.update_conditions(&agent_id, &conditions, &storage_faults);
             let failing = failing_extensions.iter().take(CONDITIONS_MAX);
             let cut = |text: &str| text.chars().take(MESSAGE_CHARS_MAX).collect();
             self.agents.set_failing_extensions(
@@ -41,9 +41,10 @@ impl Cluster {
         &mut self,
         id: &AgentId,
         reported: &[AgentCondition],
-        full_disks: &[AgentCondition],
+        storage_faults: &[AgentCondition],
     ) {
-        self.agents.set_full_disks(id, full_disks.iter().take(CONDITIONS_MAX).map(truncated).collect());
+        self.agents
+            .set_storage_faults(id, storage_faults.iter().take(CONDITIONS_MAX).map(truncated).collect());
         let conditions: Vec<_> = reported.iter().take(CONDITIONS_MAX).map(truncated).collect();
         let Some(agent) = self.agents.get(id).filter(|agent| agent.conditions != conditions) else { return };
         let was_healthy = agent.is_healthy();

@@ -58,8 +58,8 @@ pub struct Agent {
     pub unresponsive: bool,
     /// The faults that the agent last reported. Empty if it is healthy.
     pub conditions: Vec<AgentCondition>,
-    /// The data disks that the agent last reported as full.
-    pub full_disks: Vec<AgentCondition>,
+    /// The full data disks and missing volumes that the agent last reported.
+    pub storage_faults: Vec<AgentCondition>,
     /// Describes each extension that keeps failing there.
     pub failing_extensions: BTreeMap<String, String>,
     /// The isolation features that it lacks.

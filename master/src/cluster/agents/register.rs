@@ -196,7 +196,7 @@ impl Cluster {
             connected: true,
             unresponsive: false,
             conditions: Vec::new(),
-            full_disks: Vec::new(),
+            storage_faults: Vec::new(),
             failing_extensions: Default::default(),
             missing_features: Default::default(),
             active: true,

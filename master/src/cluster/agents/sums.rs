@@ -26,8 +26,8 @@ pub struct AgentTotals {
     pub n_inactive: i128,
     /// Agents that report a fault.
     pub n_unhealthy: i128,
-    /// Agents with a full data disk. This count and the next ones let the periodic search for problems skip its scans of all agents.
-    pub n_with_full_disks: i128,
+    /// Agents with a full data disk or a missing volume. This count and the next ones let the periodic search for problems skip its scans of all agents.
+    pub n_with_storage_faults: i128,
     /// Agents on which an extension keeps failing.
     pub n_with_failing_extensions: i128,
     /// Agents whose reservations exceed their resources.
@@ -51,7 +51,7 @@ impl AgentTotals {
         self.n_inactive += sign * i128::from(!agent.active);
         self.n_unhealthy += sign * i128::from(!agent.is_healthy());
         self.n_with_failing_extensions += sign * i128::from(!agent.failing_extensions.is_empty());
-        self.n_with_full_disks += sign * i128::from(!agent.full_disks.is_empty());
+        self.n_with_storage_faults += sign * i128::from(!agent.storage_faults.is_empty());
         self.n_with_shortfall += sign * i128::from(!agent.shortfall.is_empty());
         self.n_with_volumes += sign * i128::from(agent.total.iter().any(|it| it.is_persistent_volume()));
     }

@@ -330,9 +330,9 @@ impl Agents {
         self.change(id, |agent| agent.conditions = conditions);
     }
 
-    pub(crate) fn set_full_disks(&mut self, id: &AgentId, full_disks: Vec<AgentCondition>) {
-        if self.get(id).is_some_and(|agent| agent.full_disks != full_disks) {
-            self.change(id, |agent| agent.full_disks = full_disks);
+    pub(crate) fn set_storage_faults(&mut self, id: &AgentId, storage_faults: Vec<AgentCondition>) {
+        if self.get(id).is_some_and(|agent| agent.storage_faults != storage_faults) {
+            self.change(id, |agent| agent.storage_faults = storage_faults);
         }
     }
 

@@ -25,7 +25,7 @@ fn agent(n: usize) -> Arc<Agent> {
         connected: true,
         unresponsive: false,
         conditions: Vec::new(),
-        full_disks: Vec::new(),
+        storage_faults: Vec::new(),
         failing_extensions: Default::default(),
         missing_features: Default::default(),
         active: true,
