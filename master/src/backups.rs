@@ -14,32 +14,18 @@ use mesos_registry::{Backup, write_private};
 use crate::admin_address::AdminAddresses;
 use crate::endpoints::{self, Serve, require_json};
 use crate::redirect::no_leader;
+use crate::self_check::scrub_pause;
 use crate::{BackupFlags, ClusterEvent, Fault, LeaderRequest, LocalMaster, OperatorError, OperatorRequest};
 
 /// The delay after a failure, unless `--backup_interval` is shorter.
 const RETRY: Duration = Duration::from_secs(5);
 /// A backup that takes longer is reported until it completes. A network file system may hang without an error.
 const SLOW: Duration = Duration::from_secs(10);
-/// How often the last backup is looked for.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 const NOT_A_CLUSTER_ADMIN: &str =
     "Backups and restores need a cluster admin (`mesos accounts add NAME --admin`)";
 const NOT_AN_ADMINISTRATOR: &str = "Backups and restores need unrestricted `view_tasks`, `deploy_services`, \
                                     `destroy_volumes` and `mark_agents_gone` in --acls";
-
-/// A file as it was written. Object stores change modification times, and each needless backup would rotate an older one away.
-#[derive(Clone, PartialEq)]
-struct Saved {
-    path: PathBuf,
-    size: u64,
-}
-
-impl Saved {
-    fn at(path: PathBuf) -> io::Result<Saved> {
-        Ok(Saved { size: path.metadata()?.len(), path })
-    }
-}
 
 pub(crate) struct Backups {
     master: LocalMaster,
@@ -50,8 +36,8 @@ pub(crate) struct Backups {
     /// `None` while a backup is being written.
     next: Option<Timer>,
     failure: Option<String>,
-    /// The last backup.
-    latest: Option<Saved>,
+    /// The file of the last backup.
+    latest: Option<PathBuf>,
 }
 
 impl Process for Backups {
@@ -85,16 +71,16 @@ impl Backups {
         }
     }
 
-    /// Replaces a backup that has been deleted or truncated, or whose disk has been unmounted, so that a recent one exists or a failure is reported.
+    /// Replaces a backup that has been deleted or damaged, or whose disk has been unmounted, so that a recent one exists or a failure is reported.
     fn check_latest(&mut self, ctx: &mut Context<Self>) {
-        let latest = self.latest.clone();
-        let lost =
-            ctx.blocking(move || latest.filter(|it| !Saved::at(it.path.clone()).is_ok_and(|now| now == *it)));
-        ctx.then(lost, |this, lost, ctx| {
+        let (latest, started) = (self.latest.clone(), ctx.now());
+        let lost = ctx
+            .blocking(move || latest.filter(|it| !fs::read(it).is_ok_and(|it| Backup::decode(&it).is_ok())));
+        ctx.then(lost, move |this, lost, ctx| {
             if this.latest.take_if(|latest| lost.is_ok_and(|it| it.as_ref() == Some(latest))).is_some() {
                 this.back_up_now(ctx);
             }
-            ctx.delay(CHECK_INTERVAL, Self::check_latest);
+            ctx.delay(scrub_pause(ctx.now() - started), Self::check_latest);
         });
     }
 
@@ -223,7 +209,7 @@ impl Backups {
 }
 
 /// Writes `TIME_LINEAGE_INDEX.backup`, deletes the expired backups, and returns the new file. Blocks.
-fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<Saved> {
+fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<PathBuf> {
     // Creating the directory would hide an unmounted disk.
     if !fs::exists(directory)? {
         return Err(io::Error::other("the directory does not exist; mount its disk, or create it"));
@@ -236,7 +222,7 @@ fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<Saved> {
     expired(names, backup.lineage(), keep)
         .into_iter()
         .try_for_each(|name| fs::remove_file(directory.join(name)))?;
-    Saved::at(path)
+    Ok(path)
 }
 
 /// Returns all backups of `lineage` except the newest `keep`, by log index, because the clock may have been wrong.

@@ -11,7 +11,7 @@ use mesos_auth::keyring::Keyring;
 use crate::{Fault, LocalMaster};
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The pause between two scrubs of the log is at least this, and at least [`SCRUB_PAUSE_FACTOR`] times as long as a scrub.
+/// The pause between two scrubs of the log or of a backup is at least this, and at least [`SCRUB_PAUSE_FACTOR`] times as long as a scrub.
 const SCRUB_PAUSE: Duration = Duration::from_secs(10);
 const SCRUB_PAUSE_FACTOR: u32 = 200;
 /// A stall during a scrub must not suspend the next for hours.
@@ -72,12 +72,14 @@ impl SelfCheck {
         let damage = ctx.blocking(move || mesos_registry::scrub(&registry?));
         ctx.then(damage, move |this, damage, ctx| {
             this.master.report(Fault::Log, damage.ok().flatten());
-            ctx.delay(
-                SCRUB_PAUSE.max((ctx.now() - started) * SCRUB_PAUSE_FACTOR).min(SCRUB_PAUSE_MAX),
-                Self::scrub,
-            );
+            ctx.delay(scrub_pause(ctx.now() - started), Self::scrub);
         });
     }
+}
+
+/// Returns the pause after a scrub that has taken `duration`.
+pub(crate) fn scrub_pause(duration: Duration) -> Duration {
+    (duration * SCRUB_PAUSE_FACTOR).clamp(SCRUB_PAUSE, SCRUB_PAUSE_MAX)
 }
 
 fn full_disk(registry: &Path) -> Option<String> {

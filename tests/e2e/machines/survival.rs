@@ -227,11 +227,12 @@ fn status_checks_the_settings_of_a_master_and_a_lost_backup_is_replaced() {
     }
     eventually(SOON, "the cluster is healthy", || cluster.admin().run(&["status"]).code == Some(0));
     eventually(SOON, "another backup", || n_backups() > 0);
-    shell(&backups, "for file in *.backup; do echo junk > $file; done");
-    let is_whole = |it: fs::DirEntry| fs::read(it.path()).is_ok_and(|it| it.len() > 100);
-    eventually(SOON, "a whole backup", || {
-        fs::read_dir(&backups).expect("a directory").flatten().any(is_whole)
-    });
+    let before = n_backups();
+    shell(
+        &backups,
+        "for file in *.backup; do printf XXXXXXXX | dd of=$file bs=1 seek=100 conv=notrunc status=none; done",
+    );
+    eventually(SOON, "a backup beside the damaged one", || n_backups() > before);
 }
 
 #[test]

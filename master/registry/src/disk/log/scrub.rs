@@ -15,9 +15,18 @@ const ATTEMPTS: usize = 3;
 pub fn scrub(directory: &Path) -> Option<String> {
     let attempt = |_, _| match read_live(directory) {
         Ok(Err(LogError::Corrupt { what, .. })) => Some(what),
+        // An empty directory is a valid log for a new master, but not for one that has its log open.
+        Ok(Ok(())) if is_gone(&directory.join("log")) => Some("its files have been deleted".to_owned()),
         _ => None,
     };
     (0..ATTEMPTS).try_fold(String::new(), attempt)
+}
+
+fn is_gone(log: &Path) -> bool {
+    match fs::read_dir(log) {
+        Ok(entries) => entries.flatten().all(|it| it.file_name() == "LOCK"),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
 }
 
 /// The engine locks its directory, so this reads through another one with symlinks.
@@ -63,5 +72,7 @@ mod tests {
         let first = files.filter(|it| it.extension().is_some_and(|it| it == "raftlog")).min().unwrap();
         fs::File::options().write(true).open(first).unwrap().write_all_at(&[7; 100], 1000).unwrap();
         assert!(scrub(directory.path()).is_some());
+        fs::remove_dir_all(directory.path()).unwrap();
+        assert_eq!(scrub(directory.path()).as_deref(), Some("its files have been deleted"));
     }
 }
