@@ -136,6 +136,9 @@ impl KnownIds {
                     .encode(&mut out)
                     .expect("encoded");
             }
+            "mesos.ReleaseRequest" => {
+                mesos_api::release::ReleaseRequest::default().encode(&mut out).expect("encoded");
+            }
             "mesos.ProblemRequest" => {
                 ProblemRequest { absent_agents: [self.agent_id.clone()].into(), ..ProblemRequest::default() }
                     .encode(&mut out)

@@ -1,6 +1,7 @@
 //! `mesos volumes`: manages persistent volumes.
 
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use mesos_api::v1::master::call;
@@ -21,6 +22,8 @@ use crate::client::{Client, ClusterFlags, with_query};
 use crate::error::CommandError;
 use crate::lists::{AGENTS, List, Object, OutputFlags, amount, column, find, float, print_filtered, text};
 use crate::output::{counted, megabytes, number, outln};
+
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 static VOLUMES: List = List {
     view: "volumes",
@@ -165,26 +168,9 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
                 return Err(CommandError::Conflict(why).into());
             }
             on.flags.confirm(&format!("{}: the data in volume {id} will be deleted", agent.host), true)?;
-            let is_named =
-                found.shared.is_some() && parse_persistence_id(id).is_some() && release(&client, id)?;
-            // The scheduler would wait for an offer, and an agent with a full disk gets none.
-            let destroyed = convert(&client, &agent, on.wait, |agent_id| call::DestroyVolumes {
-                agent_id,
-                volumes: vec![found.clone()],
-            });
-            if is_named {
-                // The scheduler may have been first.
-                let remains = || {
-                    anyhow::Ok(resources_of(&client, &agent.id)?.iter().any(|it| volume_id(it) == Some(id)))
-                };
-                if let Err(error) = destroyed
-                    && remains()?
-                {
-                    let why = format!(
-                        "{}: volume {id} will be destroyed when the agent is next offered, but not now: {error:#}",
-                        agent.host
-                    );
-                    return Err(CommandError::TimedOut(why).into());
+            if found.shared.is_some() && parse_persistence_id(id).is_some() && release(&client, id)? {
+                if on.wait.wait {
+                    await_release(&client, &agent, id)?;
                 }
                 outln!(
                     "{}: volume {id} {}destroyed",
@@ -193,7 +179,10 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
                 );
                 return Ok(ExitCode::SUCCESS);
             }
-            destroyed?;
+            convert(&client, &agent, on.wait, |agent_id| call::DestroyVolumes {
+                agent_id,
+                volumes: vec![found.clone()],
+            })?;
             let role = role_of(&found).unwrap_or_default();
             outln!("{}: volume {id} destroyed. Its disk stays reserved for {role}", agent.host);
         }
@@ -263,12 +252,27 @@ impl VolumeArgs {
     }
 }
 
-/// Takes a named volume from the service scheduler, which then frees its reservation. Returns false if the scheduler does not know it.
+/// Has the service scheduler destroy a named volume. Returns false if the scheduler does not know it, or no longer.
 fn release(client: &Client, id: &str) -> anyhow::Result<bool> {
     match Services::of(client).ask("DELETE", &with_query("/volumes", &[("id", id)]), None) {
         Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(false),
         reply => Ok(!reply?.is_null()),
     }
+}
+
+fn await_release(client: &Client, agent: &Agent, id: &str) -> anyhow::Result<()> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    while release(client, id)? {
+        if Instant::now() > deadline {
+            let why = format!(
+                "{} has not destroyed volume {id} yet; it will once it is connected and no task uses the volume",
+                agent.host
+            );
+            return Err(CommandError::TimedOut(why).into());
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    Ok(())
 }
 
 fn is_free_disk(resource: &Resource) -> bool {

@@ -43,6 +43,7 @@ pub mod process_options;
 pub mod pull_progress;
 pub mod rates;
 pub mod recordio;
+pub mod release;
 pub mod resources;
 pub mod roles;
 pub mod schema;

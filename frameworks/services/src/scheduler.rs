@@ -9,6 +9,7 @@ use std::time::Duration;
 use libprocess::metrics::GaugeSet;
 use mesos_api::clock::StepDetector;
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
+use mesos_api::release::ReleaseRequest;
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{
     AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus,
@@ -73,6 +74,7 @@ enum EffectKind {
     Core(core::Effect),
     /// An event that is already in the format of the stream.
     Publish(Value, Audience),
+    Release(ReleaseRequest),
 }
 
 impl Hosted for ServiceScheduler {
@@ -206,6 +208,15 @@ impl Hosted for ServiceScheduler {
                 self.adapter.events.report(&event, &audience)
             }
             EffectKind::Publish(event, audience) => self.adapter.events.publish(&event, &audience),
+            EffectKind::Release(request) => {
+                let Some(reply) = calls.ask_master(mesos_api::MASTER_ID, request, TICK) else { return };
+                calls.then(reply.outcome(), |scheduler, status, calls| {
+                    let Ok(status) = status else { return };
+                    let now = scheduler.now(calls);
+                    scheduler.services.update_releases(&status, now);
+                    scheduler.after_change(calls);
+                });
+            }
         }
     }
 
@@ -401,6 +412,16 @@ impl ServiceScheduler {
         calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
     }
 
+    fn release_reservations(&mut self, calls: &mut Calls<'_>) {
+        let reservations = self.services.unneeded_reservations();
+        let Some(id) = calls.framework_id().filter(|_| !reservations.is_empty() && !self.is_held()) else {
+            return;
+        };
+        let request = ReleaseRequest { framework_id: id.to_string(), reservations };
+        self.pending_writes.defer(DeferredEffect::Custom(Effect(EffectKind::Release(request))));
+        PendingWrites::write(self, calls);
+    }
+
     fn publish_metrics(&mut self, calls: &mut Calls<'_>) {
         self.gauges.replace(&calls.metrics(), self.services.gauges());
         calls.after(METRICS_INTERVAL, Self::publish_metrics);
@@ -425,6 +446,7 @@ impl ServiceScheduler {
         health::due(self, calls);
         self.after_change(calls);
         self.sync_table(calls);
+        self.release_reservations(calls);
         calls.after(TICK, Self::tick);
     }
 }

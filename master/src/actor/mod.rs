@@ -3,9 +3,9 @@
 pub(crate) mod admission;
 mod authentication;
 mod batches;
-mod capacity;
 mod credentials;
 mod effects;
+mod hosted;
 mod http;
 mod leading;
 mod lease;
@@ -35,6 +35,7 @@ use libprocess::{Context, Deferred, Message, Peer, Pid, Process, Promise, Time, 
 use mesos_allocator::AllocatorProcess;
 use mesos_api::internal::*;
 use mesos_api::problems::ProblemReport;
+use mesos_api::release::ReleaseRequest;
 use mesos_api::v1::TaskState;
 use mesos_auth::cram_md5;
 use mesos_capacity::CapacityRequest;
@@ -203,6 +204,7 @@ impl Process for Master {
         });
         ctx.install(Self::submit_scheduler);
         ctx.install_raw(CapacityRequest::name(), Self::capacity_request);
+        ctx.install_raw(ReleaseRequest::name(), Self::release_request);
 
         ctx.serve(endpoints::SCHEDULER_API, Self::scheduler);
         ctx.serve(endpoints::OPERATOR_API, Self::operator);

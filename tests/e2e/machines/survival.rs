@@ -136,6 +136,25 @@ fn only_the_images_that_no_revision_needs_are_deleted() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn removing_an_app_frees_the_disk_that_its_volume_has_filled() {
+    let dir = shared_dir();
+    let (cluster, _disk) = on_a_small_disk(dir.path());
+    let volume = serde_json::json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    let app = serde_json::json!({
+        "id": "hog", "cpus": 0.1, "cmd": "cat /dev/zero > data/zeros; sleep 1000",
+        "container": {"type": "MESOS", "volumes": [volume]},
+    });
+    let file = dir.path().join("hog.json");
+    fs::write(&file, app.to_string()).expect("written");
+    output_of(cluster.command().arg("deploy").arg(file).args(["--yes", "--no-wait"]));
+    assert_eq!(status_with(&cluster, "is unhealthy"), Some(8));
+    cluster.ok(&["apps", "remove", "hog", "--yes"]);
+    eventually(SOON, "the cluster is healthy", || cluster.admin().run(&["status"]).code == Some(0));
+    cluster.ok(&["run", "web", "--cpus=0.1", "--", "sleep", "1000"]);
+}
+
+#[test]
 #[ignore = "needs libfaketime: cargo xtask privileged"]
 fn a_clock_that_is_a_year_ahead_deletes_no_token() {
     let dir = shared_dir();

@@ -21,6 +21,10 @@ impl Call<'_, '_> {
         };
         let (group, name) = parse_persistence_id(&id).ok_or_else(invalid)?;
         self.check_change(&group)?;
+        let accepted = response(StatusCode::ACCEPTED, &serde_json::json!({"id": id}));
+        if self.scheduler.services.is_releasing(&id) {
+            return Ok(accepted);
+        }
         let Some(volume) = self.scheduler.services.named_volume(&id) else {
             return Ok(Response::new(StatusCode::NO_CONTENT));
         };
@@ -30,6 +34,6 @@ impl Call<'_, '_> {
         }
         let destroyed = self.scheduler.services.destroy_named_volume(&group, name, self.now);
         destroyed.map_err(|why| ApiError::new(409, why.to_string()))?;
-        Ok(response(StatusCode::ACCEPTED, &serde_json::json!({"id": id})))
+        Ok(accepted)
     }
 }

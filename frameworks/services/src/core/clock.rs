@@ -46,7 +46,6 @@ impl Services {
         self.unreserved_since.clear();
         for volumes in self.unneeded.values_mut() {
             step.apply(&mut volumes.since);
-            volumes.missing_since = None;
         }
     }
 
@@ -86,7 +85,6 @@ impl Services {
         }
         for volumes in self.unneeded.values_mut() {
             resume_timeout(&mut volumes.since, GIVEN_UP_AFTER, now);
-            volumes.missing_since = None;
         }
     }
 }

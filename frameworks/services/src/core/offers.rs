@@ -23,12 +23,12 @@ impl Services {
             self.index.queued.iter().filter(|(_, ids)| ids.iter().any(is_waiting)).map(|(role, _)| role);
         let watching = self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.enforced().role());
         let pulling = self.waiting_pulls().filter_map(|(.., spec)| spec.role());
-        roles.chain(watching).chain(pulling).chain(self.roles_to_free()).map(str::to_owned).collect()
+        roles.chain(watching).chain(pulling).map(str::to_owned).collect()
     }
 
     /// Returns all roles that the framework subscribes to.
     pub(crate) fn roles(&self) -> BTreeSet<&str> {
-        self.index.roles().chain(self.roles_to_free()).chain([&*self.settings.role]).collect()
+        self.index.roles().chain([&*self.settings.role]).collect()
     }
 
     pub(super) fn dequeue(&mut self, id: &PathId) {

@@ -51,9 +51,17 @@ enum Candidate {
 }
 
 impl<'a> OfferPlan<'a> {
-    fn new(offer: &'a Offer, operations: Vec<Operation>, variables: ExtraVariables) -> OfferPlan<'a> {
+    fn new(offer: &'a Offer, variables: ExtraVariables) -> OfferPlan<'a> {
         let pool = remainder_of(offer);
-        OfferPlan { offer, shared: None, pool, operations, tasks: Vec::new(), n_bytes: 0, variables }
+        OfferPlan {
+            offer,
+            shared: None,
+            pool,
+            operations: Vec::new(),
+            tasks: Vec::new(),
+            n_bytes: 0,
+            variables,
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -127,7 +135,7 @@ impl Services {
             self.follow_volumes(offer, now);
             self.observe_named_volumes(offer, now);
             self.forget_unreserved(offer, now);
-            let mut plan = OfferPlan::new(offer, self.clean(offer, now), self.settings.variables);
+            let mut plan = OfferPlan::new(offer, self.settings.variables);
             plan.tasks = self.place_pulls(offer, &mut plan.pool, now, &mut uuid);
             plans.push(plan);
         }

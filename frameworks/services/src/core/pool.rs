@@ -1,18 +1,9 @@
 //! Divides an offer's resources among instances.
 
+pub(super) use mesos_api::release::{OWNER, owner_of};
 use mesos_api::resources::Entry;
 use mesos_api::v1::Offer;
-use mesos_api::v1::resource::ReservationInfo;
 use mesos_driver::OfferRemainder;
-
-/// The reservation label that holds the owning instance's ID.
-pub(super) const OWNER: &str = "service_instance";
-
-/// Returns the ID of the instance that a resource is reserved for.
-pub(super) fn owner_of(reservations: &[ReservationInfo]) -> Option<&str> {
-    let labels = reservations.iter().flat_map(|it| &it.labels).flat_map(|it| &it.labels);
-    labels.filter(|label| label.key == OWNER).find_map(|label| label.value.as_deref())
-}
 
 /// The reason an instance does not fit an offer. Variants are in evaluation order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -59,7 +59,7 @@ impl Services {
         // Before a newer volume with the same name is adopted.
         let mut differences = self.destroyed_volumes(&defined, &reservations, inventory);
         for (instance, reservation) in &reservations {
-            if parse_persistence_id(instance).is_some() && !self.unneeded.contains_key(*instance) {
+            if parse_persistence_id(instance).is_some() && !self.is_releasing(instance) {
                 differences.extend(self.compare_named_volume(instance, &reservations, inventory));
                 continue;
             }
@@ -194,9 +194,7 @@ impl Services {
     ) -> Option<(Consequence, String)> {
         let name = name_of(instance);
         let known = self.instance(instance);
-        if self.unneeded.contains_key(instance)
-            || known.is_some_and(|(id, it)| it.is_wiped || !defined.contains(id))
-        {
+        if self.is_releasing(instance) || known.is_some_and(|(id, it)| it.is_wiped || !defined.contains(id)) {
             return Some((Consequence::Delete, format!("{name} or this instance was deleted")));
         }
         if known.is_some() {

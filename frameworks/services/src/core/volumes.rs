@@ -1,33 +1,30 @@
 //! Persistent volumes. An instance that has volumes also reserves all its other resources.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
+use mesos_api::release::{Progress, ReleaseStatus, Reservation};
 use mesos_api::resources::{Entry, Scalar};
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::resource::disk_info::{Persistence, Source, source};
 use mesos_api::v1::resource::{DiskInfo, ReservationInfo, reservation_info};
-use mesos_api::v1::{Label, Labels, Offer, Resource, Volume, volume};
+use mesos_api::v1::{Label, Labels, Resource, Volume, volume};
 use mesos_driver::OfferRemainder;
 use serde::{Deserialize, Serialize};
 
 use super::instance::LocalVolume;
-use super::pool::{Access, OWNER, owner_of};
+use super::pool::{Access, OWNER};
 use super::{Instance, Phase, Services, Timestamp};
 use crate::spec::{DiskKind, PathId, PersistentVolume};
 
-/// Volumes that are missing from their agent's offers for this many seconds are considered destroyed.
-const FREED_AFTER: u64 = 60;
-/// Stop waiting for an agent that has made no matching offer for this many seconds.
+/// Stop waiting for an absent agent after this many seconds.
 pub(super) const GIVEN_UP_AFTER: u64 = 7 * 24 * 60 * 60;
 
-/// The volumes of a removed instance, which await destruction.
+/// The volumes of a removed instance, or a named volume, which await destruction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct UnneededVolumes {
-    pub(super) agent_id: String,
-    pub(super) role: String,
+    pub(super) reservation: Reservation,
     pub(super) since: Timestamp,
-    /// Since when the agent's offers have not contained these resources.
-    pub(super) missing_since: Option<Timestamp>,
 }
 
 /// Takes the disk for a new volume.
@@ -172,62 +169,39 @@ impl Services {
         }
     }
 
-    /// Schedules an instance's volumes for destruction on its agent's next offer.
+    /// Schedules an instance's volumes for destruction.
     pub(super) fn free(&mut self, instance: &Instance, now: Timestamp) {
-        let Instance { agent_id, role, .. } = instance.clone();
-        let unneeded = UnneededVolumes { agent_id, role, since: now, missing_since: None };
-        self.unneeded.insert(instance.id.clone(), unneeded);
+        let Instance { id, agent_id, role, .. } = instance.clone();
+        self.release(id, Reservation { agent_id, role }, now);
+    }
+
+    pub(super) fn release(&mut self, owner: String, reservation: Reservation, now: Timestamp) {
+        self.unneeded.insert(owner, UnneededVolumes { reservation, since: now });
         self.dirty.unneeded = true;
     }
 
-    /// Returns the roles whose offers may contain volumes to destroy.
-    pub(super) fn roles_to_free(&self) -> impl Iterator<Item = &str> {
-        self.unneeded.values().map(|it| &*it.role)
+    /// Returns whether the volumes of an instance, or the named volume with this persistence ID, await destruction.
+    pub(crate) fn is_releasing(&self, owner: &str) -> bool {
+        self.unneeded.contains_key(owner)
     }
 
-    /// Returns the operations that destroy the unneeded volumes in `offer` and unreserve their resources.
-    pub(super) fn clean(&mut self, offer: &Offer, now: Timestamp) -> Vec<Operation> {
-        let mut operations = Vec::new();
-        let role = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
-        let is_here = |it: &UnneededVolumes| {
-            offer.agent_id.as_str() == it.agent_id && role.is_none_or(|role| role == it.role)
-        };
+    /// Returns the reservations to release, by owner. The caller must persist the state first.
+    pub(crate) fn unneeded_reservations(&self) -> BTreeMap<String, Reservation> {
+        self.unneeded.iter().map(|(owner, it)| (owner.clone(), it.reservation.clone())).collect()
+    }
+
+    /// Applies the master's answer to a request for [`Services::unneeded_reservations`].
+    pub(crate) fn update_releases(&mut self, status: &ReleaseStatus, now: Timestamp) {
         let before = self.unneeded.len();
-        self.unneeded.retain(|instance, unneeded| {
-            let own =
-                offer.resources.iter().filter(|it| owner_of(&it.reservations) == Some(instance.as_str()));
-            if own.clone().next().is_some() {
-                // The agent may have a new ID.
-                unneeded.agent_id = offer.agent_id.to_string();
+        self.unneeded.retain(|owner, unneeded| match status.0.get(owner) {
+            Some(Progress::Released) => false,
+            Some(Progress::Pending(agent_id)) => {
+                unneeded.reservation.agent_id.clone_from(agent_id);
+                true
             }
-            if !is_here(unneeded) {
-                return now.secs_since(unneeded.since) < GIVEN_UP_AFTER;
-            }
-            let (volumes, mut rest): (Vec<_>, Vec<_>) =
-                own.cloned().partition(|it| persistence_id(it).is_some());
-            if volumes.is_empty() && rest.is_empty() {
-                // The master may not know yet that the tasks have terminated, or that the volumes were
-                // destroyed.
-                return now.secs_since(*unneeded.missing_since.get_or_insert(now)) < FREED_AFTER;
-            }
-            unneeded.missing_since = None;
-            rest.extend(volumes.iter().map(plain));
-            if !volumes.is_empty() {
-                operations.push(Operation {
-                    r#type: Some(operation::Type::Destroy as i32),
-                    destroy: Some(operation::Destroy { volumes }),
-                    ..Operation::default()
-                });
-            }
-            operations.push(Operation {
-                r#type: Some(operation::Type::Unreserve as i32),
-                unreserve: Some(operation::Unreserve { resources: rest }),
-                ..Operation::default()
-            });
-            true
+            None => now.secs_since(unneeded.since) < GIVEN_UP_AFTER,
         });
         self.dirty.unneeded |= before != self.unneeded.len();
-        operations
     }
 
     /// Kills an instance and destroys its volumes.

@@ -26,7 +26,7 @@ use crate::cluster::{Cluster, OperatorError};
 /// operations itself.
 const ORPHAN_ADOPTION_DELAY: Duration = Duration::from_secs(600);
 
-fn is_terminal(status: &OperationStatus) -> bool {
+pub(super) fn is_terminal(status: &OperationStatus) -> bool {
     !matches!(
         status.state(),
         OperationState::OperationPending

@@ -6,6 +6,7 @@
 mod conversion;
 mod error;
 mod feedback;
+mod release;
 
 use std::time::Duration;
 

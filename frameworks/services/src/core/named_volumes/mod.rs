@@ -6,6 +6,7 @@ mod attach;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_api::release::Reservation;
 use mesos_api::v1::{Offer, Resource, TaskState, TaskStatus};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -13,7 +14,7 @@ use sha2::{Digest, Sha256};
 pub(super) use self::attach::Site;
 use super::instance::has_terminated;
 use super::residency::DataLoss;
-use super::volumes::{UnneededVolumes, persistence_id};
+use super::volumes::persistence_id;
 use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints};
 use crate::spec::parse_persistence_id;
 use crate::spec::{Invalid, PathId, ServiceSpec, ShippedMount};
@@ -317,7 +318,7 @@ impl Services {
         true
     }
 
-    /// Schedules a volume for destruction on its agent's next offer.
+    /// Schedules a volume for destruction.
     pub(crate) fn destroy_named_volume(
         &mut self,
         group: &PathId,
@@ -329,8 +330,8 @@ impl Services {
             return Err(VolumeInUse(id.clone()));
         }
         if let Some(NamedVolume { id, agent_id, role, .. }) = self.named_volumes.0.remove(&path) {
-            self.unneeded.insert(id, UnneededVolumes { agent_id, role, since: now, missing_since: None });
-            (self.dirty.volumes, self.dirty.unneeded) = (true, true);
+            self.release(id, Reservation { agent_id, role }, now);
+            self.dirty.volumes = true;
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::process_options::ResolvedImage;
+use mesos_api::release::{Progress, ReleaseRequest, ReleaseStatus};
 use mesos_api::resources::Resources;
 use mesos_api::v1::offer::Operation;
 use mesos_api::v1::{Offer, Resource, TaskInfo, TaskState, TaskStatus};
@@ -340,12 +341,33 @@ impl ServicesFixture {
         operations
     }
 
+    /// Releases the unneeded reservations on the agents that are reachable, as the master would.
+    fn release(&mut self) {
+        let request =
+            ReleaseRequest { reservations: self.services.unneeded_reservations(), ..Default::default() };
+        let mut status = ReleaseStatus::default();
+        let reachable = self.agents.keys().filter(|it| !self.unreachable_agents.contains(*it));
+        for agent in reachable.cloned().collect::<Vec<_>>() {
+            while let Some((owner, operation)) =
+                request.operations(&Resources::from_checked(&self.agents[&agent])).pop()
+            {
+                self.apply_operations(&agent, vec![operation]);
+                status.0.insert(owner, Progress::Released);
+            }
+            let here = request.reservations.iter().filter(|(_, it)| it.agent_id == agent);
+            status.0.extend(here.map(|(owner, _)| (owner.clone(), Progress::Released)));
+        }
+        self.services.update_releases(&status, self.now);
+        self.act();
+    }
+
     /// Advances the clock past every timeout but the deadlines of upgrades, and makes an offer from every agent.
     fn offer(&mut self) -> Vec<String> {
         self.now = self.now.after_secs(400);
         self.services.postpone_deadlines(self.now);
         self.services.tick(self.now);
         self.act();
+        self.release();
         let mut launched = Vec::new();
         for agent in self
             .agents

@@ -1,13 +1,13 @@
-//! Answers the batch queue's [`CapacityRequest`].
+//! Answers the requests that only the schedulers which this master hosts may send, because they affect all teams.
 
 use bytes::Bytes;
 use libprocess::{Context, Message, Upid};
+use mesos_api::release::ReleaseRequest;
 use mesos_capacity::CapacityRequest;
 
 use super::Master;
 
 impl Master {
-    /// Answers only the scheduler that this master hosts: a claim affects all teams, and the response describes them.
     pub(super) fn capacity_request(&mut self, from: &Upid, _: &str, body: Bytes, ctx: &mut Context<Self>) {
         if from.is_on_same_node(ctx.upid())
             && let Ok(request) = CapacityRequest::decode(&body)
@@ -15,6 +15,15 @@ impl Master {
             let queue = request.framework_id.as_str().into();
             ctx.reply(self.cluster.capacity(&queue, self.setup.cluster_name.clone().unwrap_or_default()));
             self.act_on_message(ctx, move |cluster| cluster.set_claim(&queue, request));
+        }
+    }
+
+    pub(super) fn release_request(&mut self, from: &Upid, _: &str, body: Bytes, ctx: &mut Context<Self>) {
+        if from.is_on_same_node(ctx.upid())
+            && let Ok(request) = ReleaseRequest::decode(&body)
+        {
+            let status = self.act(ctx, |cluster| cluster.release_reservations(&request));
+            ctx.reply(status.unwrap_or_default());
         }
     }
 }
