@@ -33,6 +33,7 @@ impl Agent {
             resource_versions: message.resource_version_uuids,
             launch_executor: message.launch_executor,
             trusts_image_users: message.trusts_image_users == Some(true),
+            team_number: message.team_number,
         };
         self.incoming.push_back(run);
         if self.incoming.len() == 1 {

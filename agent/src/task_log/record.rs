@@ -99,6 +99,8 @@ pub(crate) struct ExecutorCheckpoint {
     /// See [`Completed`].
     #[prost(double, optional, tag = "11")]
     pub completed_at: Option<f64>,
+    #[prost(uint32, optional, tag = "12")]
+    pub team_number: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -123,6 +123,7 @@ mod tests {
             pending_termination: None,
             privileges: Default::default(),
             trusts_image_users: false,
+            team_number: None,
         }
     }
 

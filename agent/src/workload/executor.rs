@@ -76,6 +76,8 @@ pub(crate) struct Executor {
     pub privileges: BTreeSet<Privilege>,
     /// Whether images may define the users of nested containers. Not checkpointed.
     pub trusts_image_users: bool,
+    /// Selects the subordinate IDs of its nested containers.
+    pub team_number: Option<u32>,
 }
 
 impl Executor {

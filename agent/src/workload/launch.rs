@@ -6,6 +6,7 @@ use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage};
 use mesos_api::rates::Rate;
 use mesos_api::secrets::{HideSecrets, unresolved};
 use mesos_api::shipping;
+use mesos_api::team_ids::TeamIds;
 use mesos_api::v1::framework_info::capability;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{
@@ -43,6 +44,8 @@ pub(crate) struct RunTask {
     pub launch_executor: Option<bool>,
     /// See [`ContainerConfig::trusts_image_users`].
     pub trusts_image_users: bool,
+    /// Selects [`ContainerConfig::team_ids`].
+    pub team_number: Option<u32>,
 }
 
 /// A task or task group to launch on one executor.
@@ -56,6 +59,7 @@ struct Launch {
     resource_versions: Vec<ResourceVersionUuid>,
     launch_executor: Option<bool>,
     trusts_image_users: bool,
+    team_number: Option<u32>,
 }
 
 impl Workload {
@@ -70,6 +74,7 @@ impl Workload {
             resource_versions: run.resource_versions,
             launch_executor: run.launch_executor,
             trusts_image_users: run.trusts_image_users,
+            team_number: run.team_number,
         });
     }
 
@@ -84,6 +89,7 @@ impl Workload {
             resource_versions: group.resource_version_uuids,
             launch_executor: group.launch_executor,
             trusts_image_users: group.trusts_image_users == Some(true),
+            team_number: group.team_number,
         });
     }
 
@@ -133,10 +139,12 @@ impl Workload {
         let executors = self.frameworks.get_mut(&framework_id).map(|it| &mut it.executors);
         if let Some(executor) = executors.and_then(|it| it.get_mut(&executor_info.executor_id)) {
             executor.trusts_image_users |= run.trusts_image_users;
+            executor.team_number = run.team_number;
         }
         self.queue(&framework_id, &executor_info, run.tasks, run.is_group, launch.is_some());
         if let Some(mut launch) = launch {
             launch.trusts_image_users = run.trusts_image_users;
+            launch.team_ids = run.team_number.and_then(TeamIds::nth);
             let (container_id, delay) =
                 (launch.id.clone(), *self.settings.flags.executor_registration_timeout);
             self.effects.push(Effect::Launch(Box::new(launch)));
@@ -273,6 +281,7 @@ impl Workload {
                 pending_termination: None,
                 privileges: Default::default(),
                 trusts_image_users: false,
+                team_number: None,
             },
         );
         let task = task.zip(framework.executors.get(&info.executor_id));
@@ -347,6 +356,7 @@ impl Workload {
                 container_id: container_id.clone(),
                 info: executor.info.clone(),
                 for_command_task: executor.for_command_task,
+                team_number: executor.team_number,
                 ..ExecutorCheckpoint::default()
             });
             let mut records = vec![of_framework];

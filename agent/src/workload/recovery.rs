@@ -120,6 +120,7 @@ impl Workload {
             pending_termination: None,
             privileges: Default::default(),
             trusts_image_users: false,
+            team_number: past.team_number,
         }
     }
 

@@ -177,11 +177,17 @@ pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
 /// Asks for confirmation if necessary, and sends the change. `plan` continues the sentence "Team NAME …".
 fn apply(team: &str, change: &TeamChange, flags: &ChangeFlags, plan: &str) -> anyhow::Result<()> {
     check_name(team).map_err(|error| CommandError::Usage(error.to_string()))?;
-    let (client, asks) = (flags.client()?, *change == TeamChange::Remove);
+    let (client, asks) = (flags.client()?, *change == TeamChange::Remove || change.grants_root());
     if flags.dry_run {
         client.request("POST", &format!("/teams/{team}?dry_run"), change)?;
     }
-    flags.confirm(&format!("Team {team} {plan}"), asks)?;
+    let consequence = match change.grants_root() {
+        true => {
+            ". Its members can then become root on every machine, and read the cluster's keys and all teams' data"
+        }
+        false => "",
+    };
+    flags.confirm(&format!("Team {team} {plan}{consequence}"), asks)?;
     client.request("POST", &format!("/teams/{team}"), change).map(drop)
 }
 
@@ -203,6 +209,9 @@ fn show(team: TeamRow, form: &OutputFlags) {
     outln!("team        {}", team.name);
     outln!("members     {}", joined(&members));
     outln!("users       {}", joined(&team.users));
+    if let Some(ids) = &team.image_ids {
+        outln!("image IDs   {}-{}", ids.start(), ids.end());
+    }
     outln!("privileges  {}", joined(&team.privileges));
 }
 

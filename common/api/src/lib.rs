@@ -51,6 +51,7 @@ pub mod secrets;
 pub mod shipping;
 pub mod store;
 mod task_state;
+pub mod team_ids;
 #[cfg(feature = "timestamp")]
 mod timestamp;
 pub mod usage;

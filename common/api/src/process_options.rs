@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::v1::CommandInfo;
+use crate::v1::environment::Variable;
 
 /// The environment variable that holds the [`ProcessOptions`].
 pub const VARIABLE: &str = "MESOS_PROCESS_OPTIONS";
@@ -29,6 +30,58 @@ pub struct ProcessOptions {
     pub has_named_volumes: bool,
     /// Whether the task only pulls its image. It then finishes with a [`ResolvedImage`] in JSON as its message.
     pub resolves_image: bool,
+    /// If set, the container has a user namespace with its [team's IDs](crate::team_ids), and runs there as this `USER[:GROUP]`
+    /// of its image. Empty selects the image's `User`. The master moves `CommandInfo.user` here.
+    pub image_user: Option<String>,
+    /// Restrictions, and permissions within the container's own namespaces.
+    pub security: Security,
+}
+
+/// The settings of `docker run` that an agent applies without a privilege, or else refuses.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Security {
+    /// Whether a team's image has no user namespace, and so runs as one of the team's Unix users.
+    pub host_users: bool,
+    /// Supplementary groups of the image, by name or number.
+    pub groups: Vec<String>,
+    /// Capabilities to add, such as `NET_ADMIN`, or `ALL`. See capabilities(7).
+    pub cap_add: BTreeSet<String>,
+    /// Capabilities to remove, or `ALL`.
+    pub cap_drop: BTreeSet<String>,
+    /// Whether the image's root filesystem is read-only.
+    pub read_only: bool,
+    /// Whether setuid programs gain nothing. That is always so without a user namespace. See PR_SET_NO_NEW_PRIVS(2const).
+    pub no_new_privileges: bool,
+    /// Kernel parameters by name. See [`SysctlNamespace`].
+    pub sysctls: BTreeMap<String, String>,
+}
+
+/// The namespace to which a kernel parameter belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SysctlNamespace {
+    /// `net.*`
+    Network,
+    /// `kernel.msg*`, `kernel.sem`, `kernel.shm*` and `fs.mqueue.*`. See ipc_namespaces(7).
+    Ipc,
+}
+
+impl SysctlNamespace {
+    /// Returns the namespace of a parameter such as `net.core.somaxconn`, or `None` if it is the whole machine's or malformed.
+    pub fn of(name: &str) -> Option<SysctlNamespace> {
+        let is_word =
+            |it: &str| !it.is_empty() && it.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+        match name.split('.').collect::<Vec<_>>()[..] {
+            ref parts if !parts.iter().copied().all(is_word) => None,
+            ["net", _, ..] => Some(SysctlNamespace::Network),
+            ["fs", "mqueue", _] => Some(SysctlNamespace::Ipc),
+            [
+                "kernel",
+                "msgmax" | "msgmnb" | "msgmni" | "sem" | "shmall" | "shmmax" | "shmmni" | "shm_rmid_forced",
+            ] => Some(SysctlNamespace::Ipc),
+            _ => None,
+        }
+    }
 }
 
 impl ProcessOptions {
@@ -39,6 +92,14 @@ impl ProcessOptions {
     pub fn of(command: &CommandInfo) -> serde_json::Result<ProcessOptions> {
         let found = command.environment.iter().flat_map(|it| &it.variables).find(|it| it.name == VARIABLE);
         found.map_or_else(|| Ok(ProcessOptions::default()), |it| serde_json::from_str(it.value()))
+    }
+
+    /// Replaces the options of a command.
+    pub fn store_in(&self, command: &mut CommandInfo) {
+        let variables = &mut command.environment.get_or_insert_default().variables;
+        variables.retain(|it| it.name != VARIABLE);
+        let value = Some(serde_json::json!(self).to_string());
+        variables.push(Variable { name: VARIABLE.to_owned(), value, ..Variable::default() });
     }
 }
 
@@ -92,4 +153,20 @@ pub struct TreeEntry {
 pub fn is_plain_path(path: &str) -> bool {
     path.len() <= 1024
         && path.split('/').all(|it| !matches!(it, "" | "." | "..") && it.len() <= 255 && !it.contains('\0'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_parameters_of_a_namespace_can_be_named() {
+        assert_eq!(SysctlNamespace::of("net.ipv4.conf.eth0.rp_filter"), Some(SysctlNamespace::Network));
+        assert_eq!(SysctlNamespace::of("kernel.shmmax"), Some(SysctlNamespace::Ipc));
+        for name in
+            ["vm.max_map_count", "kernel.core_pattern", "net", "net./../kernel.core_pattern", "net..x"]
+        {
+            assert_eq!(SysctlNamespace::of(name), None, "{name}");
+        }
+    }
 }

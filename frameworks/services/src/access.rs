@@ -16,8 +16,10 @@ use crate::spec::{PathId, ServiceSpec};
 /// privilege instead.
 pub(crate) fn check_run_service(permissions: &Permissions, service: &ServiceSpec) -> Result<(), Denied> {
     let role = service.role();
-    check_run(permissions, role, service.template.process.user.as_deref())?;
-    if service.runs_in_docker() && !role.is_some_and(|role| is_team(permissions, role)) {
+    let is_in_team = role.is_some_and(|role| is_team(permissions, role));
+    let user = service.template.process.user.as_deref();
+    check_run(permissions, role, user.filter(|_| !(is_in_team && service.can_map_users())))?;
+    if service.runs_in_docker() && !is_in_team {
         check_run(permissions, role, Some("root"))?;
     }
     Ok(())
@@ -46,11 +48,14 @@ pub(crate) fn admit(
         // Outside teams, the image defines the user.
         check_run(permissions, Some(role), Some("root"))?;
     }
-    let needs = &needs_of(service);
+    let mut needs = needs_of(service);
     Ok(match directory.team_of_role(role) {
-        Some((name, team)) => admit_to_team(name, team, needs),
+        Some((name, team)) => {
+            needs.users.retain(|_| !service.can_map_users());
+            admit_to_team(name, team, &needs)
+        }
         // Outside teams the master trusts the scheduler, so only this check limits an account from an ACL file.
-        None => admission::admit(permissions, role, needs),
+        None => admission::admit(permissions, role, &needs),
     }?)
 }
 

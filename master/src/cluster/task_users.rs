@@ -2,7 +2,9 @@
 //! authorized.
 
 use mesos_api::v1::{ExecutorInfo, FrameworkId, Label, TaskInfo, executor_info};
-use mesos_auth::admission::{IMAGE_USER, NOBODY, TEAM_LABEL, default_user, has_image, trusts_image_users};
+use mesos_auth::admission::{
+    IMAGE_USER, NOBODY, TEAM_LABEL, default_user, has_image, map_image_users, trusts_image_users,
+};
 
 use crate::cluster::Cluster;
 use crate::cluster::frameworks::Framework;
@@ -22,6 +24,9 @@ impl Cluster {
     ) {
         let Some(framework) = self.frameworks.get(framework_id) else { return };
         if let Some(directory) = self.permissions_of(&framework.info).directory() {
+            if directory.team_of_role(role).is_some() {
+                tasks.iter_mut().for_each(map_image_users);
+            }
             let trusts_images = self.trusts_images(framework, role, tasks);
             assign(default_user(&directory, role, &framework.info), trusts_images, tasks, executor);
         }
@@ -33,6 +38,11 @@ impl Cluster {
         tasks.iter().map(|task| &task.container).chain(of_executors).any(|it| has_image(it.as_ref()))
             && self.config.root_submissions
             && trusts_image_users(&self.permissions_of(&framework.info), role, &framework.info)
+    }
+
+    /// Returns the number of the team that owns `role`.
+    pub(super) fn team_number(&self, role: &str) -> Option<u32> {
+        Some(self.directory()?.team_of_role(role)?.1.number)
     }
 
     /// Sets the [`TEAM_LABEL`] of a task in `role`, replacing any value from its framework.

@@ -3,6 +3,7 @@
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, Future, quoted};
 use mesos_api::store::Version;
+use mesos_api::team_ids::TeamIds;
 use mesos_auth::Permissions;
 use mesos_auth::directory::teams::{Level, SCHEDULERS, Team, TeamChange, TeamError, TeamRow};
 
@@ -172,5 +173,6 @@ fn row(name: &str, team: &Team, client: &Permissions, default: Option<&str>) -> 
         members: team.members.keys().filter_map(|it| Some((it.clone(), team.get_members(it)?))).collect(),
         users: team.users.clone(),
         privileges: team.privileges.clone(),
+        image_ids: TeamIds::nth(team.number).map(TeamIds::on_host),
     }
 }

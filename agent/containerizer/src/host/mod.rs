@@ -16,6 +16,7 @@ pub(crate) mod paths;
 pub(crate) mod probe;
 pub mod secrets;
 pub mod stdio;
+pub(crate) mod team_namespace;
 pub mod terminal;
 pub(crate) mod unlinked;
 pub mod user_namespace;

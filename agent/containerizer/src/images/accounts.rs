@@ -13,10 +13,12 @@ const FILE_BYTES_MAX: u64 = 10 << 20;
 /// A user cannot be resolved in an image.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AccountError {
-    #[error(
-        "the image would run as root, which the task does not ask for; name a user, such as `user: root` or `--user root`"
-    )]
-    UnnamedRoot,
+    #[error("a team's image has the users and groups up to 65535, so it cannot run with the ID {0}")]
+    Unmapped(u32),
+    #[error("`image_user` needs a team's task")]
+    NoTeam,
+    #[error("supplementary groups need an image that defines its users")]
+    HostGroups,
     #[error("cannot read the image's {0}")]
     Read(&'static str, #[source] io::Error),
     #[error("there is no user `{}` in the image's /etc/passwd", quoted(.0))]
@@ -56,11 +58,7 @@ impl UserDatabase {
         let entry = entry.as_ref();
         let uid = entry.map(|it| it.uid).or(number).or((user == "root").then_some(0));
         let uid = uid.ok_or_else(|| AccountError::UnknownUser(user.to_owned()))?;
-        let gid = match group {
-            "" => Some(entry.map_or(0, |it| it.gid)),
-            name => id(name).or_else(|| id(records(&self.group).find(|it| it[0] == name)?[2])),
-        };
-        let gid = gid.ok_or_else(|| AccountError::UnknownGroup(group.to_owned()))?;
+        let gid = if group.is_empty() { entry.map_or(0, |it| it.gid) } else { self.group(group)? };
         let mut groups = vec![gid];
         if let Some(entry) = entry.filter(|_| group.is_empty()) {
             let joined = records(&self.group).filter(|it| it[3].split(',').any(|name| name == entry.name));
@@ -68,7 +66,13 @@ impl UserDatabase {
         }
         groups.sort_unstable();
         groups.dedup();
-        Ok(Account { uid, gid, groups, home: self.home(uid), is_imposed: false })
+        Ok(Account { uid, gid, groups, home: self.home(uid), is_imposed: false, team_ids: None })
+    }
+
+    /// Resolves a group's name or number.
+    pub(crate) fn group(&self, name: &str) -> Result<u32, AccountError> {
+        let found = id(name).or_else(|| id(records(&self.group).find(|it| it[0] == name)?[2]));
+        found.ok_or_else(|| AccountError::UnknownGroup(name.to_owned()))
     }
 
     /// Returns the home directory of a UID, or `/` if it has none.

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::Path;
 
+use mesos_api::team_ids::TeamIds;
 use nix::unistd::geteuid;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{
@@ -14,6 +15,8 @@ use rustix::io::Errno;
 
 /// The kernel's limit for a value and for the list of names, in bytes. See xattr(7).
 const XATTR_MAX: usize = 64 << 10;
+const ACL_USER: u8 = 2;
+const ACL_GROUP: u8 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Attributes {
@@ -35,6 +38,18 @@ impl Attributes {
         }
         let (uid, gid, mode) = (metadata.uid(), metadata.gid(), metadata.mode());
         Ok(Attributes { uid, gid, mode, mtime: mtime_of(metadata), xattrs })
+    }
+
+    /// Translates the owner, and the users and groups in ACLs, from an image's IDs to the host's.
+    pub(super) fn shift(&mut self, ids: TeamIds) {
+        (self.uid, self.gid) = (ids.shift(self.uid), ids.shift(self.gid));
+        let acls = self.xattrs.iter_mut().filter(|(name, _)| name.starts_with(b"system.posix_acl_"));
+        // See `linux/posix_acl_xattr.h`: a version, then entries of a tag, permissions and an ID.
+        for entry in acls.flat_map(|(_, acl)| acl.get_mut(4..).unwrap_or_default().chunks_exact_mut(8)) {
+            if let [ACL_USER | ACL_GROUP, 0, _, _, a, b, c, d] = *entry {
+                entry[4..].copy_from_slice(&ids.shift(u32::from_le_bytes([a, b, c, d])).to_le_bytes());
+            }
+        }
     }
 
     /// Replaces the attributes of `path`, without following a symlink.

@@ -48,6 +48,7 @@ pub use self::prune::{GcConfigError, ImageGcConfig, PruneError};
 pub use self::reference::InvalidReference;
 pub(super) use self::reference::Reference;
 use self::store::Store;
+pub(crate) use self::store::Tenant;
 use crate::host::long_wait::on_own_thread;
 use crate::host::secrets::Secrets;
 use crate::plan::Image;
@@ -110,14 +111,14 @@ impl ImageSettings {
 /// The outcome of a pull, shared by all containers that wait for the image.
 pub(super) type PullResult = Result<Arc<Image>, Arc<PullError>>;
 
-/// An image name and its encoded credentials. A container without credentials must not share a pull that uses
+/// An image name, its encoded credentials and its tenant. A container without credentials must not share a pull that uses
 /// another container's.
-type PullKey = (String, Option<Vec<u8>>);
+type PullKey = (String, Option<Vec<u8>>, Tenant);
 
-fn key_of(image: &mesos_api::v1::Image) -> PullKey {
-    let key =
-        image.docker.as_ref().map(|it| (it.name.clone(), it.config.as_ref().map(Message::encode_to_vec)));
-    key.unwrap_or_default()
+fn key_of(image: &mesos_api::v1::Image, tenant: Tenant) -> PullKey {
+    let docker = image.docker.as_ref();
+    let credentials = docker.and_then(|it| it.config.as_ref()).map(Message::encode_to_vec);
+    (docker.map(|it| it.name.clone()).unwrap_or_default(), credentials, tenant)
 }
 
 /// The actor that manages an agent's images. Concurrent requests for an image share one pull.
@@ -143,10 +144,11 @@ impl Images {
     pub(super) fn get(
         &mut self,
         image: mesos_api::v1::Image,
+        tenant: Tenant,
         errors: Open,
         ctx: &mut Context<Self>,
     ) -> Future<PullResult> {
-        let (key, fresh) = (key_of(&image), !image.cached());
+        let (key, fresh) = (key_of(&image, tenant), !image.cached());
         let docker = image.docker.unwrap_or_default();
         let reference = match docker.name.parse::<Reference>() {
             Ok(reference) => reference,
@@ -164,7 +166,7 @@ impl Images {
         let overdue = key.clone();
         let deadline =
             ctx.timeout(self.store.settings.pull_timeout, move |images, _| images.time_out(&overdue));
-        let (store, in_use) = (self.store.clone(), self.in_use.clone());
+        let (store, in_use) = (Store { tenant, ..self.store.clone() }, self.in_use.clone());
         let timer = pull_timer(ctx);
         let done = on_own_thread(ctx, move || -> PullResult {
             let pull = || -> Result<Image, PullError> {
@@ -214,8 +216,8 @@ impl Images {
     }
 
     /// Describes the pull of an image, or returns `None` if the image is not being pulled.
-    pub(super) fn progress(&self, image: &mesos_api::v1::Image) -> Option<String> {
-        let key = key_of(image);
+    pub(super) fn progress(&self, image: &mesos_api::v1::Image, tenant: Tenant) -> Option<String> {
+        let key = key_of(image, tenant);
         let pull = self.waiting.get(&key).filter(|it| it.progress.state().has_started)?;
         Some(format!("pulling {}: {}", key.0, pull.progress.summary()))
     }

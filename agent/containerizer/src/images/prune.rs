@@ -197,7 +197,6 @@ impl Store {
         };
         let mut used = in_use.layers();
         provisioned(&self.settings.provisioned, &mut used);
-        let kept: BTreeSet<_> = excluded.iter().map(|it| self.image(it)).collect();
         let entries =
             |part: &str| fs::read_dir(self.settings.store.join(part)).into_iter().flatten().flatten();
         let (mut layers, mut n_removed) = (used.clone(), 0);
@@ -205,7 +204,7 @@ impl Store {
             let image: Option<Image> = read(&path).ok();
             match image {
                 Some(image)
-                    if kept.contains(&path)
+                    if excluded.iter().any(|it| super::store::is_record_of(&path, it))
                         || in_use.is_kept(&image)
                         || image.layers.iter().all(|it| used.contains(it)) =>
                 {

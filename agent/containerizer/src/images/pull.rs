@@ -37,10 +37,11 @@ impl Store {
             let (blobs, config) = self.archive(reference, staging.path())?;
             let digests: io::Result<Vec<_>> =
                 blobs.iter().map(|blob| hash(blob).map(|hex| format!("sha256:{hex}"))).collect();
-            let names = layer_names(reference, &digests.map_err(failed)?)?;
+            let digests = digests.map_err(failed)?;
+            let names = layer_names(self.tenant, reference, &digests)?;
             let runtime = config.config.unwrap_or_default();
             let digest =
-                format!("sha256:{}", hash_of(serde_json::json!([names, runtime]).to_string().as_bytes()));
+                format!("sha256:{}", hash_of(serde_json::json!([digests, runtime]).to_string().as_bytes()));
             if reference.digest.as_ref().is_some_and(|wanted| *wanted != digest) {
                 return Err(PullError::OtherDigest { image: reference.to_string(), found: digest });
             }

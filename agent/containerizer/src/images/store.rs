@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mesos_api::team_ids::TeamIds;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ use super::manifest::{ArchiveManifest, DOCUMENT_MAX, ImageConfig, Manifest};
 use super::progress::{Cancellable, Progress};
 use super::reference::Reference;
 use super::{ImageSettings, layer};
-use crate::plan::Image;
+use crate::plan::{ContainerConfig, Image};
 
 /// The version of the store's contents. An image of another version is pulled again.
 pub(crate) const FORMAT: u32 = 3;
@@ -29,16 +30,53 @@ pub(crate) struct ImageRecord {
     pub(crate) image: Image,
 }
 
+/// Whose images and layers they are. No team can run what another has pulled, perhaps with credentials.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Tenant {
+    /// The containers outside teams.
+    #[default]
+    Cluster,
+    /// A team's containers with host users.
+    Team(TeamIds),
+    /// A team's containers with a user namespace. The owners of their files are shifted to these IDs.
+    Shifted(TeamIds),
+}
+
+impl Tenant {
+    pub(crate) fn of(config: &ContainerConfig) -> Tenant {
+        config.image_ids().map(Tenant::Shifted).or(config.team_ids.map(Tenant::Team)).unwrap_or_default()
+    }
+
+    /// Ends with a character that no reference has.
+    fn prefix(self) -> String {
+        match self {
+            Tenant::Cluster => String::new(),
+            Tenant::Team(ids) => format!("{}+", ids.root()),
+            Tenant::Shifted(ids) => format!("{}-shifted+", ids.root()),
+        }
+    }
+}
+
+/// Returns whether a file in `images` is any tenant's record of `reference`.
+pub(super) fn is_record_of(path: &Path, reference: &Reference) -> bool {
+    path.file_name().and_then(|it| it.to_str()?.rsplit('+').next()) == Some(&record_name(reference))
+}
+
+fn record_name(reference: &Reference) -> String {
+    reference.to_string().replace('/', "%")
+}
+
 /// Returns the names of the layers with these digests. Like a chain ID of the OCI image spec, a name also covers the
 /// lower layers, on which the unpacked files depend.
 pub(super) fn layer_names(
+    tenant: Tenant,
     reference: &Reference,
     digests: &[impl AsRef<str>],
 ) -> Result<Vec<String>, PullError> {
     if digests.len() > LAYERS_MAX {
         return Err(PullError::TooManyLayers { image: reference.to_string() });
     }
-    let mut chain = FORMAT.to_string();
+    let mut chain = format!("{}{FORMAT}", tenant.prefix());
     let names = digests.iter().map(|digest| {
         chain = hash_of(format!("{chain} {}", digest.as_ref()).as_bytes());
         chain[..NAME_LENGTH].to_owned()
@@ -49,6 +87,7 @@ pub(super) fn layer_names(
 #[derive(Clone)]
 pub(super) struct Store {
     pub(super) settings: ImageSettings,
+    pub(super) tenant: Tenant,
 }
 
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, PullError> {
@@ -64,7 +103,7 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, PullError> {
 
 impl Store {
     pub(super) fn new(settings: ImageSettings) -> Store {
-        Store { settings }
+        Store { settings, tenant: Tenant::Cluster }
     }
 
     fn layer(&self, name: &str) -> PathBuf {
@@ -72,7 +111,7 @@ impl Store {
     }
 
     pub(super) fn image(&self, reference: &Reference) -> PathBuf {
-        self.settings.store.join("images").join(reference.to_string().replace('/', "%"))
+        self.settings.store.join("images").join(self.tenant.prefix() + &record_name(reference))
     }
 
     /// Returns an image if it and all of its layers are in the store.
@@ -97,13 +136,14 @@ impl Store {
     ) -> Result<(), PullError> {
         let failed = |source| PullError::Unpack { image: reference.to_string(), source };
         let (mut lower, mut staged) = (Vec::new(), Vec::new());
+        let ids = if let Tenant::Shifted(ids) = self.tenant { Some(ids) } else { None };
         progress.state().n_layers = names.len();
         let unpacked = names.iter().enumerate().try_for_each(|(n, name)| -> Result<(), PullError> {
             if self.has(name) {
                 lower.push(self.layer(name));
             } else {
                 progress.log(&format!("the image `{reference}`: layer {} of {}", n + 1, names.len()));
-                layer::unpack(Cancellable(blob(n)?, progress), &lower, &staging.join(name))
+                layer::unpack(Cancellable(blob(n)?, progress), &lower, &staging.join(name), ids)
                     .map_err(failed)?;
                 lower.push(staging.join(name));
                 staged.push(name.as_str());

@@ -75,7 +75,12 @@ impl DockerRuntime {
 
     /// Creates a root filesystem directory for an image. Returns it with the overlay, if any, that the
     /// launcher must mount there.
-    fn provision(&self, image: &Image, place: &Path) -> Result<(PathBuf, Option<Overlay>), IsolatorError> {
+    fn provision(
+        &self,
+        config: &ContainerConfig,
+        image: &Image,
+        place: &Path,
+    ) -> Result<(PathBuf, Option<Overlay>), IsolatorError> {
         let overlay = Overlay {
             store: self.store.join("layers"),
             layers: image.layers.clone(),
@@ -85,6 +90,12 @@ impl DockerRuntime {
         let root = place.join("root");
         for directory in [&overlay.upper, &overlay.work, &root] {
             fs::create_dir_all(directory).map_err(failed("create the root file system"))?;
+        }
+        if let Some(id) = config.image_ids().map(|it| it.root()) {
+            // This directory is `/`, whatever the layers say.
+            let top = if self.copies { &root } else { &overlay.upper };
+            std::os::unix::fs::chown(top, Some(id), Some(id))
+                .map_err(failed("create the root file system"))?;
         }
         if self.copies {
             let layers = overlay.layers.iter().map(|name| overlay.store.join(name));
@@ -112,7 +123,7 @@ impl DockerRuntime {
         for (n, (volume, image)) in volumes.zip(&config.volume_images).enumerate() {
             let found = self.filesystem.mount_at(config, &volume.container_path).map_err(io::Error::other);
             let target = found.map_err(failed("mount an image as a volume"))?;
-            let (source, overlay) = self.provision(image, &place.join(format!("volumes/{n}")))?;
+            let (source, overlay) = self.provision(config, image, &place.join(format!("volumes/{n}")))?;
             let read_only = volume.mode() == mesos_api::v1::volume::Mode::Ro;
             mounts.push(Mount { source, overlay, read_only, ..target });
         }
@@ -183,7 +194,7 @@ fn failure_hint(config: &ContainerConfig, image: &Image) -> Option<String> {
     let user = config.user.as_ref().filter(|_| config.account.as_ref().is_some_and(|it| it.is_imposed))?;
     let expected = if image.runtime.user.is_empty() { "root" } else { image.runtime.user.as_str() };
     Some(format!(
-        "it ran as user {user}, but the image is built for user {}; use an image that runs as any user, or name the user `root` after a cluster admin has allowed it: `mesos teams allow TEAM user=root`",
+        "it ran as user {user}, but the image is built for user {}; use an image that runs as any user",
         libprocess::quoted(expected)
     ))
 }
@@ -277,7 +288,7 @@ impl Isolator for DockerRuntime {
                 ..Preparation::default()
             });
         };
-        let (root, overlay) = self.provision(image, &place)?;
+        let (root, overlay) = self.provision(config, image, &place)?;
         let invalid = |why: RuntimeError| failed("apply the image's config")(io::Error::other(why));
         let command = ImageCommand::new(&image.runtime, self.semantics).map_err(invalid)?;
         let environment = environment(config, image);

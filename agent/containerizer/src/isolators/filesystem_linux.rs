@@ -18,7 +18,7 @@ use super::inherited::Inherited;
 use crate::host::paths::open_path;
 use crate::host::user_namespace::is_rootless;
 use crate::plan::{
-    Access, ContainerConfig, FileId, IsolationFeature, Isolator, IsolatorError, Mount, Namespace,
+    Access, Account, ContainerConfig, FileId, IsolationFeature, Isolator, IsolatorError, Mount, Namespace,
     Preparation, ResourceLimits,
 };
 use crate::sandbox::volume_owner::admit_writer;
@@ -235,10 +235,10 @@ impl FilesystemLinux {
             if let Some((uid, gid)) = owner.filter(|_| is_of_parent && !read_only && source == volume.source)
             {
                 let (uid, gid) = (uid.as_raw(), gid.as_raw());
-                let groups = config.account.as_ref().map_or(&[][..], |it| &it.groups);
+                let groups = config.account.as_ref().map(Account::host_groups).unwrap_or_default();
                 let executor = fs::metadata(config.outermost_sandbox())?.uid();
                 // The supplementary groups of a host user are not known here, so that user may still have access.
-                if !admit_writer(&volume.source, (uid, gid), groups, executor)? && has_image {
+                if !admit_writer(&volume.source, (uid, gid), &groups, executor)? && has_image {
                     return Err(io::Error::other(format!(
                         "it belongs to user {}, so user {uid} could not write to it; mount it read-only in the containers \
                          that do not write, give the others the same `user`, and `chown -R` that directory on the agent to that user",

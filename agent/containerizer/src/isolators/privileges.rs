@@ -127,7 +127,8 @@ fn name_of(number: u8) -> String {
 }
 
 fn runs_as_root(config: &ContainerConfig) -> bool {
-    matches!(owner_of(config), Ok(None)) && nix::unistd::geteuid().is_root()
+    let is_mapped_root = config.account.as_ref().is_some_and(|it| it.team_ids.is_some() && it.uid == 0);
+    is_mapped_root || matches!(owner_of(config), Ok(None)) && nix::unistd::geteuid().is_root()
 }
 
 fn numbers(info: &CapabilityInfo) -> Vec<u8> {

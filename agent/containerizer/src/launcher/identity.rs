@@ -1,51 +1,73 @@
 //! The user that the launcher switches to.
 
-use std::io::{self};
+use std::fs::File;
+use std::io;
 
-use nix::unistd::{Gid, User, getegid, geteuid, getgroups, setegid, seteuid, setgid, setgroups, setuid};
+use caps::CapSet;
+use mesos_api::team_ids::TeamIds;
+use nix::sched::{CloneFlags, setns};
+use nix::sys::prctl::set_dumpable;
+use nix::unistd::{
+    Gid, Uid, User, getegid, geteuid, getgroups, setegid, seteuid, setfsgid, setfsuid, setgid, setgroups,
+    setuid,
+};
 
 use crate::host::error::{LaunchError, step};
 use crate::host::users::{groups_of, look_up, numeric_user};
 use crate::plan::LaunchPlan;
 
-/// The container's user and groups, resolved before the root directory changes.
-pub(super) struct Identity(Option<(User, Vec<Gid>)>);
+/// The container's user and groups on the host, resolved before the root directory changes.
+pub(super) struct Identity {
+    user: Option<(User, Vec<Gid>)>,
+    team_ids: Option<TeamIds>,
+}
 
 impl Identity {
     pub(crate) fn of(plan: &LaunchPlan) -> Result<Identity, LaunchError> {
+        let unchanged = Identity { user: None, team_ids: None };
         let (user, mut groups) = match (&plan.account, &plan.user) {
             (Some(account), _) if geteuid().is_root() => (
-                numeric_user(account.uid, account.gid),
-                account.groups.iter().copied().map(Gid::from_raw).collect(),
+                numeric_user(account.host_id(account.uid), account.host_id(account.gid)),
+                account.host_groups().into_iter().map(Gid::from_raw).collect(),
             ),
             (None, Some(name)) => {
                 let user = look_up(name)?;
                 if user.uid == geteuid() {
-                    return Ok(Identity(None));
+                    return Ok(unchanged);
                 }
                 let groups = groups_of(&user)?;
                 (user, groups)
             }
-            _ => return Ok(Identity(None)),
+            _ => return Ok(unchanged),
         };
         groups.extend(plan.gids.iter().copied().map(Gid::from_raw));
-        Ok(Identity(Some((user, groups))))
+        Ok(Identity { user: Some((user, groups)), team_ids: plan.team_ids() })
     }
 
-    /// Returns the UID and GID that the launcher switches to, if any.
+    /// Returns the host UID and GID that the launcher switches to, if any.
     pub(super) fn ids(&self) -> Option<(u32, u32)> {
-        self.0.as_ref().map(|(user, _)| (user.uid.as_raw(), user.gid.as_raw()))
+        self.user.as_ref().map(|(user, _)| (user.uid.as_raw(), user.gid.as_raw()))
     }
 
     /// Returns whether the user differs from the launcher's.
     pub(super) fn differs_from_launcher(&self) -> bool {
-        self.0.as_ref().is_some_and(|(user, _)| !user.uid.is_root())
+        self.user.as_ref().is_some_and(|(user, _)| !user.uid.is_root())
+    }
+
+    /// Makes the container's root the owner of the files and filesystems that the launcher creates. See setfsuid(2).
+    pub(super) fn create_files_as_its_root(&self) -> io::Result<()> {
+        let Some(root) = self.team_ids.map(TeamIds::root) else { return Ok(()) };
+        setfsgid(Gid::from_raw(root));
+        setfsuid(Uid::from_raw(root));
+        // That has cleared the effective capabilities over files.
+        let restore = || caps::set(None, CapSet::Effective, &caps::read(None, CapSet::Permitted)?);
+        restore().map_err(|error| io::Error::other(error.to_string()))
     }
 
     /// Calls `access` with the user's effective IDs and groups. Leaving effective uid 0 also clears the
     /// effective capabilities until it is restored. See capabilities(7). Calls must not be nested.
     pub(super) fn with_permissions<T>(&self, access: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let Some((user, groups)) = &self.0 else { return access() };
+        let Some((user, groups)) = &self.user else { return access() };
         let (own_uid, own_gid, own_groups) = (geteuid(), getegid(), getgroups()?);
         setgroups(groups)?;
         setegid(user.gid)?;
@@ -54,15 +76,30 @@ impl Identity {
         seteuid(own_uid)?;
         setegid(own_gid)?;
         setgroups(&own_groups)?;
+        self.create_files_as_its_root()?;
         result
     }
 
+    /// Becomes root in the team's user namespace, with all capabilities there and none on the host.
+    pub(super) fn enter(&self, namespace: File) -> nix::Result<()> {
+        // First, because the group of a shared volume has no ID in the namespace.
+        setgroups(self.user.as_ref().map_or(&[], |(_, groups)| groups))?;
+        // Otherwise a process in the namespace could trace this one while it is still the host's root (CVE-2015-8709).
+        set_dumpable(false)?;
+        setns(namespace, CloneFlags::CLONE_NEWUSER)?;
+        setgid(Gid::from_raw(0))?;
+        setuid(Uid::from_raw(0))
+    }
+
     pub(crate) fn switch_user(&self) -> Result<(), LaunchError> {
-        let Some((user, groups)) = &self.0 else { return Ok(()) };
+        let Some((user, groups)) = &self.user else { return Ok(()) };
+        let root = self.team_ids.map_or(0, TeamIds::root);
         let switch = || {
-            setgroups(groups)?;
-            setgid(user.gid)?;
-            setuid(user.uid)
+            if self.team_ids.is_none() {
+                setgroups(groups)?;
+            }
+            setgid(Gid::from_raw(user.gid.as_raw() - root))?;
+            setuid(Uid::from_raw(user.uid.as_raw() - root))
         };
         switch().map_err(step(format!("become user `{}`", user.name)))
     }

@@ -81,6 +81,7 @@ fn launch(
     drop_inherited_state(&plan, &user)?;
     // This container also sees the parent container's files.
     plan.no_new_privileges |= plan.enter.is_some_and(has_no_new_privileges);
+    let user_namespace = namespaces::open_user_namespace(&plan).map_err(step("create a user namespace"))?;
     let mut view = MountView::of_host(&plan, &user).map_err(step("open the sandbox"))?;
 
     // 3. Enter the namespaces. A PID namespace applies only to children, so this process then stays outside and waits.
@@ -91,7 +92,7 @@ fn launch(
         match init::fork().map_err(step("start the first process"))? {
             Forked::Inside(outside) => parent = outside,
             Forked::Outside(child) => {
-                drop(view);
+                drop((view, user_namespace));
                 let control = input.replace_stdin()?;
                 return child.follow(control, plan.has_init).map_err(step("wait for the container"));
             }
@@ -100,6 +101,7 @@ fn launch(
     input.acquire_terminal().map_err(step("acquire the terminal"))?;
 
     // 4. Mount the filesystems. Enter the working directory now, because its ancestors may be accessible only to root.
+    user.create_files_as_its_root().map_err(step("change the filesystem IDs"))?;
     namespaces::setup_rootfs(&plan, &mut view)?;
     view.enter(&directories(&plan)).map_err(step(format!("enter `{}`", plan.directory.display())))?;
 
@@ -108,6 +110,15 @@ fn launch(
         rootless::set_groups(account).map_err(step("set the supplementary groups"))?;
     }
     privileges::limit(&plan.limits).map_err(step("set rlimits"))?;
+    if let Some(namespace) = user_namespace {
+        user.enter(namespace)
+            .and_then(|()| namespaces::hand_over(&plan))
+            .map_err(step("enter the user namespace"))?;
+        // Now, because without CAP_SYS_ADMIN a filter needs no_new_privs, under which `sudo` would fail.
+        let profiles = std::mem::take(&mut plan.seccomp);
+        seccomp::install_as_root(&profiles, plan.capabilities.as_ref())
+            .map_err(step("limit the system calls"))?;
+    }
     privileges::drop_privileges(&plan, || user.switch_user())?;
     let filters = plan.seccomp.iter().map(filters_of).collect::<io::Result<Vec<_>>>();
     let filters = filters.map_err(step("read the profile"))?;

@@ -13,6 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use mesos_api::process_options::FileTree;
+use mesos_api::team_ids::TeamIds;
 use nix::libc;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use prost::Message as _;
@@ -147,6 +148,11 @@ impl<'a> MountView<'a> {
                 Ok(umount2(".", MntFlags::MNT_DETACH)?)
             };
             change().map_err(step("change the root directory"))?;
+            if plan.is_read_only {
+                let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
+                let protect = || io::Result::Ok(mount(NONE, "/", NONE, flags | locked_flags(&root)?, NONE)?);
+                protect().map_err(step("make the root file system read-only"))?;
+            }
         }
         nix::unistd::chdir("/").map_err(step("enter the root directory"))
     }
@@ -197,6 +203,7 @@ impl<'a> MountView<'a> {
 
     /// Fills an empty volume with the task's files for the same target, or else with the image's.
     fn seed(&self, volume: &Mount, root: &OwnedFd) -> io::Result<()> {
+        let root_id = self.plan.team_ids().map_or(0, TeamIds::root);
         let shipped = self.plan.mounts.iter().find(|it| it.is_tree && it.target == volume.target);
         if let Some(bytes) = shipped.and_then(|it| it.secret.as_ref()) {
             if !self.sees_host()? {
@@ -205,14 +212,14 @@ impl<'a> MountView<'a> {
             let source = self.open_source(volume)?.0;
             fchdir(&self.proc)?;
             let files = SecretFile::of_tree(&FileTree::decode(&bytes.0[..])?, self.user.ids())?;
-            return seed::seed(&source, &open(&files.path())?, None);
+            return seed::seed(&source, &open(&files.path())?, None, root_id);
         }
         let files = match open_below(root, &volume.target, false) {
             Err(Errno::NOENT) => return Ok(()),
             opened => opened?,
         };
         let imposed = self.plan.account.as_ref().filter(|it| it.is_imposed);
-        seed::seed(&self.open_source(volume)?.0, &files, imposed.map(|it| (it.uid, it.gid)))
+        seed::seed(&self.open_source(volume)?.0, &files, imposed.map(|it| (it.uid, it.gid)), root_id)
     }
 
     fn is_private(&self, directory: &OwnedFd) -> io::Result<bool> {
@@ -261,7 +268,8 @@ impl<'a> MountView<'a> {
                 if FileId::of(&source)? != expected {
                     return Err(PathError::Replaced(path.clone()).into());
                 }
-                Ok((source, false))
+                // Root in a user namespace has all permissions in its team's volume, but `with_permissions` lacks them.
+                Ok((source, mount.source_volume.is_some() && self.plan.team_ids().is_some()))
             }
             Access::Agent if path.starts_with(&self.plan.untrusted) => self.open_in_sandbox(path),
             // A requested mount whose source the agent chose is an image volume.
@@ -453,7 +461,9 @@ impl<'a> MountView<'a> {
                 _ => MsFlags::MS_NOSUID,
             };
             flags.set(MsFlags::MS_RDONLY, each.read_only);
-            let data = Some(each.options.as_str()).filter(|options| !options.is_empty());
+            let options =
+                self.plan.team_ids().map_or(each.options.clone(), |ids| shifted(&each.options, ids));
+            let data = Some(options.as_str()).filter(|options| !options.is_empty());
             mount(Some(kind.as_str()), &in_proc(&at), Some(kind.as_str()), flags, data)?;
         } else {
             let secret = match &tree {
@@ -493,6 +503,15 @@ impl<'a> MountView<'a> {
             Err(error) => Err(error.into()),
         })
     }
+}
+
+/// Translates `uid=` and `gid=` in mount options to the host's IDs.
+fn shifted(options: &str, ids: TeamIds) -> String {
+    let shift = |option: &str| match option.split_once('=') {
+        Some((key @ ("uid" | "gid"), id)) => format!("{key}={}", ids.shift(id.parse().unwrap_or(u32::MAX))),
+        _ => option.to_owned(),
+    };
+    options.split(',').map(shift).collect::<Vec<_>>().join(",")
 }
 
 /// Copies a directory of the image, with its owner and mode, to an anonymous volume.

@@ -12,7 +12,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use super::mounts::MountView;
 use crate::host::error::{LaunchError, step};
 use crate::host::namespaces::raise_loopback;
-use crate::host::user_namespace;
+use crate::host::{team_namespace, user_namespace};
 use crate::plan::{FileId, LaunchPlan, Namespace};
 
 const NONE: Option<&str> = None;
@@ -29,6 +29,29 @@ const KINDS: [(&str, CloneFlags); 7] = [
     ("pid", CloneFlags::CLONE_NEWPID),
     ("mnt", CloneFlags::CLONE_NEWNS),
 ];
+
+/// Opens the team's user namespace, if the plan has one. The launcher enters it last, because it mounts as the host's root.
+pub(super) fn open_user_namespace(plan: &LaunchPlan) -> io::Result<Option<File>> {
+    let Some(ids) = plan.team_ids() else { return Ok(None) };
+    if let (Some(pid), None) = (plan.enter, &plan.root) {
+        return File::open(format!("/proc/{pid}/ns/user")).map(Some);
+    }
+    let network = plan.network.clone().or(plan.enter.map(|pid| format!("/proc/{pid}/ns/net").into()));
+    match network.map(|it| team_namespace::owner_of(&it)).transpose()?.flatten() {
+        Some(owner) => Ok(Some(owner)),
+        None => team_namespace::create_user_namespace(ids).map(Some),
+    }
+}
+
+/// With CAP_SYS_ADMIN, gives a container copies of its namespaces that its own user namespace owns, so that it can mount.
+/// The kernel locks the mounts that it already has. See mount_namespaces(7).
+pub(super) fn hand_over(plan: &LaunchPlan) -> nix::Result<()> {
+    let admin = caps::Capability::CAP_SYS_ADMIN.index();
+    if plan.root.is_some() && plan.capabilities.as_ref().is_some_and(|it| it.bounding.contains(&admin)) {
+        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS)?;
+    }
+    Ok(())
+}
 
 /// Joins the parent container's namespaces. Returns true if the caller must fork, because a PID namespace applies only
 /// to children. See pid_namespaces(7).
@@ -51,6 +74,7 @@ pub(super) fn join_parent(plan: &LaunchPlan) -> Result<bool, LaunchError> {
             // Keep the host's mount namespace, where this container's own image is visible. Skip the PID
             // namespace if a new one is needed, because unshare(2) fails after joining one.
             let has_own = match kind {
+                "user" => plan.team_ids().is_some(),
                 "mnt" => plan.root.is_some(),
                 "pid" => plan.namespaces.contains(&Namespace::Pid),
                 _ => false,
@@ -128,6 +152,10 @@ pub(super) fn setup_rootfs(plan: &LaunchPlan, view: &mut MountView<'_>) -> Resul
     }
     if let Some(hostname) = &plan.hostname {
         nix::unistd::sethostname(hostname).map_err(step("set the host name"))?;
+    }
+    for (name, value) in &plan.sysctls {
+        let file = Path::new("/proc/sys").join(name.replace('.', "/"));
+        std::fs::write(file, value).map_err(step(format!("set the sysctl `{name}`")))?;
     }
     if !flags.contains(CloneFlags::CLONE_NEWNS) {
         return Ok(());

@@ -77,7 +77,8 @@ pub(super) fn drop_privileges(
 fn apply_no_new_privs(plan: &LaunchPlan) -> Result<(), LaunchError> {
     // With its own files at well-known paths, a container could trick setuid binaries such as `su`.
     let has_own_files = plan.root.is_some() || plan.mounts.iter().any(|mount| mount.inside.is_none());
-    if plan.no_new_privileges || has_own_files {
+    // In a team's user namespace, such a binary gains nothing on the host.
+    if plan.no_new_privileges || has_own_files && plan.team_ids().is_none() {
         set_no_new_privs().map_err(step("set no_new_privs"))?;
     }
     Ok(())

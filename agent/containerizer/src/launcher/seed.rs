@@ -14,8 +14,14 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-/// Copies the directory `image` to `volume` if the volume is empty. `owner` replaces the UID and GID of all files.
-pub(super) fn seed(volume: &OwnedFd, image: &OwnedFd, owner: Option<(u32, u32)>) -> io::Result<()> {
+/// Copies the directory `image` to `volume` if the volume is empty. `owner` replaces the UID and GID of all files. `root`
+/// is the host UID of the image's root.
+pub(super) fn seed(
+    volume: &OwnedFd,
+    image: &OwnedFd,
+    owner: Option<(u32, u32)>,
+    root: u32,
+) -> io::Result<()> {
     if !FileType::from_raw_mode(fstat(volume)?.st_mode).is_dir() {
         return Ok(());
     }
@@ -24,7 +30,7 @@ pub(super) fn seed(volume: &OwnedFd, image: &OwnedFd, owner: Option<(u32, u32)>)
         copy_directory(&from, &to, owner)?;
         let stat = fstat(&from)?;
         // The volume already belongs to the container's user, who could not write to a directory of root.
-        if stat.st_uid != 0 || stat.st_mode & 0o002 != 0 {
+        if stat.st_uid != root || stat.st_mode & 0o002 != 0 {
             set_attributes(&to, &stat, owner)?;
         }
     }
@@ -118,11 +124,11 @@ mod tests {
     #[test]
     fn only_an_empty_volume_is_filled() {
         let (image, volume) = (image(), tempfile::tempdir().unwrap());
-        seed(&fd(&volume), &fd(&image), None).unwrap();
+        seed(&fd(&volume), &fd(&image), None, 0).unwrap();
         assert_eq!(fs::metadata(volume.path().join("bin/su")).unwrap().permissions().mode(), 0o100_755);
         assert!(volume.path().join("link").is_symlink());
         fs::remove_dir_all(volume.path().join("bin")).unwrap();
-        seed(&fd(&volume), &fd(&image), None).unwrap();
+        seed(&fd(&volume), &fd(&image), None, 0).unwrap();
         assert!(!volume.path().join("bin").exists());
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mesos_api::process_options::ProcessOptions;
 use mesos_api::rates::Rates;
+use mesos_api::team_ids::TeamIds;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskInfo, TaskStatus};
 
@@ -35,6 +36,8 @@ pub struct ContainerConfig {
     pub user: Option<String>,
     /// Whether the master allows the image to define the user that the command names, who may then be root.
     pub trusts_image_users: bool,
+    /// The subordinate IDs of the container's team, if it has one.
+    pub team_ids: Option<TeamIds>,
     /// The user's credentials in the image, once the containerizer has resolved them. They override `user`.
     pub account: Option<Account>,
     /// How the parent container was launched. The containerizer sets it.
@@ -64,6 +67,22 @@ impl ContainerConfig {
     /// Returns the options of the container's command. The launch rejects invalid options.
     pub(crate) fn options(&self) -> ProcessOptions {
         ProcessOptions::of(&self.command).unwrap_or_default()
+    }
+
+    /// Returns the team's IDs, if this agent can map them.
+    pub(crate) fn mappable_ids(&self) -> Option<TeamIds> {
+        self.team_ids.filter(|_| nix::unistd::geteuid().is_root())
+    }
+
+    /// Returns the IDs of the container's user namespace, if it has one for its own image.
+    pub(crate) fn image_ids(&self) -> Option<TeamIds> {
+        let has_image = super::image_of(self.container.as_ref()).is_some();
+        self.mappable_ids().filter(|_| has_image && self.options().image_user.is_some())
+    }
+
+    /// Returns the host UID and GID of the container's root.
+    pub(crate) fn root_id(&self) -> u32 {
+        self.account.as_ref().map_or(0, |it| it.host_id(0))
     }
 
     /// See [`mesos_discovery::PORTABLE_MOUNTS_VARIABLE`].

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use mesos_api::process_options::{ImageHealthCheck, ResolvedImage};
+use mesos_api::team_ids::TeamIds;
 use mesos_api::v1::ContainerInfo;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -77,6 +78,19 @@ pub struct Account {
     pub(crate) home: String,
     /// Whether the task had to run as this host user, although the image is built for another user.
     pub(crate) is_imposed: bool,
+    /// Set in a team's user namespace. Otherwise the IDs above are the host's.
+    pub(crate) team_ids: Option<TeamIds>,
+}
+
+impl Account {
+    /// Returns what the host sees of a UID or GID in the container.
+    pub(crate) fn host_id(&self, id: u32) -> u32 {
+        self.team_ids.map_or(id, |ids| ids.shift(id))
+    }
+
+    pub(crate) fn host_groups(&self) -> Vec<u32> {
+        self.groups.iter().map(|it| self.host_id(*it)).collect()
+    }
 }
 
 /// The values of `--image_semantics`.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fmt, io};
 
+use mesos_api::team_ids::TeamIds;
 use mesos_api::v1::CommandInfo;
 use mesos_supervisor::Stop;
 use serde::{Deserialize, Serialize};
@@ -394,6 +395,17 @@ pub struct LaunchPlan {
     pub(crate) has_init: bool,
     /// The program's stdin. `None` means `/dev/null`.
     pub(crate) input: Option<PathBuf>,
+    /// Whether `root` is read-only.
+    pub(crate) is_read_only: bool,
+    /// The kernel parameters of the container's own namespaces, by name.
+    pub(crate) sysctls: BTreeMap<String, String>,
+}
+
+impl LaunchPlan {
+    /// Returns the IDs of the user namespace in which the program runs. A fetcher has the same user, but no namespace.
+    pub(crate) fn team_ids(&self) -> Option<TeamIds> {
+        self.account.as_ref()?.team_ids.filter(|_| self.is_in_image)
+    }
 }
 
 /// The last step of a launcher.

@@ -10,6 +10,7 @@ mod launch;
 mod network;
 mod record;
 mod seccomp;
+mod security;
 
 pub use self::config::{ContainerConfig, ResourceLimits, Stdio, TaskConfig};
 pub use self::fetch::FetchRequest;
@@ -25,3 +26,4 @@ pub(crate) use self::launch::{Cgroup, Secret, in_mount_order};
 pub(crate) use self::network::{SlirpPlan, StackPlan};
 pub use self::record::LaunchRecord;
 pub(crate) use self::seccomp::{Filters, Profile};
+pub(crate) use self::security::SecurityError;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use mesos_api::process_options::Security;
 use mesos_supervisor::Stop;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,7 @@ pub struct LaunchRecord {
     /// See [`ContainerConfig::user`](crate::plan::config::ContainerConfig::user).
     pub(crate) user: Option<String>,
     pub(crate) account: Option<Account>,
+    pub(crate) security: Security,
     /// The initial working directory, inside the container.
     pub(crate) directory: PathBuf,
     /// The sandbox's path inside the container. `None` on the host's filesystem.

@@ -93,11 +93,20 @@ impl Runtime for Native {
             let joins_namespaces = plan.enter.is_some_and(|pid| !shares_mounts_with_agent(pid));
             rootless::adapt_plan(&mut plan, config, joins_namespaces, settings.isolates_on_request);
         }
+        if plan.team_ids().is_some() {
+            plan.capabilities.get_or_insert_with(|| rootless::capabilities(config.account.as_ref()));
+        }
+        let security = of_task.map_or_else(|| config.options().security, |task| task.security.clone());
+        plan.restrict_process(&security)?;
+        if of_task.is_none() {
+            plan.restrict_container(&security)?;
+        }
         let has_mounts = plan.namespaces.contains(&Namespace::Mount);
         let method = if has_mounts { AttachMethod::Plan } else { AttachMethod::Links };
         attach_volumes(settings, config, &config.resources, &method, None)?;
         let record = LaunchRecord {
             sandbox_in_image: in_image,
+            security,
             stop,
             failure_hint: preparation.failure_hint,
             checks: config.task.as_ref().map(|task| checks_of(&task.info)).unwrap_or_default(),
@@ -184,8 +193,8 @@ fn environment(
     }
     let mut all = config.environment.clone();
     all.extend(added);
+    all.remove(process_options::VARIABLE);
     if config.task.is_some() {
-        all.remove(process_options::VARIABLE);
         all.extend(role_variable(config));
     }
     all

@@ -1,8 +1,9 @@
 //! Completes a container's config from its image and its parent container.
 //!
-//! An image can map any name to any UID, and containers share the host's UIDs. The image therefore defines the user
-//! only for a task that could also run as root.
+//! An image's users are the image's. In a team they are mapped to the team's subordinate IDs. Elsewhere they are the host's
+//! IDs, so the master must trust the image. Any other container, such as a batch job, keeps its host user.
 
+use mesos_api::team_ids::TeamIds;
 use nix::unistd::geteuid;
 
 use super::settings::ContainerizerSettings;
@@ -19,19 +20,17 @@ pub(crate) fn resolve(
 ) -> Result<ContainerConfig, SandboxError> {
     let is_session = config.stdio.is_some();
     if let Some(image) = &config.image {
-        if settings.image_semantics == ImageSemantics::Docker {
+        if settings.image_semantics == ImageSemantics::Docker || config.options().image_user.is_some() {
             let store = settings.images.store.join("layers");
             let layers: Vec<_> = image.layers.iter().map(|name| store.join(name)).collect();
-            let account = account(&config, &image.runtime.user, &UserDatabase::read(&layers)?)?;
-            if settings.separates_teams && geteuid().is_root() {
-                check_root_is_named(&account, config.command.user())?;
-            }
-            config.account = Some(account);
+            config.account = Some(account(&config, &image.runtime.user, &UserDatabase::read(&layers)?)?);
         }
     } else if let Some(parent) = &config.parent {
         // A parent that is authorized as root may run as its image's user instead.
         let has_same_user = config.user == parent.user && config.command.user() != "root";
-        if has_same_user || is_session && config.command.user.is_none() {
+        // No host user may enter a team's image.
+        let is_mapped = parent.account.as_ref().is_some_and(|it| it.team_ids.is_some());
+        if is_mapped || has_same_user || is_session && config.command.user.is_none() {
             config.account.clone_from(&parent.account);
             config.user = parent.user.clone().or(config.user);
         }
@@ -45,13 +44,37 @@ pub(crate) fn resolve(
     Ok(config)
 }
 
-/// In a managed cluster, a task is root only if its spec says so, whatever its image maps to UID 0.
-fn check_root_is_named(account: &Account, spec: &str) -> Result<(), AccountError> {
-    let is_named = matches!(spec.split(':').next(), Some("root" | "0"));
-    if account.uid == 0 && !is_named { Err(AccountError::UnnamedRoot) } else { Ok(()) }
+fn account(
+    config: &ContainerConfig,
+    of_image: &str,
+    database: &UserDatabase,
+) -> Result<Account, SandboxError> {
+    let options = config.options();
+    let mut account = match options.image_user.as_deref() {
+        Some(_) if config.team_ids.is_none() => return Err(AccountError::NoTeam.into()),
+        // An agent without root has a user namespace for every image.
+        Some(named) => {
+            let spec = if named.is_empty() { of_image } else { named };
+            Account { team_ids: config.image_ids(), ..database.resolve(spec)? }
+        }
+        None => host_account(config, of_image, database)?,
+    };
+    if !options.security.groups.is_empty() {
+        if account.team_ids.is_none() && !config.trusts_image_users && geteuid().is_root() {
+            return Err(AccountError::HostGroups.into());
+        }
+        for name in &options.security.groups {
+            account.groups.push(database.group(name)?);
+        }
+    }
+    let highest = account.groups.iter().fold(account.uid, |highest, it| highest.max(*it));
+    if account.team_ids.is_some() && highest >= TeamIds::COUNT {
+        return Err(AccountError::Unmapped(highest).into());
+    }
+    Ok(account)
 }
 
-fn account(
+fn host_account(
     config: &ContainerConfig,
     of_image: &str,
     database: &UserDatabase,
@@ -74,11 +97,12 @@ fn account(
     };
     let groups = groups_of(&user)?.into_iter().map(|gid| gid.as_raw()).collect();
     let uid = user.uid.as_raw();
-    Ok(Account { uid, gid: user.gid.as_raw(), groups, home: database.home(uid), is_imposed })
+    Ok(Account { uid, gid: user.gid.as_raw(), groups, home: database.home(uid), is_imposed, team_ids: None })
 }
 
 #[cfg(test)]
 mod tests {
+    use mesos_api::process_options::ProcessOptions;
     use mesos_api::v1::CommandInfo;
 
     use super::*;
@@ -107,10 +131,11 @@ mod tests {
     }
 
     #[test]
-    fn an_image_makes_nobody_root_unasked() {
-        let root = UserDatabase::read(&[]).unwrap().resolve("0").unwrap();
-        for (spec, is_allowed) in [("", false), ("toor", false), ("root", true), ("0:5", true)] {
-            assert_eq!(check_root_is_named(&root, spec).is_ok(), is_allowed, "{spec}");
-        }
+    fn only_a_team_can_name_a_user_of_its_image() {
+        let mut config = ContainerConfig { user: Some("daemon".to_owned()), ..Default::default() };
+        ProcessOptions { image_user: Some("root".to_owned()), ..Default::default() }
+            .store_in(&mut config.command);
+        let refusal = account(&config, "", &UserDatabase::read(&[]).unwrap());
+        assert!(matches!(refusal, Err(SandboxError::Account(AccountError::NoTeam))));
     }
 }

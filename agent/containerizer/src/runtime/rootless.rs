@@ -34,7 +34,7 @@ fn requests_isolation(container: &ContainerInfo) -> bool {
 }
 
 /// Returns the capabilities that a container keeps in its user namespace. With all of them, it could undo its mounts.
-fn capabilities(account: Option<&Account>) -> Capabilities {
+pub(super) fn capabilities(account: Option<&Account>) -> Capabilities {
     let mut bounding = default_capability_numbers();
     // In a user namespace, it cannot create devices.
     bounding.push(Capability::CAP_MKNOD.index());

@@ -104,7 +104,8 @@ pub(super) fn start(
         let limits = limits_of(settings.limits, config)
             .map_err(|(variable, source)| SandboxError::Limit { variable, source })?;
         capture = Some(Capture { limits, user: owner.as_ref().map(|it| (it.uid.as_raw(), it.gid.as_raw())) });
-        let (pipes, files) = pipes_to(config, outputs).map_err(failed("the pipes for its output"))?;
+        let (pipes, files) =
+            pipes_to(config, outputs, owner.as_ref()).map_err(failed("the pipes for its output"))?;
         (outputs, captured) = (pipes, Some(files));
     }
     if let Some(tty) = &tty {
@@ -150,12 +151,15 @@ pub(super) fn role_variable(config: &ContainerConfig) -> Option<(String, String)
 fn pipes_to(
     config: &ContainerConfig,
     [stdout, stderr]: [OwnedFd; 2],
+    owner: Option<&User>,
 ) -> io::Result<([OwnedFd; 2], [OwnedFd; 5])> {
     let ((from_stdout, to_stdout), (from_stderr, to_stderr)) = (io::pipe()?, io::pipe()?);
     for pipe in [&to_stdout, &to_stderr] {
         // Opening `/dev/stderr` checks the pipe's mode, and a task may switch to any user. Other
         // processes cannot reach the pipe, because `/proc/PID/fd` requires ptrace access.
         fchmod(pipe, Mode::from_raw_mode(0o666))?;
+        // Entrypoints pass `/dev/stdout` on to their own user.
+        std::os::unix::fs::fchown(pipe, owner.map(|it| it.uid.as_raw()), owner.map(|it| it.gid.as_raw()))?;
     }
     let captured = [from_stdout.into(), from_stderr.into(), stdout, stderr, open_sandbox(config)?];
     Ok(([to_stdout.into(), to_stderr.into()], captured))
@@ -198,6 +202,8 @@ pub(super) fn plan(
         run,
         has_init: true,
         input: config.stdio.as_ref().map(|stdio| stdio.input.clone()),
+        is_read_only: false,
+        sysctls: Default::default(),
     }
 }
 

@@ -25,6 +25,7 @@ use super::settings::ContainerizerSettings;
 use crate::host::namespaces::shares_mounts_with_agent;
 use crate::host::own_program;
 use crate::host::paths::{create_in_sandbox, path_of};
+use crate::host::users::numeric_user;
 use crate::isolators::gids;
 use crate::plan::{ContainerConfig, FileId, ImageSemantics};
 use crate::sandbox::volume_owner::is_unclaimed;
@@ -79,15 +80,21 @@ pub(crate) fn attach_volumes(
             continue;
         };
         let found = fs::metadata(&target).map_err(failed(format!("the volume `{}`", target.display())))?;
+        let root = config.root_id();
+        if root != 0 && found.uid() == 0 {
+            // A new volume belongs to the host's root, which has no ID in the container.
+            chown_to(&target, Some(&numeric_user(root, root)))?;
+        }
         // A running database may have given its volume to another user, and must still be able to write to it.
         let mut owner = owner_of(config)?.filter(|_| !in_use.contains(&target));
         let is_named = has_named_volumes && volume.is_shared();
         // The services of a stack start in any order. Root and readers must not take the volume from its writer.
-        owner =
-            owner.filter(|it| !is_named || (!it.uid.is_root() && writes_to(config, &mounted.container_path)));
+        owner = owner.filter(|it| {
+            !is_named || (it.uid.as_raw() != root && writes_to(config, &mounted.container_path))
+        });
         // Apache Mesos chowns the volume at every launch.
         if let Some(user) = owner.as_ref().filter(|_| settings.image_semantics == ImageSemantics::Docker)
-            && !is_unclaimed(&target, user.uid.as_raw())
+            && !is_unclaimed(&target, user.uid.as_raw(), root)
                 .map_err(failed(format!("the volume `{}`", target.display())))?
         {
             owner = None;

@@ -46,6 +46,8 @@ pub(crate) enum SandboxError {
         "a limit on bandwidth needs `mesos-bridge` as the task's only network, and an agent that runs as root"
     )]
     BandwidthWithoutBridge,
+    #[error(transparent)]
+    Security(#[from] crate::plan::SecurityError),
     #[error("the parent container is not running")]
     ParentNotRunning,
     #[error("the launcher does not support {0} yet")]
@@ -71,8 +73,8 @@ pub(crate) enum SandboxError {
 /// Returns the user who will own the sandbox, or `None` for the agent's own user.
 pub(crate) fn owner_of(config: &ContainerConfig) -> Result<Option<User>, SandboxError> {
     if let Some(account) = &config.account {
-        let switches = geteuid().is_root() && account.uid != 0;
-        return Ok(switches.then(|| numeric_user(account.uid, account.gid)));
+        let [uid, gid] = [account.uid, account.gid].map(|it| account.host_id(it));
+        return Ok((geteuid().is_root() && uid != 0).then(|| numeric_user(uid, gid)));
     }
     let Some(name) = &config.user else { return Ok(None) };
     let user = look_up(name)?;

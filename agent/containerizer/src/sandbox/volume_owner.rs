@@ -8,13 +8,13 @@ use std::sync::Mutex;
 use std::{fs, io};
 
 /// Returns whether a volume can go to `uid` and be closed to others: it is empty, or only root and `uid` have used it
-/// and it still belongs to root.
-pub(crate) fn is_unclaimed(volume: &Path, uid: u32) -> io::Result<bool> {
-    let is_of_root = fs::metadata(volume)?.uid() == 0;
+/// and it still belongs to root. `root` is the host UID of the container's root.
+pub(crate) fn is_unclaimed(volume: &Path, uid: u32, root: u32) -> io::Result<bool> {
+    let is_of_root = fs::metadata(volume)?.uid() == root;
     for entry in fs::read_dir(volume)? {
         let entry = entry?;
         let is_harmless = entry.file_name() == "lost+found"
-            || is_of_root && entry.metadata().is_ok_and(|it| [0, uid].contains(&it.uid()));
+            || is_of_root && entry.metadata().is_ok_and(|it| [root, uid].contains(&it.uid()));
         if !is_harmless {
             return Ok(false);
         }
@@ -43,7 +43,7 @@ pub(crate) fn admit_writer(
         return Ok(true);
     } else if found.uid() == 0 {
         chown(volume, Some(uid), None)?;
-    } else if found.uid() == executor && trusts_group && is_unclaimed(volume, uid)? {
+    } else if found.uid() == executor && trusts_group && is_unclaimed(volume, uid, 0)? {
         // The executor got the volume before any image's user was known. Tasks of its user keep the group.
         open_to_group()?;
         chown(volume, Some(uid), None)?;
@@ -84,7 +84,7 @@ mod tests {
             (70, Some(9), false),
         ] {
             assert_eq!(
-                is_unclaimed(volume(owner, 0o755, file).path(), 9).unwrap(),
+                is_unclaimed(volume(owner, 0o755, file).path(), 9, 0).unwrap(),
                 expected,
                 "{owner} {file:?}"
             );

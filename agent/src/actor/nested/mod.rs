@@ -11,6 +11,7 @@ use libprocess::http::StatusCode;
 use libprocess::{Context, Future, Pid, Promise, Time, quoted};
 use mesos_api::resources::{Entry, Range, Resources};
 use mesos_api::secrets::HideSecrets;
+use mesos_api::team_ids::TeamIds;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource};
 use mesos_auth::admission::{Needs, Nesting};
 use mesos_checkpoint::journal;
@@ -199,6 +200,7 @@ impl Agent {
             task: None,
             user: user.or_else(|| self.root_user(&id)),
             trusts_image_users: self.workload.executor_of(id.root()).is_some_and(|it| it.trusts_image_users),
+            team_ids: self.workload.executor_of(id.root()).and_then(|it| TeamIds::nth(it.team_number?)),
             account: None,
             parent: None,
             id,

@@ -81,6 +81,7 @@ impl History {
             resource_versions: vec![],
             launch_executor: None,
             trusts_image_users: false,
+            team_number: None,
         };
         self.tasks.push(id);
         self.step(|workload| workload.run_task(run));

@@ -104,6 +104,7 @@ impl Scenario {
             resource_versions: vec![],
             launch_executor,
             trusts_image_users: false,
+            team_number: None,
         };
         self.step(&name, |workload| workload.run_task(run));
     }

@@ -9,7 +9,8 @@ mod privilege;
 mod tests;
 
 use libprocess::quoted;
-use mesos_api::v1::{ContainerInfo, FrameworkInfo, container_info};
+use mesos_api::process_options::ProcessOptions;
+use mesos_api::v1::{ContainerInfo, FrameworkInfo, TaskInfo, container_info};
 
 pub use self::needs::{Needs, Nesting};
 pub use self::privilege::{InvalidPrivilege, Privilege};
@@ -30,7 +31,7 @@ pub const IMAGE_USER: &str = "";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The workload names a user that its team does not have.
-    #[error("team {team} may not run tasks as user `{}`; omit the user, or use one of: {}. A cluster admin can add a user with `mesos teams allow {team} user=USER`", quoted(user), allowed.join(", "))]
+    #[error("team {team} may not run tasks as user `{}`; omit the user, or use one of: {}. {}", quoted(user), allowed.join(", "), user_advice(team, user))]
     User {
         /// The workload's team.
         team: String,
@@ -40,7 +41,7 @@ pub enum Refusal {
         allowed: Vec<String>,
     },
     /// The workload needs a privilege that its team does not have.
-    #[error("team {team} lacks the privilege `{}`; a cluster admin can grant it with `mesos teams allow {team} PRIVILEGE`", quoted(&privilege.to_string()))]
+    #[error("team {team} lacks the privilege `{}`; {}", quoted(&privilege.to_string()), privilege_advice(team, privilege))]
     Privilege {
         /// The workload's team.
         team: String,
@@ -50,6 +51,38 @@ pub enum Refusal {
     /// The workload needs this privilege, and is in no team that could have it.
     #[error("outside a team, the privilege `{}` requires permission to run tasks as root", quoted(&.0.to_string()))]
     NoTeam(Privilege),
+}
+
+/// No error recommends a grant that amounts to root.
+fn user_advice(team: &str, user: &str) -> String {
+    if is_root(authorized_as(user)) {
+        return "A service or task with an image can be root in its own user namespace".to_owned();
+    }
+    format!("A cluster admin can add a user with `mesos teams allow {team} user=USER`")
+}
+
+fn privilege_advice(team: &str, privilege: &Privilege) -> String {
+    if privilege.amounts_to_root() {
+        return "a container of the type MESOS runs the same image without it".to_owned();
+    }
+    format!("a cluster admin can grant it with `mesos teams allow {team} PRIVILEGE`")
+}
+
+pub(crate) fn is_root(user: &str) -> bool {
+    matches!(user, "root" | "0")
+}
+
+/// Gives a team's task with an image a user namespace, unless it asks for the host's users. The user that it names is then
+/// the image's, so it moves to [`ProcessOptions::image_user`], and all checks of host users see the team's default user.
+pub fn map_image_users(task: &mut TaskInfo) {
+    if has_image(task.container.as_ref())
+        && let Some(command) = &mut task.command
+        && let Ok(mut options) = ProcessOptions::of(command)
+        && !options.security.host_users
+    {
+        options.image_user = Some(command.user.take().or(options.image_user).unwrap_or_default());
+        options.store_in(command);
+    }
 }
 
 /// Checks a workload that the principal of `permissions` launches in `role`. Admits everything if the cluster is not
@@ -101,13 +134,11 @@ pub fn has_image(container: Option<&ContainerInfo>) -> bool {
     container.and_then(|it| it.mesos.as_ref()?.image.as_ref()?.docker.as_ref()).is_some()
 }
 
-/// Returns whether images may define the users of a framework's tasks in `role`. That requires the permission to run as
-/// root, because an image can map any name to UID 0.
+/// Returns whether images may define the host users of a framework's tasks in `role`. That requires the permission to run as
+/// root, because an image can map any name to UID 0. In a team, [`map_image_users`] applies instead.
 pub fn trusts_image_users(permissions: &Permissions, role: &str, framework: &FrameworkInfo) -> bool {
     let is_allowed = match permissions.directory() {
-        Some(directory) => {
-            directory.team_of_role(role).is_none_or(|(_, team)| team.users.iter().any(|it| it == "root"))
-        }
+        Some(directory) => directory.team_of_role(role).is_none(),
         // A built-in scheduler may run as root, but ACLs can limit its clients to certain users.
         None => !(permissions.has_acls() && SCHEDULERS.contains(&framework.principal())),
     };

@@ -24,6 +24,9 @@ const PLAIN_DOCKER_OPTIONS: &[&str] = &[
     "stop-signal", "stop-timeout", "tmpfs", "tty", "t", "user", "u", "workdir", "w",
 ];
 
+/// The host's files that any container may mount read-only.
+const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
+
 /// Whether a container shares namespaces with the host or with a parent container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nesting {
@@ -119,7 +122,9 @@ impl Needs {
     /// Every source that is set counts, whatever the volume's `type` says.
     fn add_volume(&mut self, volume: &Volume, is_docker: bool) {
         let Volume { host_path, source, mode: _, container_path: _, image: _ } = volume;
-        self.privileges.extend(host_path.as_deref().and_then(|path| of_host_path(path, is_docker)));
+        let is_public = |path: &&str| volume.mode() == volume::Mode::Ro && TIME_ZONE_FILES.contains(path);
+        let host_path = host_path.as_deref().filter(|path| !is_public(path));
+        self.privileges.extend(host_path.and_then(|path| of_host_path(path, is_docker)));
         // Agents reject CSI volumes. Secrets are authorized by their team.
         let Some(volume::Source {
             host_path,

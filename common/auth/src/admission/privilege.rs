@@ -45,6 +45,11 @@ pub enum Privilege {
 }
 
 impl Privilege {
+    /// Returns true if whoever has this privilege can become root on an agent's machine.
+    pub fn amounts_to_root(&self) -> bool {
+        matches!(self, Self::Docker | Self::DockerOption(_))
+    }
+
     /// Returns true if a grant of this privilege includes `wanted`.
     pub fn covers(&self, wanted: &Privilege) -> bool {
         match (self, wanted) {

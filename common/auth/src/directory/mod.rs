@@ -47,6 +47,9 @@ pub struct Directory {
     /// The names of removed accounts, with the last version that had them. Stored state, jobs and reservations belong to a name.
     #[prost(btree_map = "string, uint64", tag = "10")]
     pub removed_accounts: BTreeMap<String, u64>,
+    /// The number of teams that were ever added. A new team must not get the files of a removed one.
+    #[prost(uint32, tag = "11")]
+    pub n_teams_added: u32,
 }
 
 /// The difference between two consecutive versions of the directory.

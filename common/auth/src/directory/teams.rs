@@ -50,6 +50,9 @@ pub struct Team {
     /// The privileges that a cluster admin has granted, such as `host-path=/data`.
     #[prost(string, repeated, tag = "3")]
     pub privileges: Vec<String>,
+    /// Selects the team's [`TeamIds`](mesos_api::team_ids::TeamIds).
+    #[prost(uint32, tag = "4")]
+    pub number: u32,
 }
 
 /// A team as `GET /teams` lists it.
@@ -67,6 +70,8 @@ pub struct TeamRow {
     pub users: Vec<String>,
     /// See [`Team::privileges`].
     pub privileges: Vec<String>,
+    /// The host's user and group IDs to which the team's images map theirs.
+    pub image_ids: Option<std::ops::RangeInclusive<u32>>,
 }
 
 impl Directory {

@@ -170,6 +170,7 @@ impl<'a> Service<'a> {
         self.command()?;
         self.environment()?;
         self.process_settings()?;
+        self.security()?;
         self.resources()?;
         self.replicas()?;
         self.placement()?;
@@ -209,7 +210,6 @@ impl<'a> Service<'a> {
 fn ignored(key: &str) -> String {
     let reason = match key {
         "build" => "agents pull `image`, so build and push it first",
-        "cap_add" | "cap_drop" | "privileged" => "the container has the agent's default capabilities",
         "dns" | "dns_opt" | "dns_search" => "the container uses the agent's resolver",
         "internal" => "the services can connect to addresses outside the stack",
         "ipam" | "ipv4_address" | "ipv6_address" => {
@@ -217,7 +217,6 @@ fn ignored(key: &str) -> String {
         }
         "logging" => "`mesos logs` shows the output",
         "platform" => "each agent pulls the image for its own architecture",
-        "read_only" => "the root filesystem is writable",
         "rollback_config" => "a rollback uses `update_config`",
         _ => return "ignored: not supported".to_owned(),
     };

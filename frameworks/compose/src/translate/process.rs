@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesos_services::spec::{Command, EnvValue, Image, ImageMode, Ipc, Ulimit};
+use mesos_services::spec::{Command, EnvValue, Image, ImageMode, Ipc, Security, Ulimit};
 
 use super::{Service, units};
 use crate::File;
@@ -130,13 +130,41 @@ impl Service<'_> {
             Some(node.optional("stop_grace_period", units::whole_seconds)?.unwrap_or(10));
         let shm_size = node.optional("shm_size", units::megabytes)?.filter(|it| *it > 0.0);
         process.ipc = shm_size.map(|size| Ipc { shared: false, shm_size: Some(size as u32) });
-        ["privileged", "read_only", "stdin_open"].into_iter().for_each(|key| node.accept(key, &["false"]));
+        // A terminal's input stays open anyway.
+        node.accept("stdin_open", if process.tty { &["true", "false"] } else { &["false"] });
+        Ok(())
+    }
+
+    pub(super) fn security(&mut self) -> Result<()> {
+        let node = self.node;
+        if let Some(privileged) = node.get("privileged").filter(|it| it.text() != Ok("false")) {
+            return Err(
+                privileged.diagnostic("is not supported; add the capabilities that it needs with `cap_add`")
+            );
+        }
+        let capabilities = |key| -> Result<_> {
+            let name = |it: &Node| Ok(it.text()?.to_ascii_uppercase().trim_start_matches("CAP_").to_owned());
+            node.list(key).iter().map(name).collect()
+        };
+        let sysctl = |(name, value): (&str, &Node)| Ok((name.to_owned(), value.string()?));
+        let userns_mode = |it: &Node| it.one_of(&[("host", true), ("", false)]);
+        let mut security = Security {
+            host_users: node.optional("userns_mode", userns_mode)?.unwrap_or_default(),
+            groups: node.list("group_add").iter().map(Node::string).collect::<Result<_>>()?,
+            cap_add: capabilities("cap_add")?,
+            cap_drop: capabilities("cap_drop")?,
+            read_only: node.flag("read_only")?,
+            no_new_privileges: false,
+            sysctls: node.entries("sysctls")?.into_iter().map(sysctl).collect::<Result<_>>()?,
+        };
         for option in node.list("security_opt") {
             match &*option.text()?.replace('=', ":") {
-                "no-new-privileges" | "no-new-privileges:true" => {}
+                "no-new-privileges" | "no-new-privileges:true" => security.no_new_privileges = true,
+                "no-new-privileges:false" => {}
                 other => self.warn(option, format!("ignored: `{other}` is not supported")),
             }
         }
+        self.spec.template.process.security = security;
         Ok(())
     }
 }

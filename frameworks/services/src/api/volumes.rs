@@ -28,7 +28,8 @@ impl Call<'_, '_> {
         let Some(volume) = self.scheduler.services.named_volume(&id) else {
             return Ok(Response::new(StatusCode::NO_CONTENT));
         };
-        access::check_run(&self.permissions, Some(&volume.role), volume.user.as_deref())?;
+        let user = volume.user.as_deref().filter(|_| !access::is_team(&self.permissions, &volume.role));
+        access::check_run(&self.permissions, Some(&volume.role), user)?;
         if let Some(limits) = &self.scheduler.services.settings.limits {
             limits.check_deletion(&format!("the volume {name}"))?;
         }

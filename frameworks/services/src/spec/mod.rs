@@ -44,7 +44,7 @@ pub use mounts::{
 };
 pub(crate) use mounts::{ROLE_OF_VOLUMES, persistence_id, sandbox_path};
 pub use network::{Attachment, HostPort, Network, NetworkMode, Port, Protocols, Published};
-pub use process::{Command, EnvValue, Executor, Ipc, Process, Seccomp, Ulimit};
+pub use process::{Command, EnvValue, Executor, Ipc, Process, Seccomp, Security, Ulimit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use template::{Download, Limit, Limits, Resources, TaskTemplate};
@@ -117,6 +117,15 @@ impl ServiceSpec {
     /// Returns whether two specs ask for the same privileges and secrets.
     pub(crate) fn has_same_access(&self, other: &ServiceSpec) -> bool {
         self.has_same_template(other) && self.pull == other.pull
+    }
+
+    /// Returns whether its tasks get a user namespace if they belong to a team. See [`mesos_auth::admission::map_image_users`].
+    pub(crate) fn can_map_users(&self) -> bool {
+        let TaskTemplate { image, process, .. } = &self.template;
+        image.is_some()
+            && !self.runs_in_docker()
+            && process.executor.is_none()
+            && !process.security.host_users
     }
 
     pub(crate) fn role(&self) -> Option<&str> {

@@ -1,6 +1,6 @@
 //! The settings of an instance's process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::v1::r_limit_info::r_limit;
 use nix::sys::signal::Signal;
@@ -22,7 +22,7 @@ pub struct Process {
     /// Environment variables by name.
     #[serde(skip_serializing_if = "is_default")]
     pub env: BTreeMap<String, EnvValue>,
-    /// The Unix user.
+    /// The user: with an image its `USER[:GROUP]`, and otherwise a Unix user of the agents.
     #[serde(skip_serializing_if = "is_default")]
     pub user: Option<String>,
     /// The working directory.
@@ -43,6 +43,9 @@ pub struct Process {
     /// Resource limits by their names in `docker run --ulimit`, such as `nofile`.
     #[serde(skip_serializing_if = "is_default")]
     pub ulimits: BTreeMap<String, Ulimit>,
+    /// Groups, capabilities and kernel parameters.
+    #[serde(skip_serializing_if = "is_default")]
+    pub security: Security,
     /// Replaces the agent's seccomp profile.
     #[serde(skip_serializing_if = "is_default")]
     pub seccomp: Option<Seccomp>,
@@ -104,6 +107,33 @@ pub struct Ulimit {
     pub soft: i64,
     /// The ceiling for the soft limit.
     pub hard: i64,
+}
+
+/// The settings of `docker run` that need no privilege, because they affect only the container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Security {
+    /// Whether a team's image has no user namespace. `user` must then be one of the team's Unix users.
+    pub host_users: bool,
+    /// Supplementary groups of the image, by name or number.
+    pub groups: Vec<String>,
+    /// Capabilities to add, such as `NET_ADMIN`, or `ALL`. See capabilities(7).
+    pub cap_add: BTreeSet<String>,
+    /// Capabilities to remove, or `ALL`.
+    pub cap_drop: BTreeSet<String>,
+    /// Whether the image's root filesystem is read-only.
+    pub read_only: bool,
+    /// Whether setuid programs gain nothing.
+    pub no_new_privileges: bool,
+    /// Kernel parameters of the container's network and IPC namespaces, such as `net.core.somaxconn`.
+    pub sysctls: BTreeMap<String, String>,
+}
+
+impl From<Security> for mesos_api::process_options::Security {
+    fn from(it: Security) -> Self {
+        let Security { host_users, groups, cap_add, cap_drop, read_only, no_new_privileges, sysctls } = it;
+        Self { host_users, groups, cap_add, cap_drop, read_only, no_new_privileges, sysctls }
+    }
 }
 
 /// A filter for system calls. See seccomp(2).

@@ -346,6 +346,7 @@ impl Cluster {
             trusts_image_users: self
                 .trusts_images(framework, role, std::slice::from_ref(task))
                 .then_some(true),
+            team_number: self.team_number(role),
         };
         let (pid, info) = (agent.pid.clone(), framework.info.clone());
         if let Some(executor) = task.executor.clone().filter(|_| launch_executor) {
@@ -400,6 +401,7 @@ impl Cluster {
             resource_version_uuids: resource_versions(agent),
             launch_executor: Some(launch_executor),
             trusts_image_users: self.trusts_images(framework, role, tasks).then_some(true),
+            team_number: self.team_number(role),
         };
         let pid = agent.pid.clone();
         if launch_executor {

@@ -17,6 +17,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 
+use mesos_api::team_ids::TeamIds;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::io::Errno;
 
@@ -37,7 +38,8 @@ const OPAQUE_WHITEOUT: &str = ".wh..wh..opq";
 const AUFS_LINKS: &str = ".wh..wh.plnk";
 
 /// Unpacks `blob` into the new directory `to`, which nobody else may write to. `lower` lists the lowest layer first.
-pub(super) fn unpack(blob: impl Read, lower: &[PathBuf], to: &Path) -> io::Result<()> {
+/// With `ids`, the owners are shifted to that range.
+pub(super) fn unpack(blob: impl Read, lower: &[PathBuf], to: &Path, ids: Option<TeamIds>) -> io::Result<()> {
     let mut blob = BufReader::with_capacity(CHUNK_BYTES, blob);
     let tar = match Compression::detect(&mut blob)? {
         // OCI does not allow xz, and its dictionary could take 4 GB of the agent's memory.
@@ -48,9 +50,12 @@ pub(super) fn unpack(blob: impl Read, lower: &[PathBuf], to: &Path) -> io::Resul
     let mut reader = EntryReader::new(&mut tar);
     fs::create_dir(to)?;
     let stack = LayerStack::new(lower.iter().cloned().chain([to.to_owned()]));
-    let mut layer = LayerWriter { root: to, last_parent: stack.root(), stack, added: HashSet::new() };
+    let root_id = ids.map_or(0, TeamIds::root);
+    let mut layer =
+        LayerWriter { root: to, root_id, last_parent: stack.root(), stack, added: HashSet::new() };
     let records_owners = is_rootless();
     while let Some(mut entry) = reader.next_entry()? {
+        ids.into_iter().for_each(|ids| entry.attributes.shift(ids));
         if records_owners {
             entry.attributes.xattrs.extend(owners::xattr(entry.attributes.uid, entry.attributes.gid));
         }
@@ -65,6 +70,8 @@ pub(super) fn unpack(blob: impl Read, lower: &[PathBuf], to: &Path) -> io::Resul
 
 struct LayerWriter<'a> {
     root: &'a Path,
+    /// The host UID and GID of the image's root.
+    root_id: u32,
     /// The lower layers and this one.
     stack: LayerStack,
     /// The keyed hashes of the paths that this layer has added, with their ancestors. Whiteouts do not apply to them.
@@ -159,7 +166,7 @@ impl LayerWriter<'_> {
         let attributes = match before.file.as_ref().filter(|_| before.is_dir()) {
             Some((source, _)) if *source == path => return Ok(before),
             Some((source, metadata)) => Attributes::read(source, metadata)?,
-            None => Attributes { mode: 0o755, ..Attributes::default() },
+            None => Attributes { uid: self.root_id, gid: self.root_id, mode: 0o755, ..Attributes::default() },
         };
         replace(&path, || fs::create_dir(&path))?;
         let directory = self.stack.child(parent, name)?;

@@ -87,7 +87,7 @@ impl<'a> ImageRegistry<'a> {
     /// Downloads the layers concurrently, while this thread unpacks them in order.
     fn layers(&self, blobs: &[Descriptor], store: &Store, staging: &Path) -> Result<Vec<String>, PullError> {
         let digests: Result<Vec<_>, _> = blobs.iter().map(digest_of).collect();
-        let names = layer_names(self.reference, &digests.map_err(|error| self.failed(error))?)?;
+        let names = layer_names(store.tenant, self.reference, &digests.map_err(|error| self.failed(error))?)?;
         let missing: Vec<_> = blobs.iter().enumerate().filter(|(n, _)| !store.has(&names[*n])).collect();
         self.progress.state().downloaded_bytes = 0;
         self.progress.state().total_bytes =

@@ -68,6 +68,7 @@ fn config(id: &str, n: f64) -> ContainerConfig {
         rates: Default::default(),
         stdio: None,
         trusts_image_users: false,
+        team_ids: None,
         account: None,
         parent: None,
         image: None,

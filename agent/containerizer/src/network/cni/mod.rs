@@ -28,6 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
+use mesos_api::team_ids::TeamIds;
 use mesos_api::v1::network_info::{IpAddress, Protocol};
 use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, ResourceStatistics};
 use mesos_checkpoint::Write;
@@ -213,7 +214,7 @@ impl Cni {
         }
         // Private, because root in an image could turn its `/etc/hosts` into a setuid program.
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        let namespace = namespace::create()?;
+        let namespace = namespace::create(config.mappable_ids())?;
         // The launcher of a nested container may not see the agent in its `/proc`.
         let needs_mount = networks.iter().any(Option::is_some) || id.parent.is_some();
         let ns = if needs_mount { directory.join("ns") } else { namespace::path_of(&namespace) };
@@ -413,6 +414,10 @@ impl Isolator for Cni {
         for (name, text) in files {
             let (source, target) = (directory.join(name), Path::new("/etc").join(name));
             fs::write(&source, text).map_err(failed(format!("write {name}")))?;
+            if let Some(root) = config.image_ids().map(TeamIds::root) {
+                std::os::unix::fs::chown(&source, Some(root), Some(root))
+                    .map_err(failed(format!("write {name}")))?;
+            }
             // Never create a mount point on the host's filesystem.
             if config.image.is_some() || target.exists() {
                 // Entrypoints that were written for Docker append to these files.

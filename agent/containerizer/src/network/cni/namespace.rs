@@ -5,13 +5,19 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
+use mesos_api::team_ids::TeamIds;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 
-/// Creates a network namespace with a loopback interface.
-pub(super) fn create() -> io::Result<File> {
+use crate::host::team_namespace::create_network_namespace;
+
+/// Creates a network namespace with a loopback interface. With `ids`, a team's user namespace owns it.
+pub(super) fn create(ids: Option<TeamIds>) -> io::Result<File> {
     on_new_thread(|| {
-        unshare(CloneFlags::CLONE_NEWNET)?;
+        match ids {
+            Some(ids) => setns(create_network_namespace(ids)?, CloneFlags::CLONE_NEWNET)?,
+            None => unshare(CloneFlags::CLONE_NEWNET)?,
+        }
         crate::host::namespaces::raise_loopback()?;
         File::open("/proc/thread-self/ns/net")
     })

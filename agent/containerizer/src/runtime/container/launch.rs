@@ -11,8 +11,8 @@ use serde_json::json;
 
 use super::{Container, Request, State, launch_failed};
 use crate::host::wait_status;
-use crate::images::PullResult;
 use crate::images::fetcher::EXIT_DISK_FULL;
+use crate::images::{PullResult, Tenant};
 use crate::plan::{ContainerConfig, LaunchRecord, Limitation, image_of};
 use crate::runtime::fetch::{Confinement, fetch};
 use crate::runtime::fetcher_cache::items;
@@ -75,9 +75,9 @@ impl Container {
         };
         ctx.delay(PULL_REPORT_MIN, |container, ctx| container.report_pull(PULL_REPORT_MIN, ctx));
         let pulled = wanted.iter().cloned().map(|image| {
-            let config = self.config.clone();
+            let (config, tenant) = (self.config.clone(), Tenant::of(&self.config));
             let errors = Box::new(move || open_stderr(&config).ok());
-            images.dispatch(move |images, ctx| images.get(image, errors, ctx)).flatten()
+            images.dispatch(move |images, ctx| images.get(image, tenant, errors, ctx)).flatten()
         });
         ctx.then(Future::all(pulled), Self::pulled);
     }
@@ -87,8 +87,9 @@ impl Container {
         let (State::Pulling { images: wanted, .. }, Some(images)) = (&self.state, &self.shared.images) else {
             return;
         };
-        let wanted = wanted.clone();
-        let progress = images.dispatch(move |images, _| wanted.iter().find_map(|it| images.progress(it)));
+        let (wanted, tenant) = (wanted.clone(), Tenant::of(&self.config));
+        let progress =
+            images.dispatch(move |images, _| wanted.iter().find_map(|it| images.progress(it, tenant)));
         ctx.then(progress, move |container, progress, ctx| {
             if let (Ok(Some(progress)), State::Pulling { was_reported, .. }) =
                 (progress, &mut container.state)

@@ -1,10 +1,11 @@
 //! Validates and applies changes to teams.
 
 use libprocess::quoted;
+use mesos_api::team_ids::TeamIds;
 use serde::{Deserialize, Serialize};
 
 use super::{Level, SCHEDULERS, Team};
-use crate::admission::Privilege;
+use crate::admission::{Privilege, is_root};
 use crate::directory::Directory;
 
 const TEAMS_MAX: usize = 1000;
@@ -54,6 +55,20 @@ pub enum TeamChange {
         /// A [`Privilege`], or `user=NAME`.
         privilege: String,
     },
+}
+
+impl TeamChange {
+    /// Returns whether the team's members can then become root on every agent, which includes the machines of the masters.
+    pub fn grants_root(&self) -> bool {
+        match self {
+            TeamChange::Add { users } => users.iter().any(|it| is_root(it)),
+            TeamChange::Allow { privilege } => match privilege.strip_prefix("user=") {
+                Some(user) => is_root(user),
+                None => privilege.parse().is_ok_and(|it: Privilege| it.amounts_to_root()),
+            },
+            _ => false,
+        }
+    }
 }
 
 /// Why a [`TeamChange`] is rejected.
@@ -111,6 +126,9 @@ impl Directory {
                 if users.is_empty() {
                     team.users.push(self.allocate_uid());
                 }
+                check_limit(self.n_teams_added as usize + 1, TeamIds::RANGES as usize, "teams ever added")?;
+                team.number = self.n_teams_added;
+                self.n_teams_added += 1;
             }
             TeamChange::Remove => {
                 if self.secrets.keys().any(|key| key.split('/').next() == Some(name)) {
@@ -177,7 +195,7 @@ impl Directory {
             return Err(TeamError::InvalidUser(user.to_owned()));
         }
         // Root can read every user's files anyway.
-        match self.team_of_user(user).filter(|owner| *owner != team && !matches!(user, "root" | "0")) {
+        match self.team_of_user(user).filter(|owner| *owner != team && !is_root(user)) {
             Some(owner) => Err(TeamError::SharedUser { user: user.to_owned(), team: owner.clone() }),
             None => Ok(()),
         }

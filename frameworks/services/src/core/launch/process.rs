@@ -1,7 +1,6 @@
 //! Adds what needs the agent to start the process itself: the entrypoint, options, limits, files and named volumes.
 
-use mesos_api::process_options::{self, ProcessOptions};
-use mesos_api::v1::environment::Variable;
+use mesos_api::process_options::ProcessOptions;
 use mesos_api::v1::r_limit_info::RLimit;
 use mesos_api::v1::{ContainerInfo, RLimitInfo, Secret, TaskInfo, Volume, container_info, secret, volume};
 use prost::Message as _;
@@ -22,16 +21,11 @@ pub(super) fn apply(template: &TaskTemplate, mut task: TaskInfo) -> TaskInfo {
         file_trees: files.keys().cloned().collect(),
         seeded_volumes: volumes.iter().filter(|(_, it)| !it.no_copy).map(|(path, _)| path.clone()).collect(),
         has_named_volumes: !volumes.is_empty(),
-        resolves_image: false,
+        security: process.security.clone().into(),
+        ..ProcessOptions::default()
     };
     if options != ProcessOptions::default() {
-        let (name, value) =
-            (process_options::VARIABLE.to_owned(), Some(serde_json::json!(options).to_string()));
-        command.environment.get_or_insert_default().variables.push(Variable {
-            name,
-            value,
-            ..Variable::default()
-        });
+        options.store_in(command);
     }
     let mounts: Vec<_> = files.iter().map(shipped).chain(volumes.iter().map(named)).collect();
     let rlimits: Vec<_> = process.ulimits.iter().map(rlimit).collect();

@@ -72,7 +72,8 @@ pub(in crate::core) fn task(
 
 /// Builds the task that resolves the image `name` for a service, without its ID, agent and resources.
 pub(in crate::core) fn pull_task(id: &PathId, spec: &ServiceSpec, name: &str) -> TaskInfo {
-    let options = ProcessOptions { resolves_image: true, ..ProcessOptions::default() };
+    let security = spec.template.process.security.clone().into();
+    let options = ProcessOptions { resolves_image: true, security, ..ProcessOptions::default() };
     let mut variables = Variables::default();
     variables.set(process_options::VARIABLE, serde_json::json!(options));
     let mesos =

@@ -1,10 +1,11 @@
 //! The rules for a template's image, process and resources.
 
 use libprocess::quoted;
-use mesos_api::process_options;
+use mesos_api::process_options::{self, SysctlNamespace};
+use mesos_api::v1::capability_info::Capability;
 
 use super::Validator;
-use crate::spec::{Command, NetworkMode, Probe, Resources, TaskTemplate, Ulimit};
+use crate::spec::{Command, LONG_LIST_MAX, NetworkMode, Probe, Resources, TaskTemplate, Ulimit, is_default};
 
 const PROCESS: &str = "/template/process";
 
@@ -14,6 +15,7 @@ impl Validator<'_> {
         self.resources();
         self.image();
         self.settings();
+        self.security();
         if self.spec.runs_in_docker() || self.spec.template.process.executor.is_some() {
             self.refuse_agent_features();
         }
@@ -42,6 +44,47 @@ impl Validator<'_> {
             &path,
             "names no program, and the image's command does not apply",
         );
+    }
+
+    fn security(&mut self) {
+        let TaskTemplate { process, image, network, .. } = &self.spec.template;
+        let (security, path) = (&process.security, format!("{PROCESS}/security"));
+        let is_foreign = self.spec.runs_in_docker() || process.executor.is_some();
+        self.reject_if(
+            is_foreign && !is_default(security),
+            &path,
+            "needs a container that the agent starts itself",
+        );
+        let n_items =
+            security.groups.len() + security.cap_add.len() + security.cap_drop.len() + security.sysctls.len();
+        self.reject_if(n_items > LONG_LIST_MAX, &path, format_args!("can have {LONG_LIST_MAX} entries"));
+        self.reject_if(
+            image.is_none() && security.read_only,
+            format_args!("{path}/read_only"),
+            "needs an image",
+        );
+        self.reject_if(
+            image.is_none() && !security.groups.is_empty(),
+            format_args!("{path}/groups"),
+            "needs an image",
+        );
+        for name in security.cap_add.iter().chain(&security.cap_drop) {
+            let is_known = Capability::from_str_name(name).is_some_and(|it| it != Capability::Unknown)
+                || ["ALL", "BPF", "CHECKPOINT_RESTORE", "PERFMON"].contains(&name.as_str());
+            self.reject_if(!is_known, &path, format_args!("has the unknown capability `{}`", quoted(name)));
+        }
+        for name in security.sysctls.keys() {
+            let is_own = match SysctlNamespace::of(name) {
+                Some(SysctlNamespace::Network) => !network.is_host(),
+                Some(SysctlNamespace::Ipc) => !process.ipc.is_some_and(|it| it.shared),
+                None => false,
+            };
+            let rule = format_args!(
+                "has `{}`, which would affect the whole machine; set it on the agents",
+                quoted(name)
+            );
+            self.reject_if(!is_own, format_args!("{path}/sysctls"), rule);
+        }
     }
 
     fn amounts(&mut self, Resources { cpus, mem, disk, .. }: Resources, path: &str) {

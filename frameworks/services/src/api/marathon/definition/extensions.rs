@@ -139,6 +139,8 @@ pub(super) struct Process {
     /// The program and arguments of the `COMMAND` health check, which then needs no shell.
     pub(super) health_command: Option<Vec<String>>,
     pub(super) ulimits: BTreeMap<String, Ulimit>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) security: spec::Security,
 }
 
 /// Converts the values of a map.

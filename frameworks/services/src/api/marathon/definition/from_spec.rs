@@ -323,6 +323,7 @@ fn extensions(spec: &ServiceSpec) -> Extensions {
                 _ => None,
             }),
             ulimits: process.ulimits.clone(),
+            security: process.security.clone(),
         },
         volumes: converted(&spec.template.volumes),
     }

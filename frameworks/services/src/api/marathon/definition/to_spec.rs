@@ -226,6 +226,7 @@ impl App {
             init: settings.init,
             tty: self.tty.unwrap_or(false),
             ulimits: settings.ulimits,
+            security: settings.security,
             seccomp: linux.seccomp.map(seccomp).transpose()?.flatten(),
             ipc: linux.ipc_info.map(ipc).transpose()?,
             executor: (!matches!(&*self.executor, "" | "//cmd")).then(|| Executor {
