@@ -6,7 +6,7 @@
 //! 3. Instances behind a broken path get no new connections from this machine, and their services report why.
 //! 4. If that would leave a service without instances, they all stay. A wrong probe therefore cannot cause an outage.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -55,10 +55,12 @@ pub(super) type Probes = BTreeMap<Path, Vec<SocketAddr>>;
 /// Returns the services to which the agent `agent_id` sends connections.
 fn routed<'a>(table: &'a ServiceTable, agent_id: &str) -> impl Iterator<Item = &'a Service> {
     let is_local = |it: &&Service| it.instances.values().any(|it| it.agent_id == agent_id);
-    let stack = |it: &'a Service| it.stack.as_ref().map(|it| &it.stack);
-    let local_stacks: BTreeSet<_> = table.services.values().filter(is_local).filter_map(stack).collect();
-    let all = table.services.values();
-    all.filter(move |it| !it.published.is_empty() || stack(it).is_some_and(|it| local_stacks.contains(it)))
+    let local: Vec<_> = table.services.values().filter(is_local).collect();
+    let is_forwarded = |it: &Service| it.published.iter().any(|port| !port.local_only);
+    table
+        .services
+        .values()
+        .filter(move |it| is_forwarded(it) || local.iter().any(|client| client.reaches(it)))
 }
 
 /// Rule 1. `spare_port` is a task port that is rarely used, so that services do not log the probes. Only if a firewall drops that

@@ -190,7 +190,12 @@ mod tests {
         let refused = |range: &str| {
             let ports = EphemeralPorts::parse(range, "40000-40002,51820\n");
             let all = [80, 8000, 32768, 40001, 40003, 51820, 61000].into_iter();
-            let published = |port| PublishedPort { port, protocol: Protocol::Udp, loopback_only: false };
+            let published = |port| PublishedPort {
+                port,
+                protocol: Protocol::Udp,
+                loopback_only: false,
+                local_only: false,
+            };
             all.filter(|port| ports.refuse(published(*port)).is_some()).collect::<Vec<_>>()
         };
         assert_eq!(refused("32768\t60999\n"), [32768, 40003]);

@@ -257,7 +257,7 @@ mod tests {
             )
         };
         let service = Service {
-            published: vec![PublishedPort { port, protocol, loopback_only: false }],
+            published: vec![PublishedPort { port, protocol, loopback_only: false, local_only: false }],
             instances: host_ports.iter().map(instance).collect(),
             ..Default::default()
         };

@@ -14,6 +14,7 @@
 
 mod backend;
 mod features;
+mod ingress;
 mod messages;
 mod subnet;
 mod table;
@@ -23,9 +24,12 @@ pub use backend::{Backend, RouteFailure};
 pub use features::{
     AgentFeatures, ClusterFeatures, Feature, OPTIONAL_LIMITS_LABEL, PORTABLE_MOUNTS_VARIABLE,
 };
+pub use ingress::{Routes, traefik_configuration};
 pub use messages::{Refusal, RouterStatus, TableRequest, TableStatus};
 pub use subnet::{Subnet, SubnetError};
-pub use table::{Instance, Port, Protocol, PublishedPort, Service, ServiceTable, StackMember, Target};
+pub use table::{
+    Instance, Port, Protocol, PublishedPort, Service, ServiceTable, StackMember, Target, TeamUsers,
+};
 pub use versioned::{Revision, TableUpdate, VersionedTable};
 
 /// The key of a `NetworkInfo` label. The agent starts such a container only once the table lists it, and gives it the

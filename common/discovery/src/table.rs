@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Subnet;
+use crate::{Routes, Subnet};
 
 /// The addresses of services. Masters have all of it, and agents have [a part](Service::for_agents).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -18,18 +19,35 @@ pub struct ServiceTable {
     pub framework_id: String,
     /// Contains every virtual IP and overlay IP.
     pub subnet: Subnet,
+    /// The 24-bit VXLAN network identifier. It is secret, so that a forged source address is not enough to enter the tunnel.
+    pub vni: u32,
+    /// The host users of each team.
+    pub teams: BTreeMap<String, TeamUsers>,
     /// The addresses of the cluster's agents, including agents without instances.
     pub agents: BTreeSet<IpAddr>,
     /// Apps by their absolute IDs, such as `/shop/web`.
     pub services: BTreeMap<String, Service>,
 }
 
+/// The host users as which a team's tasks run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TeamUsers {
+    /// Names or UIDs.
+    pub users: Vec<String>,
+    /// The UIDs of its images.
+    pub image_ids: Option<RangeInclusive<u32>>,
+}
+
 /// The addresses of an app.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Service {
+    /// The team that owns it.
+    pub team: Option<String>,
     /// Set if the service belongs to a stack.
     pub stack: Option<StackMember>,
+    /// The HTTP routes that an ingress serves for it.
+    pub routes: Option<Routes>,
     /// Additional entries for the `/etc/hosts` of its instances.
     pub extra_hosts: BTreeMap<String, IpAddr>,
     /// The ports of its definition, for SRV records.
@@ -57,6 +75,12 @@ impl Service {
         self.stack.is_some() || !self.published.is_empty() || !self.extra_hosts.is_empty()
     }
 
+    /// Returns whether this service may connect to `other` through the overlay.
+    pub fn reaches(&self, other: &Service) -> bool {
+        let (Some(own), Some(theirs)) = (&self.stack, &other.stack) else { return false };
+        own.shares_network_with(theirs) || own.is_ingress && other.routes.is_some()
+    }
+
     /// Returns the instances that may get new connections.
     pub fn published_instances(&self) -> impl Iterator<Item = &Instance> {
         self.instances.values().filter(|it| it.is_published)
@@ -68,10 +92,28 @@ impl Service {
 pub struct StackMember {
     /// The ID of the stack's group, such as `/shop`.
     pub stack: String,
-    /// The service's host names within the stack: the last segment of its ID, then its aliases.
+    /// The service's host names on all its networks: the last segment of its ID, then its aliases.
     pub names: Vec<String>,
     /// Reaches a published instance on every port. It is constant while the service exists.
     pub virtual_ip: Ipv4Addr,
+    /// Its networks by their cluster-wide names, such as `eng/shop-default`, each with its further names there.
+    pub networks: BTreeMap<String, BTreeSet<String>>,
+    /// Whether it is a proxy that gets the routes of all services, and may connect to those services.
+    #[serde(default)]
+    pub is_ingress: bool,
+}
+
+impl StackMember {
+    /// Returns whether the two have a network in common.
+    pub fn shares_network_with(&self, other: &StackMember) -> bool {
+        self.networks.keys().any(|name| other.networks.contains_key(name))
+    }
+
+    /// Returns the names by which `client` knows this service.
+    pub fn names_for<'a>(&'a self, client: &'a StackMember) -> impl Iterator<Item = &'a String> {
+        let shared = self.networks.iter().filter(|(name, _)| client.networks.contains_key(*name));
+        shared.flat_map(|(_, aliases)| self.names.iter().chain(aliases))
+    }
 }
 
 /// A port in a service's definition.
@@ -110,6 +152,9 @@ pub struct PublishedPort {
     pub protocol: Protocol,
     /// Whether the port answers only on each agent's loopback address.
     pub loopback_only: bool,
+    /// Whether an agent forwards only to its own instances, which then see the client's address.
+    #[serde(default)]
+    pub local_only: bool,
 }
 
 impl fmt::Display for PublishedPort {
@@ -136,6 +181,11 @@ pub struct Instance {
     pub endpoints: Vec<Option<SocketAddr>>,
     /// Where the published ports lead. An instance of an older version may lack some.
     pub targets: Vec<Target>,
+    /// For each of [`Routes::services`], the URL at which an ingress reaches this instance.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub upstreams: BTreeMap<String, String>,
+    /// Whether it reaches nothing but the services on its networks.
+    pub is_internal: bool,
     /// Whether it may get new connections.
     pub is_published: bool,
 }

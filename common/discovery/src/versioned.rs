@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::{Instance, Service, ServiceTable, Subnet};
+use crate::{Instance, Service, ServiceTable, Subnet, TeamUsers};
 
 /// The number of changes that are kept for a small table. A replica that is further behind gets a snapshot.
 const LOG_MIN: usize = 4096;
@@ -38,7 +38,9 @@ enum Change {
     Owner {
         framework_id: String,
         subnet: Subnet,
+        vni: u32,
     },
+    Teams(BTreeMap<String, TeamUsers>),
     Agents {
         all: BTreeSet<IpAddr>,
         is_partial: bool,
@@ -105,9 +107,16 @@ impl VersionedTable {
     }
 
     /// Sets [`ServiceTable::framework_id`] and [`ServiceTable::subnet`].
-    pub fn set_owner(&mut self, framework_id: &str, subnet: Subnet) {
-        if self.table.framework_id != framework_id || self.table.subnet != subnet {
-            self.record(Change::Owner { framework_id: framework_id.to_owned(), subnet });
+    pub fn set_owner(&mut self, framework_id: &str, subnet: Subnet, vni: u32) {
+        if (&*self.table.framework_id, self.table.subnet, self.table.vni) != (framework_id, subnet, vni) {
+            self.record(Change::Owner { framework_id: framework_id.to_owned(), subnet, vni });
+        }
+    }
+
+    /// Replaces [`ServiceTable::teams`].
+    pub fn set_teams(&mut self, teams: BTreeMap<String, TeamUsers>) {
+        if self.table.teams != teams {
+            self.record(Change::Teams(teams));
         }
     }
 
@@ -149,11 +158,11 @@ impl VersionedTable {
 
     /// Returns the changes that build the table from an empty one.
     fn snapshot(&self) -> impl Iterator<Item = Change> {
-        let ServiceTable { framework_id, subnet, agents, services } = &self.table;
-        let owner = Change::Owner { framework_id: framework_id.clone(), subnet: *subnet };
+        let ServiceTable { framework_id, subnet, vni, teams, agents, services } = &self.table;
+        let owner = Change::Owner { framework_id: framework_id.clone(), subnet: *subnet, vni: *vni };
         let agents = Change::Agents { all: agents.clone(), is_partial: self.are_agents_partial };
         let services = services.iter().flat_map(|(id, service)| differences(id, None, Some(service)));
-        [owner, agents].into_iter().chain(services)
+        [owner, Change::Teams(teams.clone()), agents].into_iter().chain(services)
     }
 
     /// Applies an update to a replica, and returns the IDs of the services that may have changed. Ignores an update that
@@ -194,9 +203,10 @@ impl VersionedTable {
         }
         let table = &mut self.table;
         match change {
-            Change::Owner { framework_id, subnet } => {
-                (table.framework_id, table.subnet) = (framework_id, subnet)
+            Change::Owner { framework_id, subnet, vni } => {
+                (table.framework_id, table.subnet, table.vni) = (framework_id, subnet, vni)
             }
+            Change::Teams(teams) => table.teams = teams,
             Change::Agents { all, is_partial } => {
                 table.agents.retain(|_| is_partial);
                 table.agents.extend(all);
@@ -260,7 +270,9 @@ impl VersionedTable {
 
 fn differences(service: &str, old: Option<&Service>, new: Option<&Service>) -> Vec<Change> {
     let settings = |it: &Service| Service {
+        team: it.team.clone(),
         stack: it.stack.clone(),
+        routes: it.routes.clone(),
         extra_hosts: it.extra_hosts.clone(),
         ports: it.ports.clone(),
         published: it.published.clone(),

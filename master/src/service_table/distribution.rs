@@ -84,7 +84,7 @@ impl Distribution {
             self.routed.begin_epoch(new_epoch());
         }
         let table = self.all.table();
-        self.routed.set_owner(&table.framework_id, table.subnet);
+        self.routed.set_owner(&table.framework_id, table.subnet, table.vni);
         for id in changed {
             self.routed.set_service(&id, table.services.get(&id).and_then(Service::for_agents).as_deref());
         }
@@ -100,6 +100,11 @@ impl Distribution {
         let router =
             Router { connected_at: Some(connected_at), status: Some(status.bounded()), ..Router::default() };
         self.routers.insert(agent, router);
+    }
+
+    /// Tells the agents which host users belong to which team.
+    pub(crate) fn set_teams(&mut self, teams: BTreeMap<String, mesos_discovery::TeamUsers>) {
+        self.routed.set_teams(teams);
     }
 
     /// Returns the encoded updates to send, and the reply to the scheduler.
@@ -240,7 +245,12 @@ mod tests {
         }
 
         fn publish(&mut self, port: Option<u16>) {
-            let port = port.map(|port| PublishedPort { port, protocol: Protocol::Tcp, loopback_only: false });
+            let port = port.map(|port| PublishedPort {
+                port,
+                protocol: Protocol::Tcp,
+                loopback_only: false,
+                local_only: false,
+            });
             self.scheduler.set_service(
                 "/web",
                 Some(&Service { published: Vec::from_iter(port), ..Service::default() }),

@@ -9,8 +9,9 @@ use distribution::{AgentView, Distribution};
 use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Message, Peer, Process, Upid};
 use mesos_api::problems::reported_workloads;
+use mesos_api::team_ids::TeamIds;
 use mesos_auth::{AuthPolicy, Permissions};
-use mesos_discovery::{Refusal, RouterStatus, TableRequest, TableStatus, TableUpdate};
+use mesos_discovery::{Refusal, RouterStatus, TableRequest, TableStatus, TableUpdate, TeamUsers};
 
 use crate::{LocalMaster, Snapshot};
 
@@ -99,6 +100,12 @@ impl ServiceTable {
     fn distribute(&mut self, cluster: &Snapshot, ctx: &mut Context<Self>) -> TableStatus {
         let mut agents = BTreeMap::new();
         if self.distribution.concerns_agents() {
+            let directory = Permissions::named(self.security.acls.clone(), None).directory();
+            let teams = directory.iter().flat_map(|it| &it.teams).map(|(name, team)| {
+                let image_ids = TeamIds::nth(team.number).map(TeamIds::on_host);
+                (name.clone(), TeamUsers { users: team.users.clone(), image_ids })
+            });
+            self.distribution.set_teams(teams.collect());
             for (id, info) in &cluster.recovered {
                 agents.insert(id, AgentView { hostname: &info.hostname, pid: None, connected_at: None });
             }

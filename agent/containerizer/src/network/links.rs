@@ -162,6 +162,19 @@ impl Links {
         self.replace_route(link_route(index, to, prefix_len).with(libc::RTA_PREFSRC, source.octets()))
     }
 
+    /// Sends the packets for one address in 127.0.0.0/8 through the interface `index`. The local table precedes all others.
+    pub(super) fn route_loopback_address(
+        &self,
+        index: u32,
+        to: Ipv4Addr,
+        source: Ipv4Addr,
+    ) -> io::Result<()> {
+        let table = u32::from(libc::RT_TABLE_LOCAL).to_ne_bytes();
+        self.replace_route(
+            link_route(index, to, 32).with(libc::RTA_PREFSRC, source.octets()).with(libc::RTA_TABLE, table),
+        )
+    }
+
     /// Adds or replaces a route whose packets are encapsulated from `local` to `peer`. See `encap ip` in ip-route(8).
     pub(super) fn set_tunnel_route(
         &self,

@@ -59,7 +59,7 @@ pub(super) fn publish(flags: &[PublishFlag], network: &mut Network) -> Result<()
             ports.push(Port { target, protocol, ..Port::default() });
             ports.len() - 1
         });
-        ports[index].published.push(Published { port: published, loopback_only });
+        ports[index].published.push(Published { port: published, loopback_only, local_only: false });
     }
     Ok(())
 }

@@ -211,7 +211,6 @@ fn ignored(key: &str) -> String {
     let reason = match key {
         "build" => "agents pull `image`, so build and push it first",
         "dns" | "dns_opt" | "dns_search" => "the container uses the agent's resolver",
-        "internal" => "the services can connect to addresses outside the stack",
         "ipam" | "ipv4_address" | "ipv6_address" => {
             "the cluster assigns addresses; use the names of services"
         }

@@ -1,10 +1,10 @@
 //! A service's network, names and ports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use mesos_services::spec::{HostPort, NetworkMode, Port, Published};
+use mesos_services::spec::{HostPort, Membership, NetworkMode, Port, Published};
 
-use super::{Service, ports};
+use super::{Service, id_segment, ports};
 use crate::diagnostic::Result;
 use crate::node::Node;
 
@@ -39,7 +39,8 @@ impl Service<'_> {
         if !is_fallback {
             self.extra_hosts()?;
         }
-        self.check_networks()?;
+        self.spec.template.network.ingress = self.node.flag("x-mesos.ingress")?;
+        self.networks(is_host)?;
         self.ports(is_host, is_fallback)
     }
 
@@ -47,9 +48,6 @@ impl Service<'_> {
         let mut names = BTreeSet::from([self.name]);
         names.extend(self.node.optional("container_name", Node::text)?);
         names.extend(self.spec.template.network.hostname.as_deref());
-        for alias in self.node.entries("networks")?.into_iter().flat_map(|(_, it)| it.list("aliases")) {
-            names.insert(alias.text()?);
-        }
         for link in self.active.iter().flat_map(|(_, it)| it.list("links")) {
             let (service, alias) = split_link(link)?;
             names.extend((service == self.name).then_some(alias));
@@ -72,33 +70,60 @@ impl Service<'_> {
         Ok(())
     }
 
-    /// Warns where the stack's single network differs from the networks in the file.
-    fn check_networks(&self) -> Result<()> {
-        let (own, declared) = (networks_of(self.node)?, self.project.root.get("networks"));
-        for &(name, node) in &own {
-            if name == "default" && declared.and_then(|it| it.peek(name)).is_none() {
-                continue;
+    fn networks(&mut self, is_host: bool) -> Result<()> {
+        let mut joined = BTreeMap::new();
+        for (key, node) in networks_of(self.node)? {
+            let (name, mut membership) = self.network_of(key, node)?;
+            for alias in node.list("aliases") {
+                membership.aliases.insert(alias.string()?);
             }
-            let network = self.declaration("networks", name, node)?;
-            network.accept("driver", &["bridge", "overlay"]);
-            ["external", "internal", "enable_ipv6"]
-                .into_iter()
-                .for_each(|key| network.accept(key, &["false"]));
-            self.warn_of_unread(network);
+            if joined.insert(id_segment(name), membership).is_some() {
+                return Err(node.diagnostic(format!(
+                    "another network of the service is also named {}",
+                    id_segment(name)
+                )));
+            }
         }
-        for (_, other) in self.active {
-            let shares_one = networks_of(other)?.iter().any(|(name, _)| own.iter().any(|(it, _)| it == name));
-            if let Some(declared) = declared.filter(|_| !shares_one) {
-                self.warn(declared, "a stack has one network, so all of its services can reach each other");
-            }
+        if joined == [("default".to_owned(), Membership::default())].into() {
+            return Ok(());
+        }
+        match self.node.peek("networks") {
+            Some(networks) if is_host => self.warn(networks, "ignored on the host network"),
+            None if is_host => {}
+            _ => self.spec.template.network.networks = joined,
         }
         Ok(())
+    }
+
+    /// Returns the name and the settings of the network `key`, to which `reference` refers.
+    fn network_of<'k>(&'k self, key: &'k str, reference: &Node) -> Result<(&'k str, Membership)> {
+        if key == "default" && self.project.root.get("networks").and_then(|it| it.peek(key)).is_none() {
+            return Ok((key, Membership::default()));
+        }
+        let network = self.declaration("networks", key, reference)?;
+        // Every network spans the cluster, and other stacks of the team can join it.
+        network.accept("driver", &["bridge", "overlay"]);
+        network.accept("attachable", &["true", "false"]);
+        network.accept("enable_ipv6", &["false"]);
+        let name = network.optional("name", Node::text)?.or(network.optional("external.name", Node::text)?);
+        let shared = network.optional("external", |it| Ok(it.is_map() || it.boolean()?))? == Some(true)
+            || name.is_some();
+        let membership = Membership { shared, internal: network.flag("internal")?, ..Membership::default() };
+        self.warn_of_unread(network);
+        Ok((name.unwrap_or(key), membership))
     }
 
     fn ports(&mut self, is_host: bool, is_fallback: bool) -> Result<()> {
         let (mut seen, mut fixed_ports) = (Vec::new(), BTreeSet::new());
         for node in self.node.list("ports") {
             for port in ports::parse(node)? {
+                if self.spec.template.network.is_internal() {
+                    self.warn(
+                        node,
+                        "ignored, as under Docker, because all networks of the service are internal",
+                    );
+                    continue;
+                }
                 if is_host && !is_fallback && port.target != 0 {
                     self.warn(
                         node,
@@ -115,12 +140,16 @@ impl Service<'_> {
                 let fixed = if is_fallback { self.fixed_port(node, port, seen.len()) } else { 0 };
                 let published = port.published.filter(|it| *it != fixed);
                 self.spec.template.network.ports.push(Port {
-                    name: port.name.map(super::id_segment),
+                    name: port.name.map(id_segment),
                     protocol: port.protocol,
                     target: if is_host { 0 } else { port.target },
                     host: if fixed > 0 { HostPort::Unmanaged(fixed) } else { HostPort::Dynamic },
                     published: published
-                        .map(|it| Published { port: it, loopback_only: port.loopback_only })
+                        .map(|it| Published {
+                            port: it,
+                            loopback_only: port.loopback_only,
+                            local_only: port.local_only,
+                        })
                         .into_iter()
                         .collect(),
                     ..Port::default()

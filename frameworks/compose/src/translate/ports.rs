@@ -16,13 +16,14 @@ pub(super) struct Port<'a> {
     pub(super) published: Option<u16>,
     pub(super) protocol: Protocols,
     pub(super) loopback_only: bool,
+    /// `mode: host`
+    pub(super) local_only: bool,
     pub(super) name: Option<&'a str>,
 }
 
 /// Returns the ports of one item, which may be a range.
 pub(super) fn parse(node: &Node) -> Result<Vec<Port<'_>>> {
     let (address, published, target, protocol) = if node.is_map() {
-        node.accept("mode", &["ingress"]);
         let text = |key| node.optional(key, Node::text).map(Option::unwrap_or_default);
         (text("host_ip")?, text("published")?, node.required("target")?.text()?, text("protocol")?)
     } else {
@@ -64,9 +65,11 @@ pub(super) fn parse(node: &Node) -> Result<Vec<Port<'_>>> {
             node.diagnostic("a dynamic port answers on all addresses of its agent; choose a port to publish")
         );
     }
+    let local_only =
+        node.optional("mode", |it| it.one_of(&[("ingress", false), ("host", true)]))? == Some(true);
     let (name, mut published) = (node.optional("name", Node::text)?, published.into_iter().flatten());
     Ok(targets
-        .map(|target| Port { target, published: published.next(), protocol, loopback_only, name })
+        .map(|target| Port { target, published: published.next(), protocol, loopback_only, local_only, name })
         .collect())
 }
 

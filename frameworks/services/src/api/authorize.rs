@@ -138,6 +138,12 @@ impl Call<'_, '_> {
                 Some(_) => {}
                 None => _ = new_labels.insert(dns_label(id.as_str()), id),
             }
+            if service.template.network.ingress {
+                return Err(ApiError::new(
+                    403,
+                    "only a cluster admin can define an ingress, because it serves all teams",
+                ));
+            }
             check_probes(&service.template)?;
             self.check_published_ports(service, old)?;
         }

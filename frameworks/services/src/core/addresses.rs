@@ -111,11 +111,34 @@ impl Services {
         }
     }
 
+    /// Rejects changes that route a host name of another team.
+    fn check_host_names(&self, changes: &BTreeMap<PathId, Option<ServiceSpec>>) -> Result<(), Invalid> {
+        let hosts = |id, spec: &ServiceSpec| spec.ingress_routes(id).ok().flatten().unwrap_or_default().hosts;
+        let changed = || changes.iter().filter_map(|(id, it)| Some((id, it.as_ref()?)));
+        let wanted: BTreeMap<_, _> = changed()
+            .flat_map(|(id, it)| hosts(id, it).into_iter().map(move |host| (host, it.team(id))))
+            .collect();
+        let present = self.addressed().take_while(|_| !wanted.is_empty());
+        let present =
+            present.flat_map(|(id, it)| it.live_specs().chain([&**it.service()]).map(move |spec| (id, spec)));
+        for (id, spec) in present.chain(changed()) {
+            let is_taken = |host: &String| wanted.get(host).is_some_and(|team| *team != spec.team(id));
+            if let Some(host) = hosts(id, spec).into_iter().find(is_taken) {
+                return Err(Invalid::value(
+                    "/template/labels",
+                    format!("the host name {host} belongs to another team"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Rejects changes that publish another service's port, or need more addresses than are free.
     pub(super) fn check_addresses(
         &self,
         changes: &BTreeMap<PathId, Option<ServiceSpec>>,
     ) -> Result<(), Invalid> {
+        self.check_host_names(changes)?;
         let (mut ports, mut n_needed) = (BTreeMap::new(), 0);
         // The error does not name the other service, which the client may not be allowed to see.
         let conflict = |id: &PathId, port: PublishedPort| {

@@ -16,6 +16,8 @@ use crate::spec::PathId;
 const UNSUPERVISED_MIN_HEALTHY_SECS: f64 = 2.0;
 /// The shutdown delay of a service without a rollout policy.
 const UNSUPERVISED_SHUTDOWN_DELAY_SECS: f64 = 1.0;
+/// An ingress polls its agent, and confirms nothing. This covers the intervals in `docs/https.md`.
+const INGRESS_DELAY_SECS: f64 = 2.0;
 /// Seconds after which a withdrawal counts as confirmed, so that one stalled router cannot block all upgrades.
 const CONFIRMATION_SECS: u64 = 5;
 /// The consecutive reports, one per second, after which traffic avoids an absent agent. A restart takes fewer.
@@ -60,7 +62,8 @@ impl ManagedService {
     /// Returns when to kill an instance whose withdrawal was confirmed at `confirmed`.
     fn stop_time(&self, confirmed: Timestamp) -> Timestamp {
         let policy = self.enforced().update.rollout;
-        after(confirmed, policy.map_or(UNSUPERVISED_SHUTDOWN_DELAY_SECS, |it| it.shutdown_delay_seconds))
+        let delay = policy.map_or(UNSUPERVISED_SHUTDOWN_DELAY_SECS, |it| it.shutdown_delay_seconds);
+        after(confirmed, delay + if self.enforced().has_ingress_routes() { INGRESS_DELAY_SECS } else { 0.0 })
     }
 
     /// Returns when to kill an instance that is withdrawn now, if no confirmation arrives.

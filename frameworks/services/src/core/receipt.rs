@@ -47,6 +47,12 @@ impl Services {
         }
     }
 
+    /// Returns [`mesos_discovery::ServiceTable::vni`].
+    pub(crate) fn vni(&self) -> u32 {
+        let hash = Sha256::digest(format!("vni {}", self.salt));
+        u32::from_be_bytes([0, hash[0], hash[1], hash[2]])
+    }
+
     /// Returns the same text for specs whose instances are interchangeable. Viewers see it, so it is salted: they must not be able
     /// to test guesses of a variable's value.
     pub(super) fn template_hash(&self, spec: &ServiceSpec) -> String {

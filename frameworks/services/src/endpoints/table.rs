@@ -111,16 +111,27 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
     // The names exist before a deployment reaches the service, because other services resolve them when they start.
     let definitions = [&**managed.service()].into_iter().chain(managed.live_specs());
     let networks: Vec<_> = definitions.map(|it| &it.template.network).collect();
+    let mut memberships: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for (network, aliases) in
+        managed.live_specs().chain([&**managed.service()]).flat_map(|it| it.networks(id))
+    {
+        memberships.entry(network).or_default().extend(aliases);
+    }
     let name = id.parts().next_back().unwrap_or_default();
     let aliases: BTreeSet<_> =
         networks.iter().flat_map(|it| &it.aliases).map(String::as_str).filter(|it| *it != name).collect();
     let ports = managed.service().template.network.ports.iter();
     let instances = managed.instances.values().filter(|it| !it.is_waiting());
     table::Service {
+        team: managed.service().team(id).map(str::to_owned),
+        routes: managed.enforced().ingress_routes(id).ok().flatten().map(|it| it.routes),
         stack: managed.virtual_ip.filter(|_| networks.iter().any(|it| it.stack)).map(|it| StackMember {
             stack: id.parent().to_string(),
             names: [name].into_iter().chain(aliases).map(str::to_owned).collect(),
             virtual_ip: it.address,
+            networks: memberships,
+            // Not for the instances of a spec that a member has written.
+            is_ingress: networks.iter().all(|it| it.ingress),
         }),
         extra_hosts: networks.iter().rev().flat_map(|it| it.extra_hosts.clone()).collect(),
         ports: ports
@@ -128,11 +139,11 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
             .collect(),
         published,
         images: BTreeSet::new(),
-        instances: instances.map(|it| (it.id.clone(), instance_entry(it, managed))).collect(),
+        instances: instances.map(|it| (it.id.clone(), instance_entry(id, it, managed))).collect(),
     }
 }
 
-fn instance_entry(instance: &Instance, managed: &ManagedService) -> table::Instance {
+fn instance_entry(id: &PathId, instance: &Instance, managed: &ManagedService) -> table::Instance {
     let service = managed.of(instance);
     let tasks = instance.task.iter();
     let ports: Vec<_> =
@@ -148,11 +159,16 @@ fn instance_entry(instance: &Instance, managed: &ManagedService) -> table::Insta
         })
     };
     let endpoints = super::endpoints(instance, service);
+    let overlay_ip = instance.overlay_ip.filter(|_| has_overlay(service));
+    let upstream = |(name, (scheme, port))| Some((name, format!("{scheme}://{}:{port}", overlay_ip?)));
+    let routes = service.ingress_routes(id).ok().flatten();
     table::Instance {
+        upstreams: routes.into_iter().flat_map(|it| it.upstreams).filter_map(upstream).collect(),
+        is_internal: service.template.network.is_internal(),
         task_id: endpoints.task_id,
         agent_id: instance.agent_id.clone(),
         agent_ip: endpoints.agent,
-        overlay_ip: instance.overlay_ip.filter(|_| has_overlay(service)),
+        overlay_ip,
         address: endpoints.address,
         endpoints: endpoints.endpoints.into(),
         targets: service.template.network.published_ports().into_iter().filter_map(target).collect(),

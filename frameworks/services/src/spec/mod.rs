@@ -21,6 +21,7 @@ mod mounts;
 mod network;
 mod process;
 mod template;
+mod traefik;
 mod update;
 mod validate;
 
@@ -43,7 +44,7 @@ pub use mounts::{
     parse_persistence_id,
 };
 pub(crate) use mounts::{ROLE_OF_VOLUMES, persistence_id, sandbox_path};
-pub use network::{Attachment, HostPort, Network, NetworkMode, Port, Protocols, Published};
+pub use network::{Attachment, HostPort, Membership, Network, NetworkMode, Port, Protocols, Published};
 pub use process::{Command, EnvValue, Executor, Ipc, Process, Seccomp, Security, Ulimit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -126,6 +127,29 @@ impl ServiceSpec {
             && !self.runs_in_docker()
             && process.executor.is_none()
             && !process.security.host_users
+    }
+
+    /// Returns the team of the service `id`. The scheduler gives a team's services the team's name as their role.
+    pub(crate) fn team<'a>(&self, id: &'a PathId) -> Option<&'a str> {
+        id.parts().next().filter(|first| self.role() == Some(first))
+    }
+
+    /// Returns the networks of the service `id` by their cluster-wide names, each with its aliases there.
+    pub(crate) fn networks(&self, id: &PathId) -> Vec<(String, BTreeSet<String>)> {
+        let (team, stack) = (self.team(id), id.parent());
+        let stack = stack.parts().skip(usize::from(team.is_some())).collect::<Vec<_>>().join("/");
+        let entry = |(name, it): (&String, &Membership)| {
+            let name = if it.shared { name.clone() } else { format!("{stack}-{name}") };
+            // No team's name is empty.
+            (format!("{}/{name}", team.unwrap_or_default()), it.aliases.clone())
+        };
+        match &self.template.network {
+            network if !network.stack => Vec::new(),
+            network if network.networks.is_empty() => {
+                vec![entry((&"default".to_owned(), &Membership::default()))]
+            }
+            network => network.networks.iter().map(entry).collect(),
+        }
     }
 
     pub(crate) fn role(&self) -> Option<&str> {

@@ -1,6 +1,6 @@
 //! The networks, ports and names of a service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use mesos_discovery::{Protocol, PublishedPort};
@@ -25,7 +25,13 @@ pub struct Network {
     /// Whether the service joins the network of its stack, where services reach each other by the last segment of their IDs.
     #[serde(skip_serializing_if = "is_default")]
     pub stack: bool,
-    /// Additional names within the stack.
+    /// With `stack`, the networks on which it reaches other services, by name. Without any, it is on `default`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub networks: BTreeMap<String, Membership>,
+    /// Whether it is a proxy that serves the Traefik labels of all teams' services. Only a cluster admin can set it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ingress: bool,
+    /// Additional names on all its `networks`.
     #[serde(skip_serializing_if = "is_default")]
     pub aliases: Vec<String>,
     /// Additional entries for `/etc/hosts`.
@@ -34,6 +40,18 @@ pub struct Network {
     /// The container's hostname.
     #[serde(skip_serializing_if = "is_default")]
     pub hostname: Option<String>,
+}
+
+/// How a service joins one of its `networks`. A network exists as long as it has a member.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Membership {
+    /// Whether the name is the same in all stacks of the team. Otherwise they know the network as `STACK-NAME`.
+    pub shared: bool,
+    /// Whether the network has no way out. A service with only such networks reaches nothing else.
+    pub internal: bool,
+    /// Additional names on this network.
+    pub aliases: BTreeSet<String>,
 }
 
 /// The network namespace of an instance.
@@ -145,6 +163,9 @@ pub struct Published {
     /// Whether it answers only on each agent's loopback address.
     #[serde(default, skip_serializing_if = "is_default")]
     pub loopback_only: bool,
+    /// Whether it answers only on agents with an instance, which then sees the client's address.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub local_only: bool,
 }
 
 impl Port {
@@ -164,6 +185,11 @@ impl Network {
         self.mode == NetworkMode::Host
     }
 
+    /// Returns whether all its `networks` are internal.
+    pub fn is_internal(&self) -> bool {
+        !self.networks.is_empty() && self.networks.values().all(|it| it.internal)
+    }
+
     /// Returns the networks that instances join.
     pub(crate) fn joined(&self) -> Vec<Attachment> {
         match (self.mode, &self.attachments[..]) {
@@ -176,12 +202,12 @@ impl Network {
     pub(crate) fn published_ports(&self) -> Vec<(PublishedPort, usize)> {
         let mut all = Vec::new();
         for (index, target) in self.ports.iter().enumerate() {
-            for &Published { port, loopback_only } in &target.published {
+            for &Published { port, loopback_only, local_only } in &target.published {
                 all.extend(
                     target
                         .protocol
                         .iter()
-                        .map(|protocol| (PublishedPort { port, protocol, loopback_only }, index)),
+                        .map(|protocol| (PublishedPort { port, protocol, loopback_only, local_only }, index)),
                 );
             }
         }

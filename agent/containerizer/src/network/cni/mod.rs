@@ -411,7 +411,10 @@ impl Isolator for Cni {
         let overlay = json!({ "ips": [{ "address": member.as_ref().and_then(|it| it.overlay_ip) }] });
         let files = result::files(&[&[&overlay][..], &results[..]].concat(), &hostname);
         let mut mounts = Vec::new();
-        for (name, text) in files {
+        for (name, mut text) in files {
+            if let Some(member) = member.as_ref().filter(|_| name == "resolv.conf") {
+                text = member.with_resolver(text);
+            }
             let (source, target) = (directory.join(name), Path::new("/etc").join(name));
             fs::write(&source, text).map_err(failed(format!("write {name}")))?;
             if let Some(root) = config.image_ids().map(TeamIds::root) {

@@ -29,6 +29,10 @@ impl Validator<'_> {
         }
         self.published_ports(network);
         self.names(network);
+        self.memberships(network);
+        if let Err(error) = self.spec.ingress_routes(self.id) {
+            self.reject_if(true, "/template/labels", error);
+        }
     }
 
     fn attachments(&mut self, Network { mode, attachments, .. }: &Network) {
@@ -114,6 +118,32 @@ impl Validator<'_> {
         }
     }
 
+    fn memberships(&mut self, network: &Network) {
+        let (networks, path) = (&network.networks, format!("{PATH}/networks"));
+        let has_overlay = network.stack && network.mode == NetworkMode::Bridge;
+        self.reject_if(!has_overlay && !networks.is_empty(), &path, "need `stack`, and the mode `bridge`");
+        self.reject_if(
+            !has_overlay && network.ingress,
+            format_args!("{PATH}/ingress"),
+            "needs `stack`, and the mode `bridge`",
+        );
+        // Otherwise a label could have the ingress connect to any port of a machine.
+        self.reject_if(
+            !has_overlay && self.spec.has_ingress_routes(),
+            "/template/labels",
+            "Traefik's routes need the mode `bridge`",
+        );
+        let n_names: usize = networks.values().map(|it| 1 + it.aliases.len()).sum();
+        self.reject_if(
+            n_names > LONG_LIST_MAX,
+            &path,
+            format_args!("can have {LONG_LIST_MAX} names and aliases"),
+        );
+        self.reject_if(!networks.keys().all(|it| is_name(it)), &path, NAME_RULE);
+        let is_open = network.is_internal() && !network.ports.is_empty();
+        self.reject_if(is_open, &path, "are all internal, so the service can have no `ports`");
+    }
+
     fn names(&mut self, network: &Network) {
         let Network { stack, aliases, extra_hosts, hostname, .. } = network;
         self.reject_if(
@@ -128,7 +158,8 @@ impl Validator<'_> {
             PATH,
             "a stack's network and extra hosts are not available in Docker Engine, or on named networks",
         );
-        let aliases = aliases.iter().map(|it| ("aliases", it));
+        let of_networks = network.networks.values().flat_map(|it| &it.aliases);
+        let aliases = aliases.iter().chain(of_networks).map(|it| ("aliases", it));
         for (field, name) in aliases.chain(extra_hosts.keys().map(|it| ("extra_hosts", it))) {
             let is_valid = (1..=253).contains(&name.len())
                 && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));

@@ -108,6 +108,10 @@ pub(super) struct Schedule {
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Addresses {
     pub(super) stack: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) networks: BTreeMap<String, spec::Membership>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) ingress: bool,
     pub(super) aliases: Vec<String>,
     pub(super) extra_hosts: BTreeMap<String, IpAddr>,
     pub(super) ports: Vec<PublishedPort>,
@@ -125,6 +129,8 @@ pub(super) struct PublishedPort {
     pub(super) port_index: usize,
     #[serde(default)]
     pub(super) loopback_only: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) local_only: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -336,11 +336,14 @@ fn addresses(network: &Network) -> extensions::Addresses {
             published: it.port,
             port_index,
             loopback_only: it.loopback_only,
+            local_only: it.local_only,
         })
     });
     let fixed = network.ports.iter().filter_map(Port::host_port);
     extensions::Addresses {
         stack: network.stack,
+        networks: network.networks.clone(),
+        ingress: network.ingress,
         aliases: network.aliases.clone(),
         extra_hosts: network.extra_hosts.clone(),
         ports: published.collect(),

@@ -278,6 +278,8 @@ impl App {
             attachments: self.networks.iter().filter_map(attachment).collect(),
             ports: self.ports(mode)?,
             stack: addresses.stack,
+            networks: addresses.networks,
+            ingress: addresses.ingress,
             aliases: addresses.aliases,
             extra_hosts: addresses.extra_hosts,
             hostname: self.extensions.process.hostname.clone(),
@@ -308,7 +310,11 @@ impl App {
             let missing =
                 || Invalid::value("/extensions/network/ports", "`portIndex` must be the index of a port");
             let target = ports.get_mut(it.port_index).ok_or_else(missing)?;
-            target.published.push(Published { port: it.published, loopback_only: it.loopback_only });
+            target.published.push(Published {
+                port: it.published,
+                loopback_only: it.loopback_only,
+                local_only: it.local_only,
+            });
         }
         Ok(ports)
     }

@@ -1,6 +1,6 @@
 //! The names of a stack in a container's `/etc/hosts`. See hosts(5).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::IpAddr;
@@ -14,22 +14,37 @@ const END: &str = "# End of the service names.\n";
 /// The container can write to the file, so a larger file is not read.
 const BYTES_MAX: u64 = 4 << 20;
 
-/// Returns the lines for one instance.
-pub(super) fn entries(table: &ServiceTable, service: &Service, instance: &Instance) -> String {
-    let mut names: BTreeMap<&String, Vec<IpAddr>> = BTreeMap::new();
+/// Returns the names that one instance knows.
+pub(super) fn names<'a>(
+    table: &'a ServiceTable,
+    service: &'a Service,
+    instance: &Instance,
+) -> BTreeMap<&'a String, BTreeSet<IpAddr>> {
+    let mut names: BTreeMap<&String, BTreeSet<IpAddr>> = BTreeMap::new();
     if let Some(own) = &service.stack {
-        let members = table.services.values().filter_map(|it| it.stack.as_ref());
-        for member in members.filter(|it| it.stack == own.stack) {
-            for name in &member.names {
-                names.entry(name).or_default().push(member.virtual_ip.into());
-            }
+        // The `db` of the instance's own stack hides that of another stack on a shared network.
+        let mut of_stack: BTreeMap<&String, BTreeSet<IpAddr>> = BTreeMap::new();
+        for member in table.services.values().filter_map(|it| it.stack.as_ref()) {
+            let names = if member.stack == own.stack { &mut of_stack } else { &mut names };
+            member
+                .names_for(own)
+                .for_each(|name| _ = names.entry(name).or_default().insert(member.virtual_ip.into()));
         }
+        names.extend(of_stack);
         // A program may bind its own name, or check it before the instance is ready.
         let address = instance.overlay_ip.map(IpAddr::V4).or(instance.agent_ip);
-        names.extend(own.names.iter().map(|name| (name, Vec::from_iter(address))));
+        names.extend(own.names_for(own).map(|name| (name, BTreeSet::from_iter(address))));
     }
-    names.extend(service.extra_hosts.iter().map(|(name, ip)| (name, vec![*ip])));
-    names.iter().flat_map(|(name, ips)| ips.iter().map(move |ip| format!("{ip} {name}\n"))).collect()
+    names.extend(service.extra_hosts.iter().map(|(name, ip)| (name, [*ip].into())));
+    names
+}
+
+/// Returns the lines for one instance.
+pub(super) fn entries(table: &ServiceTable, service: &Service, instance: &Instance) -> String {
+    names(table, service, instance)
+        .iter()
+        .flat_map(|(name, ips)| ips.iter().map(move |ip| format!("{ip} {name}\n")))
+        .collect()
 }
 
 /// Replaces the agent's section, and keeps what the container has added. The section comes first, because the first
@@ -69,6 +84,21 @@ mod tests {
         assert_eq!(entries(&table, &web, &web.instances["a"]), "198.19.0.20 db\n198.19.0.11 web\n");
         web.extra_hosts.insert("db".to_owned(), [10, 1, 1, 1].into());
         assert_eq!(entries(&table, &web, &web.instances["b"]), "10.1.1.1 db\n198.19.0.12 web\n");
+    }
+
+    #[test]
+    fn a_shared_network_adds_names_but_hides_none_of_the_stack() {
+        let mut table = table();
+        for (id, alias) in [("/shop/web", "front"), ("/blog/db", "posts")] {
+            let member = table.services.get_mut(id).unwrap().stack.as_mut().unwrap();
+            member.networks.insert("/edge".to_owned(), [alias.to_owned()].into());
+        }
+        let of = |id: &str| entries(&table, &table.services[id], &table.services[id].instances["a"]);
+        assert_eq!(
+            of("/shop/web"),
+            "198.19.0.20 db\n198.19.0.11 front\n198.19.0.30 posts\n198.19.0.11 web\n"
+        );
+        assert_eq!(of("/shop/db"), "198.19.0.21 db\n198.19.0.10 web\n");
     }
 
     #[test]

@@ -19,6 +19,7 @@ fn wanted(cluster: ClusterId, plan: &Plan) -> BTreeMap<String, (&'static str, St
     if let Some(subnet) = plan.subnet {
         rules.insert(format!("{cluster}:from:{subnet}"), ("FORWARD", format!("-s {subnet}")));
         rules.insert(format!("{cluster}:to:{subnet}"), ("FORWARD", format!("-d {subnet}")));
+        rules.insert(format!("{cluster}:resolver:{subnet}"), ("INPUT", format!("-d {}", subnet.network())));
     }
     if !plan.peers.is_empty() {
         rules.insert(format!("{cluster}:tunnel"), ("INPUT", format!("-p udp --dport {TUNNEL_PORT}")));

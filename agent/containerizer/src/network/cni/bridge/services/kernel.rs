@@ -1,18 +1,23 @@
 //! Installs a service table in the kernel, and removes it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::ops::RangeInclusive;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
 
-use mesos_discovery::{Protocol, ServiceTable};
+use mesos_discovery::{Protocol, ServiceTable, Subnet, TeamUsers};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 use super::devices::{ClusterId, Tunnel};
 use super::plan::{Machine, Plan};
+use super::resolver::Resolver;
 use super::{devices, iptables, ruleset};
+use crate::host::users::look_up;
 use crate::network::cni::bridge::firewall::{nft, run};
-use crate::network::cni::bridge::{BridgeError, conntrack, firewall, step};
+use crate::network::cni::bridge::{BridgeError, conntrack, firewall, is_new, links, step};
+use crate::network::dns::DefaultDns;
 
 /// Which services a failure affects.
 pub(super) enum Failure {
@@ -31,6 +36,7 @@ pub(super) struct Installation {
     pub(super) cluster: ClusterId,
     _mark: UnixDatagram,
     tunnel: Tunnel,
+    resolver: Option<Resolver>,
     /// The plan of the last transaction.
     plan: Option<Plan>,
     reserved_ports: Vec<OwnedFd>,
@@ -46,20 +52,33 @@ impl Installation {
             cluster,
             _mark: mark,
             tunnel: Tunnel::default(),
+            resolver: None,
             plan: None,
             reserved_ports: Vec::new(),
         })
     }
 
     /// Applies `table`, and restores whatever has been deleted since the last call.
-    pub(super) fn sync(&mut self, table: &ServiceTable, agent_ip: Ipv4Addr) -> Result<(), Failure> {
+    pub(super) fn sync(
+        &mut self,
+        table: &ServiceTable,
+        agent_ip: Ipv4Addr,
+        dns: &DefaultDns,
+    ) -> Result<(), Failure> {
         let cluster = self.cluster;
         firewall::enable_forwarding()?;
         let range = table.services.values().any(|it| it.stack.is_some()).then_some(table.subnet);
-        let claimed = devices::claim(cluster, devices::add_gateway(cluster)?, range);
+        let gateway = devices::add_gateway(cluster)?;
+        let claimed = devices::claim(cluster, gateway, range)
+            .and_then(|()| self.serve_names(table, range, gateway, dns));
         let interfaces = devices::addresses()?;
         let host_ports = firewall::host_ports(interfaces.values());
-        let machine = Machine { agent_ip, addresses: interfaces.into_keys().collect(), host_ports };
+        let machine = Machine {
+            agent_ip,
+            addresses: interfaces.into_keys().collect(),
+            host_ports,
+            team_uids: team_uids(table),
+        };
         let has_overlay = range.is_some() && !matches!(claimed, Err(BridgeError::RangeInUse(..)));
         let plan = Plan::new(table, &machine, has_overlay);
         // A backend needs its route before its first connection.
@@ -72,6 +91,28 @@ impl Installation {
         }
         iptables::sync(cluster, self.plan.insert(plan))?;
         claimed.and(routed).map_err(Failure::Stacks)
+    }
+
+    /// Runs the resolver on the first address of `range`, which no service has. `gateway` is the index of its device.
+    fn serve_names(
+        &mut self,
+        table: &ServiceTable,
+        range: Option<Subnet>,
+        gateway: u32,
+        dns: &DefaultDns,
+    ) -> Result<(), BridgeError> {
+        let address = range.map(Subnet::network);
+        self.resolver.take_if(|it| Some(it.address) != address);
+        let Some(address) = address else { return Ok(()) };
+        is_new(links()?.add_address(gateway, address, 32)).map_err(step("add the resolver's address"))?;
+        match &self.resolver {
+            Some(resolver) => resolver.update(table),
+            None => {
+                self.resolver =
+                    Some(Resolver::start(address, table, dns).map_err(step("start the resolver"))?)
+            }
+        }
+        Ok(())
     }
 
     fn has_rules(&self) -> bool {
@@ -92,6 +133,16 @@ impl Installation {
             tracing::warn!(%error, "cannot delete conntrack entries; existing UDP flows keep their destination");
         }
     }
+}
+
+/// Returns [`Machine::team_uids`]. A user who does not exist here runs no task here.
+fn team_uids(table: &ServiceTable) -> BTreeMap<String, Vec<RangeInclusive<u32>>> {
+    let uid = |name: &String| name.parse().ok().or_else(|| Some(look_up(name).ok()?.uid.as_raw()));
+    let ranges = |team: &TeamUsers| {
+        let users = team.users.iter().filter_map(uid).filter(|it| *it != 0);
+        users.map(|it| it..=it).chain(team.image_ids.clone()).collect()
+    };
+    table.teams.iter().map(|(name, team)| (name.clone(), ranges(team))).collect()
 }
 
 /// Keeps the kernel from choosing a published port as the source port of a loopback connection, whose replies the

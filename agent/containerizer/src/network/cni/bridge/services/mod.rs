@@ -9,6 +9,7 @@ mod hosts;
 mod iptables;
 mod kernel;
 mod plan;
+mod resolver;
 pub(crate) mod rootless;
 mod ruleset;
 
@@ -85,6 +86,7 @@ pub(crate) struct Membership {
     subnet: mesos_discovery::Subnet,
     pub(crate) overlay_ip: Option<Ipv4Addr>,
     private_host_ports: BTreeSet<u16>,
+    is_internal: bool,
 }
 
 impl Membership {
@@ -95,6 +97,17 @@ impl Membership {
         networks.iter_mut().for_each(|network| network.port_mappings.retain(|it| !is_private(it.host_port)));
     }
 
+    /// Puts the agent's resolver first in a container's `resolv.conf`. The other servers answer while the agent is down.
+    pub(crate) fn with_resolver(&self, resolv_conf: String) -> String {
+        match self.overlay_ip {
+            None => resolv_conf,
+            Some(_) => {
+                let others = if self.is_internal { "" } else { &resolv_conf };
+                format!("nameserver {}\n{others}options ndots:0\n", resolver::ADDRESS)
+            }
+        }
+    }
+
     /// Adds the overlay IP, if any, to a container's veth pair. It disappears with the network namespace `ns`.
     pub(crate) fn attach(&self, bridged: Option<(&Endpoint, &str)>, ns: &Path) -> Result<(), BridgeError> {
         let Some(ip) = self.overlay_ip else { return Ok(()) };
@@ -103,10 +116,20 @@ impl Membership {
         host.set(&interface_name(endpoint.address), libc::IFLA_GROUP, self.cluster.interface_group())
             .and_then(|()| host.set_route(endpoint.index, ip, 32, Ipv4Addr::UNSPECIFIED))
             .map_err(step("add the route to the overlay IP"))?;
+        if self.is_internal {
+            // Without its route, the bridge address is a forged source, so the rules for the overlay IP cover all packets.
+            host.delete_route(endpoint.index, endpoint.address, 32)
+                .map_err(step("close the bridge address"))?;
+        }
         let configure = || {
             let links = super::Links::open()?;
             let index = links.set_up(interface)?;
             links.add_address(index, ip, self.subnet.prefix())?;
+            fs::write(format!("/proc/sys/net/ipv4/conf/{interface}/route_localnet"), "1")?;
+            links.route_loopback_address(index, resolver::ADDRESS, ip)?;
+            if self.is_internal {
+                links.set_route(index, Ipv4Addr::UNSPECIFIED, 0, ip)?;
+            }
             // Makes the overlay IP the source of UDP replies to clients outside the stack.
             links.set_route(index, GATEWAY, 32, ip)
         };
@@ -161,7 +184,7 @@ impl ServiceNetwork {
                 installation
             }
         };
-        installation.sync(table, agent_ip)
+        installation.sync(table, agent_ip, &self.settings.dns)
     }
 
     /// Installs nothing from now on. The router's last call may still be running after the agent has terminated.
@@ -194,6 +217,7 @@ impl ServiceNetwork {
             subnet: applied.table.subnet,
             overlay_ip: instance.overlay_ip,
             private_host_ports: instance.private_host_ports(),
+            is_internal: instance.is_internal,
         })
     }
 

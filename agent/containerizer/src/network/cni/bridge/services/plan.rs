@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::ops::RangeInclusive;
 
-use mesos_discovery::{Instance, Protocol, PublishedPort, ServiceTable, Subnet};
+use mesos_discovery::{Instance, Protocol, PublishedPort, Service, ServiceTable, Subnet};
 
 /// What the plan depends on besides the table.
 pub(super) struct Machine {
@@ -13,6 +14,8 @@ pub(super) struct Machine {
     pub(super) addresses: BTreeSet<Ipv4Addr>,
     /// Where the host ports of bridged containers lead. The kernel translates a destination only once.
     pub(super) host_ports: BTreeMap<(Protocol, u16), SocketAddrV4>,
+    /// The UIDs of each team's tasks, without root.
+    pub(super) team_uids: BTreeMap<String, Vec<RangeInclusive<u32>>>,
 }
 
 impl Machine {
@@ -27,12 +30,18 @@ impl Machine {
 
     fn backend(&self, instance: &Instance, port: PublishedPort, has_overlay: bool) -> Option<SocketAddrV4> {
         let (target, agent) = (instance.target(port)?, self.agent_of(instance)?);
-        if let Some(ip) = instance.overlay_ip.filter(|_| has_overlay) {
-            return Some(SocketAddrV4::new(ip, target.container_port));
+        if port.local_only && !self.is_local(agent) {
+            return None;
         }
-        let host_port = target.host_port?;
-        let container = self.host_ports.get(&(port.protocol, host_port)).filter(|_| self.is_local(agent));
-        Some(container.copied().unwrap_or(SocketAddrV4::new(agent, host_port)))
+        let overlay = instance
+            .overlay_ip
+            .filter(|_| has_overlay)
+            .map(|ip| SocketAddrV4::new(ip, target.container_port));
+        let bridged = target.host_port.and_then(|it| self.host_ports.get(&(port.protocol, it)).copied());
+        let bridged = bridged.filter(|_| self.is_local(agent));
+        // A UDP server replies to an outside client from its bridge address.
+        let container = if port.local_only { bridged.or(overlay) } else { overlay.or(bridged) };
+        container.or(target.host_port.map(|it| SocketAddrV4::new(agent, it)))
     }
 }
 
@@ -49,14 +58,15 @@ pub(super) fn tunnel_address(agent: Ipv4Addr) -> Ipv4Addr {
     agent | Ipv4Addr::new(240, 0, 0, 0)
 }
 
-/// A stack with an instance on this machine.
+/// The instances on this machine that reach the same services.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Stack {
-    /// The overlay IPs on this machine.
+pub(super) struct Clients {
+    /// Their overlay IPs.
     pub(super) local: BTreeSet<Ipv4Addr>,
-    /// Whether an instance runs in this machine's own network namespace.
+    /// Whether one of them runs in this machine's own network namespace.
     pub(super) includes_host: bool,
-    /// All virtual IPs and overlay IPs.
+    pub(super) team: Option<String>,
+    /// The virtual IPs and overlay IPs that they reach.
     pub(super) addresses: BTreeSet<Ipv4Addr>,
 }
 
@@ -65,10 +75,17 @@ pub(super) struct Stack {
 pub(super) struct Plan {
     /// The backends of each published port.
     pub(super) ports: BTreeMap<PublishedPort, Vec<SocketAddrV4>>,
+    /// The team of each port on the loopback address.
+    pub(super) private_ports: BTreeMap<PublishedPort, Option<String>>,
+    /// See [`Machine::team_uids`].
+    pub(super) team_uids: BTreeMap<String, Vec<RangeInclusive<u32>>>,
+    pub(super) vni: u32,
     /// The overlay's range. If it is `None`, the remaining fields are empty.
     pub(super) subnet: Option<Subnet>,
-    pub(super) stacks: BTreeMap<String, Stack>,
-    /// The backends of each virtual IP in `stacks`.
+    pub(super) clients: Vec<Clients>,
+    /// The overlay IPs on this machine that have no way out.
+    pub(super) internal: BTreeSet<Ipv4Addr>,
+    /// The backends of each virtual IP that `clients` reach.
     pub(super) virtual_ips: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
     /// The agents on other machines.
     pub(super) peers: BTreeSet<Ipv4Addr>,
@@ -78,12 +95,13 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(table: &ServiceTable, machine: &Machine, has_overlay: bool) -> Plan {
-        let mut plan = Plan::default();
+        let mut plan = Plan { vni: table.vni, team_uids: machine.team_uids.clone(), ..Plan::default() };
         for service in table.services.values() {
             for port in &service.published {
                 let backends =
                     service.published_instances().filter_map(|it| machine.backend(it, *port, has_overlay));
                 plan.ports.insert(*port, backends.collect());
+                plan.private_ports.extend(port.loopback_only.then(|| (*port, service.team.clone())));
             }
         }
         if has_overlay {
@@ -97,13 +115,22 @@ impl Plan {
         self.peers.extend(table.agents.iter().copied().filter_map(ipv4).filter(|ip| !machine.is_local(*ip)));
         let members =
             || table.services.values().filter_map(|service| Some((service, service.stack.as_ref()?)));
+        // One service stands for all that have its networks and its routes.
+        let mut groups: BTreeMap<_, (&Service, Clients)> = BTreeMap::new();
         for (service, member) in members() {
             for instance in service.instances.values() {
                 match machine.agent_of(instance) {
                     Some(agent) if machine.is_local(agent) => {
-                        let stack = self.stacks.entry(member.stack.clone()).or_default();
-                        stack.local.extend(instance.overlay_ip);
-                        stack.includes_host |= instance.overlay_ip.is_none();
+                        let key = (
+                            Vec::from_iter(member.networks.keys()),
+                            member.is_ingress,
+                            service.routes.is_some(),
+                        );
+                        let new = || (service, Clients { team: service.team.clone(), ..Clients::default() });
+                        let (_, clients) = groups.entry(key).or_insert_with(new);
+                        clients.local.extend(instance.overlay_ip);
+                        clients.includes_host |= instance.overlay_ip.is_none();
+                        self.internal.extend(instance.overlay_ip.filter(|_| instance.is_internal));
                     }
                     // After a master failover, `agents` may lack the agents that have not reregistered yet.
                     agent => self.peers.extend(agent),
@@ -112,18 +139,26 @@ impl Plan {
         }
         for (service, member) in members() {
             let instances = || service.instances.values();
-            if let Some(stack) = self.stacks.get_mut(&member.stack) {
-                stack.addresses.extend(instances().filter_map(|it| it.overlay_ip).chain([member.virtual_ip]));
+            for (_, clients) in groups.values_mut().filter(|(client, _)| client.reaches(service)) {
+                clients
+                    .addresses
+                    .extend(instances().filter_map(|it| it.overlay_ip).chain([member.virtual_ip]));
                 let backends =
                     service.published_instances().filter_map(|it| it.overlay_ip.or(machine.agent_of(it)));
-                self.virtual_ips.insert(member.virtual_ip, backends.collect());
-            } else if service.published.is_empty() {
+                self.virtual_ips.entry(member.virtual_ip).or_insert_with(|| backends.collect());
+            }
+            let is_client = || groups.values().any(|(local, _)| service.reaches(local));
+            if !self.virtual_ips.contains_key(&member.virtual_ip)
+                && service.published.is_empty()
+                && !is_client()
+            {
                 continue;
             }
             // A withdrawn instance keeps its route, because it finishes its open connections.
             let routes = instances().filter_map(|it| it.overlay_ip.zip(machine.agent_of(it)));
             self.routes.extend(routes.filter(|(_, agent)| !machine.is_local(*agent)));
         }
+        self.clients.extend(groups.into_values().map(|(_, clients)| clients));
         self.routes.extend(self.peers.iter().map(|peer| (tunnel_address(*peer), *peer)));
     }
 
@@ -137,9 +172,10 @@ impl Plan {
         if !machine.is_local(ip) {
             return Some(self.virtual_ips.get(&ip)?.iter().map(|ip| SocketAddrV4::new(*ip, port)).collect());
         }
-        let get =
-            |loopback_only| self.ports.get(&PublishedPort { port, protocol: Protocol::Udp, loopback_only });
-        get(false).or(get(ip.is_loopback())).cloned()
+        let answers = |it: &PublishedPort| {
+            (it.port, it.protocol) == (port, Protocol::Udp) && (ip.is_loopback() || !it.loopback_only)
+        };
+        self.ports.iter().find(|(it, _)| answers(it)).map(|(_, backends)| backends.clone())
     }
 }
 
@@ -159,7 +195,7 @@ pub(super) mod tests {
             json!({ "agent_ip": format!("10.0.0.{machine}"), "overlay_ip": overlay.map(overlay_ip),
                     "is_published": is_published, "targets": targets })
         };
-        let member = |stack: &str, name: &str, n| json!({ "stack": stack, "names": [name], "virtual_ip": overlay_ip(n) });
+        let member = |stack: &str, name: &str, n| json!({ "stack": stack, "names": [name], "virtual_ip": overlay_ip(n), "networks": { stack: [] } });
         let port = |port: u16, protocol: &str| json!([{ "port": port, "protocol": protocol, "loopback_only": false }]);
         let services = json!({
             "/shop/web": { "stack": member("/shop", "web", 10), "published": port(80, "tcp"),
@@ -178,7 +214,12 @@ pub(super) mod tests {
 
     fn machine(n: u8) -> Machine {
         let host_ports = [((Protocol::Udp, 31000), "172.29.0.2:8000".parse().unwrap())].into();
-        Machine { agent_ip: Ipv4Addr::new(10, 0, 0, n), addresses: BTreeSet::new(), host_ports }
+        Machine {
+            agent_ip: Ipv4Addr::new(10, 0, 0, n),
+            addresses: BTreeSet::new(),
+            host_ports,
+            team_uids: BTreeMap::new(),
+        }
     }
 
     #[test]
@@ -192,12 +233,26 @@ pub(super) mod tests {
     #[test]
     fn a_machine_knows_only_its_own_stacks_and_the_published_services() {
         let plan = Plan::new(&table(), &machine(1), true);
-        assert_eq!(plan.stacks.keys().collect::<Vec<_>>(), ["/shop"]);
-        assert_eq!(plan.stacks["/shop"].addresses, BTreeSet::from([10, 11, 12, 20, 21].map(overlay_ip)));
+        assert_eq!(plan.clients.len(), 1);
+        assert_eq!(plan.clients[0].addresses, BTreeSet::from([10, 11, 12, 20, 21].map(overlay_ip)));
         let idle = Plan::new(&table(), &machine(3), true);
         let routes: Vec<_> = idle.routes.keys().map(Ipv4Addr::to_string).collect();
         assert_eq!(routes, ["198.19.0.11", "198.19.0.12", "250.0.0.1", "250.0.0.2"]);
         assert!(idle.virtual_ips.is_empty());
+    }
+
+    #[test]
+    fn an_ingress_reaches_the_services_with_routes_and_they_can_only_reply() {
+        let mut table = table();
+        let web = table.services.get_mut("/shop/web").unwrap();
+        (web.stack.as_mut().unwrap().is_ingress, web.published) = (true, Vec::new());
+        table.services.get_mut("/blog/db").unwrap().routes = Some(Default::default());
+        assert!(Plan::new(&table, &machine(1), true).clients[0].addresses.contains(&overlay_ip(31)));
+        table.services.remove("/shop/db");
+        table.services.get_mut("/shop/web").unwrap().instances.remove("b");
+        let backend = Plan::new(&table, &machine(2), true);
+        assert_eq!(backend.clients[0].addresses, BTreeSet::from([30, 31].map(overlay_ip)));
+        assert!(backend.routes.contains_key(&overlay_ip(11)));
     }
 
     #[test]

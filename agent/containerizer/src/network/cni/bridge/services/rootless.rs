@@ -18,15 +18,15 @@ use crate::plan::{ContainerConfig, StackPlan};
 #[derive(Clone)]
 pub(crate) struct RootlessStacks(Arc<ServiceNetwork>);
 
-/// Returns the services in the stack of `service`, with their virtual IPs.
+/// Returns the services that `service` reaches, with their virtual IPs.
 fn members<'a>(
     table: &'a ServiceTable,
     service: &'a Service,
 ) -> impl Iterator<Item = (Ipv4Addr, &'a Service)> {
-    table.services.values().filter_map(|other| {
-        let member = other.stack.as_ref()?;
-        (member.stack == service.stack.as_ref()?.stack).then_some((member.virtual_ip, other))
-    })
+    table
+        .services
+        .values()
+        .filter_map(|other| service.reaches(other).then_some((other.stack.as_ref()?.virtual_ip, other)))
 }
 
 fn write_routes(table: &ServiceTable, service: &Service, directory: &Path) -> io::Result<()> {
@@ -81,8 +81,12 @@ impl Backend for RootlessStacks {
             // Each agent of `mesos local` has a loopback address of its own.
             let is_local =
                 |it: &Instance| it.agent_ip == own.agent_ip || it.agent_ip.is_some_and(|ip| ip.is_loopback());
+            let stack = |it: &Service| it.stack.as_ref().map(|it| it.stack.clone());
             let reason = match write_routes(table, service, directory) {
                 Err(error) => format!("cannot update the routes of task {}: {error}", own.task_id),
+                Ok(()) if members(table, service).any(|(_, it)| stack(it) != stack(service)) => {
+                    "it shares a network with another stack, which needs agents that run as root".to_owned()
+                }
                 Ok(()) if peers.all(is_local) => return None,
                 Ok(()) => "its stack spans several machines, which needs agents that run as root".to_owned(),
             };

@@ -3,17 +3,21 @@
 //! The chains never change, so a transaction swaps only their rules and no packet misses a hook. The rules that grow
 //! with the number of instances run only for the first packet of a connection. No text from the table is rendered.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 
 use super::devices::{ClusterId, GATEWAY, PROBE_PORT, TUNNEL_PORT, TUNNEL_SOURCE_PORTS};
 use super::plan::{Plan, tunnel_address};
+use super::resolver::{self, DNS_PORT, PROVIDER_PORT};
 use crate::network::cni::bridge::INTERFACE_PREFIX;
 use crate::network::cni::bridge::firewall::MASQUERADE_PRIVILEGED_PORTS;
 
 /// Each chain, with its hook if it has one. The NAT chains precede the bridge's chains.
-const CHAINS: [(&str, &str); 14] = [
+const CHAINS: [(&str, &str); 15] = [
     ("refuse", ""),
+    ("refuse_teams", ""),
     ("ports", ""),
     ("virtual_ips", ""),
     ("published_source", ""),
@@ -35,6 +39,14 @@ fn set(elements: impl IntoIterator<Item: Display>) -> Option<String> {
     (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))
 }
 
+fn uid_set<'a>(ranges: impl Iterator<Item = &'a RangeInclusive<u32>>) -> Option<String> {
+    // Two names may have one UID.
+    let ranges: BTreeSet<_> = ranges.map(|it| (it.start(), it.end())).collect();
+    set(ranges
+        .iter()
+        .map(|(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") }))
+}
+
 /// Returns the script that replaces all rules of the cluster's table.
 pub(super) fn render(cluster: ClusterId, agent_ip: Ipv4Addr, plan: &Plan) -> String {
     let mut script = format!("add table inet {cluster}\nflush table inet {cluster}\n");
@@ -42,6 +54,9 @@ pub(super) fn render(cluster: ClusterId, agent_ip: Ipv4Addr, plan: &Plan) -> Str
     let mut rules = Ruleset { cluster, agent_ip, script };
     rules.add("refuse", "meta l4proto tcp reject with tcp reset");
     rules.add("refuse", "reject");
+    if let Some(uids) = uid_set(plan.team_uids.values().flatten()) {
+        rules.add("refuse_teams", format!("meta skuid {uids} goto refuse"));
+    }
     rules.privileged_sources();
     rules.udp_sources(plan);
     rules.published_ports(plan);
@@ -72,6 +87,13 @@ impl Ruleset {
         self.add(chain, format!("{matches} {dnat} to numgen inc mod {} map {map}", backends.len()));
         // A lookup can fail while a transaction deletes the map. The client then retransmits, instead of being refused.
         self.add(chain, format!("{matches} drop"));
+    }
+
+    /// Refuses the connections that match if they come from a task on the host's network, unless it is `team`'s.
+    fn close_to_other_teams(&mut self, matches: &str, team: Option<&String>, plan: &Plan) {
+        let own = uid_set(team.and_then(|it| plan.team_uids.get(it)).into_iter().flatten());
+        let is_other = own.map(|uids| format!("meta skuid != {uids}")).unwrap_or_default();
+        self.add("nat_output", format!("{matches} {is_other} jump refuse_teams"));
     }
 
     fn to_tunnel(&self) -> String {
@@ -105,6 +127,10 @@ impl Ruleset {
         // As with host ports, other machines cannot reach an agent that listens on loopback.
         let from = if self.agent_ip.is_loopback() { format!("iifname {containers}") } else { String::new() };
         self.add("nat_prerouting", format!("{from} ip daddr != 127.0.0.0/8 fib daddr type local jump ports"));
+        for (port, team) in &plan.private_ports {
+            let matches = format!("ip daddr 127.0.0.0/8 {} dport {}", port.protocol, port.port);
+            self.close_to_other_teams(&matches, team.as_ref(), plan);
+        }
         self.add("nat_output", "meta nfproto ipv4 fib daddr type local jump ports");
         for (port, backends) in &plan.ports {
             let (protocol, number) = (port.protocol, port.port);
@@ -155,9 +181,11 @@ impl Ruleset {
         let [first, last] = TUNNEL_SOURCE_PORTS;
         let packets = format!("udp dport {TUNNEL_PORT} udp sport {first}-{last}");
         if let Some(peers) = set(&plan.peers) {
-            self.add("raw_prerouting", format!("{packets} ip saddr {peers} notrack accept"));
-            self.add("raw_output", format!("{packets} notrack"));
-            self.add("input", format!("{packets} ip saddr {peers} accept"));
+            // The VNI follows the UDP header and four bytes of flags (RFC 7348). In a route, any user could read it.
+            let (field, vni) = ("@th,96,24", plan.vni);
+            self.add("raw_prerouting", format!("{packets} ip saddr {peers} {field} {vni} notrack accept"));
+            self.add("raw_output", format!("{packets} {field} set {vni} notrack"));
+            self.add("input", format!("{packets} ip saddr {peers} {field} {vni} accept"));
             self.add("input", format!("udp dport {TUNNEL_PORT} drop"));
             self.add("forward", format!("{packets} ip saddr {peers} accept"));
         }
@@ -167,7 +195,7 @@ impl Ruleset {
         self.add("clamp", format!("{syn} tcp option maxseg size set rt mtu"));
     }
 
-    /// Lets an instance connect only within its stack. The client's machine decides, before it translates the address.
+    /// Lets an instance connect only on its networks. The client's machine decides, before it translates the address.
     fn stacks(&mut self, plan: &Plan, subnet: mesos_discovery::Subnet) {
         let (tunnel, group) = (self.cluster.tunnel(), self.cluster.interface_group());
         self.add("guard_prerouting", "meta nfproto != ipv4 accept");
@@ -180,14 +208,26 @@ impl Ruleset {
         // Such a packet would skip NAT, and its receiver would reset the connection.
         self.add("guard_prerouting", "ct state invalid drop");
         self.add("guard_prerouting", format!("iifname {tunnel} accept"));
-        for stack in plan.stacks.values() {
-            let Some(addresses) = set(&stack.addresses) else { continue };
-            if let Some(local) = set(&stack.local) {
+        for (protocol, port, to) in [("udp", 53, DNS_PORT), ("tcp", 53, DNS_PORT), ("tcp", 80, PROVIDER_PORT)]
+        {
+            let query = format!("iifgroup {group} ip daddr {} {protocol} dport {port}", resolver::ADDRESS);
+            self.add("guard_prerouting", format!("{query} accept"));
+            self.add("nat_prerouting", format!("{query} dnat ip to {}:{to}", subnet.network()));
+        }
+        // Root in a container can address a packet to the host's loopback services.
+        self.add("guard_prerouting", format!("iifgroup {group} ip daddr 127.0.0.0/8 drop"));
+        for clients in &plan.clients {
+            let Some(addresses) = set(&clients.addresses) else { continue };
+            if let Some(local) = set(&clients.local) {
                 self.add("guard_prerouting", format!("ip saddr {local} ip daddr {addresses} accept"));
             }
-            if stack.includes_host {
+            if clients.includes_host {
+                self.close_to_other_teams(&format!("ip daddr {addresses}"), clients.team.as_ref(), plan);
                 self.add("nat_output", format!("ip daddr {addresses} goto virtual_ips"));
             }
+        }
+        if let Some(internal) = set(&plan.internal) {
+            self.add("guard_prerouting", format!("ip saddr {internal} goto refuse"));
         }
         self.add("guard_prerouting", format!("ip daddr {subnet} goto refuse"));
         self.add("nat_output", format!("ip daddr {subnet} goto refuse"));
@@ -204,7 +244,7 @@ impl Ruleset {
         self.add("nat_output", format!("oifgroup {group} meta skuid != 0 goto refuse"));
 
         self.add("nat_postrouting", format!("ip saddr != {subnet} {}", self.to_tunnel()));
-        let local = plan.stacks.values().flat_map(|it| &it.local);
+        let local = plan.clients.iter().flat_map(|it| &it.local);
         if let Some(hairpins) = set(local.map(|ip| format!("{ip} . {ip}"))) {
             self.add("nat_postrouting", format!("ip saddr . ip daddr {hairpins} snat ip to {GATEWAY}"));
         }
