@@ -38,6 +38,14 @@ pub(crate) struct ClusterFlags {
 }
 
 impl ClusterFlags {
+    /// Returns the image registry of the context. `--master` may name another cluster.
+    pub(crate) fn registry(&self) -> anyhow::Result<Option<String>> {
+        let config = crate::contexts::Config::read()?;
+        let current = config.context.as_ref().filter(|_| self.master.is_none());
+        let Some(name) = self.context.as_ref().or(current) else { return Ok(None) };
+        Ok(config.find(name)?.registry.clone())
+    }
+
     /// Selects these masters, with a node's keys.
     pub(crate) fn of_node(masters: &[HostPort], keys: &std::path::Path) -> ClusterFlags {
         let (master, keys) = (Some(Masters::Listed(masters.to_vec())), Some(keys.to_owned()));

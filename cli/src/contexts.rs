@@ -52,13 +52,16 @@ pub(crate) struct Cluster {
     /// The color of the context's name in prompts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) color: Option<String>,
+    /// Where `mesos deploy --build` pushes images.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) registry: Option<String>,
 }
 
 impl Cluster {
     /// Creates a context without credentials.
     pub(crate) fn at(master: String) -> Cluster {
-        let (principal, secret_file, secret, token_file, keys, color) = Default::default();
-        Cluster { master, principal, secret_file, secret, token_file, keys, color }
+        let (principal, secret_file, secret, token_file, keys, color, registry) = Default::default();
+        Cluster { master, principal, secret_file, secret, token_file, keys, color, registry }
     }
 
     /// Takes the settings that `self` lacks from `old`. A principal and a token are alternatives, so either replaces both.
@@ -69,6 +72,7 @@ impl Cluster {
         }
         self.keys = self.keys.take().or(old.keys);
         self.color = self.color.take().or(old.color);
+        self.registry = self.registry.take().or(old.registry);
     }
 
     /// Installs the context's credentials and TLS keys for all requests.
@@ -194,6 +198,21 @@ pub(crate) struct InvalidName;
 pub(crate) fn context_name(text: &str) -> Result<String, InvalidName> {
     let is_valid = !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control());
     is_valid.then(|| text.to_owned()).ok_or(InvalidName)
+}
+
+/// A text is not the start of an image's name.
+#[derive(Debug, thiserror::Error)]
+#[error("expected a host with a dot or a port, and an optional path, such as registry.example.com/eng")]
+pub(crate) struct InvalidRegistry;
+
+/// Parses a registry. Without a dot or a port, a builder would take the host for an account on Docker Hub, and push there.
+pub(crate) fn registry(text: &str) -> Result<String, InvalidRegistry> {
+    let parts: Vec<_> = text.trim_end_matches('/').split('/').collect();
+    let is_part = |it: &&str| {
+        it.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && it.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || ".:_-".contains(c))
+    };
+    (parts[0].contains(['.', ':']) && parts.iter().all(is_part)).then(|| parts.join("/")).ok_or(InvalidRegistry)
 }
 
 /// Formats the named or current context as a prompt prefix. Empty if there is none.

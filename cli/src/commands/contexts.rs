@@ -16,6 +16,7 @@ use crate::output::{Rows, print};
   mesos contexts add prod --master m1:5050 --principal alice --secret-file ~/.prod
   mesos contexts add prod --master m1:5050 --keys /etc/mesos/keys
   mesos contexts add prod --master m1:5050 --color red
+  mesos contexts add prod --registry registry.example.com
   mesos contexts use prod
   mesos agents --context test
 
@@ -34,9 +35,9 @@ enum ContextsCommand {
     Add {
         #[arg(value_parser = context_name)]
         name: String,
-        /// Master addresses, e.g. m1:5050,m2:5050,m3:5050.
+        /// Master addresses, e.g. m1:5050,m2:5050,m3:5050. A new context needs them.
         #[arg(long = "master", value_name = "HOST:PORT,…")]
-        master: String,
+        master: Option<String>,
         /// Principal to authenticate as.
         #[arg(long = "principal", value_name = "NAME", requires = "secret_file")]
         principal: Option<String>,
@@ -52,6 +53,9 @@ enum ContextsCommand {
         /// Color of the context's name in prompts: red, yellow, green, blue, magenta or cyan.
         #[arg(long = "color", value_name = "COLOR", value_parser = color)]
         color: Option<String>,
+        /// Image registry to which `mesos deploy --build` pushes.
+        #[arg(long = "registry", value_name = "HOST[/PATH]", value_parser = crate::contexts::registry)]
+        registry: Option<String>,
     },
     /// Set the current context.
     Use { name: String },
@@ -68,7 +72,10 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
                 eprintln!("no contexts; add one with `mesos contexts add NAME --master HOST:PORT`");
             }
         }
-        Some(ContextsCommand::Add { name, master, principal, secret_file, token_file, keys, color }) => {
+        Some(ContextsCommand::Add { name, master, principal, secret_file, token_file, keys, color, registry }) => {
+            let Some(master) = master.or_else(|| Some(config.contexts.get(&name)?.master.clone())) else {
+                return Err(CommandError::Usage(format!("there is no context {name} yet; pass --master")).into());
+            };
             flags::masters(&master)?;
             // Later commands may run in another directory.
             let [secret_file, token_file, keys] =
@@ -79,6 +86,7 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
                 token_file: token_file?,
                 keys: keys?,
                 color,
+                registry,
                 ..Cluster::at(master)
             };
             if let Some(old) = config.contexts.remove(&name) {

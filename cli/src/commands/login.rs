@@ -200,11 +200,13 @@ fn store(
     let mut token_file = OutputFile::create(&dir.join("token"), 0o600)?;
     writeln!(token_file, "{token}")?;
     token_file.commit()?;
+    let (color, registry) = config.contexts.remove(&name).map(|old| (old.color, old.registry)).unwrap_or_default();
     let cluster = Cluster {
         principal: Some(account.clone()),
         token_file: Some(dir.join("token")),
         keys: Some(dir),
-        color: config.contexts.remove(&name).and_then(|old| old.color),
+        color,
+        registry,
         ..Cluster::at(masters.to_string())
     };
     config.contexts.insert(name.clone(), cluster);

@@ -31,4 +31,4 @@ mod translate;
 
 pub use diagnostic::{Diagnostic, Error};
 pub use load::{File, Options, Project, files_in};
-pub use translate::{SecretStore, Stack, StackNetwork, Target};
+pub use translate::{Build, SecretStore, Stack, StackNetwork, Target};

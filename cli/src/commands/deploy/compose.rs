@@ -38,6 +38,12 @@ pub(super) struct ComposeFlags {
     /// has `pull_policy: always`.
     #[arg(long = "pull", default_value_t = false, action = ArgAction::Set)]
     pub(super) pull: bool,
+    /// Build the images of the services with `build`, using Docker or Podman on this machine, and push them to the registry.
+    #[arg(long = "build", default_value_t = false, action = ArgAction::Set)]
+    build: bool,
+    /// Where --build pushes to. Defaults to the context's registry (`mesos contexts add NAME --registry`).
+    #[arg(long = "registry", value_name = "HOST[/PATH]", value_parser = crate::contexts::registry)]
+    registry: Option<String>,
 }
 
 /// Tells a Compose file from Marathon's JSON: by its extension, or else by its contents.
@@ -89,7 +95,8 @@ pub(super) fn translate(
     };
     let network = StackNetwork::of(deployed.values());
     let features = features(&client, if go.change.dry_run { 0 } else { AGENT_RETRIES })?;
-    let target = Target { group, secret_store, features, network };
+    let registry = flags.build.then(|| registry(flags, go)).transpose()?;
+    let target = Target { group, secret_store, features, network, registry };
     let stack = project.translate(&target).map_err(invalid)?;
     for (name, value) in &stack.secrets {
         name.parse::<SecretName>().map_err(|error| CommandError::Usage(error.to_string()))?;
@@ -112,6 +119,14 @@ pub(super) fn translate(
         );
     }
     Ok((target.group, stack))
+}
+
+fn registry(flags: &ComposeFlags, go: &DeploymentFlags) -> anyhow::Result<String> {
+    let why = "--build needs a registry that the agents can pull from; pass --registry, or run `mesos contexts add NAME --registry HOST`";
+    match &flags.registry {
+        Some(registry) => Ok(registry.clone()),
+        None => Ok(go.change.cluster().registry()?.ok_or_else(|| CommandError::Usage(why.to_owned()))?),
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]

@@ -1,5 +1,6 @@
 //! `mesos deploy`: creates or updates apps from Compose files or Marathon's JSON.
 
+mod build;
 mod compose;
 mod stateful;
 
@@ -25,6 +26,7 @@ use crate::output::counted;
 #[command(after_help = "Examples:
   mesos deploy                               the Compose file of this directory, as the apps /STACK/SERVICE
   mesos deploy compose.yaml prod.yaml        the second file overrides the first
+  mesos deploy --build                       first build and push the images of services with `build`
   mesos deploy --dry-run                     print the plan without applying it
   mesos deploy --prune                       also remove the stack's services that are not in the file
   mesos deploy web.json                      an app, or a list of apps, in Marathon's format
@@ -90,18 +92,23 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
         (true, true) => usage("the files define no apps".to_owned()),
         (true, false) if flags.compose == ComposeFlags::default() => import(files, &flags),
         (true, false) => usage(
-            "--stack, --env_file, --profile, --pull and --strict apply only to Compose files".to_owned(),
+            "--stack, --build, --env_file, --profile, --pull and --strict apply only to Compose files".to_owned(),
         ),
     }
 }
 
 fn deploy_project(files: &[mesos_compose::File], flags: &DeployFlags) -> anyhow::Result<ExitCode> {
-    let (id, stack) = compose::translate(files, &flags.compose, &flags.go)?;
+    let (id, mut stack) = compose::translate(files, &flags.compose, &flags.go)?;
     if flags.prune.iter().flatten().any(|group| group.trim_matches('/') != id.trim_matches('/')) {
         return Err(CommandError::Usage(format!(
             "these files are the stack {id}; pass --prune without a group"
         ))
         .into());
+    }
+    if flags.go.change.dry_run {
+        stack.builds.keys().for_each(|id| eprintln!("{id}: a dry run builds nothing, so the plan assumes a new image"));
+    } else {
+        build::build_and_push(&mut stack)?;
     }
     let source = match files {
         [file] => file.text.clone(),

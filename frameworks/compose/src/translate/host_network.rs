@@ -39,7 +39,7 @@ impl Service<'_> {
         let needs_bridge = |service: &Node| match service.peek("network_mode").map(Node::text) {
             Some(Ok("host")) => false,
             Some(Ok("bridge")) => true,
-            _ => service.peek("image").is_some(),
+            _ => service.peek("image").or(service.peek("build")).is_some(),
         };
         self.target.network.map_or(self.target.features.lacks(Feature::Bridge), |it| it == StackNetwork::Host)
             && !self.active.iter().any(|(_, it)| needs_bridge(it))

@@ -1,5 +1,6 @@
 //! Turns each service of a project into a spec. `docs/compose-reference.md` describes every key.
 
+mod build;
 mod features;
 mod files;
 mod health;
@@ -21,6 +22,7 @@ use std::path::PathBuf;
 use mesos_discovery::ClusterFeatures;
 use mesos_services::spec::{PathId, ServiceSpec};
 
+pub use self::build::Build;
 pub use self::host_network::StackNetwork;
 pub use self::secrets::SecretStore;
 use crate::Project;
@@ -39,6 +41,8 @@ pub struct Target {
     pub features: ClusterFeatures,
     /// The network of the stack, if it is already deployed.
     pub network: Option<StackNetwork>,
+    /// If images are built, where they are pushed to, such as `registry.example.com/eng`.
+    pub registry: Option<String>,
 }
 
 /// A translated project.
@@ -46,6 +50,8 @@ pub struct Target {
 pub struct Stack {
     /// Valid specs by ID.
     pub services: BTreeMap<PathId, ServiceSpec>,
+    /// The images to build. The spec of such a service names the repository, and still needs the digest.
+    pub builds: BTreeMap<PathId, Build>,
     /// The IDs of the services whose profiles are not active.
     pub inactive: BTreeSet<String>,
     /// The values to store before the services are deployed, by their names in the secret store.
@@ -103,7 +109,10 @@ impl Project {
                 volumes: &mut volumes,
             };
             match service.translate(&id) {
-                Ok(spec) => _ = stack.services.insert(id, spec),
+                Ok((spec, build)) => {
+                    stack.builds.extend(build.map(|it| (id.clone(), it)));
+                    stack.services.insert(id, spec);
+                }
                 Err(error) => _ = errors.insert(error),
             }
         }
@@ -165,8 +174,9 @@ struct Service<'a> {
 }
 
 impl<'a> Service<'a> {
-    fn translate(mut self, id: &PathId) -> Result<ServiceSpec> {
-        self.image()?;
+    fn translate(mut self, id: &PathId) -> Result<(ServiceSpec, Option<Build>)> {
+        let build = self.build_section().map(|it| self.build(it)).transpose()?;
+        self.image(id)?;
         self.command()?;
         self.environment()?;
         self.process_settings()?;
@@ -186,11 +196,11 @@ impl<'a> Service<'a> {
         self.check_writers();
         self.warn_of_unread(self.node);
         self.spec.validate(id).map_err(|invalid| self.node.diagnostic(invalid.describe()))?;
-        Ok(self.spec)
+        Ok((self.spec, build))
     }
 
     fn has_image(&self) -> bool {
-        self.node.get("image").is_some()
+        self.node.get("image").is_some() || self.build_section().is_some()
     }
 
     fn declaration(&self, section: &str, name: &str, reference: &Node) -> Result<&'a Node> {
@@ -209,7 +219,7 @@ impl<'a> Service<'a> {
 /// Returns the warning for a key that the translation did not read.
 fn ignored(key: &str) -> String {
     let reason = match key {
-        "build" => "agents pull `image`, so build and push it first",
+        "build" => "agents pull `image`; pass --build to build it",
         "dns" | "dns_opt" | "dns_search" => "the container uses the agent's resolver",
         "ipam" | "ipv4_address" | "ipv6_address" => {
             "the cluster assigns addresses; use the names of services"

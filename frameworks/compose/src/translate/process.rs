@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesos_services::spec::{Command, EnvValue, Image, ImageMode, Ipc, Security, Ulimit};
+use mesos_services::spec::{Command, EnvValue, Image, ImageMode, Ipc, PathId, Security, Ulimit};
 
 use super::{Service, units};
 use crate::File;
@@ -11,15 +11,18 @@ use crate::load::dotenv::{self, Format};
 use crate::node::{Node, Value};
 
 impl Service<'_> {
-    pub(super) fn image(&mut self) -> Result<()> {
+    pub(super) fn image(&mut self, id: &PathId) -> Result<()> {
         let node = self.node;
+        if let Some(registry) = self.target.registry.as_ref().filter(|_| self.build_section().is_some()) {
+            // The agents get the image that was just built, whatever these say.
+            _ = (node.get("image"), node.get("pull_policy"));
+            let name = format!("{}{id}", registry.trim_end_matches('/'));
+            self.spec.template.image = Some(Image { name, mode: ImageMode::Pinned { health_check: None } });
+            return Ok(());
+        }
         let Some(image) = node.get("image") else {
             if let Some(build) = node.peek("build") {
-                return Err(build.diagnostic(format!(
-                    "the cluster does not build images; add `image: REGISTRY/{}:TAG`, run `docker compose build --push`, \
-                     and deploy again",
-                    self.name
-                )));
+                return Err(build.diagnostic("has no `image` to pull; pass --build to build and push it"));
             }
             let command = node.get("command").or(node.get("entrypoint"));
             return command.map(drop).ok_or_else(|| node.diagnostic("needs an `image` or a `command`"));
