@@ -212,7 +212,9 @@ pub(crate) fn registry(text: &str) -> Result<String, InvalidRegistry> {
         it.starts_with(|c: char| c.is_ascii_alphanumeric())
             && it.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || ".:_-".contains(c))
     };
-    (parts[0].contains(['.', ':']) && parts.iter().all(is_part)).then(|| parts.join("/")).ok_or(InvalidRegistry)
+    (parts[0].contains(['.', ':']) && parts.iter().all(is_part))
+        .then(|| parts.join("/"))
+        .ok_or(InvalidRegistry)
 }
 
 /// Formats the named or current context as a prompt prefix. Empty if there is none.

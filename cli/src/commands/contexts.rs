@@ -72,9 +72,20 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
                 eprintln!("no contexts; add one with `mesos contexts add NAME --master HOST:PORT`");
             }
         }
-        Some(ContextsCommand::Add { name, master, principal, secret_file, token_file, keys, color, registry }) => {
+        Some(ContextsCommand::Add {
+            name,
+            master,
+            principal,
+            secret_file,
+            token_file,
+            keys,
+            color,
+            registry,
+        }) => {
             let Some(master) = master.or_else(|| Some(config.contexts.get(&name)?.master.clone())) else {
-                return Err(CommandError::Usage(format!("there is no context {name} yet; pass --master")).into());
+                return Err(
+                    CommandError::Usage(format!("there is no context {name} yet; pass --master")).into()
+                );
             };
             flags::masters(&master)?;
             // Later commands may run in another directory.

@@ -200,7 +200,8 @@ fn store(
     let mut token_file = OutputFile::create(&dir.join("token"), 0o600)?;
     writeln!(token_file, "{token}")?;
     token_file.commit()?;
-    let (color, registry) = config.contexts.remove(&name).map(|old| (old.color, old.registry)).unwrap_or_default();
+    let (color, registry) =
+        config.contexts.remove(&name).map(|old| (old.color, old.registry)).unwrap_or_default();
     let cluster = Cluster {
         principal: Some(account.clone()),
         token_file: Some(dir.join("token")),

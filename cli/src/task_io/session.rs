@@ -74,13 +74,15 @@ impl Drop for RawModeGuard {
 }
 
 /// Options of an exec or attach session.
-#[derive(Clone, Copy)]
+#[derive(Default)]
 pub(crate) struct SessionOptions {
     pub(crate) input: bool,
     /// Whether the remote process has a TTY.
     pub(crate) is_terminal: bool,
     /// Whether Ctrl-P Ctrl-Q detaches.
     pub(crate) can_detach: bool,
+    /// Counts the bytes of stdin and stdout.
+    pub(crate) progress: Option<indicatif::ProgressBar>,
 }
 
 /// Returns the local terminal's size as (columns, rows).
@@ -122,9 +124,9 @@ pub(crate) fn exec_session(
     };
     let (stop, stopped) = mpsc::channel();
     if options.input {
-        let to = to.clone();
+        let (to, progress) = (to.clone(), options.progress.clone());
         let pass = move || {
-            if let Some(reason) = forward_stdin(&to, options.can_detach) {
+            if let Some(reason) = forward_stdin(&to, options.can_detach, progress) {
                 // Sent first, so that the receive loop does not report a lost connection.
                 let _ = stop.send(reason);
                 to.shutdown();
@@ -150,8 +152,9 @@ pub(crate) fn exec_session(
         // A closed pipe, as in `| head`, stops the command.
         let written = match serde_json::from_str(&text)? {
             ServerMessage::Output(data) => {
-                let mut out = std::io::stdout().lock();
-                out.write_all(&decoded(data)?).and_then(|()| out.flush())
+                let (mut out, data) = (std::io::stdout().lock(), decoded(data)?);
+                options.progress.iter().for_each(|it| it.inc(data.len() as u64));
+                out.write_all(&data).and_then(|()| out.flush())
             }
             ServerMessage::Errors(data) => std::io::stderr().write_all(&decoded(data)?),
             ServerMessage::Exit(code) => return Ok(ExitCode::from(code)),
@@ -182,7 +185,11 @@ enum Stop {
 
 /// Forwards stdin until EOF, a read error or the detach sequence. A read error is not forwarded as EOF, because the command
 /// would take truncated input for complete.
-fn forward_stdin(to: &WebSocketSender, can_detach: bool) -> Option<Stop> {
+fn forward_stdin(
+    to: &WebSocketSender,
+    can_detach: bool,
+    progress: Option<indicatif::ProgressBar>,
+) -> Option<Stop> {
     // `Stdin` would report a descriptor that is not open for reading as EOF.
     let mut stdin = match std::io::stdin().as_fd().try_clone_to_owned() {
         Ok(descriptor) => std::fs::File::from(descriptor),
@@ -209,6 +216,7 @@ fn forward_stdin(to: &WebSocketSender, can_detach: bool) -> Option<Stop> {
             }
             Err(error) => return Some(Stop::ReadFailed(error)),
             Ok(n) => {
+                progress.iter().for_each(|it| it.inc(n as u64));
                 let typed = &piece[..n];
                 let leaves = (last, typed[0]) == DETACH_KEYS
                     || typed.windows(2).any(|it| (it[0], it[1]) == DETACH_KEYS);

@@ -5,3 +5,15 @@ pub const EXECUTOR_PORT_VARIABLE: &str = "MESOS_EXECUTOR_PORT";
 
 /// The command of the batch queue's executor.
 pub const BATCH_WORKER_COMMAND: &str = "mesos-batch-worker";
+
+/// The programs with which a container copies a volume. They are part of the agent, so an image needs no `tar`.
+pub mod volume {
+    /// Where they find the volume, relative to the working directory.
+    pub const DIRECTORY: &str = "mesos-volume";
+    /// Keeps the container running for the others. It exits after some minutes without them.
+    pub const HOLD: &str = "mesos-volume-hold";
+    /// Writes the volume to stdout as a tar archive.
+    pub const EXPORT: &str = "mesos-volume-export";
+    /// Replaces the volume's contents with the tar archive on stdin.
+    pub const IMPORT: &str = "mesos-volume-import";
+}

@@ -304,7 +304,7 @@ fn without(missing: &[Feature], network: Option<StackNetwork>, keys: &str) -> St
         Project::load(&[File { path: "s/compose.yaml".into(), text }], &Options::default()).unwrap();
     let features =
         ClusterFeatures { agents: 1, machines: 1, missing: missing.iter().map(|it| (*it, 1)).collect() };
-    project.translate(&Target { group: "/s".to_owned(), secret_store: None, features, network }).unwrap()
+    project.translate(&Target { group: "/s".to_owned(), features, network, ..Target::default() }).unwrap()
 }
 
 #[test]

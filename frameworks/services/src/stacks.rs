@@ -99,6 +99,14 @@ pub enum Change {
         /// Replaces its command, unless empty.
         command: Vec<String>,
     },
+    /// Adds a one-off service that only mounts a named volume, for an exec session that copies it. See
+    /// [`mesos_api::built_in::volume`]. It has the image of a service that mounts the volume, and stays until it is removed.
+    OpenVolume {
+        /// The volume's stack and name, such as `/eng/shop/data`.
+        volume: String,
+        /// Whether it is mounted for writing, and created if necessary. Its services must then be stopped.
+        write: bool,
+    },
     /// Applies apps and groups in Marathon's format. New apps of one group form a stack, unless the group is a team.
     Import {
         /// The definitions.

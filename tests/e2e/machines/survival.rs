@@ -142,7 +142,7 @@ fn removing_an_app_frees_the_disk_that_its_volume_has_filled() {
     let (cluster, _disk) = on_a_small_disk(dir.path());
     let volume = serde_json::json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
     let app = serde_json::json!({
-        "id": "hog", "cpus": 0.1, "cmd": "cat /dev/zero > data/zeros; sleep 1000",
+        "id": format!("/{}/hog", mesos_testkit::TEAM), "cpus": 0.1, "cmd": "cat /dev/zero > data/zeros; sleep 1000",
         "container": {"type": "MESOS", "volumes": [volume]},
     });
     let file = dir.path().join("hog.json");

@@ -174,7 +174,7 @@ fn a_member_reads_no_marker_of_root_or_of_another_team() {
 
     // A privilege does not override file permissions.
     for privilege in ["host-path=/", "file-uri=/"] {
-        cluster.admin().ok(&["teams", "allow", "eng", privilege]);
+        cluster.admin().ok(&["teams", "allow", "eng", privilege, "--yes"]);
     }
     for marker in &markers {
         assert_fails(&mallory, &as_task(&json!({"container": host_volume(marker)})), "may not reach");

@@ -14,7 +14,7 @@ const MARKER: &str = "correcthorse";
 fn cluster_with_member() -> (Cluster, Person) {
     let cluster = Cluster::start();
     let user = capture(Command::new("id").arg("-un")).stdout;
-    cluster.admin().ok(&["teams", "add", "eng", "--user", user.trim()]);
+    cluster.admin().ok(&["teams", "add", "eng", "--user", user.trim(), "--yes"]);
     let alice = cluster.add_person("alice", "eng", "member");
     (cluster, alice)
 }

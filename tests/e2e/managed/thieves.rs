@@ -32,7 +32,7 @@ use sha2::{Digest, Sha256};
 fn alice(cluster: &Cluster) -> Person {
     // An agent that is not root can run tasks only as its own user.
     let user = if nix::unistd::geteuid().is_root() { "nobody".to_owned() } else { mesos_driver::user() };
-    cluster.admin().ok(&["teams", "add", "eng", "--user", &user]);
+    cluster.admin().ok(&["teams", "add", "eng", "--user", &user, "--yes"]);
     let (alice, value) = (cluster.add_person("alice", "eng", "member"), cluster.dir.path().join("value"));
     fs::write(&value, "hunter2").unwrap();
     for name in ["eng/db", "eng/other"] {

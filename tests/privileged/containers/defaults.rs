@@ -25,9 +25,7 @@ fn an_image_answers_on_its_port_after_init() {
             "--resources=cpus:2;mem:1024;ports:[29950-29950]",
         ])
         .start();
-    let unnamed = cluster.admin().run(&["execute", "--image=web:1"]);
-    assert!(unnamed.stderr.contains("the image would run as root"), "{unnamed:?}");
-    cluster.admin().ok(&["run", "web", "--image=web:1", "--port=80", "--user=root"]);
+    cluster.ok(&["run", "web", "--image=web:1", "--port=80"]);
     // Root, with Docker's capabilities and a seccomp filter.
     let status = "Uid:\t0\t0\t0\t0\nCapEff:\t00000000a80425fb\nSeccomp:\t2\n".to_owned();
     eventually_is(SOON, "the app answers", Some((200, status)), || get(29950, "/"));
@@ -35,12 +33,11 @@ fn an_image_answers_on_its_port_after_init() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
-fn a_member_runs_an_image_as_the_user_of_the_team() {
+fn a_member_runs_an_image_as_its_own_root() {
     let cluster = Cluster::start();
-    let output = cluster.ok(&["execute", "--image", cluster.image(), "--command=cat /etc/name; echo; id -u"]);
-    let [name, uid] = output.lines().collect::<Vec<_>>()[..] else { panic!("{output}") };
-    assert_eq!(name, "two");
-    assert!(uid.parse::<u32>().is_ok_and(|uid| uid >= 1000), "{uid}");
+    let output =
+        cluster.ok(&["execute", "--image", cluster.image(), "--command=id -u; cat /proc/self/uid_map"]);
+    assert_eq!(Vec::from_iter(output.split_whitespace()), ["0", "0", "1073741824", "65536"]);
 }
 
 #[test]

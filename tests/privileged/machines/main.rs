@@ -3,6 +3,7 @@
 
 mod addresses;
 mod failover;
+mod ingress;
 mod leases;
 mod nemesis;
 mod peers;
@@ -10,6 +11,7 @@ mod routes;
 mod soak;
 mod stack;
 mod stalls;
+mod teams;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -24,7 +24,7 @@ const STARTUP_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of apps listed in an error message.
 const CANDIDATES_MAX: usize = 10;
 /// The context of an error for a successful response that the scheduler would not send.
-pub(super) const NOT_A_SCHEDULER: &str =
+pub(crate) const NOT_A_SCHEDULER: &str =
     "unexpected response; check that the server is a Mesos master with --services";
 
 #[derive(Args, Debug, Clone)]

@@ -18,11 +18,11 @@ use crate::output::{counted, print};
 pub(crate) struct DeploymentFlags {
     /// How long to wait for the revision to end. On timeout the exit code is 7, and the scheduler continues.
     #[arg(long = "timeout", value_name = "DURATION", default_value = "10mins", value_parser = flags::duration)]
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
 
     /// Wait for the revision to end. --no-wait returns once it is stored.
     #[arg(long = "wait", default_value_t = true, action = ArgAction::Set)]
-    pub(super) wait: bool,
+    pub(crate) wait: bool,
 
     /// Apply the change even if someone else changes the stack after the plan was shown.
     #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]

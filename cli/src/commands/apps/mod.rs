@@ -19,7 +19,7 @@ pub(crate) mod list;
 pub(crate) mod policy;
 mod publish;
 mod report;
-mod run_once;
+pub(super) mod run_once;
 pub(crate) mod schedule;
 mod show;
 pub(crate) mod why;

@@ -71,7 +71,7 @@ fn attend(services: &Services, id: &str, go: &DeploymentFlags) -> anyhow::Result
 }
 
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-fn wait_until(
+pub(crate) fn wait_until(
     services: &Services,
     id: &str,
     timeout: Duration,

@@ -20,14 +20,20 @@ enum Builder {
 pub(super) fn build_and_push(stack: &mut Stack) -> anyhow::Result<()> {
     let mut pushed: BTreeMap<&Build, String> = BTreeMap::new();
     for (id, build) in &stack.builds {
-        let Some(image) = stack.services.get_mut(id).and_then(|it| it.template.image.as_mut()) else { continue };
+        let Some(image) = stack.services.get_mut(id).and_then(|it| it.template.image.as_mut()) else {
+            continue;
+        };
         image.name = match pushed.entry(build) {
             Entry::Occupied(entry) => entry.get().clone(),
             Entry::Vacant(entry) => {
                 let builder = Builder::find()?;
                 eprintln!("{id}: building {} with {}", image.name, builder.program());
                 let result = builder.build(build).and_then(|built| builder.push(&built, &image.name));
-                entry.insert(result.with_context(|| format!("nothing was deployed, because {id} has no image"))?).clone()
+                entry
+                    .insert(
+                        result.with_context(|| format!("nothing was deployed, because {id} has no image"))?,
+                    )
+                    .clone()
             }
         };
     }
@@ -37,9 +43,12 @@ pub(super) fn build_and_push(stack: &mut Stack) -> anyhow::Result<()> {
 impl Builder {
     fn find() -> Result<Builder, CommandError> {
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let is_installed = |it: &Builder| std::env::split_paths(&path).any(|dir| dir.join(it.program()).is_file());
+        let is_installed =
+            |it: &Builder| std::env::split_paths(&path).any(|dir| dir.join(it.program()).is_file());
         let found = [Builder::Docker, Builder::Podman].into_iter().find(is_installed);
-        found.ok_or_else(|| CommandError::Usage("--build needs `docker` or `podman` on this machine".to_owned()))
+        found.ok_or_else(|| {
+            CommandError::Usage("--build needs `docker` or `podman` on this machine".to_owned())
+        })
     }
 
     fn program(self) -> &'static str {
@@ -82,8 +91,11 @@ impl Builder {
             return Ok(format!("{repository}@{}", std::fs::read_to_string(file.path())?.trim()));
         }
         self.run("push", &[&tag], Stdio::null())?;
-        let output = Command::new(self.program()).args(["image", "inspect", "--format={{json .RepoDigests}}", &tag]).output()?;
-        let names: Vec<String> = serde_json::from_slice(&output.stdout).context("`docker image inspect` failed")?;
+        let output = Command::new(self.program())
+            .args(["image", "inspect", "--format={{json .RepoDigests}}", &tag])
+            .output()?;
+        let names: Vec<String> =
+            serde_json::from_slice(&output.stdout).context("`docker image inspect` failed")?;
         // Docker leaves out the name of its default registry.
         let own = [repository, repository.trim_start_matches("docker.io/")];
         let digest = names.iter().filter_map(|it| it.split_once('@')).find(|(name, _)| own.contains(name));

@@ -92,7 +92,8 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
         (true, true) => usage("the files define no apps".to_owned()),
         (true, false) if flags.compose == ComposeFlags::default() => import(files, &flags),
         (true, false) => usage(
-            "--stack, --build, --env_file, --profile, --pull and --strict apply only to Compose files".to_owned(),
+            "--stack, --build, --env_file, --profile, --pull and --strict apply only to Compose files"
+                .to_owned(),
         ),
     }
 }
@@ -106,7 +107,10 @@ fn deploy_project(files: &[mesos_compose::File], flags: &DeployFlags) -> anyhow:
         .into());
     }
     if flags.go.change.dry_run {
-        stack.builds.keys().for_each(|id| eprintln!("{id}: a dry run builds nothing, so the plan assumes a new image"));
+        stack
+            .builds
+            .keys()
+            .for_each(|id| eprintln!("{id}: a dry run builds nothing, so the plan assumes a new image"));
     } else {
         build::build_and_push(&mut stack)?;
     }

@@ -37,16 +37,27 @@ impl Service<'_> {
         }
         for (key, flag) in [("args", "build-arg"), ("labels", "label")] {
             for (name, value) in node.entries(key)? {
-                let value = if value.is_null() { value.source.variables.get(name).cloned() } else { Some(value.string()?) };
+                let value = if value.is_null() {
+                    value.source.variables.get(name).cloned()
+                } else {
+                    Some(value.string()?)
+                };
                 arguments.extend(value.map(|value| format!("--{flag}={name}={value}")));
             }
         }
-        for (key, flag) in [("target", "target"), ("network", "network"), ("cache_from", "cache-from"), ("platforms", "platform")] {
+        for (key, flag) in [
+            ("target", "target"),
+            ("network", "network"),
+            ("cache_from", "cache-from"),
+            ("platforms", "platform"),
+        ] {
             for value in node.list(key) {
                 arguments.push(format!("--{flag}={}", value.text()?));
             }
         }
-        if let Some(platform) = self.node.optional("platform", Node::text)?.filter(|_| node.list("platforms").is_empty()) {
+        if let Some(platform) =
+            self.node.optional("platform", Node::text)?.filter(|_| node.list("platforms").is_empty())
+        {
             arguments.push(format!("--platform={platform}"));
         }
         for (key, flag) in [("no_cache", "--no-cache"), ("pull", "--pull")] {

@@ -256,6 +256,7 @@ impl ServiceSpec {
         (template.health_checks, template.readiness_check, template.check) = (Vec::new(), None, None);
         let network = &mut template.network;
         (network.ports, network.aliases, network.hostname) = (Vec::new(), Vec::new(), None);
+        network.networks.values_mut().for_each(|it| it.aliases.clear());
         // These decide whether the container can start at all.
         template.labels.retain(|key, _| key.starts_with("mesos."));
         template.restart = RestartPolicy { condition: Restart::No, ..RestartPolicy::default() };
@@ -270,5 +271,42 @@ impl ServiceSpec {
             unreachable: self.unreachable,
             ..ServiceSpec::default()
         }
+    }
+
+    /// Returns a one-off service that has only this service's image and its volume `name`. In an image it is root, to keep owners.
+    pub(crate) fn as_volume_holder(&self, name: &str, write: bool) -> ServiceSpec {
+        use mesos_api::built_in::volume::{DIRECTORY, HOLD};
+
+        let mut spec = self.as_one_off(Vec::new());
+        let TaskTemplate { image, role, constraints, process, volumes, restart, .. } = spec.template;
+        let size = volumes.values().filter(|it| it.name == name).find_map(|it| it.size);
+        let mount = VolumeMount {
+            name: name.to_owned(),
+            size,
+            read_only: !write,
+            no_copy: true,
+            ..VolumeMount::default()
+        };
+        let (host_users, root) = (process.security.host_users, image.as_ref().map(|_| "/".to_owned()));
+        spec.template = TaskTemplate {
+            volumes: [(root.clone().unwrap_or_default() + DIRECTORY, mount)].into(),
+            process: Process {
+                entrypoint: Some(vec![HOLD.to_owned()]),
+                user: if image.is_some() && !host_users { Some("root".to_owned()) } else { process.user },
+                working_dir: root,
+                init: true,
+                stop_grace_seconds: Some(0),
+                security: Security { host_users, ..Security::default() },
+                ..Process::default()
+            },
+            resources: Resources { cpus: 0.01, mem: 64.0, ..Resources::default() },
+            image,
+            role,
+            constraints,
+            restart,
+            ..TaskTemplate::default()
+        };
+        spec.update = UpdatePolicy { rollout: Some(RolloutPolicy::default()), ..UpdatePolicy::default() };
+        spec
     }
 }

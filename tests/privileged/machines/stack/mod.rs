@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use mesos_client::HttpClient;
-use mesos_testkit::{Cluster, Daemon, Machine, capture, mesos, output_of};
+use mesos_testkit::{Cluster, Daemon, Machine, TEAM, capture, mesos, output_of};
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -85,10 +85,9 @@ fn a_stack_loses_no_request() {
     registry.arg("serve").arg(images.join("registry.yml")).stdout(Stdio::null()).stderr(Stdio::null());
     let _registries = Vec::from_iter(cluster.machines.iter().map(|machine| machine.spawn(&mut registry)));
 
-    // These images start as root, which a member may not ask for.
-    let admin = cluster.admin();
+    let (admin, member) = (cluster.admin(), cluster.member());
     let try_deploy = |version: &str| {
-        let mut deploy = admin.command();
+        let mut deploy = member.command();
         deploy.args(["deploy", "--yes"]).arg(shop.join("compose.yaml"));
         capture(deploy.envs([("VERSION", version), ("DB_PASSWORD", "s3cret")]))
     };
@@ -97,7 +96,7 @@ fn a_stack_loses_no_request() {
         assert_eq!(output.code, Some(0), "{output:?}");
     };
     let machines_of = |service: &str| -> Vec<usize> {
-        let listed = admin.ok(&["tasks", &format!("app:/shop/{service}"), "state:running"]);
+        let listed = member.ok(&["tasks", &format!("app:/{TEAM}/shop/{service}"), "state:running"]);
         let words = listed.split_whitespace();
         let mut machines =
             Vec::from_iter(words.filter_map(|word| ["m1", "m2", "m3"].iter().position(|it| *it == word)));

@@ -70,6 +70,7 @@ impl Call<'_, '_> {
             Change::Remove(names) => of(self.removed(&names)?, Cause::Remove),
             Change::Rollback { stack, revision } => self.rollback(&parse_id(&stack)?, revision)?,
             Change::RunOnce { service, command } => self.run_once(&service, command)?,
+            Change::OpenVolume { volume, write } => self.open_volume(&volume, write)?,
             Change::Import { apps, groups, prune } => {
                 let (mut request, groups) =
                     self.import(apps, &groups, prune.as_deref().map(parse_id).transpose()?)?;
@@ -257,6 +258,38 @@ impl Call<'_, '_> {
         let id = parse_id(&format!("{id}-run-{:08x}", self.calls.uuid().as_u128() as u32))?;
         let (new_stacks, services) = ([id.clone()].into(), self.accept([(id, service.as_one_off(command))])?);
         Ok(Request { services, new_stacks, beside, cause: Cause::Deploy, ..Request::default() })
+    }
+
+    /// Adds a one-off service that mounts the named volume `path`.
+    fn open_volume(&mut self, path: &str, write: bool) -> Result<Request, ApiError> {
+        let (group, name) = path.rsplit_once('/').unwrap_or_default();
+        let (group, services) = (parse_id(group)?, &self.scheduler.services);
+        self.check_change(&group)?;
+        let users: Vec<_> = services.mounting(&group, name).collect();
+        let Some((id, _)) = users.first() else {
+            let why = format!(
+                "no service of {group} mounts a volume `{}`; deploy one, perhaps with 0 replicas",
+                libprocess::quoted(name)
+            );
+            return Err(ApiError::new(404, why));
+        };
+        if let Some((id, _)) = users.iter().find(|(_, it)| write && it.may_run()) {
+            return Err(ApiError::new(
+                409,
+                format!("{id} mounts the volume; stop it first, with `mesos apps scale {id} 0`"),
+            ));
+        }
+        if !write && !services.has_named_volume(&group, name) {
+            return Err(ApiError::new(
+                404,
+                format!("{path} does not exist yet, because no instance has mounted it"),
+            ));
+        }
+        let service = services.spec_to_lend(id).ok_or_else(|| not_pulled(id))?;
+        let id = parse_id(&format!("{group}/volume-copy-{:08x}", self.calls.uuid().as_u128() as u32))?;
+        let (new_stacks, services) =
+            ([id.clone()].into(), self.accept([(id, service.as_volume_holder(name, write))])?);
+        Ok(Request { services, new_stacks, cause: Cause::Deploy, ..Request::default() })
     }
 }
 

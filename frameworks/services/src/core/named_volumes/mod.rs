@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 
 pub(super) use self::attach::Site;
 use super::instance::has_terminated;
+use super::pool::owner_of;
 use super::residency::DataLoss;
 use super::volumes::persistence_id;
 use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints};
@@ -116,6 +117,15 @@ impl ManagedService {
             && self.of(instance).template.has_named_volumes()
     }
 
+    /// Returns whether it has an instance that has not terminated, or may start one without a request.
+    pub(crate) fn may_run(&self) -> bool {
+        let is_alive = |it: &Instance| it.task.as_ref().is_some_and(|task| !task.has_terminated());
+        let spec = self.service();
+        self.instances.values().any(is_alive)
+            || self.to_launch > 0
+            || spec.instances > 0 && !spec.mode.is_once()
+    }
+
     /// Returns whether the service `id` mounts the volume `path`, will mount it, or would after a rollback.
     fn mounts(&self, id: &PathId, path: &str) -> bool {
         let fallback = self.fallback_version().and_then(|it| self.versions.get(&it));
@@ -209,6 +219,7 @@ impl Services {
             let Some((group, name)) = persistence_id(resource).and_then(parse_persistence_id) else {
                 continue;
             };
+            self.reattach(&group, name, resource, offer);
             let path = path_of(&group, name);
             let Some(volume) = self.named_volumes.0.get_mut(&path).filter(|it| it.is(resource)) else {
                 continue;
@@ -291,6 +302,51 @@ impl Services {
         }
     }
 
+    /// Returns the services that mount the volume `name` of `group`.
+    pub(crate) fn mounting<'a>(
+        &'a self,
+        group: &'a PathId,
+        name: &str,
+    ) -> impl Iterator<Item = (&'a PathId, &'a ManagedService)> {
+        let path = path_of(group, name);
+        self.within(group).filter(move |(id, it)| it.mounts(id, &path))
+    }
+
+    pub(crate) fn has_named_volume(&self, group: &PathId, name: &str) -> bool {
+        self.named_volumes.0.contains_key(&path_of(group, name))
+    }
+
+    /// Takes back a volume whose agent was marked gone and has returned, unless another volume has taken its name.
+    fn reattach(&mut self, group: &PathId, name: &str, resource: &Resource, offer: &Offer) {
+        let id = persistence_id(resource).unwrap_or_default();
+        if self.has_named_volume(group, name)
+            || self.is_releasing(id)
+            || owner_of(&resource.reservations) != Some(id)
+        {
+            return;
+        }
+        let role = resource.reservations.last().map_or("*", |it| it.role());
+        let users = self.mounting(group, name).filter(|(_, it)| it.service().role() == Some(role));
+        let users: Vec<_> =
+            users.map(|(id, it)| (id.clone(), it.service().template.process.user.clone())).collect();
+        let Some((_, user)) = users.first().cloned() else { return };
+        let volume = NamedVolume {
+            id: id.to_owned(),
+            agent_id: offer.agent_id.to_string(),
+            host: offer.hostname.clone(),
+            role: role.to_owned(),
+            user,
+            size: resource.scalar.map_or(0, |it| it.value as u64),
+            ..NamedVolume::default()
+        };
+        self.named_volumes.0.insert(path_of(group, name), volume);
+        self.dirty.volumes = true;
+        for (id, _) in users {
+            self.all.entry(id.clone()).and_modify(|it| it.data_loss = None);
+            self.dirty.services.insert(id);
+        }
+    }
+
     /// Looks up a volume by its persistence ID.
     pub(crate) fn named_volume(&self, id: &str) -> Option<&NamedVolume> {
         let (group, name) = parse_persistence_id(id)?;
@@ -326,7 +382,7 @@ impl Services {
         now: Timestamp,
     ) -> Result<(), VolumeInUse> {
         let path = path_of(group, name);
-        if let Some((id, _)) = self.within(group).find(|(id, it)| it.mounts(id, &path)) {
+        if let Some((id, _)) = self.mounting(group, name).next() {
             return Err(VolumeInUse(id.clone()));
         }
         if let Some(NamedVolume { id, agent_id, role, .. }) = self.named_volumes.0.remove(&path) {

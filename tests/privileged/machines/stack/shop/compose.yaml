@@ -2,7 +2,6 @@
 services:
   proxy:
     image: nginx
-    user: root
     ports: ["80:80"]
     configs:
       - source: site
@@ -31,7 +30,6 @@ services:
 
   db:
     image: postgres
-    user: root
     environment:
       POSTGRES_PASSWORD_FILE: /run/secrets/db_password
     secrets: [db_password]
@@ -43,7 +41,6 @@ services:
 
   cache:
     image: redis
-    user: root
     healthcheck:
       test: [CMD, redis-cli, ping]
       interval: 2s

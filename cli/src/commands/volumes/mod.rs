@@ -1,5 +1,7 @@
 //! `mesos volumes`: manages persistent volumes.
 
+mod copy;
+
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -13,6 +15,7 @@ use mesos_api::views::Page;
 use mesos_services::spec::parse_persistence_id;
 use serde_json::{Value, json};
 
+use self::copy::{CopyFlags, Direction};
 use super::apps::api::Services;
 use crate::change::{
     Agent, ChangeFlags, WaitFlags, convert, has_id, reservation, reserved, resources_of, role_of, scalar,
@@ -35,12 +38,15 @@ static VOLUMES: List = List {
         column("VOLUME", |row| text(row, "id")),
         amount("SIZE", |row| megabytes(float(row, "mb"))),
         column("ROLE", |row| text(row, "role")),
+        column("STACK", |row| text(row, "stack")),
     ],
 };
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
+  mesos volumes export shop/data > data.tar
+  mesos volumes import shop/data --yes < data.tar
   mesos volumes create a71 data --disk 5000 --role eng
   mesos volumes grow a71 data 1000
   mesos volumes destroy a71 data
@@ -79,6 +85,10 @@ enum VolumesCommand {
         #[arg(long = "path", value_name = "PATH", default_value = "volume")]
         path: String,
     },
+    /// Write a stack's named volume to stdout, as a tar archive with owners and modes. Stop a database first.
+    Export(CopyFlags),
+    /// Replace the contents of a stack's named volume with the tar archive on stdin. Its services must be stopped.
+    Import(CopyFlags),
     /// Destroy a volume and delete its data.
     Destroy(VolumeArgs),
     /// Grow a volume by the given number of MB.
@@ -158,6 +168,8 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             })?;
             outln!("{text}");
         }
+        VolumesCommand::Export(flags) => return copy::run(&flags, Direction::Export),
+        VolumesCommand::Import(flags) => return copy::run(&flags, Direction::Import),
         VolumesCommand::Destroy(volume) => {
             let (client, agent, found) = volume.find()?;
             let VolumeArgs { on, id } = &volume;
@@ -218,7 +230,8 @@ fn rows(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Object>> {
     for (host, resources, _) in reserved(client, filter)? {
         for volume in &resources {
             let Some(id) = volume_id(volume) else { continue };
-            let row = json!({ "host": host, "id": id, "mb": scalar(volume), "role": role_of(volume) });
+            let stack = parse_persistence_id(id).map(|(stack, _)| stack.to_string());
+            let row = json!({ "host": host, "id": id, "stack": stack, "mb": scalar(volume), "role": role_of(volume) });
             rows.extend(row.as_object().cloned());
         }
     }

@@ -1,0 +1,215 @@
+//! Copies a volume to and from a tar stream. See [`mesos_api::built_in::volume`].
+//!
+//! This runs inside the container, as its user. So the owners are those that the container sees, and no path in a volume or in
+//! an archive leads anywhere that the container could not go itself.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::{Component, Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use mesos_api::built_in::volume::{DIRECTORY, EXPORT, HOLD, IMPORT};
+use mesos_api::error::with_causes;
+use mesos_api::try_eprintln;
+use nix::unistd::geteuid;
+use tar::{Archive, Builder, EntryType, Header};
+
+/// Where an import is unpacked, so that a failure leaves the volume as it was.
+const STAGING: &str = ".mesos-import";
+const IDLE_SECS_MAX: u32 = 300;
+
+/// Returns the entry point of the built-in program `name`.
+pub fn program(name: &str) -> Option<fn() -> ExitCode> {
+    match name {
+        HOLD => Some(hold),
+        EXPORT => {
+            Some(|| exit(export(Path::new(DIRECTORY), BufWriter::with_capacity(1 << 16, io::stdout()))))
+        }
+        IMPORT => Some(|| exit(import(Path::new(DIRECTORY), io::stdin().lock()))),
+        _ => None,
+    }
+}
+
+fn exit(result: io::Result<()>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    try_eprintln!("{}", with_causes(&error));
+    ExitCode::FAILURE
+}
+
+#[expect(clippy::disallowed_methods, reason = "not an actor")]
+fn hold() -> ExitCode {
+    let mut idle_secs = 0;
+    while idle_secs < IDLE_SECS_MAX {
+        std::thread::sleep(Duration::from_secs(1));
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let n_processes =
+            entries.filter(|it| it.file_name().to_string_lossy().parse::<u32>().is_ok()).count();
+        idle_secs = if n_processes > 1 { 0 } else { idle_secs + 1 };
+    }
+    ExitCode::SUCCESS
+}
+
+/// After a failure, the archive lacks its end, so that nobody takes it for complete.
+fn export(volume: &Path, output: impl Write) -> io::Result<()> {
+    // Dropping a builder would write that end.
+    let mut archive = std::mem::ManuallyDrop::new(Builder::new(output));
+    let (mut pending, mut linked) = (vec![PathBuf::from(".")], BTreeMap::new());
+    while let Some(name) = pending.pop() {
+        let children = append(&mut archive, volume, &name, &mut linked);
+        pending.extend(
+            children
+                .map_err(|error| io::Error::new(error.kind(), format!("`{}`: {error}", name.display())))?,
+        );
+    }
+    archive.finish()?;
+    archive.get_mut().flush()
+}
+
+/// Appends one file, and returns its children. `linked` has the first name of each inode with several.
+fn append(
+    archive: &mut Builder<impl Write>,
+    volume: &Path,
+    name: &Path,
+    linked: &mut BTreeMap<u64, PathBuf>,
+) -> io::Result<Vec<PathBuf>> {
+    let path = volume.join(name);
+    let (metadata, mut header) = (fs::symlink_metadata(&path)?, Header::new_gnu());
+    header.set_metadata(&metadata);
+    header.set_mode(metadata.mode() & 0o7777);
+    if metadata.is_dir() {
+        archive.append_data(&mut header, name, io::empty())?;
+        return fs::read_dir(&path)?.map(|entry| Ok(name.join(entry?.file_name()))).collect();
+    }
+    if metadata.is_symlink() {
+        archive.append_link(&mut header, name, fs::read_link(&path)?)?;
+    } else if !metadata.is_file() {
+        try_eprintln!("`{}` is left out: it is a socket, a pipe or a device", name.display());
+    } else if let Some(first) = linked.get(&metadata.ino()) {
+        header.set_entry_type(EntryType::Link);
+        header.set_size(0);
+        archive.append_link(&mut header, name, first)?;
+    } else {
+        linked.extend((metadata.nlink() > 1).then(|| (metadata.ino(), name.to_owned())));
+        let data = Endless(File::open(&path)?, "it was truncated while it was read; stop its service first");
+        archive.append_data(&mut header, name, data.take(metadata.len()))?;
+    }
+    Ok(Vec::new())
+}
+
+/// A reader whose end is an error with this message.
+struct Endless<R>(R, &'static str);
+
+impl<R: Read> Read for Endless<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.0.read(buffer)? {
+            0 if !buffer.is_empty() => Err(io::Error::other(self.1)),
+            length => Ok(length),
+        }
+    }
+}
+
+fn import(volume: &Path, input: impl Read) -> io::Result<()> {
+    let staging = volume.join(STAGING);
+    if fs::symlink_metadata(&staging).is_ok() {
+        remove(&staging)?;
+    }
+    fs::create_dir(&staging)?;
+    let root = unpack(input, &staging).inspect_err(|_| drop(remove(&staging)));
+    let root =
+        root.map_err(|error| io::Error::other(format!("the volume is unchanged: {}", with_causes(&error))))?;
+    rustix::fs::syncfs(File::open(volume)?)?;
+    for entry in fs::read_dir(volume)? {
+        let entry = entry?;
+        if entry.file_name() != STAGING {
+            remove(&entry.path())?;
+        }
+    }
+    for entry in fs::read_dir(&staging)? {
+        let entry = entry?;
+        fs::rename(entry.path(), volume.join(entry.file_name()))?;
+    }
+    fs::remove_dir(&staging)?;
+    if let Some(root) = root {
+        if geteuid().is_root() {
+            chown(volume, root.uid()?.try_into().ok(), root.gid()?.try_into().ok())?;
+        }
+        fs::set_permissions(volume, Permissions::from_mode(root.mode()?))?;
+    }
+    Ok(rustix::fs::syncfs(File::open(volume)?)?)
+}
+
+/// Returns the header of the archive's root directory, if it has one.
+fn unpack(mut input: impl Read, to: &Path) -> io::Result<Option<Header>> {
+    let mut archive =
+        Archive::new(Endless(&mut input, "the archive is incomplete, or not an uncompressed tar archive"));
+    archive.set_preserve_permissions(true);
+    archive.set_preserve_ownerships(geteuid().is_root());
+    let (mut root, mut directories) = (None, Vec::new());
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let path: PathBuf = entry.path()?.components().filter(|it| *it != Component::CurDir).collect();
+        if path.starts_with(STAGING) {
+            continue;
+        } else if !path.components().all(|it| matches!(it, Component::Normal(_))) {
+            return Err(io::Error::other(format!("`{}` is not a path within the volume", path.display())));
+        } else if path.as_os_str().is_empty() {
+            root = Some(entry.header().clone());
+        } else if entry.header().entry_type().is_dir() {
+            // Last, because a directory may be read-only.
+            directories.push(entry);
+        } else {
+            entry.unpack_in(to)?;
+        }
+    }
+    directories.into_iter().rev().try_for_each(|mut it| it.unpack_in(to).map(drop))?;
+    // Otherwise a second archive in the stream would be dropped silently.
+    let mut block = [0; 512];
+    while let length @ 1.. = input.read(&mut block)? {
+        if block[..length].iter().any(|it| *it != 0) {
+            return Err(io::Error::other("there is data after the end of the archive"));
+        }
+    }
+    Ok(root)
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.is_dir() {
+        mesos_checkpoint::remove_tree(path)
+    } else {
+        fs::remove_file(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_replaced_by_a_whole_archive_or_not_at_all() {
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let long = from.path().join("d".repeat(120));
+        fs::create_dir(&long).unwrap();
+        fs::write(long.join("rows"), "new").unwrap();
+        fs::hard_link(long.join("rows"), from.path().join("same")).unwrap();
+        std::os::unix::fs::symlink("/etc/passwd", from.path().join("link")).unwrap();
+        fs::set_permissions(&from, Permissions::from_mode(0o750)).unwrap();
+        let mut archive = Vec::new();
+        export(from.path(), &mut archive).unwrap();
+
+        fs::write(to.path().join("old"), "old").unwrap();
+        let names = || fs::read_dir(&to).unwrap().count();
+        for length in (0..archive.len() - 512).step_by(256) {
+            assert!(import(to.path(), &archive[..length]).is_err(), "{length}");
+            assert!(names() == 1 && to.path().join("old").exists());
+        }
+        assert!(import(to.path(), &archive.repeat(2)[..]).is_err());
+        import(to.path(), &archive[..]).unwrap();
+        assert_eq!((names(), fs::metadata(&to).unwrap().mode() & 0o7777), (3, 0o750));
+        assert_eq!(fs::read_to_string(to.path().join("same")).unwrap(), "new");
+        assert_eq!(fs::metadata(to.path().join("same")).unwrap().nlink(), 2);
+        assert!(to.path().join("link").is_symlink());
+    }
+}

@@ -1,0 +1,181 @@
+//! Members without a grant run images as root, on the networks of their Compose files, and copy their volumes.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+
+use mesos_testkit::{CapturedOutput, Cluster, Person, Role, TEAM, TestImage, capture, output_of};
+use serde_json::json;
+
+use crate::until;
+
+/// Three machines whose agents read images from a directory, which has `box:1`. That serves `/etc/name` on port 80.
+pub(crate) struct Site {
+    pub(crate) cluster: Cluster,
+    pub(crate) dir: tempfile::TempDir,
+}
+
+impl Site {
+    pub(crate) fn start() -> Site {
+        let dir = mesos_testkit::shared_dir();
+        let mut image = TestImage::with(&["/bin/sh", "/bin/busybox"]);
+        image.config["config"]["Entrypoint"] = json!(["/bin/busybox", "sh", "-c"]);
+        image.config["config"]["Cmd"] = json!(["httpd -f -h /etc"]);
+        image.save(&dir.path().join("box:1.tar"));
+        let registry = format!("--docker_registry={}", dir.path().display());
+        Site { cluster: Cluster::builder().network().masters(3).agent_flags(&[&registry]).start(), dir }
+    }
+
+    pub(crate) fn write(&self, name: &str, text: &str) -> PathBuf {
+        let file = self.dir.path().join(name);
+        fs::write(&file, text).expect("written");
+        file
+    }
+
+    /// In `text`, `ON_M1` stands for the image and a constraint to that machine.
+    pub(crate) fn try_deploy(&self, person: &Person, stack: &str, text: &str) -> CapturedOutput {
+        let pinned = |n| {
+            format!(
+                "image: 'box:1', stop_grace_period: 0s, deploy: {{placement: {{constraints: [node.hostname == m{n}]}}}}"
+            )
+        };
+        let text = (1..=3).fold(text.to_owned(), |text, n| text.replace(&format!("ON_M{n}"), &pinned(n)));
+        capture(
+            person
+                .command()
+                .args(["deploy", "--yes", "--stack", stack])
+                .arg(self.write("compose.yaml", &text)),
+        )
+    }
+
+    #[track_caller]
+    pub(crate) fn deploy(&self, person: &Person, stack: &str, text: &str) {
+        let output = self.try_deploy(person, stack, text);
+        assert_eq!(output.code, Some(0), "{output:?}");
+    }
+}
+
+/// Runs a script in a service of [`TEAM`]. Returns its output if it succeeds.
+fn exec(person: &Person, service: &str, script: &str) -> Option<String> {
+    let output =
+        person.run(&["exec", &format!("app:/{TEAM}/{service}"), "--", "/bin/busybox", "sh", "-ec", script]);
+    assert!(output.code.is_some_and(|it| it < 125), "{output:?}");
+    (output.code == Some(0)).then(|| output.stdout.trim().to_owned())
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn root_in_an_image_has_its_container_and_nothing_else() {
+    let site = Site::start();
+    let member = site.cluster.member();
+    site.deploy(&member, "shop", "
+        services:
+          db: {ON_M1, cap_add: [ALL], volumes: ['data:/data', '/etc/localtime:/etc/localtime:ro'], sysctls: {net.core.somaxconn: 77}}
+          app: {ON_M1, user: '1000:1001', group_add: ['20'], read_only: true, tmpfs: ['/run:uid=1000,mode=700']}
+          everywhere: {image: 'box:1', stop_grace_period: 0s, deploy: {mode: global}}
+        volumes: {data: }");
+    let root = |script: &str| exec(&member, "shop/db", script);
+    let own = "touch /data/rows /new; chown 999:998 /data/rows; echo >> /etc/hosts; mount -t tmpfs tmpfs /data; umount /data
+        ip addr add 192.0.2.1/32 dev eth0; id -u; cat /proc/sys/net/core/somaxconn; stat -c %u:%g /data/rows /data /etc";
+    assert_eq!(root(own).as_deref(), Some("0\n77\n999:998\n0:0\n0:0"));
+    let keys = site.cluster.machines[0].keys(Role::Master);
+    for attempt in [
+        &format!(
+            "ls /proc/1/root/{0} || ls /mnt/mesos/sandbox/../../../../../../../../../../{0}",
+            keys.display()
+        ),
+        "mknod /disk b 7 0",
+        "mount -o remount,rw /proc/sys",
+        "umount /proc/kcore || umount /proc/sys",
+        "mount -o remount,rw /etc/localtime",
+        "mkdir /p; mount -t proc proc /p; echo x > /p/sys/kernel/core_pattern",
+        "chmod 600 /dev/null",
+    ] {
+        assert_eq!(root(attempt), None, "{attempt}");
+    }
+    let user =
+        exec(&member, "shop/app", "touch /run/x; echo > /dev/stdout; id -u; id -G; touch /x 2>&1 || true");
+    assert_eq!(user.as_deref(), Some("1000\n1001 20\ntouch: /x: Read-only file system"));
+
+    // The image is now private: only the first team has pulled it.
+    fs::remove_file(site.dir.path().join("box:1.tar")).expect("removed");
+    site.cluster.add_team("ops");
+    let other = site.cluster.add_person("olga", "ops", "member");
+    let run = |person: &Person| person.run(&["execute", "--image=box:1", "--command=exit 0"]);
+    assert_eq!(run(&member).code, Some(0));
+    let refused = run(&other);
+    assert!(refused.stderr.contains("box:1.tar"), "{refused:?}");
+
+    let archive = site.dir.path().join("data.tar");
+    output_of(
+        member
+            .command()
+            .args(["volumes", "export", "shop/data"])
+            .stdout(File::create(&archive).expect("a file")),
+    );
+    let import = |person: &Person, volume: &str| {
+        let mut import = person.command();
+        import.args(["volumes", "import", "--yes", volume]).stdin(File::open(&archive).expect("a file"));
+        import.output().expect("it runs")
+    };
+    assert!(String::from_utf8_lossy(&import(&member, "shop/data").stderr).contains("stop it first"));
+    root("rm /data/rows; touch /data/newer").expect("changed");
+    member.ok(&["apps", "scale", "shop/db", "0", "--yes"]);
+    assert!(!import(&other, &format!("{TEAM}_shop#data#00000000")).status.success());
+    let imported = import(&member, "shop/data");
+    assert!(imported.status.success(), "{imported:?}");
+    member.ok(&["apps", "scale", "shop/db", "1", "--yes"]);
+    assert_eq!(root("cd /data; stat -c %n:%u:%g $(ls -A)").as_deref(), Some("rows:999:998"));
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn services_reach_what_their_networks_allow() {
+    let site = Site::start();
+    let member = site.cluster.member();
+    site.deploy(
+        &member,
+        "shop",
+        "
+        services:
+          db: {ON_M1, networks: [back], cap_add: [NET_ADMIN]}
+          app: {ON_M2, networks: {back: , edge: {aliases: [store]}}, ports: ['8000:80', '127.0.0.1:8001:80']}
+        networks: {back: {internal: true}, edge: {name: edge}}",
+    );
+    let blog = "{services: {web: {ON_M3, networks: [edge]}}, networks: {edge: {external: true}}}";
+    site.deploy(&member, "blog", blog);
+    site.cluster.add_team("ops");
+    let other = site.cluster.add_person("olga", "ops", "member");
+    site.deploy(&other, "blog", blog);
+
+    let reaches = |from: &str, to: &str| {
+        exec(&member, from, &format!("timeout 5 wget -qO- http://{to}/name")).is_some()
+    };
+    for (from, to) in
+        [("shop/app", "db"), ("shop/db", "app"), ("blog/web", "store"), ("blog/web", "10.0.0.1:8000")]
+    {
+        until(&format!("{from} reaches {to}"), || reaches(from, to));
+    }
+    let address = |service: &str| exec(&member, service, "hostname -i").expect("an address");
+    for (from, to) in [("blog/web", "db"), ("blog/web", &address("shop/db")), ("shop/db", "10.0.0.2:8000")] {
+        assert!(!reaches(from, to), "{from} reaches {to}");
+    }
+    let fetch = format!("timeout 5 wget -qO- http://{}/name", address("shop/app"));
+    assert_eq!(
+        other.run(&["exec", "app:/ops/blog/web", "--", "/bin/busybox", "sh", "-c", &fetch]).code,
+        Some(1)
+    );
+    // Neither the bridge address nor a route of its own is a way out.
+    exec(&member, "shop/db", "ip route replace default dev eth0").expect("a route");
+    assert!(!reaches("shop/db", "10.0.0.2:8000"));
+
+    let resolve = |name: &str| {
+        exec(&member, "blog/web", &format!("nslookup -type=a {name}. 127.0.0.11 | grep -c ^Name"))
+    };
+    assert_eq!([resolve("store").as_deref(), resolve("db").as_deref()], [Some("1"), None]);
+    assert_eq!(exec(&member, "blog/web", "wget -qO- http://127.0.0.11/"), None);
+
+    let on_host = |person: &Person| {
+        person.run(&["execute", "--command=busybox wget -qO- http://127.0.0.1:8001/name"]).code
+    };
+    assert_eq!([on_host(&member), on_host(&other)], [Some(0), Some(1)]);
+}
