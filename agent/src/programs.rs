@@ -32,9 +32,7 @@ fn launch(is_in_cgroup: bool, batch_worker: Option<BuiltIn>) -> ExitCode {
         ];
         let batch_worker = batch_worker.map(|main| (BATCH_WORKER_ARGUMENTS, main));
         let mut all = built_in.into_iter().chain(batch_worker);
-        all.find(|(arguments, _)| is_own(program, *arguments))
-            .map(|(_, main)| main)
-            .or_else(|| mesos_containerizer::sandbox::archive::program(&program.path))
+        all.find(|(arguments, _)| is_own(program, *arguments)).map(|(_, main)| main)
     })
 }
 

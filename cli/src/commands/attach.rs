@@ -31,7 +31,12 @@ pub(crate) struct AttachFlags {
 pub(crate) fn run(flags: AttachFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
     let task = running(&client, &flags.task)?;
-    let options = SessionOptions { input: flags.input, is_terminal: true, can_detach: true, progress: None };
+    let options = SessionOptions {
+        input: flags.input,
+        is_terminal: true,
+        can_detach: true,
+        ..SessionOptions::default()
+    };
     let left = exec_session(&task.endpoints(&client)?, &task.attach(None), options);
     left.map_err(|error| match error.downcast_ref() {
         Some(SessionRefused { code: Some(ErrorCode::NoTerminal), message }) => {

@@ -66,7 +66,12 @@ fn exec(flags: ExecFlags) -> anyhow::Result<ExitCode> {
     exec_session(
         &task.endpoints(&client)?,
         &run,
-        SessionOptions { input: flags.interactive, is_terminal, can_detach: false, progress: None },
+        SessionOptions {
+            input: flags.interactive,
+            is_terminal,
+            can_detach: false,
+            ..SessionOptions::default()
+        },
     )
 }
 

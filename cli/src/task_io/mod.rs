@@ -9,4 +9,4 @@ mod times;
 pub(crate) use output::{Output, StartAt, TASK_OUTPUT_FILES, read_tail};
 pub(crate) use retry::retry_during_outage;
 pub(crate) use sandbox::{Sandbox, Task};
-pub(crate) use session::{RawModeGuard, SessionOptions, exec_session};
+pub(crate) use session::{Endpoint, RawModeGuard, SessionOptions, exec_session};

@@ -81,6 +81,8 @@ pub(crate) struct SessionOptions {
     pub(crate) is_terminal: bool,
     /// Whether Ctrl-P Ctrl-Q detaches.
     pub(crate) can_detach: bool,
+    /// Replaces stdin if there is `input`, and otherwise stdout.
+    pub(crate) pipe: Option<std::os::fd::OwnedFd>,
     /// Counts the bytes of stdin and stdout.
     pub(crate) progress: Option<indicatif::ProgressBar>,
 }
@@ -104,7 +106,7 @@ pub(crate) struct Endpoint {
 pub(crate) fn exec_session(
     ways: &[Endpoint],
     ask: &serde_json::Value,
-    options: SessionOptions,
+    mut options: SessionOptions,
 ) -> anyhow::Result<ExitCode> {
     let ask = ask.to_string();
     if ask.len() > REQUEST_KIB_MAX << 10 {
@@ -124,9 +126,12 @@ pub(crate) fn exec_session(
     };
     let (stop, stopped) = mpsc::channel();
     if options.input {
+        // `Stdin` would report a descriptor that is not open for reading as EOF.
+        let stdin = options.pipe.take().map_or_else(|| std::io::stdin().as_fd().try_clone_to_owned(), Ok);
+        let stdin = std::fs::File::from(stdin.context("could not read stdin; aborted the session")?);
         let (to, progress) = (to.clone(), options.progress.clone());
         let pass = move || {
-            if let Some(reason) = forward_stdin(&to, options.can_detach, progress) {
+            if let Some(reason) = forward_stdin(stdin, &to, options.can_detach, progress) {
                 // Sent first, so that the receive loop does not report a lost connection.
                 let _ = stop.send(reason);
                 to.shutdown();
@@ -136,6 +141,10 @@ pub(crate) fn exec_session(
     } else {
         send(&to, &ClientMessage::EndInput)?;
     }
+    let mut out: Box<dyn Write> = match options.pipe.take() {
+        Some(pipe) => Box::new(std::fs::File::from(pipe)),
+        None => Box::new(std::io::stdout()),
+    };
     let mut code = None;
     loop {
         let received = from.receive();
@@ -152,7 +161,7 @@ pub(crate) fn exec_session(
         // A closed pipe, as in `| head`, stops the command.
         let written = match serde_json::from_str(&text)? {
             ServerMessage::Output(data) => {
-                let (mut out, data) = (std::io::stdout().lock(), decoded(data)?);
+                let data = decoded(data)?;
                 options.progress.iter().for_each(|it| it.inc(data.len() as u64));
                 out.write_all(&data).and_then(|()| out.flush())
             }
@@ -186,15 +195,11 @@ enum Stop {
 /// Forwards stdin until EOF, a read error or the detach sequence. A read error is not forwarded as EOF, because the command
 /// would take truncated input for complete.
 fn forward_stdin(
+    mut stdin: std::fs::File,
     to: &WebSocketSender,
     can_detach: bool,
     progress: Option<indicatif::ProgressBar>,
 ) -> Option<Stop> {
-    // `Stdin` would report a descriptor that is not open for reading as EOF.
-    let mut stdin = match std::io::stdin().as_fd().try_clone_to_owned() {
-        Ok(descriptor) => std::fs::File::from(descriptor),
-        Err(error) => return Some(Stop::ReadFailed(error)),
-    };
     let is_terminal = stdin.is_terminal();
     let mut piece = vec![0; INPUT_CHUNK_BYTES];
     let mut last = 0;

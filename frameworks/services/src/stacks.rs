@@ -107,6 +107,14 @@ pub enum Change {
         /// Whether it is mounted for writing, and created if necessary. Its services must then be stopped.
         write: bool,
     },
+    /// Like `OpenVolume` for writing, but mounts an empty volume on another machine. After `POST /v2/volumes?moved=VOLUME`, while
+    /// both services run, that replaces the volume.
+    OpenDestination {
+        /// The volume's stack and name.
+        volume: String,
+        /// The machine's hostname.
+        host: String,
+    },
     /// Applies apps and groups in Marathon's format. New apps of one group form a stack, unless the group is a team.
     Import {
         /// The definitions.

@@ -58,7 +58,7 @@ impl Site {
 fn exec(person: &Person, service: &str, script: &str) -> Option<String> {
     let output =
         person.run(&["exec", &format!("app:/{TEAM}/{service}"), "--", "/bin/busybox", "sh", "-ec", script]);
-    assert!(output.code.is_some_and(|it| it < 125), "{output:?}");
+    assert!(output.code != Some(125), "{script}: {output:?}");
     (output.code == Some(0)).then(|| output.stdout.trim().to_owned())
 }
 
@@ -70,7 +70,7 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     site.deploy(&member, "shop", "
         services:
           db: {ON_M1, cap_add: [ALL], volumes: ['data:/data', '/etc/localtime:/etc/localtime:ro'], sysctls: {net.core.somaxconn: 77}}
-          app: {ON_M1, user: '1000:1001', group_add: ['20'], read_only: true, tmpfs: ['/run:uid=1000,mode=700']}
+          app: {ON_M1, user: '1000:1001', group_add: ['20'], read_only: true, tmpfs: [/run]}
           everywhere: {image: 'box:1', stop_grace_period: 0s, deploy: {mode: global}}
         volumes: {data: }");
     let root = |script: &str| exec(&member, "shop/db", script);
@@ -100,7 +100,13 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     fs::remove_file(site.dir.path().join("box:1.tar")).expect("removed");
     site.cluster.add_team("ops");
     let other = site.cluster.add_person("olga", "ops", "member");
-    let run = |person: &Person| person.run(&["execute", "--image=box:1", "--command=exit 0"]);
+    let shown = member.ok(&["apps", "show", "shop/db"]);
+    let image = format!("--image=box:1@{}", &shown[shown.find("sha256:").expect("a digest")..][..71]);
+    let ids = |person: &Person, team| {
+        person.ok(&["teams", "show", team]).lines().find(|it| it.starts_with("image IDs")).map(str::to_owned)
+    };
+    assert_ne!(ids(&member, TEAM), ids(&other, "ops"));
+    let run = |person: &Person| person.run(&["execute", &image, "--command=exit 0"]);
     assert_eq!(run(&member).code, Some(0));
     let refused = run(&other);
     assert!(refused.stderr.contains("box:1.tar"), "{refused:?}");
@@ -123,7 +129,12 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     assert!(!import(&other, &format!("{TEAM}_shop#data#00000000")).status.success());
     let imported = import(&member, "shop/data");
     assert!(imported.status.success(), "{imported:?}");
+    assert!(member.run(&["volumes", "move", "shop/data", "m2"]).stderr.contains("exclude that machine"));
+    let anywhere = "{services: {db: {image: 'box:1', volumes: ['data:/data'], scale: 0}}, volumes: {data: }}";
+    site.deploy(&member, "shop", anywhere);
+    member.ok(&["volumes", "move", "shop/data", "m2"]);
     member.ok(&["apps", "scale", "shop/db", "1", "--yes"]);
+    until("only m2 has a volume", || member.ok(&["volumes"]).lines().skip(1).map(|it| &it[..2]).eq(["m2"]));
     assert_eq!(root("cd /data; stat -c %n:%u:%g $(ls -A)").as_deref(), Some("rows:999:998"));
 }
 

@@ -39,6 +39,7 @@ use crate::host::environment::{DEFAULT_PATH, is_variable};
 use crate::host::error::{LaunchError, step};
 use crate::images::fetcher;
 use crate::plan::{Cgroup, Filters, LaunchPlan, Profile, Program, Run};
+use crate::sandbox::archive;
 
 /// The entry point of a program that is built into this binary.
 pub type BuiltIn = fn() -> ExitCode;
@@ -124,7 +125,11 @@ fn launch(
     let filters = filters.map_err(step("read the profile"))?;
 
     // 6. Run the program.
-    let built_in = if let Run::Program(program) = &plan.run { built_in(program) } else { None };
+    let built_in = match &plan.run {
+        Run::Program(program) => built_in(program).or_else(|| archive::program(&program.path)),
+        Run::Task(program) => archive::program(&program.path),
+        Run::Fetch(_) => None,
+    };
     if let Some(address) = executor_address {
         let port =
             if built_in.is_some() { mesos_api::built_in::EXECUTOR_PORT_VARIABLE } else { "LIBPROCESS_PORT" };

@@ -17,12 +17,13 @@ use mesos_api::try_eprintln;
 use nix::unistd::geteuid;
 use tar::{Archive, Builder, EntryType, Header};
 
-/// Where an import is unpacked, so that a failure leaves the volume as it was.
-const STAGING: &str = ".mesos-import";
+/// The prefix of the directory in which an import is unpacked, so that a failure leaves the volume as it was.
+const STAGING: &str = ".mesos-import-";
+const CHANGED: &str = "it has changed while it was read; stop its service first";
 const IDLE_SECS_MAX: u32 = 300;
 
 /// Returns the entry point of the built-in program `name`.
-pub fn program(name: &str) -> Option<fn() -> ExitCode> {
+pub(crate) fn program(name: &str) -> Option<fn() -> ExitCode> {
     match name {
         HOLD => Some(hold),
         EXPORT => {
@@ -93,8 +94,12 @@ fn append(
         archive.append_link(&mut header, name, first)?;
     } else {
         linked.extend((metadata.nlink() > 1).then(|| (metadata.ino(), name.to_owned())));
-        let data = Endless(File::open(&path)?, "it was truncated while it was read; stop its service first");
-        archive.append_data(&mut header, name, data.take(metadata.len()))?;
+        let file = File::open(&path)?;
+        archive.append_data(&mut header, name, Endless(&file, CHANGED).take(metadata.len()))?;
+        let after = file.metadata()?;
+        if (after.len(), after.modified()?) != (metadata.len(), metadata.modified()?) {
+            return Err(io::Error::other(CHANGED));
+        }
     }
     Ok(Vec::new())
 }
@@ -112,33 +117,45 @@ impl<R: Read> Read for Endless<R> {
 }
 
 fn import(volume: &Path, input: impl Read) -> io::Result<()> {
-    let staging = volume.join(STAGING);
-    if fs::symlink_metadata(&staging).is_ok() {
-        remove(&staging)?;
+    // What an interrupted import has moved out of the way may be the only copy, so it stays until this one has succeeded.
+    for left in
+        entries(volume)?.into_iter().filter(|it| is_staging(it) && !volume.join(it).join("old").exists())
+    {
+        remove(&volume.join(left))?;
     }
-    fs::create_dir(&staging)?;
-    let root = unpack(input, &staging).inspect_err(|_| drop(remove(&staging)));
-    let root =
-        root.map_err(|error| io::Error::other(format!("the volume is unchanged: {}", with_causes(&error))))?;
-    rustix::fs::syncfs(File::open(volume)?)?;
-    for entry in fs::read_dir(volume)? {
-        let entry = entry?;
-        if entry.file_name() != STAGING {
-            remove(&entry.path())?;
+    let present = entries(volume)?;
+    let staging = volume.join(format!("{STAGING}{}", uuid::Uuid::new_v4()));
+    let (new, old) = (staging.join("new"), staging.join("old"));
+    let unchanged = |error: io::Error| {
+        drop(remove(&staging));
+        io::Error::other(format!("the volume is unchanged: {}", with_causes(&error)))
+    };
+    let root = fs::create_dir_all(&new).and_then(|()| unpack(input, &new)).map_err(unchanged)?;
+    let mut moves: Vec<_> = present.iter().map(|it| (volume.join(it), old.join(it))).collect();
+    moves.extend(entries(&new).map_err(unchanged)?.iter().map(|it| (new.join(it), volume.join(it))));
+    fs::create_dir(&old).and_then(|()| Ok(rustix::fs::syncfs(File::open(volume)?)?)).map_err(unchanged)?;
+    for (n_done, (from, to)) in moves.iter().enumerate() {
+        if let Err(error) = fs::rename(from, to) {
+            moves[..n_done].iter().rev().try_for_each(|(from, to)| fs::rename(to, from))?;
+            return Err(unchanged(io::Error::other(format!("cannot move `{}`: {error}", from.display()))));
         }
     }
-    for entry in fs::read_dir(&staging)? {
-        let entry = entry?;
-        fs::rename(entry.path(), volume.join(entry.file_name()))?;
-    }
-    fs::remove_dir(&staging)?;
     if let Some(root) = root {
         if geteuid().is_root() {
             chown(volume, root.uid()?.try_into().ok(), root.gid()?.try_into().ok())?;
         }
         fs::set_permissions(volume, Permissions::from_mode(root.mode()?))?;
     }
-    Ok(rustix::fs::syncfs(File::open(volume)?)?)
+    rustix::fs::syncfs(File::open(volume)?)?;
+    remove(&staging)
+}
+
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().into())).collect()
+}
+
+fn is_staging(path: &Path) -> bool {
+    path.to_string_lossy().starts_with(STAGING)
 }
 
 /// Returns the header of the archive's root directory, if it has one.
@@ -151,7 +168,7 @@ fn unpack(mut input: impl Read, to: &Path) -> io::Result<Option<Header>> {
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path: PathBuf = entry.path()?.components().filter(|it| *it != Component::CurDir).collect();
-        if path.starts_with(STAGING) {
+        if is_staging(&path) {
             continue;
         } else if !path.components().all(|it| matches!(it, Component::Normal(_))) {
             return Err(io::Error::other(format!("`{}` is not a path within the volume", path.display())));

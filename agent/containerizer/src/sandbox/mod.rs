@@ -1,6 +1,6 @@
 //! Creates a container's sandbox and output files, owned by the container's user.
 
-pub mod archive;
+pub(crate) mod archive;
 pub(crate) mod file_tree;
 pub mod gc;
 pub mod leases;

@@ -160,7 +160,8 @@ impl EventPrinter {
 
     /// Attaches this terminal to the task until the task exits.
     fn join(&mut self, id: &str, task: &Task, mut written: Output) {
-        let options = SessionOptions { input: true, is_terminal: true, can_detach: false, progress: None };
+        let options =
+            SessionOptions { input: true, is_terminal: true, can_detach: false, ..SessionOptions::default() };
         // A shell has already printed its first prompt.
         let joined = written.read(StartAt::Start).and_then(|_| {
             exec_session(&task.endpoints(&self.client)?, &task.attach(written.stdout_offset()), options)

@@ -1,22 +1,26 @@
-//! `mesos volumes export` and `import`: a one-off service mounts the volume, and an exec session streams it.
+//! `mesos volumes export`, `import` and `move`: a one-off service mounts the volume, and an exec session streams it.
 
 use std::io::IsTerminal;
+use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use mesos_api::built_in::volume::{EXPORT, IMPORT};
 use mesos_services::spec::parse_persistence_id;
 use mesos_services::stacks::Change;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use crate::change::Agent;
+use crate::client::with_query;
 use crate::commands::apps::api::NOT_A_SCHEDULER;
 use crate::commands::apps::run_once::wait_until;
 use crate::commands::apps::{DeploymentFlags, Services, request};
 use crate::commands::exec::running;
 use crate::error::CommandError;
-use crate::task_io::{SessionOptions, exec_session};
+use crate::lists::{AGENTS, find};
+use crate::task_io::{Endpoint, SessionOptions, exec_session};
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct CopyFlags {
@@ -27,57 +31,129 @@ pub(super) struct CopyFlags {
     go: DeploymentFlags,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Direction {
-    Export,
-    Import,
+fn usage(why: &str) -> anyhow::Error {
+    CommandError::Usage(why.to_owned()).into()
 }
 
-pub(super) fn run(flags: &CopyFlags, direction: Direction) -> anyhow::Result<ExitCode> {
-    let (go, write) = (&flags.go, direction == Direction::Import);
-    let usage = |why: &str| Err(CommandError::Usage(why.to_owned()).into());
-    if !go.wait {
-        return usage("a copy needs this command until it has ended, so it cannot take --no-wait");
+pub(super) fn export(flags: &CopyFlags) -> anyhow::Result<()> {
+    ensure!(!std::io::stdout().is_terminal(), usage("add `> FILE.tar`, or a pipe"));
+    let mut copy = VolumeCopy::start(flags, "it will be written to stdout", false)?;
+    let source = copy.hold(Change::OpenVolume { volume: copy.volume.clone(), write: false })?;
+    let size = source.stream(EXPORT, None, progress()?)?;
+    eprintln!("{}: exported {size}", copy.volume);
+    Ok(())
+}
+
+pub(super) fn import(flags: &CopyFlags) -> anyhow::Result<()> {
+    ensure!(!std::io::stdin().is_terminal(), usage("add `< FILE.tar`, or a pipe"));
+    let mut copy = VolumeCopy::start(flags, "its contents will be replaced", true)?;
+    let destination = copy.hold(Change::OpenVolume { volume: copy.volume.clone(), write: true })?;
+    let size = destination.stream(IMPORT, None, progress()?)?;
+    eprintln!("{}: imported {size}", copy.volume);
+    Ok(())
+}
+
+pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
+    let agent = find(&AGENTS, &flags.go.change.client()?, agent, "")?;
+    let Agent { host, .. } = serde_json::from_value(Value::Object(agent))?;
+    let mut copy = VolumeCopy::start(flags, &format!("it will move to {host}"), false)?;
+    let volume = copy.volume.clone();
+    let source = copy.hold(Change::OpenVolume { volume: volume.clone(), write: true })?;
+    let destination = copy.hold(Change::OpenDestination { volume: volume.clone(), host: host.clone() })?;
+    let (reader, writer) = std::io::pipe()?;
+    let export =
+        std::thread::spawn(move || source.stream(EXPORT, Some(writer.into()), ProgressBar::hidden()));
+    let imported = destination.stream(IMPORT, Some(reader.into()), progress()?);
+    let size = imported.context("the volume stays where it is")?;
+    export.join().map_err(|_| anyhow!("the export has panicked"))??;
+    copy.services.ask("POST", &with_query("/volumes", &[("moved", &volume)]), None)?;
+    eprintln!("{volume}: moved {size} to {host}");
+    Ok(())
+}
+
+fn progress() -> anyhow::Result<ProgressBar> {
+    Ok(ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{bytes}  {bytes_per_sec}")?))
+}
+
+/// A copy in progress. Dropping it removes its one-off services.
+struct VolumeCopy<'a> {
+    go: &'a DeploymentFlags,
+    services: Services,
+    /// Such as `/eng/shop/data`.
+    volume: String,
+    holders: Vec<String>,
+}
+
+/// The running task of such a service.
+struct Holder {
+    endpoints: Vec<Endpoint>,
+    task: Value,
+}
+
+impl<'a> VolumeCopy<'a> {
+    fn start(
+        CopyFlags { volume, go }: &'a CopyFlags,
+        plan: &str,
+        asks: bool,
+    ) -> anyhow::Result<VolumeCopy<'a>> {
+        ensure!(go.wait, usage("the data passes through this command, so it cannot take --no-wait"));
+        let services = go.services()?;
+        let volume = match (parse_persistence_id(volume), volume.rsplit_once('/')) {
+            (Some((stack, name)), _) => format!("{stack}/{name}"),
+            (None, Some((stack, name))) => format!("{}/{name}", services.find_group(stack)?),
+            (None, None) => {
+                return Err(usage(
+                    "name the volume with its stack, such as shop/data; `mesos volumes` lists them",
+                ));
+            }
+        };
+        go.change.confirm(&format!("{volume}: {plan}"), asks)?;
+        Ok(VolumeCopy { go, services, volume, holders: Vec::new() })
     }
-    if if write { std::io::stdin().is_terminal() } else { std::io::stdout().is_terminal() } {
-        return usage(if write { "add `< FILE.tar`, or a pipe" } else { "add `> FILE.tar`, or a pipe" });
+
+    fn hold(&mut self, change: Change) -> anyhow::Result<Holder> {
+        let VolumeCopy { services, volume, go, .. } = &*self;
+        let id = services.apply(&request(change))?.stacks.into_keys().next().context(NOT_A_SCHEDULER)?;
+        eprintln!("{volume}: mounting it in {id}; after Ctrl-C, remove that with `mesos apps remove`");
+        let status = wait_until(services, &id, go.timeout, |it| {
+            it.outcome.is_some() || it.services.values().any(|it| it.running > 0)
+        });
+        self.holders.push(id.clone());
+        ensure!(status?.outcome.is_none(), "{id} has failed; see `mesos tasks app:{id}`");
+        let task = running(&self.services.client, &format!("app:{id}"))?;
+        let endpoints = task.endpoints(&self.services.client)?;
+        Ok(Holder { endpoints, task: json!({"framework_id": task.framework_id, "task_id": task.id}) })
     }
-    let services = go.services()?;
-    let volume = match (parse_persistence_id(&flags.volume), flags.volume.rsplit_once('/')) {
-        (Some((stack, name)), _) => format!("{stack}/{name}"),
-        (None, Some((stack, name))) => format!("{}/{name}", services.find_group(stack)?),
-        (None, None) => {
-            return usage("name the volume with its stack, such as shop/data; `mesos volumes` lists them");
+}
+
+impl Drop for VolumeCopy<'_> {
+    fn drop(&mut self) {
+        for id in &self.holders {
+            if let Err(error) = self.services.apply(&request(Change::Remove(vec![id.clone()]))) {
+                eprintln!("could not remove {id}: {error:#}");
+            }
         }
-    };
-    let plan = if write { "its contents will be replaced" } else { "it will be written to stdout" };
-    go.change.confirm(&format!("{volume}: {plan}"), write)?;
-    let opened = services.apply(&request(Change::OpenVolume { volume: volume.clone(), write }))?;
-    let id = opened.stacks.into_keys().next().context(NOT_A_SCHEDULER)?;
-    eprintln!("{volume}: mounting it in {id}; after Ctrl-C, remove that with `mesos apps remove`");
-    let copied = stream(&services, &id, go, write);
-    let removed = services.apply(&request(Change::Remove(vec![id.clone()])));
-    let n_bytes = copied.with_context(|| format!("could not copy {volume}"))?;
-    removed.with_context(|| format!("could not remove {id}"))?;
-    eprintln!("{volume}: {} {}", if write { "imported" } else { "exported" }, HumanBytes(n_bytes));
-    Ok(ExitCode::SUCCESS)
+    }
 }
 
-/// Returns the size of the archive.
-fn stream(services: &Services, id: &str, go: &DeploymentFlags, write: bool) -> anyhow::Result<u64> {
-    let status = wait_until(services, id, go.timeout, |it| {
-        it.outcome.is_some() || it.services.values().any(|it| it.running > 0)
-    })?;
-    anyhow::ensure!(status.outcome.is_none(), "its container has failed; see `mesos tasks app:{id}`");
-    let task = running(&services.client, &format!("app:{id}"))?;
-    let command = [if write { IMPORT } else { EXPORT }];
-    let run = json!({"run": {"framework_id": task.framework_id, "task_id": task.id, "command": command}});
-    let progress =
-        ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{bytes}  {bytes_per_sec}")?);
-    let options =
-        SessionOptions { input: write, progress: Some(progress.clone()), ..SessionOptions::default() };
-    let code = exec_session(&task.endpoints(&services.client)?, &run, options);
-    progress.finish_and_clear();
-    anyhow::ensure!(code? == ExitCode::SUCCESS, "the copy has failed");
-    Ok(progress.position())
+impl Holder {
+    /// Runs [`EXPORT`] or [`IMPORT`]. Returns the size of the archive.
+    fn stream(
+        mut self,
+        program: &str,
+        pipe: Option<OwnedFd>,
+        progress: ProgressBar,
+    ) -> anyhow::Result<HumanBytes> {
+        self.task["command"] = json!([program]);
+        let options = SessionOptions {
+            input: program == IMPORT,
+            pipe,
+            progress: Some(progress.clone()),
+            ..SessionOptions::default()
+        };
+        let code = exec_session(&self.endpoints, &json!({"run": self.task}), options);
+        progress.finish_and_clear();
+        ensure!(code? == ExitCode::SUCCESS, "the copy has failed");
+        Ok(HumanBytes(progress.position()))
+    }
 }

@@ -15,7 +15,7 @@ use mesos_api::views::Page;
 use mesos_services::spec::parse_persistence_id;
 use serde_json::{Value, json};
 
-use self::copy::{CopyFlags, Direction};
+use self::copy::CopyFlags;
 use super::apps::api::Services;
 use crate::change::{
     Agent, ChangeFlags, WaitFlags, convert, has_id, reservation, reserved, resources_of, role_of, scalar,
@@ -47,6 +47,7 @@ static VOLUMES: List = List {
 #[command(after_help = "Examples:
   mesos volumes export shop/data > data.tar
   mesos volumes import shop/data --yes < data.tar
+  mesos volumes move shop/data m2
   mesos volumes create a71 data --disk 5000 --role eng
   mesos volumes grow a71 data 1000
   mesos volumes destroy a71 data
@@ -89,6 +90,14 @@ enum VolumesCommand {
     Export(CopyFlags),
     /// Replace the contents of a stack's named volume with the tar archive on stdin. Its services must be stopped.
     Import(CopyFlags),
+    /// Move a stack's named volume to another machine, through this one. Its services must be stopped.
+    Move {
+        #[command(flatten)]
+        volume: CopyFlags,
+        /// Agent hostname, ID or ID suffix.
+        #[arg(value_name = "AGENT")]
+        agent: String,
+    },
     /// Destroy a volume and delete its data.
     Destroy(VolumeArgs),
     /// Grow a volume by the given number of MB.
@@ -168,8 +177,9 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             })?;
             outln!("{text}");
         }
-        VolumesCommand::Export(flags) => return copy::run(&flags, Direction::Export),
-        VolumesCommand::Import(flags) => return copy::run(&flags, Direction::Import),
+        VolumesCommand::Export(flags) => copy::export(&flags)?,
+        VolumesCommand::Import(flags) => copy::import(&flags)?,
+        VolumesCommand::Move { volume, agent } => copy::move_to(&volume, &agent)?,
         VolumesCommand::Destroy(volume) => {
             let (client, agent, found) = volume.find()?;
             let VolumeArgs { on, id } = &volume;

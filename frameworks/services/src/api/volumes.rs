@@ -1,14 +1,35 @@
-//! The handler for `DELETE /v2/volumes?id=PERSISTENCE_ID`, which destroys a named volume. Not part of Marathon's API.
+//! `DELETE /v2/volumes?id=PERSISTENCE_ID` destroys a named volume, and `POST /v2/volumes?moved=STACK/NAME` completes its move. Not
+//! part of Marathon's API.
 
 use libprocess::http::{Method, Response, StatusCode};
 use libprocess::quoted;
 
 use super::{ApiError, ApiResult, Call, response};
 use crate::access;
-use crate::spec::parse_persistence_id;
+use crate::spec::{PathId, parse_persistence_id};
 
 impl Call<'_, '_> {
+    /// Splits a volume's path into its group, which the client must be allowed to change, and its name.
+    pub(super) fn volume_at<'p>(&self, path: &'p str) -> Result<(PathId, &'p str), ApiError> {
+        let (group, name) = path.rsplit_once('/').unwrap_or_default();
+        let group = super::stacks::changes::parse_id(group)?;
+        self.check_change(&group)?;
+        Ok((group, name))
+    }
+
     pub(super) fn volumes(&mut self) -> ApiResult {
+        if let Some(path) =
+            self.request.query.get("moved").filter(|_| self.request.method == Method::POST).cloned()
+        {
+            let (group, name) = self.volume_at(&path)?;
+            self.scheduler
+                .services
+                .mounting(&group, name)
+                .try_for_each(|(_, it)| self.check_users(it.service()))?;
+            let moved = self.scheduler.services.commit_move(&group, name, self.now);
+            moved.map_err(|why| ApiError::new(409, why.to_string()))?;
+            return Ok(Response::new(StatusCode::NO_CONTENT));
+        }
         if self.request.method != Method::DELETE {
             return self.method_not_allowed();
         }

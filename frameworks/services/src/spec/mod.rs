@@ -273,6 +273,13 @@ impl ServiceSpec {
         }
     }
 
+    /// Returns whether this is a [holder](Self::as_volume_holder) that writes.
+    pub(crate) fn imports_volume(&self) -> bool {
+        let program = self.template.process.entrypoint.iter().flatten().next();
+        program.is_some_and(|it| it == mesos_api::built_in::volume::HOLD)
+            && !self.written_volumes().is_empty()
+    }
+
     /// Returns a one-off service that has only this service's image and its volume `name`. In an image it is root, to keep owners.
     pub(crate) fn as_volume_holder(&self, name: &str, write: bool) -> ServiceSpec {
         use mesos_api::built_in::volume::{DIRECTORY, HOLD};

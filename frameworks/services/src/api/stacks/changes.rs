@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::no_revision;
 use crate::api::marathon::GroupEdits;
 use crate::api::{ApiError, Call};
+use crate::core::named_volumes::INCOMING;
 use crate::core::{Refresh, Request};
+use crate::spec::Constraint;
 use crate::spec::{Budget, Capacity, Invalid, PathId, RolloutPolicy, ServiceSpec, length_of};
 use crate::stacks::{Cause, Change};
 
@@ -14,7 +16,7 @@ const SOURCE_BYTES_MAX: usize = 256 << 10;
 
 type Specs = BTreeMap<PathId, Option<ServiceSpec>>;
 
-fn parse_id(text: &str) -> Result<PathId, Invalid> {
+pub(in crate::api) fn parse_id(text: &str) -> Result<PathId, Invalid> {
     PathId::resolve(text, &PathId::root()).map_err(|why| Invalid::value("/id", why.to_string()))
 }
 
@@ -71,6 +73,7 @@ impl Call<'_, '_> {
             Change::Rollback { stack, revision } => self.rollback(&parse_id(&stack)?, revision)?,
             Change::RunOnce { service, command } => self.run_once(&service, command)?,
             Change::OpenVolume { volume, write } => self.open_volume(&volume, write)?,
+            Change::OpenDestination { volume, host } => self.open_destination(&volume, &host)?,
             Change::Import { apps, groups, prune } => {
                 let (mut request, groups) =
                     self.import(apps, &groups, prune.as_deref().map(parse_id).transpose()?)?;
@@ -262,22 +265,11 @@ impl Call<'_, '_> {
 
     /// Adds a one-off service that mounts the named volume `path`.
     fn open_volume(&mut self, path: &str, write: bool) -> Result<Request, ApiError> {
-        let (group, name) = path.rsplit_once('/').unwrap_or_default();
-        let (group, services) = (parse_id(group)?, &self.scheduler.services);
-        self.check_change(&group)?;
-        let users: Vec<_> = services.mounting(&group, name).collect();
-        let Some((id, _)) = users.first() else {
-            let why = format!(
-                "no service of {group} mounts a volume `{}`; deploy one, perhaps with 0 replicas",
-                libprocess::quoted(name)
-            );
-            return Err(ApiError::new(404, why));
-        };
-        if let Some((id, _)) = users.iter().find(|(_, it)| write && it.may_run()) {
-            return Err(ApiError::new(
-                409,
-                format!("{id} mounts the volume; stop it first, with `mesos apps scale {id} 0`"),
-            ));
+        let (group, name) = self.volume_at(path)?;
+        let (spec, services) = (self.holder(&group, name, write)?, &self.scheduler.services);
+        if let Some((id, _)) = services.mounting(&group, name).find(|(_, it)| write && it.may_run()) {
+            let why = format!("{id} mounts the volume; stop it first, with `mesos apps scale {id} 0`");
+            return Err(ApiError::new(409, why));
         }
         if !write && !services.has_named_volume(&group, name) {
             return Err(ApiError::new(
@@ -285,10 +277,41 @@ impl Call<'_, '_> {
                 format!("{path} does not exist yet, because no instance has mounted it"),
             ));
         }
-        let service = services.spec_to_lend(id).ok_or_else(|| not_pulled(id))?;
+        self.add_holder(&group, spec)
+    }
+
+    /// Adds a one-off service that mounts the destination of a move.
+    fn open_destination(&mut self, path: &str, host: &str) -> Result<Request, ApiError> {
+        let (group, name) = self.volume_at(path)?;
+        let mut spec = self.holder(&group, name, true)?;
+        let size = self.scheduler.services.begin_move(&group, name, host, self.now);
+        let size = size.map_err(|why| ApiError::new(409, why.to_string()))?;
+        spec.template
+            .volumes
+            .values_mut()
+            .for_each(|it| (it.name, it.size) = (format!("{name}{INCOMING}"), Some(size)));
+        let (field_name, operator, value) = ("hostname".to_owned(), "IS".to_owned(), Some(host.to_owned()));
+        spec.template.constraints = vec![Constraint { field_name, operator, value }];
+        self.add_holder(&group, spec)
+    }
+
+    /// Returns the spec of a holder, with the image of a service that mounts the volume.
+    fn holder(&self, group: &PathId, name: &str, write: bool) -> Result<ServiceSpec, ApiError> {
+        let services = &self.scheduler.services;
+        let Some((id, _)) = services.mounting(group, name).min_by_key(|(_, it)| it.service().mode.is_once())
+        else {
+            let name = libprocess::quoted(name);
+            let why = format!(
+                "no service of {group} mounts a volume `{name}`; deploy one, perhaps with 0 replicas"
+            );
+            return Err(ApiError::new(404, why));
+        };
+        Ok(services.spec_to_lend(id).ok_or_else(|| not_pulled(id))?.as_volume_holder(name, write))
+    }
+
+    fn add_holder(&mut self, group: &PathId, spec: ServiceSpec) -> Result<Request, ApiError> {
         let id = parse_id(&format!("{group}/volume-copy-{:08x}", self.calls.uuid().as_u128() as u32))?;
-        let (new_stacks, services) =
-            ([id.clone()].into(), self.accept([(id, service.as_volume_holder(name, write))])?);
+        let (new_stacks, services) = ([id.clone()].into(), self.accept([(id, spec)])?);
         Ok(Request { services, new_stacks, cause: Cause::Deploy, ..Request::default() })
     }
 }

@@ -9,7 +9,7 @@
 //! | `POST run/{id}` | starts a run of a scheduled service |
 //! | `GET openapi.json` | describes these requests |
 
-mod changes;
+pub(super) mod changes;
 mod describe;
 mod diff;
 mod openapi;

@@ -8,7 +8,7 @@ use mesos_api::v1::{Offer, Resource};
 use mesos_driver::OfferRemainder;
 use uuid::Uuid;
 
-use super::{NamedVolume, NamedVolumes, mounted, path_of, seed_of};
+use super::{INCOMING, NamedVolume, NamedVolumes, mounted, path_of, seed_of};
 use crate::core::instance::LocalVolume;
 use crate::core::launch::InstanceResources;
 use crate::core::offers::is_for_role;
@@ -185,7 +185,11 @@ impl NamedVolumes {
                 Some(volume) => {
                     let pending = operations.iter().flat_map(|it| &it.create).flat_map(|it| &it.volumes);
                     if let Some(found) = offer.resources.iter().chain(pending).find(|it| volume.is(it)) {
-                        resources.push(found.clone());
+                        let mut found = found.clone();
+                        // A volume that has moved was created under another name.
+                        let mount = found.disk.iter_mut().flat_map(|it| &mut it.volume);
+                        mount.for_each(|it| it.container_path = sandbox_path(name));
+                        resources.push(found);
                         continue;
                     }
                     // Creating it again is safe: the master refuses a second volume with the same ID on this agent.
@@ -199,7 +203,7 @@ impl NamedVolumes {
                     NamedVolume { missing_since: None, ..volume.clone() }
                 }
                 None => NamedVolume {
-                    id: persistence_id(&demand.group, name, demand.suffix),
+                    id: persistence_id(&demand.group, name.trim_end_matches(INCOMING), demand.suffix),
                     agent_id: offer.agent_id.to_string(),
                     host: offer.hostname.clone(),
                     role: demand.service.role().unwrap_or("*").to_owned(),

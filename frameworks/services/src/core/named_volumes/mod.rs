@@ -3,6 +3,7 @@
 //! Only a request that names a volume destroys it. `attach` places the instances that mount volumes.
 
 mod attach;
+mod moves;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 pub(super) use self::attach::Site;
+pub(crate) use self::moves::INCOMING;
 use super::instance::has_terminated;
 use super::pool::owner_of;
 use super::residency::DataLoss;
@@ -117,6 +119,11 @@ impl ManagedService {
             && self.of(instance).template.has_named_volumes()
     }
 
+    /// Returns whether it holds a volume for an import or a move.
+    fn is_importing(&self) -> bool {
+        self.service().imports_volume() && self.may_run()
+    }
+
     /// Returns whether it has an instance that has not terminated, or may start one without a request.
     pub(crate) fn may_run(&self) -> bool {
         let is_alive = |it: &Instance| it.task.as_ref().is_some_and(|task| !task.has_terminated());
@@ -154,7 +161,17 @@ impl Services {
                         "{id} has an anonymous volume at {target}, which only a single instance without other persistent volumes can have; mount a volume or a tmpfs there"
                     ));
                 }
-                let path = path_of(&id.parent(), &mount.name);
+                let group = id.parent();
+                if let Some((import, _)) = self
+                    .mounting(&group, &mount.name)
+                    .find(|(_, it)| service.instances > 0 && it.is_importing())
+                {
+                    return refuse(format!(
+                        "{import} is importing the volume {}; wait for it, or remove it",
+                        mount.name
+                    ));
+                }
+                let path = path_of(&group, &mount.name);
                 let Some(volume) = self.named_volumes.0.get(&path) else {
                     new.entry(id.first(1).unwrap_or_else(PathId::root)).or_default().insert(path);
                     continue;
@@ -299,7 +316,16 @@ impl Services {
         for (id, managed) in self.all.iter_mut().filter(|(id, it)| it.mounts(id, path)) {
             managed.data_loss = Some(DataLoss { host: host.clone(), at: now, version: managed.latest() });
             self.dirty.services.insert(id.clone());
+            self.with_lost_volumes.insert(id.clone());
         }
+    }
+
+    /// Returns the roles in whose offers a lost volume may return, also while its services are stopped.
+    pub(super) fn roles_of_lost_volumes(&self) -> impl Iterator<Item = &str> {
+        let services = self.with_lost_volumes.iter().filter_map(|id| Some((id, self.all.get(id)?.service())));
+        services
+            .filter(|(id, it)| self.named_volumes.of(id, it).len() < mounted(id, it).len())
+            .filter_map(|(_, it)| it.role())
     }
 
     /// Returns the services that mount the volume `name` of `group`.
@@ -322,6 +348,15 @@ impl Services {
         if self.has_named_volume(group, name)
             || self.is_releasing(id)
             || owner_of(&resource.reservations) != Some(id)
+        {
+            return;
+        }
+        // The destination of an interrupted move has such an ID too, but not the data.
+        if self
+            .named_volumes
+            .0
+            .get(&path_of(group, &format!("{name}{INCOMING}")))
+            .is_some_and(|it| it.id == id)
         {
             return;
         }

@@ -258,3 +258,23 @@ fn changed_files_are_refused_for_as_long_as_the_volume_that_they_filled_exists()
         assert!(ship(&mut world, "djI=").is_err());
     }
 }
+
+#[test]
+fn a_volume_whose_agent_returns_after_it_was_gone_is_attached_again() {
+    let (mut world, task) = with_database();
+    let (before, resources) = (volume_ids(&world), world.agents.remove("a").unwrap());
+    world.send_status(&task, TaskState::TaskGoneByOperator);
+    let others = std::mem::take(&mut world.agents);
+    let status = TaskStatus {
+        task_id: before.iter().next().unwrap().as_str().into(),
+        agent_id: Some("a".into()),
+        state: TaskState::TaskGoneByOperator as i32,
+        ..TaskStatus::default()
+    };
+    world.services.status(&status, world.now);
+    assert!(world.services.all[&id("/shop/db")].data_loss.is_some());
+    world.agents = others.into_iter().chain([("a2".to_owned(), resources)]).collect();
+    world.settle();
+    assert_eq!((hosts(&world), volume_ids(&world)), (vec!["a2"], before));
+    assert!(world.services.all[&id("/shop/db")].data_loss.is_none());
+}
