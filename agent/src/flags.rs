@@ -170,6 +170,10 @@ pub struct Flags {
     #[arg(skip)]
     #[serde(serialize_with = "left_out")]
     pub isolation_left_out: LeftOut,
+    /// Whether the capabilities of containers are the operator's choice, and not a default. `None` until the defaults are set.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub limits_capabilities: Option<bool>,
     /// Container defaults and restrictions.
     #[command(flatten)]
     #[serde(flatten)]

@@ -456,6 +456,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
         isolators: isolators.clone(),
         isolates_on_request: flags.isolates_on_request,
         left_out: flags.isolation_left_out.clone(),
+        limits_capabilities: flags.limits_capabilities == Some(true),
         docker: docker.clone(),
         runs_processes: flags.containerizers.names("mesos"),
         separates_teams: flags.security.http.managed.is_some(),

@@ -20,6 +20,8 @@ impl Flags {
     ///
     /// Fails if the work directory cannot be created, or if a flag needs an isolator that was left out.
     pub fn resolve_isolation(&mut self) -> Result<(), StartError> {
+        self.limits_capabilities
+            .get_or_insert(self.bounding_capabilities.is_some() || self.effective_capabilities.is_some());
         let Some((isolation, left_out)) = auto::resolve(&self.isolation, &self.isolators()) else {
             self.bound_root_in_images();
             return Ok(());

@@ -152,7 +152,8 @@ mod tests {
             json!({ "agent_id": n.to_string(), "agent_ip": format!("10.0.0.{n}"), "is_published": true, "targets": [target] })
         };
         let port = json!({ "port": 80, "protocol": "tcp", "loopback_only": false });
-        let stack = json!({ "stack": "/s", "names": [], "virtual_ip": "198.19.0.2" });
+        let stack =
+            json!({ "stack": "/s", "names": [], "virtual_ip": "198.19.0.2", "networks": { "/s": [] } });
         let services = json!({
             "/web": { "published": [port], "instances": { "1": on(1), "2": on(2), "3": on(3) } },
             "/db": { "stack": stack, "instances": { "2": on(2) } },

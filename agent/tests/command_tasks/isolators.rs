@@ -48,6 +48,7 @@ fn settings(directory: &Path, isolators: Vec<Arc<dyn Isolator>>) -> Containerize
         })),
         isolators: isolators.into(),
         left_out: Default::default(),
+        limits_capabilities: false,
         docker: None,
         runs_processes: true,
         isolates_on_request: false,

@@ -130,7 +130,7 @@ fn errors_name_the_line_the_key_and_the_remedy() {
         translate("services:\n  a:\n    imgae: i"),
         "compose.yaml:3: services.a.imgae: unknown key; did you mean `image`?",
     );
-    assert_refused(translate("services: {a: {build: .}}"), "docker compose build --push");
+    assert_refused(translate("services: {a: {build: .}}"), "pass --build");
     assert_refused(translate("services: {a_b: {image: i}, a-b: {image: i}}"), "also gets the ID /s/a-b");
     for (keys, expected) in [
         ("replicas: 2", "did you mean `deploy.replicas`?"),
@@ -157,12 +157,11 @@ fn errors_name_the_line_the_key_and_the_remedy() {
 
 #[test]
 fn every_unread_key_is_named() {
-    let stack = translate(&service(
-        "sysctls: {a: 1}, deploy: {resources: {limits: {pids: 5}}}, x-other: 1, init: true",
-    ))
-    .unwrap();
+    let stack =
+        translate(&service("cpuset: '1', deploy: {resources: {limits: {pids: 5}}}, x-other: 1, init: true"))
+            .unwrap();
     let keys: Vec<_> = stack.warnings.iter().map(|it| &*it.key).collect();
-    assert_eq!(keys, ["services.a.deploy.resources.limits.pids", "services.a.sysctls"]);
+    assert_eq!(keys, ["services.a.cpuset", "services.a.deploy.resources.limits.pids"]);
 }
 
 #[test]
@@ -444,4 +443,21 @@ fn nothing_shares_the_volume_of_a_global_service() {
         assert_refused(stack(a, b, other), "no other mount would see its files");
     }
     assert!(stack(global, "", "e:/d").is_ok() && stack("", "", "d:/d").is_ok());
+}
+
+#[test]
+fn a_build_names_its_repository_and_the_arguments_of_the_builder() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "services: {web: {image: local, build: {dockerfile: a/b, target: prod, args: [A=1, UNSET]}}}"
+        .to_owned();
+    let project =
+        Project::load(&[File { path: directory.path().join("compose.yaml"), text }], &Options::default());
+    let target =
+        Target { group: "/eng/s".to_owned(), registry: Some("r.example".to_owned()), ..Target::default() };
+    let stack = project.unwrap().translate(&target).unwrap();
+    let (id, build) = stack.builds.first_key_value().unwrap();
+    assert_eq!(stack.services[id].template.image.as_ref().unwrap().name, "r.example/eng/s/web");
+    let arguments = build.arguments.join(" ").replace(directory.path().to_str().unwrap(), "DIR");
+    assert_eq!(arguments, "--file=DIR/a/b --build-arg=A=1 --target=prod DIR");
+    assert!(stack.warnings.is_empty());
 }

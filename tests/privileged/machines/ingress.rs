@@ -2,11 +2,10 @@
 //!
 //! Needs Debian's `pebble`, and `traefik` in `PATH`, as from `micromamba create -n traefik -c conda-forge traefik`.
 
-use std::net::UdpSocket;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mesos_testkit::{Daemon, TestImage, capture, output_of, script};
+use mesos_testkit::{Daemon, Network, SOON, TestImage, capture, eventually_is, output_of, script};
 use serde_json::json;
 
 use crate::teams::Site;
@@ -35,13 +34,14 @@ fn app(host: &str, version: &str) -> String {
 #[ignore = "needs root: cargo xtask machines ingress::"]
 fn two_teams_share_port_443() {
     let site = Site::start();
-    let probe = UdpSocket::bind("0.0.0.0:0").expect("a socket");
-    probe.connect("10.0.0.1:9").expect("a route");
-    let (own, dir) = (probe.local_addr().expect("an address").ip(), site.dir.path());
+    let (own, dir) = (Network::CLIENT, site.dir.path());
     let in_dir = |text: &str| output_of(script(text).current_dir(dir));
+    // This host runs Pebble, so it has to accept connections.
+    in_dir("nft delete table ip laptop");
 
     let traefik = in_dir("command -v traefik");
-    let mut image = TestImage::with(&[&traefik]);
+    // The shell brings the loader, which ldd(1) does not list for Traefik.
+    let mut image = TestImage::with(&[&traefik, "/bin/sh"]);
     image.config["config"]["Cmd"] = json!([traefik]);
     image.save(&dir.join("traefik:3.tar"));
     in_dir(&format!(
@@ -95,8 +95,8 @@ fn two_teams_share_port_443() {
         capture(script(&curl).current_dir(dir)).stdout.trim().to_owned()
     };
     for (host, version) in [("shop.example.com", "shop-1"), ("wiki.example.com", "wiki-1")] {
-        until(&format!("{host} has a certificate, and sees its client"), || {
-            get(host) == format!("{version} {own}")
+        eventually_is(SOON, "it has a certificate, and sees its client", format!("{version} {own}"), || {
+            get(host)
         });
     }
     let is_done = AtomicBool::new(false);

@@ -58,6 +58,10 @@ pub(super) fn hand_over(plan: &LaunchPlan) -> nix::Result<()> {
 pub(super) fn join_parent(plan: &LaunchPlan) -> Result<bool, LaunchError> {
     let mut has_own_pids = false;
     if let Some(pid) = plan.enter {
+        if nix::unistd::geteuid().is_root() {
+            // A process of the parent container may have capabilities in the user namespace that this one joins.
+            nix::sys::prctl::set_dumpable(false).map_err(step("refuse tracing"))?;
+        }
         let place = |pid: &str, kind: &str| PathBuf::from(format!("/proc/{pid}/ns/{kind}"));
         let outer = pid.to_string();
         let [own, of_children] =

@@ -34,3 +34,10 @@ pub struct LaunchRecord {
     /// See [`TaskConfig::reports_details`](crate::plan::config::TaskConfig::reports_details).
     pub(crate) reports_details: bool,
 }
+
+impl LaunchRecord {
+    /// Returns the IDs of the container's user namespace, if it has a team's.
+    pub(crate) fn team_ids(&self) -> Option<mesos_api::team_ids::TeamIds> {
+        self.account.as_ref()?.team_ids
+    }
+}

@@ -12,7 +12,9 @@ use super::launch::{Capabilities, LaunchPlan, Namespace};
 pub(crate) enum SecurityError {
     #[error("there is no capability `{}`", quoted(.0))]
     UnknownCapability(String),
-    #[error("the capability {0} can be added only in a user namespace, which a team's image has")]
+    #[error(
+        "the capability {0} can be added only to a team's image, on an agent without --bounding_capabilities"
+    )]
     HostCapability(caps::Capability),
     #[error("`cap_add` and `cap_drop` need an image, or an agent with the isolator linux/capabilities")]
     NoCapabilities,
@@ -25,8 +27,13 @@ pub(crate) enum SecurityError {
 const ALL: &str = "ALL";
 
 impl LaunchPlan {
-    /// Applies the options that a container passes on to its checks and sessions.
-    pub(crate) fn restrict_process(&mut self, security: &Security) -> Result<(), SecurityError> {
+    /// Applies the options that a container passes on to its checks and sessions. If `is_limited`, the operator has chosen the
+    /// capabilities, so none can be added.
+    pub(crate) fn restrict_process(
+        &mut self,
+        security: &Security,
+        is_limited: bool,
+    ) -> Result<(), SecurityError> {
         let is_mapped = self.team_ids().is_some();
         self.no_new_privileges = security.no_new_privileges || self.no_new_privileges && !is_mapped;
         if security.cap_add.is_empty() && security.cap_drop.is_empty() {
@@ -39,7 +46,9 @@ impl LaunchPlan {
         let added = caps::all()
             .into_iter()
             .filter(|it| wanted.contains(&it.index()) && !bounding.contains(&it.index()));
-        if let Some(added) = added.min_by_key(|it| it.index()).filter(|_| !is_mapped && !self.is_rootless) {
+        if let Some(added) =
+            added.min_by_key(|it| it.index()).filter(|_| is_limited || !is_mapped && !self.is_rootless)
+        {
             return Err(SecurityError::HostCapability(added));
         }
         // As under Docker, another user than root gains capabilities only from a program's file.

@@ -95,9 +95,11 @@ impl Runtime for Native {
         }
         if plan.team_ids().is_some() {
             plan.capabilities.get_or_insert_with(|| rootless::capabilities(config.account.as_ref()));
+        } else if config.parent.as_ref().is_some_and(|it| it.team_ids().is_some()) {
+            return Err(SandboxError::Unsupported("a container with host users inside a team's image"));
         }
         let security = of_task.map_or_else(|| config.options().security, |task| task.security.clone());
-        plan.restrict_process(&security)?;
+        plan.restrict_process(&security, settings.limits_capabilities)?;
         if of_task.is_none() {
             plan.restrict_container(&security)?;
         }

@@ -29,8 +29,7 @@ pub(crate) fn resolve(
         // A parent that is authorized as root may run as its image's user instead.
         let has_same_user = config.user == parent.user && config.command.user() != "root";
         // No host user may enter a team's image.
-        let is_mapped = parent.account.as_ref().is_some_and(|it| it.team_ids.is_some());
-        if is_mapped || has_same_user || is_session && config.command.user.is_none() {
+        if parent.team_ids().is_some() || has_same_user || is_session && config.command.user.is_none() {
             config.account.clone_from(&parent.account);
             config.user = parent.user.clone().or(config.user);
         }

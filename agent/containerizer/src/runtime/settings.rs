@@ -22,6 +22,8 @@ pub struct ContainerizerSettings {
     pub isolators: Isolators,
     /// The isolators that `--isolation=auto` left out.
     pub left_out: LeftOut,
+    /// Whether the operator has set `--bounding_capabilities` or `--effective_capabilities`.
+    pub limits_capabilities: bool,
     /// The isolator for Docker containers. `None` if the Docker containerizer is disabled.
     pub docker: Option<Isolators>,
     /// Whether the Mesos containerizer is enabled.

@@ -94,6 +94,7 @@ impl Directory {
         put.key_generation = if new.key_generation > self.key_generation { new.key_generation } else { 0 };
         let approved = new.approved_generation;
         put.approved_generation = if approved > self.approved_generation { approved } else { 0 };
+        put.n_teams_added = if new.n_teams_added > self.n_teams_added { new.n_teams_added } else { 0 };
         let empty = Directory::default();
         (put != empty || remove != empty).then_some(Patch { base: self.version, put, remove })
     }
@@ -107,16 +108,31 @@ impl Directory {
         if *base != self.version {
             return Err(StalePatch);
         }
-        self.version += 1;
-        self.key_generation = self.key_generation.max(put.key_generation);
-        self.approved_generation = self.approved_generation.max(put.approved_generation);
-        patch(&mut self.accounts, &put.accounts, &remove.accounts);
-        patch(&mut self.removed_accounts, &put.removed_accounts, &remove.removed_accounts);
-        patch(&mut self.tokens, &put.tokens, &remove.tokens);
-        patch(&mut self.teams, &put.teams, &remove.teams);
-        patch(&mut self.nodes, &put.nodes, &remove.nodes);
-        patch(&mut self.join_tokens, &put.join_tokens, &remove.join_tokens);
-        patch(&mut self.secrets, &put.secrets, &remove.secrets);
+        // Without `..`, so that a new field does not compile until it is replicated.
+        let Directory {
+            version,
+            key_generation,
+            approved_generation,
+            n_teams_added,
+            accounts,
+            removed_accounts,
+            tokens,
+            teams,
+            nodes,
+            join_tokens,
+            secrets,
+        } = self;
+        *version += 1;
+        *key_generation = put.key_generation.max(*key_generation);
+        *approved_generation = put.approved_generation.max(*approved_generation);
+        *n_teams_added = put.n_teams_added.max(*n_teams_added);
+        patch(accounts, &put.accounts, &remove.accounts);
+        patch(removed_accounts, &put.removed_accounts, &remove.removed_accounts);
+        patch(tokens, &put.tokens, &remove.tokens);
+        patch(teams, &put.teams, &remove.teams);
+        patch(nodes, &put.nodes, &remove.nodes);
+        patch(join_tokens, &put.join_tokens, &remove.join_tokens);
+        patch(secrets, &put.secrets, &remove.secrets);
         Ok(())
     }
 }

@@ -293,4 +293,15 @@ mod tests {
             assert_eq!(directory, before);
         }
     }
+
+    #[test]
+    fn no_two_teams_ever_get_the_same_subordinate_ids() {
+        let (mut directory, add) = (Directory::default(), TeamChange::Add { users: Vec::new() });
+        for (name, change) in [("a", &add), ("b", &add), ("b", &TeamChange::Remove), ("c", &add)] {
+            let mut changed = directory.clone();
+            changed.change_team(name, change).unwrap();
+            directory.apply(&directory.diff(&changed).unwrap()).unwrap();
+        }
+        assert_eq!(Vec::from_iter(directory.teams.values().map(|it| it.number)), [0, 2]);
+    }
 }

@@ -33,7 +33,7 @@ const TTL_SECS: u32 = 5;
 const RECORDS_MAX: usize = 8;
 const MESSAGE_BYTES_MAX: usize = 4096;
 /// The limits on connections and forwarded queries in progress. Each has a thread.
-const REQUESTS_MAX: usize = 1024;
+const REQUESTS_PER_TEAM_MAX: usize = 256;
 const REQUESTS_PER_INSTANCE_MAX: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -49,8 +49,8 @@ struct Shared {
     table: Mutex<Arc<ServiceTable>>,
     /// From `--default_container_dns`. If it is empty, the host's apply.
     upstreams: Vec<IpAddr>,
-    /// The number of requests in progress by client.
-    requests: Mutex<BTreeMap<IpAddr, usize>>,
+    /// The number of requests in progress by team and client.
+    requests: Mutex<BTreeMap<(Option<String>, IpAddr), usize>>,
     is_stopped: AtomicBool,
 }
 
@@ -153,21 +153,21 @@ impl Shared {
 
     /// Runs `work` on a thread, unless too many requests are in progress. The client then tries again.
     fn spawn(self: &Arc<Self>, client: IpAddr, work: impl FnOnce(&Shared) + Send + 'static) {
+        let key = (client_at(&self.table(), client).and_then(|(service, _)| service.team.clone()), client);
         let mut requests = lock(&self.requests);
-        if requests.values().sum::<usize>() >= REQUESTS_MAX
-            || requests.get(&client) >= Some(&REQUESTS_PER_INSTANCE_MAX)
-        {
+        let of_team: usize = requests.iter().filter(|((team, _), _)| *team == key.0).map(|(_, n)| n).sum();
+        if of_team >= REQUESTS_PER_TEAM_MAX || requests.get(&key) >= Some(&REQUESTS_PER_INSTANCE_MAX) {
             return;
         }
-        let shared = self.clone();
+        let (shared, own) = (self.clone(), key.clone());
         let spawned = thread::Builder::new().name("resolver".to_owned()).spawn(move || {
             work(&shared);
             let mut requests = lock(&shared.requests);
-            requests.entry(client).and_modify(|n| *n -= 1);
+            requests.entry(own).and_modify(|n| *n -= 1);
             requests.retain(|_, n| *n > 0);
         });
         if spawned.is_ok() {
-            *requests.entry(client).or_default() += 1;
+            *requests.entry(key).or_default() += 1;
         }
     }
 

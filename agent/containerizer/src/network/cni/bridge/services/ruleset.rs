@@ -54,6 +54,8 @@ pub(super) fn render(cluster: ClusterId, agent_ip: Ipv4Addr, plan: &Plan) -> Str
     let mut rules = Ruleset { cluster, agent_ip, script };
     rules.add("refuse", "meta l4proto tcp reject with tcp reset");
     rules.add("refuse", "reject");
+    // A refusal is the first packet of its connection that NAT sees, and must not be refused in turn.
+    rules.add("nat_output", "ct direction reply accept");
     if let Some(uids) = uid_set(plan.team_uids.values().flatten()) {
         rules.add("refuse_teams", format!("meta skuid {uids} goto refuse"));
     }
