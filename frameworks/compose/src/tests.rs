@@ -448,7 +448,7 @@ fn nothing_shares_the_volume_of_a_global_service() {
 #[test]
 fn a_build_names_its_repository_and_the_arguments_of_the_builder() {
     let directory = tempfile::tempdir().unwrap();
-    let text = "services: {web: {image: local, build: {dockerfile: a/b, target: prod, args: [A=1, UNSET]}}}"
+    let text = "services: {web: {image: local, build: {dockerfile: a/b, target: prod, args: [A=1, UNSET]}}, worker: {image: local}}"
         .to_owned();
     let project =
         Project::load(&[File { path: directory.path().join("compose.yaml"), text }], &Options::default());
@@ -459,5 +459,6 @@ fn a_build_names_its_repository_and_the_arguments_of_the_builder() {
     assert_eq!(stack.services[id].template.image.as_ref().unwrap().name, "r.example/eng/s/web");
     let arguments = build.arguments.join(" ").replace(directory.path().to_str().unwrap(), "DIR");
     assert_eq!(arguments, "--file=DIR/a/b --build-arg=A=1 --target=prod DIR");
+    assert_eq!(Vec::from_iter(stack.builds.values()), [build, build]);
     assert!(stack.warnings.is_empty());
 }

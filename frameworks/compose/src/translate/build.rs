@@ -14,9 +14,15 @@ pub struct Build {
 }
 
 impl Service<'_> {
-    /// Returns the section `build`, if images are built.
+    /// Returns the section `build`, if images are built. It may be that of another service with the same `image`.
     pub(super) fn build_section(&self) -> Option<&Node> {
-        self.target.registry.as_ref().and_then(|_| self.node.get("build"))
+        self.target.registry.as_ref()?;
+        let image =
+            |node: &Node| Some(node.peek("image")?.text().ok()?.trim_end_matches(":latest").to_owned());
+        self.node.get("build").or_else(|| {
+            let own = Some(image(self.node)?);
+            self.active.iter().filter(|(_, it)| image(it) == own).find_map(|(_, it)| it.get("build"))
+        })
     }
 
     pub(super) fn build(&self, node: &Node) -> Result<Build> {
