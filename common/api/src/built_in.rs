@@ -14,6 +14,6 @@ pub mod volume {
     pub const HOLD: &str = "mesos-volume-hold";
     /// Writes the volume to stdout as a tar archive.
     pub const EXPORT: &str = "mesos-volume-export";
-    /// Replaces the volume's contents with the tar archive on stdin.
+    /// Fills an empty volume from the tar archive on stdin.
     pub const IMPORT: &str = "mesos-volume-import";
 }

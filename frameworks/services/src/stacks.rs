@@ -99,21 +99,19 @@ pub enum Change {
         /// Replaces its command, unless empty.
         command: Vec<String>,
     },
-    /// Adds a one-off service that only mounts a named volume, for an exec session that copies it. See
+    /// Adds a one-off service that mounts a named volume read-only, for an exec session that copies it. See
     /// [`mesos_api::built_in::volume`]. It has the image of a service that mounts the volume, and stays until it is removed.
     OpenVolume {
         /// The volume's stack and name, such as `/eng/shop/data`.
         volume: String,
-        /// Whether it is mounted for writing, and created if necessary. Its services must then be stopped.
-        write: bool,
     },
-    /// Like `OpenVolume` for writing, but mounts an empty volume on another machine. After `POST /v2/volumes?moved=VOLUME`, while
-    /// both services run, that replaces the volume.
+    /// Like `OpenVolume`, but mounts a new, empty volume for writing. After `POST /v2/volumes?moved=VOLUME`, that replaces the
+    /// volume; if the service is removed first, it is discarded. The volume's services must be stopped, and cannot start meanwhile.
     OpenDestination {
         /// The volume's stack and name.
         volume: String,
-        /// The machine's hostname.
-        host: String,
+        /// The hostname of another machine. By default, it is placed like the volume.
+        host: Option<String>,
     },
     /// Applies apps and groups in Marathon's format. New apps of one group form a stack, unless the group is a team.
     Import {

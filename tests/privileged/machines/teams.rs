@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
+use std::process::Stdio;
 
 use mesos_testkit::{CapturedOutput, Cluster, Person, Role, TEAM, TestImage, capture, output_of};
 use serde_json::json;
@@ -22,7 +23,8 @@ impl Site {
         image.config["config"]["Cmd"] = json!(["httpd -f -h /etc"]);
         image.save(&dir.path().join("box:1.tar"));
         let registry = format!("--docker_registry={}", dir.path().display());
-        Site { cluster: Cluster::builder().network().masters(3).agent_flags(&[&registry]).start(), dir }
+        let flags = [&registry, "--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31100]"];
+        Site { cluster: Cluster::builder().network().masters(3).agent_flags(&flags).start(), dir }
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) -> PathBuf {
@@ -97,7 +99,8 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     assert_eq!(user.as_deref(), Some("1000\n1001 20\ntouch: /x: Read-only file system"));
 
     // The image is now private: only the first team has pulled it.
-    fs::remove_file(site.dir.path().join("box:1.tar")).expect("removed");
+    let [public, private] = ["box:1.tar", "private.tar"].map(|it| site.dir.path().join(it));
+    fs::rename(&public, &private).expect("renamed");
     site.cluster.add_team("ops");
     let other = site.cluster.add_person("olga", "ops", "member");
     let shown = member.ok(&["apps", "show", "shop/db"]);
@@ -110,6 +113,7 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     assert_eq!(run(&member).code, Some(0));
     let refused = run(&other);
     assert!(refused.stderr.contains("box:1.tar"), "{refused:?}");
+    fs::rename(private, public).expect("renamed");
 
     let archive = site.dir.path().join("data.tar");
     output_of(
@@ -126,7 +130,11 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     assert!(String::from_utf8_lossy(&import(&member, "shop/data").stderr).contains("stop it first"));
     root("rm /data/rows; touch /data/newer").expect("changed");
     member.ok(&["apps", "scale", "shop/db", "0", "--yes"]);
-    assert!(!import(&other, &format!("{TEAM}_shop#data#00000000")).status.success());
+    assert!(!import(&other, &format!("/{TEAM}/shop/data")).status.success());
+    let cut_short =
+        capture(member.command().args(["volumes", "import", "--yes", "shop/data"]).stdin(Stdio::null()));
+    assert!(cut_short.stderr.contains("the volume is unchanged"), "{cut_short:?}");
+    until("the destination is discarded", || member.ok(&["volumes"]).lines().count() == 2);
     let imported = import(&member, "shop/data");
     assert!(imported.status.success(), "{imported:?}");
     assert!(member.run(&["volumes", "move", "shop/data", "m2"]).stderr.contains("exclude that machine"));
@@ -136,6 +144,23 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     member.ok(&["apps", "scale", "shop/db", "1", "--yes"]);
     until("only m2 has a volume", || member.ok(&["volumes"]).lines().skip(1).map(|it| &it[..2]).eq(["m2"]));
     assert_eq!(root("cd /data; stat -c %n:%u:%g $(ls -A)").as_deref(), Some("rows:999:998"));
+
+    // Only an import creates a volume.
+    site.deploy(&member, "copy", anywhere);
+    assert!(member.run(&["volumes", "export", "copy/data"]).stderr.contains("does not exist"));
+    let imported = import(&member, "copy/data");
+    assert!(imported.status.success(), "{imported:?}");
+    member.ok(&["apps", "scale", "copy/db", "1", "--yes"]);
+    assert_eq!(exec(&member, "copy/db", "ls -A /data").as_deref(), Some("rows"));
+
+    // Another team's volume with the same ID is not mistaken for it.
+    member.ok(&["apps", "remove", "shop/db", "--yes"]);
+    let (admin, listed) = (site.cluster.admin(), member.ok(&["volumes"]));
+    let id = listed.split_whitespace().find(|it| it.contains("_shop#")).expect("a volume");
+    admin.ok(&["volumes", "create", "m2", id, "--disk=5", "--role=ops"]);
+    assert!(admin.run(&["volumes", "destroy", "m2", id, "--yes"]).stderr.contains("--role"));
+    admin.ok(&["volumes", "destroy", "m2", id, "--role=ops", "--yes"]);
+    assert_eq!(member.ok(&["volumes"]), listed);
 }
 
 #[test]

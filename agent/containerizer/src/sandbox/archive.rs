@@ -17,8 +17,6 @@ use mesos_api::try_eprintln;
 use nix::unistd::geteuid;
 use tar::{Archive, Builder, EntryType, Header};
 
-/// The prefix of the directory in which an import is unpacked, so that a failure leaves the volume as it was.
-const STAGING: &str = ".mesos-import-";
 const CHANGED: &str = "it has changed while it was read; stop its service first";
 const IDLE_SECS_MAX: u32 = 300;
 
@@ -116,46 +114,15 @@ impl<R: Read> Read for Endless<R> {
     }
 }
 
+/// Fills an empty volume. After a failure, the scheduler discards it.
 fn import(volume: &Path, input: impl Read) -> io::Result<()> {
-    // What an interrupted import has moved out of the way may be the only copy, so it stays until this one has succeeded.
-    for left in
-        entries(volume)?.into_iter().filter(|it| is_staging(it) && !volume.join(it).join("old").exists())
-    {
-        remove(&volume.join(left))?;
-    }
-    let present = entries(volume)?;
-    let staging = volume.join(format!("{STAGING}{}", uuid::Uuid::new_v4()));
-    let (new, old) = (staging.join("new"), staging.join("old"));
-    let unchanged = |error: io::Error| {
-        drop(remove(&staging));
-        io::Error::other(format!("the volume is unchanged: {}", with_causes(&error)))
-    };
-    let root = fs::create_dir_all(&new).and_then(|()| unpack(input, &new)).map_err(unchanged)?;
-    let mut moves: Vec<_> = present.iter().map(|it| (volume.join(it), old.join(it))).collect();
-    moves.extend(entries(&new).map_err(unchanged)?.iter().map(|it| (new.join(it), volume.join(it))));
-    fs::create_dir(&old).and_then(|()| Ok(rustix::fs::syncfs(File::open(volume)?)?)).map_err(unchanged)?;
-    for (n_done, (from, to)) in moves.iter().enumerate() {
-        if let Err(error) = fs::rename(from, to) {
-            moves[..n_done].iter().rev().try_for_each(|(from, to)| fs::rename(to, from))?;
-            return Err(unchanged(io::Error::other(format!("cannot move `{}`: {error}", from.display()))));
-        }
-    }
-    if let Some(root) = root {
+    if let Some(root) = unpack(input, volume)? {
         if geteuid().is_root() {
             chown(volume, root.uid()?.try_into().ok(), root.gid()?.try_into().ok())?;
         }
         fs::set_permissions(volume, Permissions::from_mode(root.mode()?))?;
     }
-    rustix::fs::syncfs(File::open(volume)?)?;
-    remove(&staging)
-}
-
-fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().into())).collect()
-}
-
-fn is_staging(path: &Path) -> bool {
-    path.to_string_lossy().starts_with(STAGING)
+    Ok(rustix::fs::syncfs(File::open(volume)?)?)
 }
 
 /// Returns the header of the archive's root directory, if it has one.
@@ -168,8 +135,11 @@ fn unpack(mut input: impl Read, to: &Path) -> io::Result<Option<Header>> {
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path: PathBuf = entry.path()?.components().filter(|it| *it != Component::CurDir).collect();
-        if is_staging(&path) {
-            continue;
+        if matches!(entry.header().entry_type(), EntryType::Block | EntryType::Char | EntryType::Fifo) {
+            return Err(io::Error::other(format!(
+                "`{}` is a pipe or a device; leave it out",
+                path.display()
+            )));
         } else if !path.components().all(|it| matches!(it, Component::Normal(_))) {
             return Err(io::Error::other(format!("`{}` is not a path within the volume", path.display())));
         } else if path.as_os_str().is_empty() {
@@ -192,20 +162,12 @@ fn unpack(mut input: impl Read, to: &Path) -> io::Result<Option<Header>> {
     Ok(root)
 }
 
-fn remove(path: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(path)?.is_dir() {
-        mesos_checkpoint::remove_tree(path)
-    } else {
-        fs::remove_file(path)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_is_replaced_by_a_whole_archive_or_not_at_all() {
+    fn only_one_whole_archive_is_imported() {
         let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let long = from.path().join("d".repeat(120));
         fs::create_dir(&long).unwrap();
@@ -216,15 +178,16 @@ mod tests {
         let mut archive = Vec::new();
         export(from.path(), &mut archive).unwrap();
 
-        fs::write(to.path().join("old"), "old").unwrap();
-        let names = || fs::read_dir(&to).unwrap().count();
+        let is_refused = |input: &[u8]| import(tempfile::tempdir().unwrap().path(), input).is_err();
         for length in (0..archive.len() - 512).step_by(256) {
-            assert!(import(to.path(), &archive[..length]).is_err(), "{length}");
-            assert!(names() == 1 && to.path().join("old").exists());
+            assert!(is_refused(&archive[..length]), "{length}");
         }
-        assert!(import(to.path(), &archive.repeat(2)[..]).is_err());
+        assert!(is_refused(&archive.repeat(2)));
         import(to.path(), &archive[..]).unwrap();
-        assert_eq!((names(), fs::metadata(&to).unwrap().mode() & 0o7777), (3, 0o750));
+        assert_eq!(
+            (fs::read_dir(&to).unwrap().count(), fs::metadata(&to).unwrap().mode() & 0o7777),
+            (3, 0o750)
+        );
         assert_eq!(fs::read_to_string(to.path().join("same")).unwrap(), "new");
         assert_eq!(fs::metadata(to.path().join("same")).unwrap().nlink(), 2);
         assert!(to.path().join("link").is_symlink());

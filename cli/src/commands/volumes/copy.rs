@@ -8,7 +8,6 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use mesos_api::built_in::volume::{EXPORT, IMPORT};
-use mesos_services::spec::parse_persistence_id;
 use mesos_services::stacks::Change;
 use serde_json::{Value, json};
 
@@ -22,9 +21,11 @@ use crate::error::CommandError;
 use crate::lists::{AGENTS, find};
 use crate::task_io::{Endpoint, SessionOptions, exec_session};
 
+const UNCHANGED: &str = "the volume is unchanged";
+
 #[derive(Args, Debug, Clone)]
 pub(super) struct CopyFlags {
-    /// The volume's stack and its name in the Compose file, such as shop/data, or its ID.
+    /// The volume's stack and its name in the Compose file, such as shop/data.
     #[arg(value_name = "STACK/NAME")]
     volume: String,
     #[command(flatten)]
@@ -38,7 +39,7 @@ fn usage(why: &str) -> anyhow::Error {
 pub(super) fn export(flags: &CopyFlags) -> anyhow::Result<()> {
     ensure!(!std::io::stdout().is_terminal(), usage("add `> FILE.tar`, or a pipe"));
     let mut copy = VolumeCopy::start(flags, "it will be written to stdout", false)?;
-    let source = copy.hold(Change::OpenVolume { volume: copy.volume.clone(), write: false })?;
+    let source = copy.hold(Change::OpenVolume { volume: copy.volume.clone() })?;
     let size = source.stream(EXPORT, None, progress()?)?;
     eprintln!("{}: exported {size}", copy.volume);
     Ok(())
@@ -47,8 +48,9 @@ pub(super) fn export(flags: &CopyFlags) -> anyhow::Result<()> {
 pub(super) fn import(flags: &CopyFlags) -> anyhow::Result<()> {
     ensure!(!std::io::stdin().is_terminal(), usage("add `< FILE.tar`, or a pipe"));
     let mut copy = VolumeCopy::start(flags, "its contents will be replaced", true)?;
-    let destination = copy.hold(Change::OpenVolume { volume: copy.volume.clone(), write: true })?;
-    let size = destination.stream(IMPORT, None, progress()?)?;
+    let destination = copy.hold(Change::OpenDestination { volume: copy.volume.clone(), host: None })?;
+    let size = destination.stream(IMPORT, None, progress()?).context(UNCHANGED)?;
+    copy.commit()?;
     eprintln!("{}: imported {size}", copy.volume);
     Ok(())
 }
@@ -58,15 +60,16 @@ pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
     let Agent { host, .. } = serde_json::from_value(Value::Object(agent))?;
     let mut copy = VolumeCopy::start(flags, &format!("it will move to {host}"), false)?;
     let volume = copy.volume.clone();
-    let source = copy.hold(Change::OpenVolume { volume: volume.clone(), write: true })?;
-    let destination = copy.hold(Change::OpenDestination { volume: volume.clone(), host: host.clone() })?;
+    let destination =
+        copy.hold(Change::OpenDestination { volume: volume.clone(), host: Some(host.clone()) })?;
+    let source = copy.hold(Change::OpenVolume { volume: volume.clone() })?;
     let (reader, writer) = std::io::pipe()?;
     let export =
         std::thread::spawn(move || source.stream(EXPORT, Some(writer.into()), ProgressBar::hidden()));
     let imported = destination.stream(IMPORT, Some(reader.into()), progress()?);
-    let size = imported.context("the volume stays where it is")?;
+    let size = imported.context(UNCHANGED)?;
     export.join().map_err(|_| anyhow!("the export has panicked"))??;
-    copy.services.ask("POST", &with_query("/volumes", &[("moved", &volume)]), None)?;
+    copy.commit()?;
     eprintln!("{volume}: moved {size} to {host}");
     Ok(())
 }
@@ -98,17 +101,17 @@ impl<'a> VolumeCopy<'a> {
     ) -> anyhow::Result<VolumeCopy<'a>> {
         ensure!(go.wait, usage("the data passes through this command, so it cannot take --no-wait"));
         let services = go.services()?;
-        let volume = match (parse_persistence_id(volume), volume.rsplit_once('/')) {
-            (Some((stack, name)), _) => format!("{stack}/{name}"),
-            (None, Some((stack, name))) => format!("{}/{name}", services.find_group(stack)?),
-            (None, None) => {
-                return Err(usage(
-                    "name the volume with its stack, such as shop/data; `mesos volumes` lists them",
-                ));
-            }
-        };
+        let unnamed =
+            || usage("name the volume with its stack, such as shop/data; `mesos volumes` lists them");
+        let (stack, name) = volume.rsplit_once('/').ok_or_else(unnamed)?;
+        let volume = format!("{}/{name}", services.find_group(stack)?);
         go.change.confirm(&format!("{volume}: {plan}"), asks)?;
         Ok(VolumeCopy { go, services, volume, holders: Vec::new() })
+    }
+
+    /// Makes the destination the volume.
+    fn commit(&self) -> anyhow::Result<()> {
+        self.services.ask("POST", &with_query("/volumes", &[("moved", &self.volume)]), None).map(drop)
     }
 
     fn hold(&mut self, change: Change) -> anyhow::Result<Holder> {

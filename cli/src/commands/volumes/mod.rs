@@ -134,6 +134,9 @@ struct VolumeArgs {
     /// Volume ID on this agent.
     #[arg(value_name = "VOLUME")]
     id: String,
+    /// The volume's role, if several roles have a volume with this ID on the agent.
+    #[arg(long)]
+    role: Option<String>,
 }
 
 pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
@@ -182,17 +185,21 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
         VolumesCommand::Move { volume, agent } => copy::move_to(&volume, &agent)?,
         VolumesCommand::Destroy(volume) => {
             let (client, agent, found) = volume.find()?;
-            let VolumeArgs { on, id } = &volume;
+            let (VolumeArgs { on, id, .. }, role) = (&volume, role_of(&found).unwrap_or_default());
             // A dry run does not reach the master's check. The service scheduler explains a named volume better.
             if (on.flags.dry_run || found.shared.is_none()) && volume.is_in_use(&client, &agent)? {
                 let host = &agent.host;
                 let why = format!("{host}: a task uses volume {id}; stop the task, or remove its app");
                 return Err(CommandError::Conflict(why).into());
             }
-            on.flags.confirm(&format!("{}: the data in volume {id} will be deleted", agent.host), true)?;
-            if found.shared.is_some() && parse_persistence_id(id).is_some() && release(&client, id)? {
+            on.flags.confirm(
+                &format!("{}: the data in volume {id} of {role} will be deleted", agent.host),
+                true,
+            )?;
+            let path = with_query("/volumes", &[("id", id), ("role", role), ("host", &agent.host)]);
+            if found.shared.is_some() && parse_persistence_id(id).is_some() && release(&client, &path)? {
                 if on.wait.wait {
-                    await_release(&client, &agent, id)?;
+                    await_release(&client, &agent, id, &path)?;
                 }
                 outln!(
                     "{}: volume {id} {}destroyed",
@@ -205,7 +212,6 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
                 agent_id,
                 volumes: vec![found.clone()],
             })?;
-            let role = role_of(&found).unwrap_or_default();
             outln!("{}: volume {id} destroyed. Its disk stays reserved for {role}", agent.host);
         }
         VolumesCommand::Grow { volume, by } => {
@@ -265,8 +271,18 @@ impl VolumeArgs {
     fn find(&self) -> anyhow::Result<(Client, Agent, Resource)> {
         let (client, agent) = self.on.find()?;
         let there = resources_of(&client, &agent.id)?;
-        match there.into_iter().find(|it| volume_id(it) == Some(&self.id)) {
-            Some(volume) => Ok((client, agent, volume)),
+        // An ID is unique only within a role.
+        let has_role = |it: &Resource| self.role.is_none() || role_of(it) == self.role.as_deref();
+        let mut found = there.into_iter().filter(|it| volume_id(it) == Some(&self.id) && has_role(it));
+        match found.next() {
+            Some(volume) if found.all(|it| role_of(&it) == role_of(&volume)) => Ok((client, agent, volume)),
+            Some(_) => {
+                let why = format!(
+                    "several roles have a volume `{}` on {}; choose one with --role",
+                    self.id, agent.host
+                );
+                Err(CommandError::Usage(why).into())
+            }
             None => {
                 let why = format!("{} has no volume `{}`; `mesos volumes` lists them", agent.host, self.id);
                 Err(CommandError::NotFound(why).into())
@@ -276,16 +292,17 @@ impl VolumeArgs {
 }
 
 /// Has the service scheduler destroy a named volume. Returns false if the scheduler does not know it, or no longer.
-fn release(client: &Client, id: &str) -> anyhow::Result<bool> {
-    match Services::of(client).ask("DELETE", &with_query("/volumes", &[("id", id)]), None) {
+fn release(client: &Client, path: &str) -> anyhow::Result<bool> {
+    match Services::of(client).ask("DELETE", path, None) {
         Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(false),
         reply => Ok(!reply?.is_null()),
     }
 }
 
-fn await_release(client: &Client, agent: &Agent, id: &str) -> anyhow::Result<()> {
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+fn await_release(client: &Client, agent: &Agent, id: &str, path: &str) -> anyhow::Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
-    while release(client, id)? {
+    while release(client, path)? {
         if Instant::now() > deadline {
             let why = format!(
                 "{} has not destroyed volume {id} yet; it will once it is connected and no task uses the volume",

@@ -46,7 +46,10 @@ impl Call<'_, '_> {
         if self.scheduler.services.is_releasing(&id) {
             return Ok(accepted);
         }
-        let Some(volume) = self.scheduler.services.named_volume(&id) else {
+        // Another role, or another machine, can have a volume with the same ID.
+        let is = |key, value: &str| self.request.query.get(key).is_none_or(|it| it == value);
+        let volume = self.scheduler.services.named_volume(&id);
+        let Some(volume) = volume.filter(|it| is("role", &it.role) && is("host", &it.host)) else {
             return Ok(Response::new(StatusCode::NO_CONTENT));
         };
         let user = volume.user.as_deref().filter(|_| !access::is_team(&self.permissions, &volume.role));

@@ -273,15 +273,14 @@ impl ServiceSpec {
         }
     }
 
-    /// Returns whether this is a [holder](Self::as_volume_holder) that writes.
-    pub(crate) fn imports_volume(&self) -> bool {
+    /// Returns whether this is a [holder](Self::as_volume_holder).
+    pub(crate) fn is_volume_holder(&self) -> bool {
         let program = self.template.process.entrypoint.iter().flatten().next();
         program.is_some_and(|it| it == mesos_api::built_in::volume::HOLD)
-            && !self.written_volumes().is_empty()
     }
 
     /// Returns a one-off service that has only this service's image and its volume `name`. In an image it is root, to keep owners.
-    pub(crate) fn as_volume_holder(&self, name: &str, write: bool) -> ServiceSpec {
+    pub(crate) fn as_volume_holder(&self, name: &str) -> ServiceSpec {
         use mesos_api::built_in::volume::{DIRECTORY, HOLD};
 
         let mut spec = self.as_one_off(Vec::new());
@@ -290,7 +289,7 @@ impl ServiceSpec {
         let mount = VolumeMount {
             name: name.to_owned(),
             size,
-            read_only: !write,
+            read_only: true,
             no_copy: true,
             ..VolumeMount::default()
         };

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::no_revision;
 use crate::api::marathon::GroupEdits;
 use crate::api::{ApiError, Call};
-use crate::core::named_volumes::INCOMING;
+use crate::core::named_volumes::{INCOMING, MoveError};
 use crate::core::{Refresh, Request};
 use crate::spec::Constraint;
+use crate::spec::VolumeMount;
 use crate::spec::{Budget, Capacity, Invalid, PathId, RolloutPolicy, ServiceSpec, length_of};
 use crate::stacks::{Cause, Change};
 
@@ -72,8 +73,8 @@ impl Call<'_, '_> {
             Change::Remove(names) => of(self.removed(&names)?, Cause::Remove),
             Change::Rollback { stack, revision } => self.rollback(&parse_id(&stack)?, revision)?,
             Change::RunOnce { service, command } => self.run_once(&service, command)?,
-            Change::OpenVolume { volume, write } => self.open_volume(&volume, write)?,
-            Change::OpenDestination { volume, host } => self.open_destination(&volume, &host)?,
+            Change::OpenVolume { volume } => self.open_volume(&volume)?,
+            Change::OpenDestination { volume, host } => self.open_destination(&volume, host)?,
             Change::Import { apps, groups, prune } => {
                 let (mut request, groups) =
                     self.import(apps, &groups, prune.as_deref().map(parse_id).transpose()?)?;
@@ -264,39 +265,41 @@ impl Call<'_, '_> {
     }
 
     /// Adds a one-off service that mounts the named volume `path`.
-    fn open_volume(&mut self, path: &str, write: bool) -> Result<Request, ApiError> {
+    fn open_volume(&mut self, path: &str) -> Result<Request, ApiError> {
         let (group, name) = self.volume_at(path)?;
-        let (spec, services) = (self.holder(&group, name, write)?, &self.scheduler.services);
-        if let Some((id, _)) = services.mounting(&group, name).find(|(_, it)| write && it.may_run()) {
-            let why = format!("{id} mounts the volume; stop it first, with `mesos apps scale {id} 0`");
-            return Err(ApiError::new(409, why));
-        }
-        if !write && !services.has_named_volume(&group, name) {
-            return Err(ApiError::new(
-                404,
-                format!("{path} does not exist yet, because no instance has mounted it"),
-            ));
+        let spec = self.holder(&group, name)?;
+        if !self.scheduler.services.has_named_volume(&group, name) {
+            return Err(ApiError::new(404, MoveError::NoVolume.to_string()));
         }
         self.add_holder(&group, spec)
     }
 
-    /// Adds a one-off service that mounts the destination of a move.
-    fn open_destination(&mut self, path: &str, host: &str) -> Result<Request, ApiError> {
+    /// Adds a one-off service that mounts the destination of an import or a move.
+    fn open_destination(&mut self, path: &str, host: Option<String>) -> Result<Request, ApiError> {
         let (group, name) = self.volume_at(path)?;
-        let mut spec = self.holder(&group, name, true)?;
-        let size = self.scheduler.services.begin_move(&group, name, host, self.now);
+        let mut spec = self.holder(&group, name)?;
+        // Now, so that the new holder cannot get a half-filled one.
+        self.scheduler.services.discard_destinations(self.now);
+        let size = self.scheduler.services.check_move(&group, name, host.as_deref());
         let size = size.map_err(|why| ApiError::new(409, why.to_string()))?;
-        spec.template
-            .volumes
-            .values_mut()
-            .for_each(|it| (it.name, it.size) = (format!("{name}{INCOMING}"), Some(size)));
-        let (field_name, operator, value) = ("hostname".to_owned(), "IS".to_owned(), Some(host.to_owned()));
-        spec.template.constraints = vec![Constraint { field_name, operator, value }];
+        let template = &mut spec.template;
+        for (target, old) in std::mem::take(&mut template.volumes) {
+            let (name, size) = (format!("{name}{INCOMING}"), size.or(old.size));
+            template
+                .volumes
+                .insert(target.clone(), VolumeMount { name, size, read_only: false, ..old.clone() });
+            // Mounting the volume places the holder with it, and with the other volumes of its services.
+            template.volumes.extend(host.is_none().then(|| (format!("{target}-old"), old)));
+        }
+        if host.is_some() {
+            let (field_name, operator) = ("hostname".to_owned(), "IS".to_owned());
+            template.constraints = vec![Constraint { field_name, operator, value: host }];
+        }
         self.add_holder(&group, spec)
     }
 
     /// Returns the spec of a holder, with the image of a service that mounts the volume.
-    fn holder(&self, group: &PathId, name: &str, write: bool) -> Result<ServiceSpec, ApiError> {
+    fn holder(&self, group: &PathId, name: &str) -> Result<ServiceSpec, ApiError> {
         let services = &self.scheduler.services;
         let Some((id, _)) = services.mounting(group, name).min_by_key(|(_, it)| it.service().mode.is_once())
         else {
@@ -306,7 +309,7 @@ impl Call<'_, '_> {
             );
             return Err(ApiError::new(404, why));
         };
-        Ok(services.spec_to_lend(id).ok_or_else(|| not_pulled(id))?.as_volume_holder(name, write))
+        Ok(services.spec_to_lend(id).ok_or_else(|| not_pulled(id))?.as_volume_holder(name))
     }
 
     fn add_holder(&mut self, group: &PathId, spec: ServiceSpec) -> Result<Request, ApiError> {

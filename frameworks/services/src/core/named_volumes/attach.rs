@@ -181,7 +181,11 @@ impl NamedVolumes {
         let (mut left, mut resources, mut created) = (pool.clone(), Vec::new(), Vec::new());
         for (name, size) in &demand.sizes {
             let path = path_of(&demand.group, name);
+            // Otherwise a copy could succeed on an empty volume, which would also take the name of one that may return.
+            let may_create = !demand.service.is_volume_holder() || name.ends_with(INCOMING);
             let volume = match self.0.get_mut(&path) {
+                None if !may_create && demand.sizes.len() > 1 => continue,
+                None if !may_create => return Err(Mismatch::NoCorrespondingReservationFound),
                 Some(volume) => {
                     let pending = operations.iter().flat_map(|it| &it.create).flat_map(|it| &it.volumes);
                     if let Some(found) = offer.resources.iter().chain(pending).find(|it| volume.is(it)) {
@@ -196,6 +200,7 @@ impl NamedVolumes {
                     let is_here = volume.agent_id == offer.agent_id.as_str()
                         && demand.service.role() == Some(volume.role.as_str());
                     if !is_here
+                        || !may_create
                         || now.secs_since(*volume.missing_since.get_or_insert(now)) < MISSING_AFTER_SECS
                     {
                         return Err(Mismatch::NoCorrespondingReservationFound);

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 pub(super) use self::attach::Site;
-pub(crate) use self::moves::INCOMING;
+pub(crate) use self::moves::{INCOMING, MoveError};
 use super::instance::has_terminated;
 use super::pool::owner_of;
 use super::residency::DataLoss;
@@ -38,7 +38,7 @@ pub(crate) struct NamedVolume {
     /// The persistence ID, which also labels the reservation.
     pub(super) id: String,
     pub(super) agent_id: String,
-    pub(super) host: String,
+    pub(crate) host: String,
     pub(crate) role: String,
     /// The user of the service that mounted the volume first.
     pub(crate) user: Option<String>,
@@ -119,11 +119,6 @@ impl ManagedService {
             && self.of(instance).template.has_named_volumes()
     }
 
-    /// Returns whether it holds a volume for an import or a move.
-    fn is_importing(&self) -> bool {
-        self.service().imports_volume() && self.may_run()
-    }
-
     /// Returns whether it has an instance that has not terminated, or may start one without a request.
     pub(crate) fn may_run(&self) -> bool {
         let is_alive = |it: &Instance| it.task.as_ref().is_some_and(|task| !task.has_terminated());
@@ -162,14 +157,9 @@ impl Services {
                     ));
                 }
                 let group = id.parent();
-                if let Some((import, _)) = self
-                    .mounting(&group, &mount.name)
-                    .find(|(_, it)| service.instances > 0 && it.is_importing())
-                {
-                    return refuse(format!(
-                        "{import} is importing the volume {}; wait for it, or remove it",
-                        mount.name
-                    ));
+                let starts = service.instances > 0 && !service.is_volume_holder();
+                if let Some((holder, _)) = self.replacing(&group, &mount.name).filter(|_| starts) {
+                    return refuse(MoveError::InProgress(holder.clone()).to_string());
                 }
                 let path = path_of(&group, &mount.name);
                 let Some(volume) = self.named_volumes.0.get(&path) else {

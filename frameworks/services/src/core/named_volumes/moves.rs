@@ -1,54 +1,70 @@
-//! Moves a named volume to another agent. The client copies the data, between two [holders](crate::spec::ServiceSpec::as_volume_holder).
+//! Imports and moves. The client copies the data through [holders](crate::spec::ServiceSpec::as_volume_holder).
 //!
-//! 1. The holder of the source mounts it for writing, so no service can start meanwhile.
-//! 2. The holder of the destination mounts a volume whose name has the suffix [`INCOMING`], and whose ID has the final name.
-//! 3. One write makes the destination the volume, and releases the source. Until then, the source is untouched.
+//! 1. No copy changes or creates the volume itself. It fills a destination, whose name has the suffix [`INCOMING`], and whose ID
+//!    has the final name.
+//! 2. While a destination has a holder, no service with the volume runs.
+//! 3. One write makes the destination the volume, and releases the old one.
+//! 4. A destination without a holder is released.
 
 use mesos_api::release::Reservation;
 
 use super::{NamedVolume, path_of};
-use crate::core::{Services, Timestamp, constraints};
-use crate::spec::PathId;
+use crate::core::{ManagedService, Services, Timestamp, constraints};
+use crate::spec::{PathId, parse_persistence_id};
 
-/// Ends the name of a move's destination.
+/// Ends the name of a destination.
 pub(crate) const INCOMING: &str = "-mesos-incoming";
 
-/// Why a volume does not move.
+/// Why a volume is not copied.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MoveError {
-    #[error("the volume does not exist yet, because no instance has mounted it")]
+    #[error("the volume does not exist: no instance has mounted it yet, or its machine was declared gone")]
     NoVolume,
     #[error("the volume is already on that machine")]
     SameHost,
     #[error("the constraints of {0} exclude that machine; first deploy it with constraints that allow both")]
     Excluded(PathId),
-    #[error("{0} is the destination of an earlier move; remove it")]
+    #[error("{0} is replacing the volume; wait for it, or remove it")]
     InProgress(PathId),
-    #[error("the copy has been interrupted, so the volume stays where it is")]
+    #[error("{0} mounts the volume; stop it first, with `mesos apps scale {0} 0`")]
+    InUse(PathId),
+    #[error("the copy has been interrupted, so the volume is unchanged")]
     Interrupted,
 }
 
 impl Services {
-    /// Checks a move to `host`, and discards the destination of an earlier one. Returns the volume's size in MB.
-    pub(crate) fn begin_move(
-        &mut self,
+    /// Returns the holder of the volume's destination.
+    pub(super) fn replacing<'a>(
+        &'a self,
+        group: &'a PathId,
+        name: &str,
+    ) -> Option<(&'a PathId, &'a ManagedService)> {
+        let path = path_of(group, &format!("{name}{INCOMING}"));
+        self.within(group).find(|(id, it)| it.mounts(id, &path))
+    }
+
+    /// Checks an import, or a move to `host`. Returns the volume's size in MB, if it exists.
+    pub(crate) fn check_move(
+        &self,
         group: &PathId,
         name: &str,
-        host: &str,
-        now: Timestamp,
-    ) -> Result<u64, MoveError> {
-        let volume = self.named_volumes.0.get(&path_of(group, name)).ok_or(MoveError::NoVolume)?;
-        let size = volume.size;
-        if volume.host == host {
+        host: Option<&str>,
+    ) -> Result<Option<u64>, MoveError> {
+        let volume = self.named_volumes.0.get(&path_of(group, name));
+        if let Some((id, _)) = self.replacing(group, name) {
+            return Err(MoveError::InProgress(id.clone()));
+        } else if host.is_some() && Some(volume.ok_or(MoveError::NoVolume)?.host.as_str()) == host {
             return Err(MoveError::SameHost);
         }
-        for (id, managed) in self.mounting(group, name).filter(|(_, it)| !it.service().imports_volume()) {
-            if managed.service().template.constraints.iter().any(|it| constraints::excludes_host(it, host)) {
+        for (id, managed) in self.mounting(group, name).filter(|(_, it)| !it.service().is_volume_holder()) {
+            let mut constraints = managed.service().template.constraints.iter();
+            if managed.may_run() {
+                return Err(MoveError::InUse(id.clone()));
+            } else if host.is_some_and(|host| constraints.any(|it| constraints::excludes_host(it, host))) {
                 return Err(MoveError::Excluded(id.clone()));
             }
         }
-        let discarded = self.destroy_named_volume(group, &format!("{name}{INCOMING}"), now);
-        discarded.map(|()| size).map_err(|in_use| MoveError::InProgress(in_use.0))
+        Ok(volume.map(|it| it.size))
     }
 
     /// Rule 3. The client calls it once the copy is complete.
@@ -58,16 +74,27 @@ impl Services {
         name: &str,
         now: Timestamp,
     ) -> Result<(), MoveError> {
-        let (path, incoming) = (path_of(group, name), format!("{name}{INCOMING}"));
-        let is_held = |name| self.mounting(group, name).any(|(_, it)| it.is_importing());
-        let source = self.named_volumes.0.get(&path).filter(|_| is_held(name) && is_held(&incoming));
-        let NamedVolume { id, agent_id, role, user, seed, .. } =
-            source.cloned().ok_or(MoveError::Interrupted)?;
-        let destination =
-            self.named_volumes.0.remove(&path_of(group, &incoming)).ok_or(MoveError::Interrupted)?;
-        self.named_volumes.0.insert(path, NamedVolume { user, seed, ..destination });
+        let (path, incoming) = (path_of(group, name), path_of(group, &format!("{name}{INCOMING}")));
+        self.replacing(group, name).filter(|(_, it)| it.may_run()).ok_or(MoveError::Interrupted)?;
+        let mut new = self.named_volumes.0.remove(&incoming).ok_or(MoveError::Interrupted)?;
+        new.seed = None;
+        if let Some(NamedVolume { id, agent_id, role, user, seed, .. }) = self.named_volumes.0.remove(&path) {
+            (new.user, new.seed) = (user, seed);
+            self.release(id, Reservation { agent_id, role }, now);
+        }
+        self.named_volumes.0.insert(path, new);
         self.dirty.volumes = true;
-        self.release(id, Reservation { agent_id, role }, now);
         Ok(())
+    }
+
+    /// Rule 4.
+    pub(crate) fn discard_destinations(&mut self, now: Timestamp) {
+        let destinations = self.named_volumes.0.iter().filter(|(path, _)| path.ends_with(INCOMING));
+        for id in Vec::from_iter(destinations.map(|(_, it)| it.id.clone())) {
+            if let Some((group, name)) = parse_persistence_id(&id) {
+                // This fails while it has a holder.
+                drop(self.destroy_named_volume(&group, &format!("{name}{INCOMING}"), now));
+            }
+        }
     }
 }

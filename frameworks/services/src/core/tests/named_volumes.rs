@@ -266,7 +266,7 @@ fn a_volume_whose_agent_returns_after_it_was_gone_is_attached_again() {
     world.send_status(&task, TaskState::TaskGoneByOperator);
     let others = std::mem::take(&mut world.agents);
     let status = TaskStatus {
-        task_id: before.iter().next().unwrap().as_str().into(),
+        task_id: before.first().unwrap().as_str().into(),
         agent_id: Some("a".into()),
         state: TaskState::TaskGoneByOperator as i32,
         ..TaskStatus::default()
