@@ -135,7 +135,17 @@ fn unpack(mut input: impl Read, to: &Path) -> io::Result<Option<Header>> {
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path: PathBuf = entry.path()?.components().filter(|it| *it != Component::CurDir).collect();
-        if matches!(entry.header().entry_type(), EntryType::Block | EntryType::Char | EntryType::Fifo) {
+        // The tar crate would unpack the map of holes as the file's contents.
+        if entry
+            .pax_extensions()?
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(|it| it.key_bytes().starts_with(b"GNU.sparse"))
+        {
+            return Err(io::Error::other("it has sparse files in POSIX format; use `tar --format=gnu`"));
+        } else if matches!(entry.header().entry_type(), EntryType::Block | EntryType::Char | EntryType::Fifo)
+        {
             return Err(io::Error::other(format!(
                 "`{}` is a pipe or a device; leave it out",
                 path.display()
@@ -183,6 +193,10 @@ mod tests {
             assert!(is_refused(&archive[..length]), "{length}");
         }
         assert!(is_refused(&archive.repeat(2)));
+        let mut sparse = Builder::new(Vec::new());
+        sparse.append_pax_extensions([("GNU.sparse.major", &b"1"[..])]).unwrap();
+        sparse.append_path_with_name(long.join("rows"), "GNUSparseFile.0/rows").unwrap();
+        assert!(is_refused(&sparse.into_inner().unwrap()));
         import(to.path(), &archive[..]).unwrap();
         assert_eq!(
             (fs::read_dir(&to).unwrap().count(), fs::metadata(&to).unwrap().mode() & 0o7777),

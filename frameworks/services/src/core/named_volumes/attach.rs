@@ -214,6 +214,7 @@ impl NamedVolumes {
                     role: demand.service.role().unwrap_or("*").to_owned(),
                     user: demand.service.template.process.user.clone(),
                     size: *size,
+                    is_new: true,
                     seed: Some(seed_of(
                         [&demand.service].into_iter().chain(&demand.peers).map(|it| &**it),
                         name,

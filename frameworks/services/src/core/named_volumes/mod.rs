@@ -51,6 +51,9 @@ pub(crate) struct NamedVolume {
     /// Since when the agent's offers have lacked the volume.
     #[serde(skip)]
     pub(super) missing_since: Option<Timestamp>,
+    /// Whether this leader has created it. Otherwise the record may come from a backup.
+    #[serde(skip)]
+    pub(super) is_new: bool,
 }
 
 /// A volume cannot be destroyed.

@@ -4,7 +4,8 @@
 //!    has the final name.
 //! 2. While a destination has a holder, no service with the volume runs.
 //! 3. One write makes the destination the volume, and releases the old one.
-//! 4. A destination without a holder is released.
+//! 4. A destination without a holder is released by the leader that created it. Another leader only forgets it, because after a
+//!    restore it may have become the volume.
 
 use mesos_api::release::Reservation;
 
@@ -90,10 +91,14 @@ impl Services {
     /// Rule 4.
     pub(crate) fn discard_destinations(&mut self, now: Timestamp) {
         let destinations = self.named_volumes.0.iter().filter(|(path, _)| path.ends_with(INCOMING));
-        for id in Vec::from_iter(destinations.map(|(_, it)| it.id.clone())) {
-            if let Some((group, name)) = parse_persistence_id(&id) {
-                // This fails while it has a holder.
-                drop(self.destroy_named_volume(&group, &format!("{name}{INCOMING}"), now));
+        for (path, volume) in Vec::from_iter(destinations.map(|(path, it)| (path.clone(), it.clone()))) {
+            let NamedVolume { id, agent_id, role, is_new, .. } = volume;
+            if parse_persistence_id(&id).is_some_and(|(group, name)| self.replacing(&group, name).is_none()) {
+                self.named_volumes.0.remove(&path);
+                self.dirty.volumes = true;
+                if is_new {
+                    self.release(id, Reservation { agent_id, role }, now);
+                }
             }
         }
     }
