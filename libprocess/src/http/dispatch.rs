@@ -66,21 +66,29 @@ async fn find(node: &NodeInner, raw: &str) -> Result<Target, Response> {
         return Ok(target);
     }
     let first = raw.trim_start_matches('/').split('/').next().unwrap_or_default();
-    let delegate = node.delegate().and_then(|id| node.find(id));
     let named = node.find(&percent_decoded(first, true));
-    for upid in named.iter().chain(&delegate) {
-        let (promise, served) = Promise::new();
-        upid.post(Event::Continuation(Box::new(move |_, _| promise.set(()))));
-        let _ = served.await;
+    let delegate = node.delegate().map(|id| node.find(id));
+    let owners = [&named, delegate.as_ref().unwrap_or(&None)];
+    for upid in owners.into_iter().flatten() {
+        is_running(upid).await;
     }
-    target(node, raw).ok_or_else(|| {
-        // The route may belong to the delegate, which has not started yet or is being replaced.
-        // A delegate that was spawned only during the lookup has no routes yet.
-        let is_absent = |id: &str| delegate.is_none() || node.find(id).is_none();
-        let for_delegate =
-            named.is_none_or(|it| node.find(it.id()).is_none()) && node.delegate().is_some_and(is_absent);
-        Response::new(if for_delegate { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::NOT_FOUND })
-    })
+    if let Some(target) = target(node, raw) {
+        return Ok(target);
+    }
+    // Only a process that ran before and after the lookup is known to lack the route. A delegate may be starting, or being replaced.
+    let is_certain = match (named, delegate) {
+        (_, None) => true,
+        (Some(owner), _) | (None, Some(Some(owner))) => is_running(&owner).await,
+        (None, Some(None)) => false,
+    };
+    Err(Response::new(if is_certain { StatusCode::NOT_FOUND } else { StatusCode::SERVICE_UNAVAILABLE }))
+}
+
+/// Waits until a local process has been initialized. Returns false if it exits first.
+async fn is_running(upid: &Upid) -> bool {
+    let (promise, served) = Promise::new();
+    upid.post(Event::Continuation(Box::new(move |_, _| promise.set(()))));
+    served.await.is_ok()
 }
 
 /// Resolves the subpath `below` to a route of the process `upid`.

@@ -349,6 +349,25 @@ fn a_process_that_panics_or_drops_its_promise_answers_500() {
 }
 
 #[test]
+fn a_route_is_never_unknown_while_the_delegate_is_replaced() {
+    let (node, mut pid) = node();
+    let mut client = Client::new(&node);
+    std::thread::scope(|scope| {
+        let replacing = scope.spawn(|| {
+            for _ in 0..3000 {
+                node.terminate(&pid);
+                node.wait(&pid).wait(SOON).unwrap();
+                pid = node.spawn("desk(1)", TestServer::default()).unwrap();
+            }
+        });
+        while !replacing.is_finished() {
+            let status = client.get("/echo").status;
+            assert!([200, 503].contains(&status), "{status}");
+        }
+    });
+}
+
+#[test]
 fn an_answer_without_a_body_gets_a_default_text() {
     let (node, _) = node();
     let mut client = Client::new(&node);
