@@ -19,8 +19,8 @@ pub struct ServiceTable {
     pub framework_id: String,
     /// Contains every virtual IP and overlay IP.
     pub subnet: Subnet,
-    /// The 24-bit VXLAN network identifier. It is secret, so that a forged source address is not enough to enter the tunnel.
-    pub vni: u32,
+    /// A secret in the header of each tunnel packet, so that a forged source address is not enough to enter the tunnel.
+    pub tunnel_key: [u8; 6],
     /// The host users of each team.
     pub teams: BTreeMap<String, TeamUsers>,
     /// The addresses of the cluster's agents, including agents without instances.

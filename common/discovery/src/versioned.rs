@@ -38,7 +38,7 @@ enum Change {
     Owner {
         framework_id: String,
         subnet: Subnet,
-        vni: u32,
+        tunnel_key: [u8; 6],
     },
     Teams(BTreeMap<String, TeamUsers>),
     Agents {
@@ -106,10 +106,12 @@ impl VersionedTable {
         self.revision
     }
 
-    /// Sets [`ServiceTable::framework_id`] and [`ServiceTable::subnet`].
-    pub fn set_owner(&mut self, framework_id: &str, subnet: Subnet, vni: u32) {
-        if (&*self.table.framework_id, self.table.subnet, self.table.vni) != (framework_id, subnet, vni) {
-            self.record(Change::Owner { framework_id: framework_id.to_owned(), subnet, vni });
+    /// Sets [`ServiceTable::framework_id`], [`ServiceTable::subnet`] and [`ServiceTable::tunnel_key`].
+    pub fn set_owner(&mut self, framework_id: &str, subnet: Subnet, tunnel_key: [u8; 6]) {
+        if (&*self.table.framework_id, self.table.subnet, self.table.tunnel_key)
+            != (framework_id, subnet, tunnel_key)
+        {
+            self.record(Change::Owner { framework_id: framework_id.to_owned(), subnet, tunnel_key });
         }
     }
 
@@ -158,8 +160,9 @@ impl VersionedTable {
 
     /// Returns the changes that build the table from an empty one.
     fn snapshot(&self) -> impl Iterator<Item = Change> {
-        let ServiceTable { framework_id, subnet, vni, teams, agents, services } = &self.table;
-        let owner = Change::Owner { framework_id: framework_id.clone(), subnet: *subnet, vni: *vni };
+        let ServiceTable { framework_id, subnet, tunnel_key, teams, agents, services } = &self.table;
+        let owner =
+            Change::Owner { framework_id: framework_id.clone(), subnet: *subnet, tunnel_key: *tunnel_key };
         let agents = Change::Agents { all: agents.clone(), is_partial: self.are_agents_partial };
         let services = services.iter().flat_map(|(id, service)| differences(id, None, Some(service)));
         [owner, Change::Teams(teams.clone()), agents].into_iter().chain(services)
@@ -203,8 +206,8 @@ impl VersionedTable {
         }
         let table = &mut self.table;
         match change {
-            Change::Owner { framework_id, subnet, vni } => {
-                (table.framework_id, table.subnet, table.vni) = (framework_id, subnet, vni)
+            Change::Owner { framework_id, subnet, tunnel_key } => {
+                (table.framework_id, table.subnet, table.tunnel_key) = (framework_id, subnet, tunnel_key)
             }
             Change::Teams(teams) => table.teams = teams,
             Change::Agents { all, is_partial } => {

@@ -29,7 +29,7 @@ impl ServiceScheduler {
         if !(is_embedded || table.has_routed) || std::mem::replace(&mut self.is_syncing, true) {
             return;
         }
-        table.versioned.set_owner(id.as_str(), self.services.subnet(), self.services.vni());
+        table.versioned.set_owner(id.as_str(), self.services.subnet(), self.services.tunnel_key());
         // A master that refuses the table gets an empty update, not a snapshot every second.
         let base =
             if table.status.refusal.is_some() { table.versioned.revision() } else { table.status.received };

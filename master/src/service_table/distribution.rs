@@ -84,7 +84,7 @@ impl Distribution {
             self.routed.begin_epoch(new_epoch());
         }
         let table = self.all.table();
-        self.routed.set_owner(&table.framework_id, table.subnet, table.vni);
+        self.routed.set_owner(&table.framework_id, table.subnet, table.tunnel_key);
         for id in changed {
             self.routed.set_service(&id, table.services.get(&id).and_then(Service::for_agents).as_deref());
         }

@@ -18,7 +18,8 @@ udp.bind(address)
 def datagrams():
     while True: udp.sendto(name, udp.recvfrom(9000)[1])
 def stream(client):
-    with client: client.sendall(name.ljust(len(client.makefile("rb").read())))
+    request = client.makefile("rb").read()
+    with client: client.sendall(client.getpeername()[0].encode() if request == b"who" else name.ljust(len(request)))
 threading.Thread(target=datagrams).start()
 while True: threading.Thread(target=stream, args=tcp.accept()[:1]).start()
 "#;
@@ -27,6 +28,8 @@ const TCP: &str = "s = create_connection(to, 1); s.settimeout(30); print(flush=T
 s.sendall(bytes(200000)); s.shutdown(SHUT_WR); print(s.makefile().read())";
 const UDP: &str = "s = socket(type=SOCK_DGRAM); s.settimeout(1); s.bind(('', 20000)); s.connect(to)
 s.send(bytes(3000)); print(s.recv(99).decode())";
+const WHO: &str =
+    "s = create_connection(to, 1); s.send(b'who'); s.shutdown(SHUT_WR); print(s.makefile().read())";
 const FROM_PORT_700: &str = "create_connection(to, 30, ('', 700))";
 const PEER_PORT: &str = "s = create_server(to); print(flush=True); print(s.accept()[1][1])";
 const TO_OWN_LISTENER: &str = "s = create_server(to, family=AF_INET6); print('refused' if socket(AF_INET6).connect_ex(to) else 'connected')";
@@ -198,6 +201,13 @@ fn services_are_reached_by_those_who_may_and_by_nobody_else() {
         Place::of_app("/shop/tool").expect("/shop/db", "db", 80, code);
     }
 
+    for ip in [m1_ip, w2_ip] {
+        outsider.expect(outsider_ip, ip, 8001, WHO);
+    }
+    // A container cannot choose the address that it appears as.
+    blog.sh("nft 'table ip forge { chain out { type filter hook output priority 0; tcp flags == syn tcp ackseq set 1; }; }'");
+    blog.expect("250.0.0.11", w1_ip, 8001, WHO);
+
     outsider.sh(&format!("ip route add default via {w1_ip}"));
     let (db_addresses, db_entry) = (db.sh("hostname -I"), web.sh("getent hosts db"));
     let (bridge_ip, overlay_ip) = db_addresses.split_once(' ').expect("two addresses");
@@ -230,6 +240,9 @@ fn services_are_reached_by_those_who_may_and_by_nobody_else() {
     }
 
     // The forged packet is malformed, so the receiver counts it once it has left the tunnel. Only the last sender is trusted.
+    let as_m1 = forge_from(600)
+        .replace("s.bind(('',", &format!("s.setsockopt(SOL_IP, IP_TRANSPARENT, 1); s.bind(('{m1_ip}',"));
+    assert_eq!(answer(outsider.client(w1_ip, 4799, &as_m1)), "sent");
     for (source, port) in [(outsider, 600), (web, 600), (db, 600), (m1, 6000), (m1, 600)] {
         assert_eq!(answer(source.client(w1_ip, 4799, &forge_from(port))), "sent");
     }

@@ -47,10 +47,10 @@ impl Services {
         }
     }
 
-    /// Returns [`mesos_discovery::ServiceTable::vni`].
-    pub(crate) fn vni(&self) -> u32 {
-        let hash = Sha256::digest(format!("vni {}", self.salt));
-        u32::from_be_bytes([0, hash[0], hash[1], hash[2]])
+    /// Returns [`mesos_discovery::ServiceTable::tunnel_key`].
+    pub(crate) fn tunnel_key(&self) -> [u8; 6] {
+        let hash = Sha256::digest(format!("tunnel_key {}", self.salt));
+        std::array::from_fn(|n| hash[n])
     }
 
     /// Returns the same text for specs whose instances are interchangeable. Viewers see it, so it is salted: they must not be able

@@ -79,7 +79,7 @@ pub(super) struct Plan {
     pub(super) private_ports: BTreeMap<PublishedPort, Option<String>>,
     /// See [`Machine::team_uids`].
     pub(super) team_uids: BTreeMap<String, Vec<RangeInclusive<u32>>>,
-    pub(super) vni: u32,
+    pub(super) tunnel_key: [u8; 6],
     /// The overlay's range. If it is `None`, the remaining fields are empty.
     pub(super) subnet: Option<Subnet>,
     pub(super) clients: Vec<Clients>,
@@ -95,7 +95,8 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(table: &ServiceTable, machine: &Machine, has_overlay: bool) -> Plan {
-        let mut plan = Plan { vni: table.vni, team_uids: machine.team_uids.clone(), ..Plan::default() };
+        let mut plan =
+            Plan { tunnel_key: table.tunnel_key, team_uids: machine.team_uids.clone(), ..Plan::default() };
         for service in table.services.values() {
             for port in &service.published {
                 let backends =

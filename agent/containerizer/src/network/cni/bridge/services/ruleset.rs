@@ -27,7 +27,7 @@ const CHAINS: [(&str, &str); 15] = [
     ("nat_prerouting", "type nat hook prerouting priority -101;"),
     ("nat_output", "type nat hook output priority -101;"),
     ("forward", "type filter hook forward priority 0;"),
-    ("clamp", "type filter hook postrouting priority 0;"),
+    ("filter_postrouting", "type filter hook postrouting priority 0;"),
     ("nat_postrouting", "type nat hook postrouting priority 99;"),
     ("nat_input", "type nat hook input priority 99;"),
     ("input", "type filter hook input priority 200;"),
@@ -61,6 +61,7 @@ pub(super) fn render(cluster: ClusterId, agent_ip: Ipv4Addr, plan: &Plan) -> Str
     }
     rules.privileged_sources();
     rules.udp_sources(plan);
+    rules.client_addresses(plan);
     rules.published_ports(plan);
     // Also without an overlay here, because other machines may have one, and trust this machine.
     rules.tunnel(plan);
@@ -124,6 +125,21 @@ impl Ruleset {
         }
     }
 
+    /// Shows an instance the address of a TCP client that has connected to another machine. That machine replaces the source, so that
+    /// replies return through it, and passes the original in the SYN's acknowledgment number, which TCP ignores (RFC 9293, 3.1).
+    fn client_addresses(&mut self, plan: &Plan) {
+        let Some(subnet) = plan.subnet else { return };
+        let (tunnel, group) = (self.cluster.tunnel(), self.cluster.interface_group());
+        let syn = "tcp flags & (syn | ack) == syn";
+        // Not in a NAT chain, which would miss a retransmission. A container could have chosen the number.
+        let leaves = format!("oifname {tunnel} ip saddr != {subnet} {syn}");
+        let is_external = format!("iifname != \"{INTERFACE_PREFIX}*\" fib saddr type != local");
+        self.add("filter_postrouting", format!("{leaves} tcp ackseq set 0"));
+        self.add("filter_postrouting", format!("{leaves} {is_external} tcp ackseq set @nh,96,32"));
+        let arrives = format!("iifname {tunnel} oifgroup {group} ip saddr != {subnet} {syn}");
+        self.add("nat_postrouting", format!("{arrives} tcp ackseq != 0 snat ip to tcp ackseq"));
+    }
+
     fn published_ports(&mut self, plan: &Plan) {
         let containers = format!("\"{INTERFACE_PREFIX}*\"");
         // As with host ports, other machines cannot reach an agent that listens on loopback.
@@ -183,18 +199,23 @@ impl Ruleset {
         let [first, last] = TUNNEL_SOURCE_PORTS;
         let packets = format!("udp dport {TUNNEL_PORT} udp sport {first}-{last}");
         if let Some(peers) = set(&plan.peers) {
-            // The VNI follows the UDP header and four bytes of flags (RFC 7348). In a route, any user could read it.
-            let (field, vni) = ("@th,96,24", plan.vni);
-            self.add("raw_prerouting", format!("{packets} ip saddr {peers} {field} {vni} notrack accept"));
-            self.add("raw_output", format!("{packets} {field} set {vni} notrack"));
-            self.add("input", format!("{packets} ip saddr {peers} {field} {vni} accept"));
+            // The key fills the VNI and the three reserved bytes of the VXLAN-GPE header (draft-ietf-nvo3-vxlan-gpe, 3.2). The
+            // kernel requires zeros in the latter. In a route, any user could read a VNI.
+            let [a, b, rest @ ..] = plan.tunnel_key;
+            let (high, low) = (u16::from_be_bytes([a, b]), u32::from_be_bytes(rest));
+            let (check, clear) =
+                (format!("@th,72,16 {high} @th,96,32 {low}"), "@th,72,16 set 0 @th,96,32 set 0");
+            self.add("raw_output", format!("{packets} @th,72,16 set {high} @th,96,32 set {low} notrack"));
+            self.add("raw_prerouting", format!("{packets} ip saddr {peers} {check} {clear} notrack accept"));
+            self.add("raw_prerouting", format!("{packets} fib daddr type local drop"));
+            self.add("input", format!("{packets} ip saddr {peers} ct state untracked accept"));
             self.add("input", format!("udp dport {TUNNEL_PORT} drop"));
             self.add("forward", format!("{packets} ip saddr {peers} accept"));
         }
         // Masquerading would give a container's packet the agent's address, and keep a privileged port privileged.
         self.add("forward", format!("udp dport {TUNNEL_PORT} udp sport < 1024 drop"));
         let syn = format!("oifname {} tcp flags & syn == syn", self.cluster.tunnel());
-        self.add("clamp", format!("{syn} tcp option maxseg size set rt mtu"));
+        self.add("filter_postrouting", format!("{syn} tcp option maxseg size set rt mtu"));
     }
 
     /// Lets an instance connect only on its networks. The client's machine decides, before it translates the address.
