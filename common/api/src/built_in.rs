@@ -10,7 +10,7 @@ pub const BATCH_WORKER_COMMAND: &str = "mesos-batch-worker";
 pub mod volume {
     /// Where they find the volume, relative to the working directory.
     pub const DIRECTORY: &str = "mesos-volume";
-    /// Keeps the container running for the others. It exits after some minutes without them.
+    /// Keeps the container running for the others. It exits soon after them, or after some minutes without them.
     pub const HOLD: &str = "mesos-volume-hold";
     /// Writes the volume to stdout as a tar archive.
     pub const EXPORT: &str = "mesos-volume-export";

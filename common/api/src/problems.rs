@@ -82,6 +82,8 @@ pub enum Condition {
     DeploymentStuck,
     /// Persistent volumes were lost.
     DataLost,
+    /// An agent has a volume with a name that the workload mounts, but the workload does not get that volume.
+    VolumeDetached,
     /// A stable address does not work on some agents.
     AddressFailing,
 }
@@ -97,6 +99,7 @@ impl Condition {
             Condition::Degraded => "degraded",
             Condition::DeploymentStuck => "deployment_stuck",
             Condition::DataLost => "data_lost",
+            Condition::VolumeDetached => "volume_detached",
             Condition::AddressFailing => "address_failing",
         }
     }

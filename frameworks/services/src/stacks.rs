@@ -105,7 +105,7 @@ pub enum Change {
         /// The volume's stack and name, such as `/eng/shop/data`.
         volume: String,
     },
-    /// Like `OpenVolume`, but mounts a new, empty volume for writing. After `POST /v2/volumes?moved=VOLUME`, that replaces the
+    /// Like `OpenVolume`, but mounts a new, empty volume for writing. After `POST /v2/volumes?moved=VOLUME&task=ID`, that replaces the
     /// volume; if the service is removed first, it is discarded. The volume's services must be stopped, and cannot start meanwhile.
     OpenDestination {
         /// The volume's stack and name.
@@ -444,4 +444,16 @@ pub enum Phase {
     Failed(FailureReason),
     /// It is not in the latest revision, and is removed once the others are ready.
     Leaving,
+}
+
+/// The state of a named volume. `GET /v2/volumes` returns it by persistence ID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum VolumeState {
+    /// Services that name the volume mount it.
+    Attached,
+    /// No service mounts it: another volume has its name, or it awaits `POST /v2/volumes?attach=ID`.
+    Detached,
+    /// An import or a move is writing to it.
+    Filling,
 }

@@ -18,7 +18,10 @@ use nix::unistd::geteuid;
 use tar::{Archive, Builder, EntryType, Header};
 
 const CHANGED: &str = "it has changed while it was read; stop its service first";
-const IDLE_SECS_MAX: u32 = 300;
+/// Seconds that a holder waits for its copy, whose other end may have to pull an image.
+const SECS_BEFORE_COPY: u32 = 300;
+/// Seconds that a holder waits after its copy, for the client to commit it.
+const SECS_AFTER_COPY: u32 = 20;
 
 /// Returns the entry point of the built-in program `name`.
 pub(crate) fn program(name: &str) -> Option<fn() -> ExitCode> {
@@ -40,13 +43,13 @@ fn exit(result: io::Result<()>) -> ExitCode {
 
 #[expect(clippy::disallowed_methods, reason = "not an actor")]
 fn hold() -> ExitCode {
-    let mut idle_secs = 0;
-    while idle_secs < IDLE_SECS_MAX {
+    let mut secs_left = SECS_BEFORE_COPY;
+    while secs_left > 0 {
         std::thread::sleep(Duration::from_secs(1));
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let n_processes =
             entries.filter(|it| it.file_name().to_string_lossy().parse::<u32>().is_ok()).count();
-        idle_secs = if n_processes > 1 { 0 } else { idle_secs + 1 };
+        secs_left = if n_processes > 1 { SECS_AFTER_COPY } else { secs_left - 1 };
     }
     ExitCode::SUCCESS
 }

@@ -13,10 +13,12 @@ use nix::poll::{PollFd, PollFlags, poll};
 use super::api::{NOT_A_SCHEDULER, Services};
 use super::apply::{DeploymentFlags, request};
 use super::follow::is_transient;
+use super::why;
 use crate::commands::logs;
 use crate::error::CommandError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
 /// How many milliseconds a parent has to close an empty pipe.
 const EOF_WAIT_MS: u16 = 2000;
 
@@ -53,9 +55,7 @@ fn may_have_input() -> bool {
 }
 
 fn attend(services: &Services, id: &str, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
-    let has_started =
-        |it: &StackStatus| it.outcome.is_some() || it.services.values().any(|it| it.running > 0);
-    wait_until(services, id, go.timeout, has_started)?;
+    wait_until_started(services, id, go.timeout)?;
     let shown = logs::follow(go.change.cluster().clone(), format!("app:{id}"));
     match wait_until(services, id, Duration::MAX, |it| it.outcome.is_some())?.outcome {
         Some(Outcome::Good) => shown,
@@ -70,12 +70,31 @@ fn attend(services: &Services, id: &str, go: &DeploymentFlags) -> anyhow::Result
     }
 }
 
+/// Waits until the one-off service `id` runs or has ended. Meanwhile, it prints why no agent takes it.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-pub(crate) fn wait_until(
+pub(crate) fn wait_until_started(
     services: &Services,
     id: &str,
     timeout: Duration,
-    holds: impl Fn(&StackStatus) -> bool,
+) -> anyhow::Result<StackStatus> {
+    let (begin, mut shown) = (Instant::now(), None);
+    wait_until(services, id, timeout, |status| {
+        let has_started = status.outcome.is_some() || status.services.values().any(|it| it.running > 0);
+        if !has_started && shown.is_none() && begin.elapsed() > EXPLAIN_AFTER {
+            let queue = services.get_json("/queue?embed=lastUnusedOffers").ok();
+            shown = queue.and_then(|it| why::short_summary(&it, id));
+            shown.iter().for_each(|reason| eprintln!("{id} is not placed yet: {reason}"));
+        }
+        has_started
+    })
+}
+
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+fn wait_until(
+    services: &Services,
+    id: &str,
+    timeout: Duration,
+    mut holds: impl FnMut(&StackStatus) -> bool,
 ) -> anyhow::Result<StackStatus> {
     let begin = Instant::now();
     while begin.elapsed() < timeout {

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use crate::change::Agent;
 use crate::client::with_query;
-use crate::commands::apps::api::NOT_A_SCHEDULER;
-use crate::commands::apps::run_once::wait_until;
+use crate::commands::apps::api::{NOT_A_SCHEDULER, is_missing};
+use crate::commands::apps::run_once::wait_until_started;
 use crate::commands::apps::{DeploymentFlags, Services, request};
 use crate::commands::exec::running;
 use crate::error::CommandError;
@@ -50,7 +50,7 @@ pub(super) fn import(flags: &CopyFlags) -> anyhow::Result<()> {
     let mut copy = VolumeCopy::start(flags, "its contents will be replaced", true)?;
     let destination = copy.hold(Change::OpenDestination { volume: copy.volume.clone(), host: None })?;
     let size = destination.stream(IMPORT, None, progress()?).context(UNCHANGED)?;
-    copy.commit()?;
+    copy.commit(&destination)?;
     eprintln!("{}: imported {size}", copy.volume);
     Ok(())
 }
@@ -69,7 +69,7 @@ pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
     let imported = destination.stream(IMPORT, Some(reader.into()), progress()?);
     let size = imported.context(UNCHANGED)?;
     export.join().map_err(|_| anyhow!("the export has panicked"))??;
-    copy.commit()?;
+    copy.commit(&destination)?;
     eprintln!("{volume}: moved {size} to {host}");
     Ok(())
 }
@@ -90,7 +90,8 @@ struct VolumeCopy<'a> {
 /// The running task of such a service.
 struct Holder {
     endpoints: Vec<Endpoint>,
-    task: Value,
+    framework_id: String,
+    task_id: String,
 }
 
 impl<'a> VolumeCopy<'a> {
@@ -110,29 +111,31 @@ impl<'a> VolumeCopy<'a> {
     }
 
     /// Makes the destination the volume.
-    fn commit(&self) -> anyhow::Result<()> {
-        self.services.ask("POST", &with_query("/volumes", &[("moved", &self.volume)]), None).map(drop)
+    fn commit(&self, destination: &Holder) -> anyhow::Result<()> {
+        let query = [("moved", self.volume.as_str()), ("task", &destination.task_id)];
+        self.services.ask("POST", &with_query("/volumes", &query), None).map(drop)
     }
 
     fn hold(&mut self, change: Change) -> anyhow::Result<Holder> {
         let VolumeCopy { services, volume, go, .. } = &*self;
         let id = services.apply(&request(change))?.stacks.into_keys().next().context(NOT_A_SCHEDULER)?;
-        eprintln!("{volume}: mounting it in {id}; after Ctrl-C, remove that with `mesos apps remove`");
-        let status = wait_until(services, &id, go.timeout, |it| {
-            it.outcome.is_some() || it.services.values().any(|it| it.running > 0)
-        });
+        eprintln!("{volume}: mounting it in {id}");
+        let status = wait_until_started(services, &id, go.timeout);
         self.holders.push(id.clone());
         ensure!(status?.outcome.is_none(), "{id} has failed; see `mesos tasks app:{id}`");
         let task = running(&self.services.client, &format!("app:{id}"))?;
         let endpoints = task.endpoints(&self.services.client)?;
-        Ok(Holder { endpoints, task: json!({"framework_id": task.framework_id, "task_id": task.id}) })
+        Ok(Holder { endpoints, framework_id: task.framework_id, task_id: task.id })
     }
 }
 
 impl Drop for VolumeCopy<'_> {
     fn drop(&mut self) {
         for id in &self.holders {
-            if let Err(error) = self.services.apply(&request(Change::Remove(vec![id.clone()]))) {
+            // The scheduler removes a holder that has exited.
+            if let Err(error) = self.services.apply(&request(Change::Remove(vec![id.clone()])))
+                && !is_missing(&error)
+            {
                 eprintln!("could not remove {id}: {error:#}");
             }
         }
@@ -142,19 +145,19 @@ impl Drop for VolumeCopy<'_> {
 impl Holder {
     /// Runs [`EXPORT`] or [`IMPORT`]. Returns the size of the archive.
     fn stream(
-        mut self,
+        &self,
         program: &str,
         pipe: Option<OwnedFd>,
         progress: ProgressBar,
     ) -> anyhow::Result<HumanBytes> {
-        self.task["command"] = json!([program]);
+        let run = json!({"framework_id": self.framework_id, "task_id": self.task_id, "command": [program]});
         let options = SessionOptions {
             input: program == IMPORT,
             pipe,
             progress: Some(progress.clone()),
             ..SessionOptions::default()
         };
-        let code = exec_session(&self.endpoints, &json!({"run": self.task}), options);
+        let code = exec_session(&self.endpoints, &json!({"run": run}), options);
         progress.finish_and_clear();
         ensure!(code? == ExitCode::SUCCESS, "the copy has failed");
         Ok(HumanBytes(progress.position()))

@@ -2,6 +2,7 @@
 
 mod copy;
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use mesos_api::v1::value::{self, Scalar};
 use mesos_api::v1::{Resource, Volume, volume};
 use mesos_api::views::Page;
 use mesos_services::spec::parse_persistence_id;
+use mesos_services::stacks::VolumeState;
 use serde_json::{Value, json};
 
 use self::copy::CopyFlags;
@@ -39,6 +41,7 @@ static VOLUMES: List = List {
         amount("SIZE", |row| megabytes(float(row, "mb"))),
         column("ROLE", |row| text(row, "role")),
         column("STACK", |row| text(row, "stack")),
+        column("STATE", |row| text(row, "state")),
     ],
 };
 
@@ -98,6 +101,8 @@ enum VolumesCommand {
         #[arg(value_name = "AGENT")]
         agent: String,
     },
+    /// Make a stack's services mount this volume, instead of another with the same name. They must be stopped.
+    Attach(VolumeArgs),
     /// Destroy a volume and delete its data.
     Destroy(VolumeArgs),
     /// Grow a volume by the given number of MB.
@@ -183,6 +188,14 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
         VolumesCommand::Export(flags) => copy::export(&flags)?,
         VolumesCommand::Import(flags) => copy::import(&flags)?,
         VolumesCommand::Move { volume, agent } => copy::move_to(&volume, &agent)?,
+        VolumesCommand::Attach(volume) => {
+            let (client, Agent { host, .. }, found) = volume.find()?;
+            let (id, role) = (volume.id.as_str(), role_of(&found).unwrap_or_default());
+            volume.on.flags.confirm(&format!("{host}: volume {id} will be attached"), false)?;
+            let path = with_query("/volumes", &[("attach", id), ("role", role), ("host", &host)]);
+            Services::of(&client).ask("POST", &path, None)?;
+            outln!("{host}: volume {id} is attached");
+        }
         VolumesCommand::Destroy(volume) => {
             let (client, agent, found) = volume.find()?;
             let (VolumeArgs { on, id, .. }, role) = (&volume, role_of(&found).unwrap_or_default());
@@ -242,12 +255,14 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn rows(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Object>> {
+    // Without the scheduler, the state is unknown.
+    let states: BTreeMap<String, VolumeState> = Services::of(client).get_json("/volumes").unwrap_or_default();
     let mut rows = Vec::new();
     for (host, resources, _) in reserved(client, filter)? {
         for volume in &resources {
             let Some(id) = volume_id(volume) else { continue };
             let stack = parse_persistence_id(id).map(|(stack, _)| stack.to_string());
-            let row = json!({ "host": host, "id": id, "stack": stack, "mb": scalar(volume), "role": role_of(volume) });
+            let row = json!({ "host": host, "id": id, "stack": stack, "state": states.get(id), "mb": scalar(volume), "role": role_of(volume) });
             rows.extend(row.as_object().cloned());
         }
     }

@@ -116,8 +116,6 @@ pub(super) struct Services {
     /// The services with volumes on an unreachable agent. They need offers, because the volumes may reappear
     /// under a new agent ID.
     stranded: BTreeSet<PathId>,
-    /// A superset of the services whose named volume was on an agent that is gone.
-    with_lost_volumes: BTreeSet<PathId>,
     /// The global services that are not suspended.
     global: BTreeSet<PathId>,
     agents: agents::KnownAgents,
@@ -186,8 +184,6 @@ impl Services {
         for id in self.all.keys().cloned().collect::<Vec<_>>() {
             self.settle(&id, now);
         }
-        self.with_lost_volumes
-            .extend(self.all.iter().filter(|(_, it)| it.data_loss.is_some()).map(|(id, _)| id.clone()));
         self.to_reconcile.clone_from(&self.unfinished);
         self.reconcile(now);
     }

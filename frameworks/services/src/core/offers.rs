@@ -23,7 +23,12 @@ impl Services {
             self.index.queued.iter().filter(|(_, ids)| ids.iter().any(is_waiting)).map(|(role, _)| role);
         let watching = self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.enforced().role());
         let pulling = self.waiting_pulls().filter_map(|(.., spec)| spec.role());
-        roles.chain(watching).chain(pulling).chain(self.roles_of_lost_volumes()).map(str::to_owned).collect()
+        roles
+            .chain(watching)
+            .chain(pulling)
+            .chain(self.roles_of_unattached_volumes())
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Returns all roles that the framework subscribes to.

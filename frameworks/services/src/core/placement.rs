@@ -240,7 +240,7 @@ impl Services {
                     !is_pinned && self.vacating_agents.get(agent) == Some(&VacateReason::Maintenance);
                 let launch = Launch { id, managed, version, is_vacating, busy: &mut busy };
                 let site = Site { offer: plan.offer, pool: &mut plan.pool, operations: &mut plan.operations };
-                let placed = self.named_volumes.attach(demand.as_mut(), site, &self.settings, now, |pool| {
+                let placed = self.named_volumes.mount(demand.as_mut(), site, &self.settings, now, |pool| {
                     fit(launch, plan.offer, pool, ports, &self.settings, now, uuid)
                 });
                 let (mut instance, taken) = match placed {

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_api::problems::{Condition, WorkloadProblem};
 
 use super::crashes::CrashKind;
+use super::named_volumes::NamedVolume;
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
-use crate::spec::DEFAULT_VOLUME_SIZE;
 use crate::spec::PathId;
+use crate::spec::{DEFAULT_VOLUME_SIZE, is_copy};
 use crate::stacks::{self, RevisionState};
 
 /// Seconds that an instance may wait for an offer or take to restart. Longer than the offer filter.
@@ -51,11 +52,20 @@ impl Services {
         for (id, managed) in &self.all {
             let n_up = managed.instances.values().filter(|it| self.is_up(it)).count();
             let it = Diagnosis { services: self, id, managed, n_up, now };
+            let detached = self.named_volumes.detached_of(id, managed.enforced());
             let (waiting, absent) = match it.unavailable_volumes() {
+                _ if detached.iter().any(|(_, is_awaited)| *is_awaited) => (None, None),
                 Some(problem) => (Some(problem), None),
                 None => (it.waiting(), it.absent_agents()),
             };
-            let causes = [it.crashes(), it.failing_check(), waiting, absent, it.failed_revision()];
+            let causes = [
+                it.crashes(),
+                it.failing_check(),
+                it.detached_volumes(&detached),
+                waiting,
+                absent,
+                it.failed_revision(),
+            ];
             if causes.iter().all(Option::is_none) {
                 problems.extend(if managed.is_done() && !managed.is_being_deleted {
                     it.degraded()
@@ -196,6 +206,21 @@ impl Diagnosis<'_> {
                 self.problem(Condition::Waiting, summary, &cause)
             })
         })
+    }
+
+    fn detached_volumes(&self, detached: &[(&NamedVolume, bool)]) -> Option<WorkloadProblem> {
+        let describe = |(NamedVolume { id, host, .. }, is_awaited): &(&NamedVolume, bool)| {
+            let doubt = if *is_awaited && is_copy(id) { " (a copy, which may be unfinished)" } else { "" };
+            format!("{id} on {host}{doubt}")
+        };
+        let volumes = Vec::from_iter(detached.iter().map(describe)).join(", ");
+        let (summary, advice) = match detached.iter().map(|(_, is_awaited)| *is_awaited).max()? {
+            true => ("has no attached volume, and cannot start", "choose with `mesos volumes attach`"),
+            false => {
+                ("has a second volume that it does not mount", "use `mesos volumes attach` or `destroy`")
+            }
+        };
+        Some(self.problem(Condition::VolumeDetached, summary, &format!("detached: {volumes}; {advice}")))
     }
 
     fn waiting(&self) -> Option<WorkloadProblem> {

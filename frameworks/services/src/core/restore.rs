@@ -19,8 +19,9 @@ use super::stacks::Turnover;
 use super::volumes::{is_member, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Spec, Task, Timestamp};
 use crate::spec::Restart;
-use crate::spec::parse_persistence_id;
+use crate::spec::{HOLDER_PREFIX, is_copy, parse_persistence_id};
 use crate::spec::{PathId, ServiceSpec};
+use crate::stacks::VolumeState;
 use mesos_host::{Consequence, Difference, Inventory};
 
 /// The running tasks, by instance ID.
@@ -58,9 +59,9 @@ impl Services {
         let defined = self.defined();
         // Before a newer volume with the same name is adopted.
         let mut differences = self.destroyed_volumes(&defined, &reservations, inventory);
+        differences.extend(self.compare_named_volumes(&reservations, inventory));
         for (instance, reservation) in &reservations {
             if parse_persistence_id(instance).is_some() && !self.is_releasing(instance) {
-                differences.extend(self.compare_named_volume(instance, &reservations, inventory));
                 continue;
             }
             let Some((consequence, detail)) = self.compare_reservation(instance, reservation, &defined)
@@ -126,10 +127,15 @@ impl Services {
         let is_gone = |owner: &str, agent: &str| {
             inventory.agents.contains_key(agent) && !reservations.contains_key(owner)
         };
+        let has_copy = |id: &str| {
+            reservations.keys().any(|it| is_copy(it) && parse_persistence_id(it) == parse_persistence_id(id))
+        };
         let mut differences = Vec::new();
         for (id, managed) in self.all.iter().filter(|(id, _)| defined.contains(id)) {
             let named = self.named_volumes.of(id, managed.service()).into_iter();
-            let named = named.filter(|it| is_gone(&it.id, &it.agent_id)).map(|it| (&it.id, &it.host));
+            let named = named
+                .filter(|it| is_gone(&it.id, &it.agent_id) && !has_copy(&it.id))
+                .map(|it| (&it.id, &it.host));
             let instances =
                 managed.instances.values().filter(|it| !it.is_wiped && is_gone(&it.id, &it.agent_id));
             let own =
@@ -144,45 +150,73 @@ impl Services {
         differences
     }
 
-    /// Adopts a named volume. Returns `None` if it is known.
-    fn compare_named_volume(
+    /// Decides which volume has each name. Lists the volumes that are newly attached, and all that are detached.
+    fn compare_named_volumes(
         &mut self,
-        id: &str,
         reservations: &BTreeMap<&str, Reservation<'_>>,
         inventory: &Inventory<'_>,
-    ) -> Option<Difference> {
-        let Reservation { agent, role, .. } = reservations.get(id)?;
+    ) -> Vec<Difference> {
+        let named = reservations
+            .iter()
+            .filter(|(id, _)| parse_persistence_id(id).is_some() && !self.is_releasing(id));
+        let found =
+            named.filter_map(|(id, it)| Some((id.to_string(), self.found_volume(id, it, inventory)?)));
+        // A holder may mount an unfinished copy, or the source of a finished move.
+        let is_holder = |task: &str| {
+            name_of(instance_of(task)).rsplit('/').next().is_some_and(|it| it.starts_with(HOLDER_PREFIX))
+        };
+        let tasks = inventory.tasks.iter().filter(|(id, _)| !is_holder(id));
+        let used = tasks.flat_map(|(_, it)| &it.resources).filter_map(persistence_id).collect();
+        let attached = self.named_volume_states().filter(|(_, state)| *state == VolumeState::Attached);
+        let before: BTreeSet<_> = attached.map(|(it, _)| it.id.clone()).collect();
+        self.review_named_volumes(found.collect(), &used, |agent| inventory.agents.contains_key(agent));
+
+        let describe = |(volume, state): (&NamedVolume, _)| {
+            let NamedVolume { id, host, .. } = volume;
+            let (object, (group, name)) = (format!("volume {id} on {host}"), parse_persistence_id(id)?);
+            Some(match state {
+                VolumeState::Detached if self.has_named_volume(&group, name) => {
+                    Consequence::Keep.of(object, "detached; another volume has its name")
+                }
+                VolumeState::Detached => {
+                    let doubt = if is_copy(id) { "it may be an unfinished copy" } else { "another volume has the same name" };
+                    let detail = format!("detached, because {doubt}; its services wait for `mesos volumes attach`");
+                    Consequence::Keep.of(object, detail)
+                }
+                _ if before.contains(id) => return None,
+                _ if self.all.iter().any(|(service, it)| self.named_volumes.of(service, it.service()).iter().any(|it| it.id == *id)) => {
+                    Consequence::Adopt.of(object, "the named volume keeps its data")
+                }
+                _ => Consequence::Adopt.of(
+                    object,
+                    "the named volume keeps its data, but no app mounts it; to use it, deploy the newer definition before you accept",
+                ),
+            })
+        };
+        self.named_volume_states().filter_map(describe).collect()
+    }
+
+    fn found_volume(
+        &self,
+        id: &str,
+        reservation: &Reservation<'_>,
+        inventory: &Inventory<'_>,
+    ) -> Option<NamedVolume> {
+        let Reservation { agent, role, .. } = reservation;
         let is_it = |it: &&Resource| persistence_id(it) == Some(id);
-        let size = agent.total_resources.iter().find(is_it)?.scalar.as_ref()?.value as u64;
         let orphans = inventory
             .tasks
             .iter()
             .filter(|(task, it)| self.instance(task).is_none() && it.resources.iter().any(|it| is_it(&it)));
-        let found = NamedVolume {
+        Some(NamedVolume {
             id: id.to_owned(),
             agent_id: agent.agent_info.id.as_ref()?.to_string(),
             host: agent.agent_info.hostname.clone(),
             role: (*role).to_owned(),
-            size,
+            size: agent.total_resources.iter().find(is_it)?.scalar.as_ref()?.value as u64,
             orphans: orphans.map(|(task, _)| (*task).to_owned()).collect(),
             ..NamedVolume::default()
-        };
-        let (object, is_known) = (format!("volume {id} on {}", found.host), self.named_volume(id).is_some());
-        match self.adopt_named_volume(found, |other| reservations.contains_key(other)) {
-            true if is_known => None,
-            true => {
-                let mut mounted =
-                    self.all.iter().flat_map(|(service, it)| self.named_volumes.of(service, it.service()));
-                let detail = match mounted.any(|it| it.id == id) {
-                    true => "the named volume keeps its data",
-                    false => {
-                        "the named volume keeps its data, but no app mounts it; to use it, deploy the newer definition before you accept"
-                    }
-                };
-                Some(Consequence::Adopt.of(object, detail))
-            }
-            false => Some(Consequence::Keep.of(object, "unused; another volume has its name")),
-        }
+        })
     }
 
     /// Adopts a reservation if necessary. Returns `None` if its instance is known and keeps it.

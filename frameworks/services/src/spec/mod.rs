@@ -43,7 +43,7 @@ pub use mounts::{
     SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount, VolumeMount, anonymous_name, name_label,
     parse_persistence_id,
 };
-pub(crate) use mounts::{ROLE_OF_VOLUMES, persistence_id, sandbox_path};
+pub(crate) use mounts::{HOLDER_PREFIX, INCOMING, ROLE_OF_VOLUMES, is_copy, persistence_id, sandbox_path};
 pub use network::{Attachment, HostPort, Membership, Network, NetworkMode, Port, Protocols, Published};
 pub use process::{Command, EnvValue, Executor, Ipc, Process, Seccomp, Security, Ulimit};
 use schemars::JsonSchema;

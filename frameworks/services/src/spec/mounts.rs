@@ -197,9 +197,24 @@ pub(crate) fn sandbox_path(name: &str) -> String {
     format!(".volumes/{name}")
 }
 
-/// Returns `shop#data#SUFFIX` for the volume `data` of `/shop`. It is a directory name, so it fits into 255 bytes.
+/// Ends the name under which a holder mounts the destination of a copy.
+pub(crate) const INCOMING: &str = "-mesos-incoming";
+/// Starts the name of a holder.
+pub(crate) const HOLDER_PREFIX: &str = "volume-copy-";
+/// Starts the suffix in the persistence ID of a copy. It is not hexadecimal.
+const COPY: &str = "cp";
+
+/// Returns `shop#data#SUFFIX` for the volume `data` of `/shop`, and for its copies. It is a directory name, so it fits into 255 bytes.
 pub(crate) fn persistence_id(group: &PathId, name: &str, suffix: u32) -> String {
-    format!("{}#{name}#{suffix:08x}", group.joined("_"))
+    match name.strip_suffix(INCOMING) {
+        Some(name) => format!("{}#{name}#{COPY}{:06x}", group.joined("_"), suffix & 0xff_ffff),
+        None => format!("{}#{name}#{suffix:08x}", group.joined("_")),
+    }
+}
+
+/// Returns whether an import or a move has created the volume with this persistence ID.
+pub(crate) fn is_copy(id: &str) -> bool {
+    id.rsplit('#').next().is_some_and(|suffix| suffix.starts_with(COPY))
 }
 
 /// Returns the group and the name in the persistence ID of a named volume, or `None` for another volume.

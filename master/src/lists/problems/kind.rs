@@ -77,6 +77,7 @@ kinds! {
         DeploymentStuck: "a-deployment-is-stuck";
         AddressFailing: "an-address-of-an-app-does-not-work";
         DataLost: "an-app-lost-its-data";
+        VolumeDetached: "an-app-has-a-detached-volume";
     }
 }
 

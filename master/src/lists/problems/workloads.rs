@@ -68,7 +68,10 @@ fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> 
             | Condition::AddressFailing
             | Condition::DataLost => "failed",
             Condition::AgentAbsent => "unreachable",
-            Condition::Waiting | Condition::Degraded | Condition::DeploymentStuck => "warning",
+            Condition::Waiting
+            | Condition::Degraded
+            | Condition::DeploymentStuck
+            | Condition::VolumeDetached => "warning",
         },
         what: format!("App {app} {summary}"),
         detail: reported.detail.clone(),

@@ -38,7 +38,9 @@ pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
         (["groups", ..], &Method::PUT | &Method::POST) => &[Flag("partialUpdate"), Flag("dryRun"), FORCE],
         (["tasks"], _) => &[Word("status", STATES), Word("status[]", STATES), NETWORKS],
         (["tasks", "delete"], _) => &[Flag("scale"), Flag("wipe"), FORCE],
-        (["volumes"], _) => &[Text("id"), Text("role"), Text("host"), Text("moved")],
+        (["volumes"], _) => {
+            &[Text("id"), Text("role"), Text("host"), Text("moved"), Text("task"), Text("attach")]
+        }
         (["queue"], _) => &[Word("embed", &["lastUnusedOffers"])],
         // Plans are always in the light format.
         (["events"], _) => &[Text("event_type"), Word("plan-format", &["light"])],

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::no_revision;
 use crate::api::marathon::GroupEdits;
 use crate::api::{ApiError, Call};
-use crate::core::named_volumes::{INCOMING, MoveError};
+use crate::core::named_volumes::MoveError;
 use crate::core::{Refresh, Request};
 use crate::spec::Constraint;
 use crate::spec::VolumeMount;
 use crate::spec::{Budget, Capacity, Invalid, PathId, RolloutPolicy, ServiceSpec, length_of};
+use crate::spec::{HOLDER_PREFIX, INCOMING};
 use crate::stacks::{Cause, Change};
 
 /// The maximum size of a revision's source file, as a JSON string.
@@ -279,7 +280,7 @@ impl Call<'_, '_> {
         let (group, name) = self.volume_at(path)?;
         let mut spec = self.holder(&group, name)?;
         // Now, so that the new holder cannot get a half-filled one.
-        self.scheduler.services.discard_destinations(self.now);
+        self.scheduler.services.clean_up_copies(self.now);
         let size = self.scheduler.services.check_move(&group, name, host.as_deref());
         let size = size.map_err(|why| ApiError::new(409, why.to_string()))?;
         let template = &mut spec.template;
@@ -313,7 +314,7 @@ impl Call<'_, '_> {
     }
 
     fn add_holder(&mut self, group: &PathId, spec: ServiceSpec) -> Result<Request, ApiError> {
-        let id = parse_id(&format!("{group}/volume-copy-{:08x}", self.calls.uuid().as_u128() as u32))?;
+        let id = parse_id(&format!("{group}/{HOLDER_PREFIX}{:08x}", self.calls.uuid().as_u128() as u32))?;
         let (new_stacks, services) = ([id.clone()].into(), self.accept([(id, spec)])?);
         Ok(Request { services, new_stacks, cause: Cause::Deploy, ..Request::default() })
     }

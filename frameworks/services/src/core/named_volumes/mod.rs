@@ -1,8 +1,10 @@
 //! Named volumes. Each is a shared persistent volume that belongs to a group, and outlives the services that mount it.
 //!
-//! Only a request that names a volume destroys it. `attach` places the instances that mount volumes.
+//! Only a request that names a volume destroys it. `mount` places the instances that mount volumes, `moves` copies them, and
+//! `detached` decides which of several volumes has a name.
 
-mod attach;
+mod detached;
+mod mount;
 mod moves;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,11 +14,9 @@ use mesos_api::v1::{Offer, Resource, TaskState, TaskStatus};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-pub(super) use self::attach::Site;
-pub(crate) use self::moves::{INCOMING, MoveError};
+pub(super) use self::mount::Site;
+pub(crate) use self::moves::MoveError;
 use super::instance::has_terminated;
-use super::pool::owner_of;
-use super::residency::DataLoss;
 use super::volumes::persistence_id;
 use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints};
 use crate::spec::parse_persistence_id;
@@ -27,16 +27,23 @@ const VOLUMES_MAX: usize = 1_000;
 /// Seconds in which offers can show a volume under a new agent ID, before the master is asked about the old ID.
 const PROBE_AFTER_SECS: u64 = 10;
 
-/// The named volumes by path, such as `/shop/data`.
+/// All named volumes. A path is a group and a name, such as `/shop/data`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct NamedVolumes(BTreeMap<String, NamedVolume>);
+pub(super) struct NamedVolumes {
+    /// The volumes that services mount, by path.
+    attached: BTreeMap<String, NamedVolume>,
+    /// The other volumes that agents have, by persistence ID.
+    detached: BTreeMap<String, NamedVolume>,
+    /// The last volume of each path whose agent was marked gone. It may return.
+    lost: BTreeMap<String, NamedVolume>,
+}
 
 /// The location of a named volume. It is stored before the volume is created.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct NamedVolume {
     /// The persistence ID, which also labels the reservation.
-    pub(super) id: String,
+    pub(crate) id: String,
     pub(super) agent_id: String,
     pub(crate) host: String,
     pub(crate) role: String,
@@ -51,9 +58,6 @@ pub(crate) struct NamedVolume {
     /// Since when the agent's offers have lacked the volume.
     #[serde(skip)]
     pub(super) missing_since: Option<Timestamp>,
-    /// Whether this leader has created it. Otherwise the record may come from a backup.
-    #[serde(skip)]
-    pub(super) is_new: bool,
 }
 
 /// A volume cannot be destroyed.
@@ -63,6 +67,11 @@ pub(crate) struct VolumeInUse(PathId);
 
 fn path_of(group: &PathId, name: &str) -> String {
     format!("{group}/{name}")
+}
+
+/// Returns the path that a persistence ID names.
+fn path_in(id: &str) -> Option<String> {
+    parse_persistence_id(id).map(|(group, name)| path_of(&group, name))
 }
 
 /// Returns the paths of the volumes that the service `id` mounts.
@@ -91,20 +100,31 @@ impl NamedVolume {
 }
 
 impl NamedVolumes {
-    /// Notes that a task belongs to an instance again.
-    pub(super) fn remove_orphan(&mut self, task_id: &str) {
-        self.0.values_mut().for_each(|volume| volume.orphans.retain(|it| it != task_id));
+    fn get(&self, id: &str) -> Option<&NamedVolume> {
+        self.attached.get(&path_in(id)?).filter(|it| it.id == id).or(self.detached.get(id))
+    }
+
+    fn remove(&mut self, id: &str) -> Option<NamedVolume> {
+        self.get(id)?;
+        self.detached.remove(id).or_else(|| self.attached.remove(&path_in(id)?))
+    }
+
+    /// Notes that a task has terminated, or belongs to an instance again. Returns whether it was an orphan.
+    pub(super) fn remove_orphan(&mut self, task_id: &str) -> bool {
+        let volumes = self.attached.values_mut().chain(self.detached.values_mut());
+        volumes.fold(false, |was_orphan, it| it.orphans.remove(task_id) || was_orphan)
     }
 
     pub(super) fn of(&self, id: &PathId, service: &ServiceSpec) -> Vec<&NamedVolume> {
-        mounted(id, service).iter().filter_map(|path| self.0.get(path)).collect()
+        mounted(id, service).iter().filter_map(|path| self.attached.get(path)).collect()
     }
 
     /// Records the task of a removed instance, if its termination was never confirmed. Returns whether it did.
     pub(super) fn add_orphans(&mut self, id: &PathId, service: &ServiceSpec, instance: &Instance) -> bool {
         let mut is_changed = false;
         for path in mounted(id, service) {
-            let Some(volume) = self.0.get_mut(&path).filter(|it| it.agent_id == instance.agent_id) else {
+            let Some(volume) = self.attached.get_mut(&path).filter(|it| it.agent_id == instance.agent_id)
+            else {
                 continue;
             };
             if instance.task.as_ref().is_some_and(|it| !it.has_terminated()) {
@@ -122,13 +142,14 @@ impl ManagedService {
             && self.of(instance).template.has_named_volumes()
     }
 
+    fn has_live_task(&self) -> bool {
+        self.instances.values().any(|it| it.task.as_ref().is_some_and(|task| !task.has_terminated()))
+    }
+
     /// Returns whether it has an instance that has not terminated, or may start one without a request.
     pub(crate) fn may_run(&self) -> bool {
-        let is_alive = |it: &Instance| it.task.as_ref().is_some_and(|task| !task.has_terminated());
         let spec = self.service();
-        self.instances.values().any(is_alive)
-            || self.to_launch > 0
-            || spec.instances > 0 && !spec.mode.is_once()
+        self.has_live_task() || self.to_launch > 0 || spec.instances > 0 && !spec.mode.is_once()
     }
 
     /// Returns whether the service `id` mounts the volume `path`, will mount it, or would after a rollback.
@@ -165,7 +186,7 @@ impl Services {
                     return refuse(MoveError::InProgress(holder.clone()).to_string());
                 }
                 let path = path_of(&group, &mount.name);
-                let Some(volume) = self.named_volumes.0.get(&path) else {
+                let Some(volume) = self.named_volumes.attached.get(&path) else {
                     new.entry(id.first(1).unwrap_or_else(PathId::root)).or_default().insert(path);
                     continue;
                 };
@@ -196,8 +217,11 @@ impl Services {
         }
         for (group, added) in new {
             let prefix = path_of(&group, "");
-            let existing =
-                self.named_volumes.0.range(prefix.clone()..).take_while(|(it, _)| it.starts_with(&prefix));
+            let existing = self
+                .named_volumes
+                .attached
+                .range(prefix.clone()..)
+                .take_while(|(it, _)| it.starts_with(&prefix));
             if existing.count() + added.len() > VOLUMES_MAX {
                 return refuse(format!("{group} can have {VOLUMES_MAX} named volumes; destroy some"));
             }
@@ -229,9 +253,9 @@ impl Services {
             let Some((group, name)) = persistence_id(resource).and_then(parse_persistence_id) else {
                 continue;
             };
-            self.reattach(&group, name, resource, offer);
+            self.observe_unattached(&group, name, resource, offer);
             let path = path_of(&group, name);
-            let Some(volume) = self.named_volumes.0.get_mut(&path).filter(|it| it.is(resource)) else {
+            let Some(volume) = self.named_volumes.attached.get_mut(&path).filter(|it| it.is(resource)) else {
                 continue;
             };
             volume.missing_since = None;
@@ -244,6 +268,7 @@ impl Services {
             }
             groups.insert(group);
         }
+        self.resolve_detached(offer, now);
         let mut gone = Vec::new();
         for (id, managed) in groups.iter().flat_map(|group| self.within(group)) {
             for instance in managed.instances.values().filter(|it| managed.is_stranded_with_named_volume(it))
@@ -267,7 +292,8 @@ impl Services {
     /// Returns the task IDs and agent IDs to reconcile for the services that wait for a volume. A persistence ID stands in
     /// for a task, because reconciliation is the only way to learn that an agent was marked gone.
     pub(crate) fn named_volume_probes(&self, now: Timestamp) -> BTreeSet<(String, &str)> {
-        let mut probes = BTreeSet::new();
+        let detached = self.named_volumes.detached.values();
+        let mut probes: BTreeSet<_> = detached.map(|it| (it.id.clone(), it.agent_id.as_str())).collect();
         for (id, managed) in self.queued.iter().filter_map(|id| self.all.get_key_value(id)) {
             let is_due = managed
                 .queue
@@ -284,41 +310,18 @@ impl Services {
     /// Applies a status update to the named volumes. Returns true if it answers a probe, and is about no task.
     pub(super) fn update_named_volumes(&mut self, status: &TaskStatus, now: Timestamp) -> bool {
         let task = status.task_id.as_str();
-        let Some((group, name)) = parse_persistence_id(task) else {
+        if parse_persistence_id(task).is_none() {
             if has_terminated(status.state()) && self.instance(task).is_none() {
-                self.named_volumes
-                    .0
-                    .values_mut()
-                    .for_each(|it| self.dirty.volumes |= it.orphans.remove(task));
+                self.dirty.volumes |= self.named_volumes.remove_orphan(task);
             }
             return false;
-        };
+        }
         let is_here =
             |it: &NamedVolume| status.agent_id.as_ref().is_some_and(|agent| agent.as_str() == it.agent_id);
         if status.state() == TaskState::TaskGoneByOperator && self.named_volume(task).is_some_and(is_here) {
-            self.abandon_named_volume(&path_of(&group, name), now);
+            self.lose_named_volume(task, now);
         }
         true
-    }
-
-    /// Forgets a volume whose agent is gone, so that its services start with an empty volume. Nothing is destroyed.
-    fn abandon_named_volume(&mut self, path: &str, now: Timestamp) {
-        let Some(NamedVolume { host, .. }) = self.named_volumes.0.remove(path) else { return };
-        tracing::warn!(volume = path, host, "the data of a named volume is lost: its agent was marked gone");
-        self.dirty.volumes = true;
-        for (id, managed) in self.all.iter_mut().filter(|(id, it)| it.mounts(id, path)) {
-            managed.data_loss = Some(DataLoss { host: host.clone(), at: now, version: managed.latest() });
-            self.dirty.services.insert(id.clone());
-            self.with_lost_volumes.insert(id.clone());
-        }
-    }
-
-    /// Returns the roles in whose offers a lost volume may return, also while its services are stopped.
-    pub(super) fn roles_of_lost_volumes(&self) -> impl Iterator<Item = &str> {
-        let services = self.with_lost_volumes.iter().filter_map(|id| Some((id, self.all.get(id)?.service())));
-        services
-            .filter(|(id, it)| self.named_volumes.of(id, it).len() < mounted(id, it).len())
-            .filter_map(|(_, it)| it.role())
     }
 
     /// Returns the services that mount the volume `name` of `group`.
@@ -332,91 +335,29 @@ impl Services {
     }
 
     pub(crate) fn has_named_volume(&self, group: &PathId, name: &str) -> bool {
-        self.named_volumes.0.contains_key(&path_of(group, name))
+        self.named_volumes.attached.contains_key(&path_of(group, name))
     }
 
-    /// Takes back a volume whose agent was marked gone and has returned, unless another volume has taken its name.
-    fn reattach(&mut self, group: &PathId, name: &str, resource: &Resource, offer: &Offer) {
-        let id = persistence_id(resource).unwrap_or_default();
-        if self.has_named_volume(group, name)
-            || self.is_releasing(id)
-            || owner_of(&resource.reservations) != Some(id)
-        {
-            return;
-        }
-        // The destination of an interrupted move has such an ID too, but not the data.
-        if self
-            .named_volumes
-            .0
-            .get(&path_of(group, &format!("{name}{INCOMING}")))
-            .is_some_and(|it| it.id == id)
-        {
-            return;
-        }
-        let role = resource.reservations.last().map_or("*", |it| it.role());
-        let users = self.mounting(group, name).filter(|(_, it)| it.service().role() == Some(role));
-        let users: Vec<_> =
-            users.map(|(id, it)| (id.clone(), it.service().template.process.user.clone())).collect();
-        let Some((_, user)) = users.first().cloned() else { return };
-        let volume = NamedVolume {
-            id: id.to_owned(),
-            agent_id: offer.agent_id.to_string(),
-            host: offer.hostname.clone(),
-            role: role.to_owned(),
-            user,
-            size: resource.scalar.map_or(0, |it| it.value as u64),
-            ..NamedVolume::default()
-        };
-        self.named_volumes.0.insert(path_of(group, name), volume);
-        self.dirty.volumes = true;
-        for (id, _) in users {
-            self.all.entry(id.clone()).and_modify(|it| it.data_loss = None);
-            self.dirty.services.insert(id);
-        }
-    }
-
-    /// Looks up a volume by its persistence ID.
+    /// Looks up an attached or detached volume by its persistence ID.
     pub(crate) fn named_volume(&self, id: &str) -> Option<&NamedVolume> {
-        let (group, name) = parse_persistence_id(id)?;
-        self.named_volumes.0.get(&path_of(&group, name)).filter(|it| it.id == id)
+        self.named_volumes.get(id)
     }
 
-    /// Records a volume that an agent has after a restore. Returns false if another volume has taken its name.
-    /// `exists` tells whether an agent has the volume with a persistence ID.
-    pub(super) fn adopt_named_volume(
-        &mut self,
-        mut found: NamedVolume,
-        exists: impl Fn(&str) -> bool,
-    ) -> bool {
-        let Some(path) = parse_persistence_id(&found.id).map(|(group, name)| path_of(&group, name)) else {
-            return false;
-        };
-        if let Some(known) = self.named_volumes.0.get(&path) {
-            if known.role != found.role || (known.id != found.id && exists(&known.id)) {
-                return false;
-            }
-            found.user.clone_from(&known.user);
+    /// Schedules the volume with this persistence ID for destruction.
+    pub(crate) fn destroy_named_volume(&mut self, id: &str, now: Timestamp) -> Result<(), VolumeInUse> {
+        let user = parse_persistence_id(id)
+            .and_then(|(group, name)| Some(self.mounting(&group, name).next()?.0.clone()));
+        if let Some(service) = user.filter(|_| !self.named_volumes.detached.contains_key(id)) {
+            return Err(VolumeInUse(service));
         }
-        self.named_volumes.0.insert(path, found);
-        self.dirty.volumes = true;
-        true
-    }
-
-    /// Schedules a volume for destruction.
-    pub(crate) fn destroy_named_volume(
-        &mut self,
-        group: &PathId,
-        name: &str,
-        now: Timestamp,
-    ) -> Result<(), VolumeInUse> {
-        let path = path_of(group, name);
-        if let Some((id, _)) = self.mounting(group, name).next() {
-            return Err(VolumeInUse(id.clone()));
-        }
-        if let Some(NamedVolume { id, agent_id, role, .. }) = self.named_volumes.0.remove(&path) {
-            self.release(id, Reservation { agent_id, role }, now);
-            self.dirty.volumes = true;
+        if let Some(volume) = self.named_volumes.remove(id) {
+            self.release_named_volume(volume, now);
         }
         Ok(())
+    }
+
+    fn release_named_volume(&mut self, NamedVolume { id, agent_id, role, .. }: NamedVolume, now: Timestamp) {
+        self.release(id, Reservation { agent_id, role }, now);
+        self.dirty.volumes = true;
     }
 }

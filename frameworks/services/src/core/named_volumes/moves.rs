@@ -4,19 +4,15 @@
 //!    has the final name.
 //! 2. While a destination has a holder, no service with the volume runs.
 //! 3. One write makes the destination the volume, and releases the old one.
-//! 4. A destination without a holder is released by the leader that created it. Another leader only forgets it, because after a
-//!    restore it may have become the volume.
-
-use mesos_api::release::Reservation;
+//! 4. A destination without a holder is released, and a holder that has exited is removed.
 
 use super::{NamedVolume, path_of};
+use crate::core::stacks::Request;
 use crate::core::{ManagedService, Services, Timestamp, constraints};
-use crate::spec::{PathId, parse_persistence_id};
+use crate::spec::{INCOMING, PathId, parse_persistence_id};
+use crate::stacks::{Cause, RevisionState};
 
-/// Ends the name of a destination.
-pub(crate) const INCOMING: &str = "-mesos-incoming";
-
-/// Why a volume is not copied.
+/// Why a volume is not copied or attached.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MoveError {
     #[error("the volume does not exist: no instance has mounted it yet, or its machine was declared gone")]
@@ -51,7 +47,7 @@ impl Services {
         name: &str,
         host: Option<&str>,
     ) -> Result<Option<u64>, MoveError> {
-        let volume = self.named_volumes.0.get(&path_of(group, name));
+        let volume = self.named_volumes.attached.get(&path_of(group, name));
         if let Some((id, _)) = self.replacing(group, name) {
             return Err(MoveError::InProgress(id.clone()));
         } else if host.is_some() && Some(volume.ok_or(MoveError::NoVolume)?.host.as_str()) == host {
@@ -68,37 +64,51 @@ impl Services {
         Ok(volume.map(|it| it.size))
     }
 
-    /// Rule 3. The client calls it once the copy is complete.
+    /// Rule 3. The client calls it once the holder's task `task_id` has a complete copy. Another task may have another destination.
     pub(crate) fn commit_move(
         &mut self,
         group: &PathId,
         name: &str,
+        task_id: &str,
         now: Timestamp,
     ) -> Result<(), MoveError> {
         let (path, incoming) = (path_of(group, name), path_of(group, &format!("{name}{INCOMING}")));
-        self.replacing(group, name).filter(|(_, it)| it.may_run()).ok_or(MoveError::Interrupted)?;
-        let mut new = self.named_volumes.0.remove(&incoming).ok_or(MoveError::Interrupted)?;
+        let mut holders = self.replacing(group, name).into_iter().flat_map(|(_, it)| it.instances.values());
+        holders.find(|it| it.is_running() && it.task_id() == task_id).ok_or(MoveError::Interrupted)?;
+        let mut new = self.named_volumes.attached.remove(&incoming).ok_or(MoveError::Interrupted)?;
         new.seed = None;
-        if let Some(NamedVolume { id, agent_id, role, user, seed, .. }) = self.named_volumes.0.remove(&path) {
-            (new.user, new.seed) = (user, seed);
-            self.release(id, Reservation { agent_id, role }, now);
+        if let Some(old) = self.named_volumes.attached.remove(&path) {
+            (new.user, new.seed) = (old.user.clone(), old.seed.clone());
+            self.release_named_volume(old, now);
         }
-        self.named_volumes.0.insert(path, new);
+        self.named_volumes.attached.insert(path, new);
         self.dirty.volumes = true;
         Ok(())
     }
 
     /// Rule 4.
-    pub(crate) fn discard_destinations(&mut self, now: Timestamp) {
-        let destinations = self.named_volumes.0.iter().filter(|(path, _)| path.ends_with(INCOMING));
-        for (path, volume) in Vec::from_iter(destinations.map(|(path, it)| (path.clone(), it.clone()))) {
-            let NamedVolume { id, agent_id, role, is_new, .. } = volume;
-            if parse_persistence_id(&id).is_some_and(|(group, name)| self.replacing(&group, name).is_none()) {
-                self.named_volumes.0.remove(&path);
-                self.dirty.volumes = true;
-                if is_new {
-                    self.release(id, Reservation { agent_id, role }, now);
-                }
+    pub(crate) fn clean_up_copies(&mut self, now: Timestamp) {
+        let has_exited = |id| self.stacks.get(id).is_some_and(|it| it.latest().state == RevisionState::Good);
+        let holders =
+            self.all.iter().filter(|(_, it)| it.service().is_volume_holder() && !it.is_being_deleted);
+        for id in Vec::from_iter(holders.map(|(id, _)| id).filter(|id| has_exited(*id)).cloned()) {
+            let request =
+                Request { services: [(id.clone(), None)].into(), cause: Cause::Remove, ..Request::default() };
+            if let Err(error) = self.update(&request, id.as_str(), now) {
+                tracing::warn!(service = %id, %error, "cannot remove the holder of a volume");
+            }
+        }
+        let has_holder = |it: &NamedVolume| {
+            parse_persistence_id(&it.id).is_some_and(|(group, name)| self.replacing(&group, name).is_some())
+        };
+        let abandoned = self
+            .named_volumes
+            .attached
+            .iter()
+            .filter(|(path, it)| path.ends_with(INCOMING) && !has_holder(it));
+        for path in Vec::from_iter(abandoned.map(|(path, _)| path.clone())) {
+            if let Some(volume) = self.named_volumes.attached.remove(&path) {
+                self.release_named_volume(volume, now);
             }
         }
     }

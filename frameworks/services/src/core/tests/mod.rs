@@ -15,6 +15,7 @@ mod rollout;
 mod schedule;
 mod stack_histories;
 mod stacks;
+mod volume_copies;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -62,10 +62,10 @@ fn a_volume_outlives_its_apps_until_it_is_destroyed() {
     world.restart();
     deploy(&mut world, json!([app("pg", "1", &[])]));
     deploy(&mut world, json!([app("pg", "1", &["x"])]));
-    assert_eq!((hosts(&world), volume_ids(&world)), (vec!["a"], before));
-    assert!(world.services.destroy_named_volume(&id("/shop"), "x", world.now).is_err());
+    assert_eq!((hosts(&world), volume_ids(&world)), (vec!["a"], before.clone()));
+    assert!(world.services.destroy_named_volume(&before[0], world.now).is_err());
     deploy(&mut world, json!([app("pg", "1", &[])]));
-    world.services.destroy_named_volume(&id("/shop"), "x", world.now).unwrap();
+    world.services.destroy_named_volume(&before[0], world.now).unwrap();
     world.settle();
     assert!(world.agents["a"].iter().all(|it| it.reservations.is_empty()));
 }

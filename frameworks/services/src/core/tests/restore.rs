@@ -7,10 +7,15 @@ use super::*;
 use mesos_host::Consequence::{self, *};
 use mesos_host::{Difference, Inventory};
 
-/// Compares the stored entries with agent `a`, and commits the writes. Returns the sorted differences.
-fn differences(world: &mut ServicesFixture) -> Vec<Difference> {
-    let agent_info = AgentInfo { id: Some("a".into()), ..AgentInfo::default() };
-    let agent = Agent { agent_info, total_resources: world.agents["a"].clone(), ..Agent::default() };
+/// Compares the stored entries with the agents, and commits the writes. Returns the sorted differences.
+pub(super) fn differences(world: &mut ServicesFixture) -> Vec<Difference> {
+    let agent = |(id, resources): (&String, &Vec<v1::Resource>)| {
+        let agent_info =
+            AgentInfo { id: Some(id.as_str().into()), hostname: id.clone(), ..AgentInfo::default() };
+        (id.clone(), Agent { agent_info, total_resources: resources.clone(), ..Agent::default() })
+    };
+    let agents: Vec<_> =
+        world.agents.iter().filter(|(id, _)| !world.unreachable_agents.contains(*id)).map(agent).collect();
     let task = |Running { info, .. }: &Running| v1::Task {
         task_id: info.task_id.clone(),
         resources: info.resources.clone(),
@@ -24,7 +29,7 @@ fn differences(world: &mut ServicesFixture) -> Vec<Difference> {
     let inventory = Inventory {
         terminated: Vec::new(),
         tasks,
-        agents: [("a", &agent)].into(),
+        agents: agents.iter().map(|(id, it)| (id.as_str(), it)).collect(),
         principal: "",
         now: world.now,
     };

@@ -8,8 +8,8 @@ use mesos_api::process_options::is_plain_path;
 
 use super::{NAME_RULE, Validator, is_name};
 use crate::spec::{
-    DiskKind, MountSource, PathId, PersistentVolume, SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, SHORT_LIST_MAX,
-    TaskTemplate,
+    DiskKind, INCOMING, MountSource, PathId, PersistentVolume, SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX,
+    SHORT_LIST_MAX, TaskTemplate,
 };
 
 const FILES: &str = "/template/files";
@@ -176,6 +176,11 @@ impl Validator<'_> {
         for mount in volumes.values() {
             let name = quoted(&mount.name);
             self.reject_if(!is_name(&mount.name), VOLUMES, format_args!("the name `{name}` {NAME_RULE}"));
+            self.reject_if(
+                mount.name.ends_with(INCOMING) && !self.spec.is_volume_holder(),
+                VOLUMES,
+                format_args!("the name `{name}` must not end with `{INCOMING}`"),
+            );
             let is_wrong = mount.size.is_some_and(|it| !(1..=VOLUME_SIZE_MAX).contains(&it));
             self.reject_if(
                 is_wrong,

@@ -8,17 +8,17 @@ use mesos_api::v1::{Offer, Resource};
 use mesos_driver::OfferRemainder;
 use uuid::Uuid;
 
-use super::{INCOMING, NamedVolume, NamedVolumes, mounted, path_of, seed_of};
+use super::{NamedVolume, NamedVolumes, mounted, path_of, seed_of};
 use crate::core::instance::LocalVolume;
 use crate::core::launch::InstanceResources;
 use crate::core::offers::is_for_role;
 use crate::core::pool::{Access, owner_of};
 use crate::core::{Instance, ManagedService, Mismatch, Services, Settings, Timestamp, constraints, volumes};
-use crate::spec::{DEFAULT_VOLUME_SIZE, persistence_id, sandbox_path};
+use crate::spec::{DEFAULT_VOLUME_SIZE, INCOMING, persistence_id, sandbox_path};
 use crate::spec::{PathId, ServiceSpec};
 
-/// A volume's creation never reached its agent if the agent's offers lack it for this many seconds.
-const MISSING_AFTER_SECS: u64 = 3;
+/// An agent does not have a volume if its offers lack it for this many seconds.
+pub(super) const MISSING_AFTER_SECS: u64 = 3;
 
 /// What the next instances of a service need of the named volumes.
 pub(in crate::core) struct VolumeDemand {
@@ -90,7 +90,7 @@ impl Services {
         let agent = own
             .iter()
             .chain(&connected)
-            .find_map(|it| self.named_volumes.0.get(it))
+            .find_map(|it| self.named_volumes.attached.get(it))
             .map(|it| it.agent_id.clone());
         let room =
             if service.stops_first() { self.room_for_writers(id, managed, &service) } else { usize::MAX };
@@ -164,7 +164,7 @@ impl Services {
 
 impl NamedVolumes {
     /// Places an instance with `fit`, and adds its volumes. Takes nothing from the offer if either fails.
-    pub(in crate::core) fn attach(
+    pub(in crate::core) fn mount(
         &mut self,
         demand: Option<&mut VolumeDemand>,
         Site { offer, pool, operations }: Site<'_>,
@@ -183,9 +183,10 @@ impl NamedVolumes {
             let path = path_of(&demand.group, name);
             // Otherwise a copy could succeed on an empty volume, which would also take the name of one that may return.
             let may_create = !demand.service.is_volume_holder() || name.ends_with(INCOMING);
-            let volume = match self.0.get_mut(&path) {
+            let is_undecided = self.detached_at(&path).next().is_some();
+            let volume = match self.attached.get_mut(&path) {
                 None if !may_create && demand.sizes.len() > 1 => continue,
-                None if !may_create => return Err(Mismatch::NoCorrespondingReservationFound),
+                None if !may_create || is_undecided => return Err(Mismatch::NoCorrespondingReservationFound),
                 Some(volume) => {
                     let pending = operations.iter().flat_map(|it| &it.create).flat_map(|it| &it.volumes);
                     if let Some(found) = offer.resources.iter().chain(pending).find(|it| volume.is(it)) {
@@ -208,13 +209,12 @@ impl NamedVolumes {
                     NamedVolume { missing_since: None, ..volume.clone() }
                 }
                 None => NamedVolume {
-                    id: persistence_id(&demand.group, name.trim_end_matches(INCOMING), demand.suffix),
+                    id: persistence_id(&demand.group, name, demand.suffix),
                     agent_id: offer.agent_id.to_string(),
                     host: offer.hostname.clone(),
                     role: demand.service.role().unwrap_or("*").to_owned(),
                     user: demand.service.template.process.user.clone(),
                     size: *size,
-                    is_new: true,
                     seed: Some(seed_of(
                         [&demand.service].into_iter().chain(&demand.peers).map(|it| &**it),
                         name,
@@ -232,7 +232,7 @@ impl NamedVolumes {
         *pool = left;
         taken.task.extend(resources);
         for (path, volume, steps) in created {
-            self.0.insert(path, volume);
+            self.attached.insert(path, volume);
             operations.extend(steps);
             demand.has_created = true;
         }

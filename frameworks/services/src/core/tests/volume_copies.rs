@@ -1,0 +1,148 @@
+//! Imports, moves, and names that have several volumes.
+
+use mesos_api::problems::Condition;
+
+use super::named_volumes::{app, volume_ids};
+use super::*;
+use crate::core::named_volumes::MoveError;
+use crate::core::volumes::persistence_id;
+use crate::spec::{Constraint, INCOMING, is_copy};
+
+const HOLDER: &str = "/shop/volume-copy-1";
+
+fn scale(world: &mut ServicesFixture, instances: usize) {
+    let mut db = app("db", "1", &["x"]);
+    db["instances"] = instances.into();
+    world.update(json!([db])).unwrap();
+    world.settle();
+}
+
+/// Starts the holder of a destination on agent `b`. Returns its task ID.
+fn open_destination(world: &mut ServicesFixture) -> String {
+    let mut spec = world.services.all[&id("/shop/db")].service().as_volume_holder(&format!("x{INCOMING}"));
+    let (field_name, operator) = ("hostname".to_owned(), "IS".to_owned());
+    spec.template.constraints = vec![Constraint { field_name, operator, value: Some("b".to_owned()) }];
+    let (services, new_stacks) = ([(id(HOLDER), Some(spec))].into(), [id(HOLDER)].into());
+    world.request(Request { services, new_stacks, ..Request::default() }).unwrap();
+    world.settle();
+    world.task_ids().pop().unwrap()
+}
+
+fn commit(world: &mut ServicesFixture, task: &str) -> Result<(), MoveError> {
+    let result = world.services.commit_move(&id("/shop"), "x", task, world.now);
+    world.act();
+    result
+}
+
+/// Returns the persistence ID that the database mounts.
+fn mounted(world: &ServicesFixture) -> Option<String> {
+    let task = world.tasks.values().find(|it| it.info.task_id.as_str().starts_with("shop_db."))?;
+    task.info.resources.iter().find_map(persistence_id).map(str::to_owned)
+}
+
+fn is_reported(world: &ServicesFixture) -> bool {
+    world.services.problems(world.now).iter().any(|it| it.condition == Condition::VolumeDetached)
+}
+
+fn attach(world: &mut ServicesFixture, volume: &str) -> Result<(), MoveError> {
+    let result = world.services.attach_named_volume(volume);
+    world.act();
+    world.settle();
+    result
+}
+
+/// Returns a cluster whose stopped database has a volume on agent `a`.
+fn with_stopped_database() -> ServicesFixture {
+    let mut world = ServicesFixture::new(&["a", "b"]);
+    scale(&mut world, 1);
+    scale(&mut world, 0);
+    world
+}
+
+#[test]
+fn no_restore_starts_a_service_on_a_wrong_volume_or_deletes_the_right_one() {
+    const STEPS: [&str; 8] = ["nothing", "run", "stop", "open", "commit", "close", "run", "stop"];
+    let pairs = (0..STEPS.len()).flat_map(|lost| (0..=lost).map(move |saved| (saved, lost)));
+    // While `a` is away, the source of the move survives.
+    for ((saved, lost), is_away) in pairs.flat_map(|it| [(it, false), (it, true)]) {
+        let mut world = ServicesFixture::new(&["a", "b"]);
+        let (mut backup, mut holder, mut right, mut away) = (Default::default(), String::new(), None, None);
+        for (n, step) in STEPS.into_iter().enumerate().take(lost + 1) {
+            match step {
+                "run" => scale(&mut world, 1),
+                "stop" => scale(&mut world, 0),
+                "open" => holder = open_destination(&mut world),
+                "commit" => {
+                    right = volume_ids(&world).into_iter().find(|it| is_copy(it));
+                    away = is_away.then(|| world.agents.remove_entry("a").unwrap());
+                    commit(&mut world, &holder).unwrap();
+                }
+                "close" => world.remove(HOLDER),
+                _ => {}
+            }
+            world.settle();
+            right = right.or(mounted(&world));
+            if n == saved {
+                backup = world.stored.clone();
+            }
+        }
+        let (Some(right), case) = (right, format!("{saved} {lost} {is_away}")) else { continue };
+        let was_running = mounted(&world).is_some();
+        world.agents.extend(away);
+        world.stored = backup;
+        restore::differences(&mut world);
+        world.restart();
+        if world.services.has_service(&id(HOLDER)) {
+            world.remove(HOLDER);
+        }
+        world.settle();
+        scale(&mut world, 1);
+        if mounted(&world).is_none() {
+            assert!(is_reported(&world) && !was_running, "{case}");
+            attach(&mut world, &right).unwrap();
+        }
+        assert_eq!(mounted(&world), Some(right), "{case}");
+        assert_eq!(is_reported(&world), volume_ids(&world).len() > 1, "{case}");
+    }
+}
+
+#[test]
+fn only_the_task_that_has_filled_a_destination_commits_it() {
+    let mut world = with_stopped_database();
+    let (before, first) = (volume_ids(&world), open_destination(&mut world));
+    world.send_status(&first, TaskState::TaskFinished);
+    world.settle();
+    assert_eq!((world.services.has_service(&id(HOLDER)), volume_ids(&world)), (false, before));
+    let second = open_destination(&mut world);
+    assert_eq!(commit(&mut world, &first), Err(MoveError::Interrupted));
+    assert_eq!(commit(&mut world, &second), Ok(()));
+}
+
+#[test]
+fn a_volume_that_returns_after_its_replacement_is_reported_and_can_be_attached() {
+    let mut world = with_stopped_database();
+    let (old, resources) = (volume_ids(&world).remove(0), world.agents.remove("a").unwrap());
+    let status = TaskStatus {
+        task_id: old.as_str().into(),
+        agent_id: Some("a".into()),
+        state: TaskState::TaskGoneByOperator as i32,
+        ..TaskStatus::default()
+    };
+    world.services.status(&status, world.now);
+    scale(&mut world, 1);
+    let new = mounted(&world).unwrap();
+    world.restart();
+    assert!(!world.services.wanted_roles(world.now).is_empty());
+    world.agents.insert("a2".to_owned(), resources);
+    world.settle();
+    assert!(is_reported(&world) && mounted(&world) == Some(new.clone()));
+    assert_eq!(attach(&mut world, &old), Err(MoveError::InUse(id("/shop/db"))));
+    scale(&mut world, 0);
+    attach(&mut world, &old).unwrap();
+    scale(&mut world, 1);
+    assert!(is_reported(&world) && mounted(&world) == Some(old.clone()));
+    assert!(world.services.destroy_named_volume(&old, world.now).is_err());
+    world.services.destroy_named_volume(&new, world.now).unwrap();
+    world.settle();
+    assert_eq!((world.services.problems(world.now), volume_ids(&world)), (vec![], vec![old]));
+}
