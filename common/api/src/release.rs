@@ -44,7 +44,7 @@ impl Ask for ReleaseRequest {
     type Reply = ReleaseStatus;
 }
 
-/// The progress of a [`ReleaseRequest`] by owner. It omits those of which the master knows nothing certain.
+/// The progress of a [`ReleaseRequest`] by owner. It omits the owners whose agents are absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Message)]
 #[message(name = "mesos.ReleaseStatus")]
 pub struct ReleaseStatus(pub BTreeMap<String, Progress>);

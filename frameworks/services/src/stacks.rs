@@ -456,4 +456,6 @@ pub enum VolumeState {
     Detached,
     /// An import or a move is writing to it.
     Filling,
+    /// It is deleted once its agent is connected, and no task uses it.
+    Deleting,
 }

@@ -206,7 +206,9 @@ fn services_are_reached_by_those_who_may_and_by_nobody_else() {
     }
     // A container cannot choose the address that it appears as.
     blog.sh("nft 'table ip forge { chain out { type filter hook output priority 0; tcp flags == syn tcp ackseq set 1; }; }'");
-    blog.expect("250.0.0.11", w1_ip, 8001, WHO);
+    for source in blog.sh("hostname -I").split_whitespace() {
+        blog.expect("250.0.0.11", w1_ip, 8001, &WHO.replace("(to, 1)", &format!("(to, 1, ('{source}', 0))")));
+    }
 
     outsider.sh(&format!("ip route add default via {w1_ip}"));
     let (db_addresses, db_entry) = (db.sh("hostname -I"), web.sh("getent hosts db"));

@@ -43,13 +43,16 @@ fn exit(result: io::Result<()>) -> ExitCode {
 
 #[expect(clippy::disallowed_methods, reason = "not an actor")]
 fn hold() -> ExitCode {
-    let mut secs_left = SECS_BEFORE_COPY;
+    // A short copy shows only in the last PID of the namespace. See proc_loadavg(5).
+    let last_pid = || Some(fs::read_to_string("/proc/loadavg").ok()?.split_whitespace().last()?.to_owned());
+    let (mut secs_left, mut seen) = (SECS_BEFORE_COPY, last_pid());
     while secs_left > 0 {
         std::thread::sleep(Duration::from_secs(1));
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let n_processes =
             entries.filter(|it| it.file_name().to_string_lossy().parse::<u32>().is_ok()).count();
-        secs_left = if n_processes > 1 { SECS_AFTER_COPY } else { secs_left - 1 };
+        let has_forked = std::mem::replace(&mut seen, last_pid()) != seen;
+        secs_left = if n_processes > 1 || has_forked { SECS_AFTER_COPY } else { secs_left - 1 };
     }
     ExitCode::SUCCESS
 }

@@ -156,9 +156,17 @@ pub(super) fn advice(id: &str, phase: &Phase) -> Option<String> {
 
 /// Returns a text such as `80/tcp, 127.0.0.1:53/udp on every agent`.
 pub(super) fn published_ports(addresses: &ServiceAddresses) -> Option<String> {
-    let ports =
-        addresses.ports.iter().map(|it| format!("{}{it}", if it.loopback_only { "127.0.0.1:" } else { "" }));
-    (!addresses.ports.is_empty()).then(|| format!("{} on every agent", ports.collect::<Vec<_>>().join(", ")))
+    let describe = |(local_only, place)| {
+        let ports = addresses.ports.iter().filter(|it| it.local_only == local_only);
+        let ports = Vec::from_iter(
+            ports.map(|it| format!("{}{it}", if it.loopback_only { "127.0.0.1:" } else { "" })),
+        );
+        (!ports.is_empty()).then(|| format!("{} on {place}", ports.join(", ")))
+    };
+    let groups = Vec::from_iter(
+        [(false, "every agent"), (true, "the agents of its instances")].into_iter().filter_map(describe),
+    );
+    (!groups.is_empty()).then(|| groups.join("; "))
 }
 
 fn fault_text(fault: &Fault) -> String {

@@ -122,7 +122,10 @@ impl<'a> VolumeCopy<'a> {
         eprintln!("{volume}: mounting it in {id}");
         let status = wait_until_started(services, &id, go.timeout);
         self.holders.push(id.clone());
-        ensure!(status?.outcome.is_none(), "{id} has failed; see `mesos tasks app:{id}`");
+        let has_ended = status
+            .map(|it| it.outcome.is_some())
+            .or_else(|it| if is_missing(&it) { Ok(true) } else { Err(it) })?;
+        ensure!(!has_ended, "{id} has failed; see `mesos tasks app:{id}`");
         let task = running(&self.services.client, &format!("app:{id}"))?;
         let endpoints = task.endpoints(&self.services.client)?;
         Ok(Holder { endpoints, framework_id: task.framework_id, task_id: task.id })

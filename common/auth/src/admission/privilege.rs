@@ -45,7 +45,7 @@ pub enum Privilege {
 }
 
 impl Privilege {
-    /// Returns true if whoever has this privilege can become root on an agent's machine.
+    /// Returns true if a holder of this privilege can become root on an agent's machine.
     pub fn amounts_to_root(&self) -> bool {
         matches!(self, Self::Docker | Self::DockerOption(_))
     }

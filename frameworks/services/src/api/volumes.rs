@@ -2,7 +2,7 @@
 //!
 //! | request | effect |
 //! | --- | --- |
-//! | `GET /v2/volumes` | returns each volume's [state](crate::stacks::VolumeState) by persistence ID |
+//! | `GET /v2/volumes` | returns each volume's [state](VolumeState) by persistence ID |
 //! | `POST /v2/volumes?moved=STACK/NAME&task=ID` | completes an import or a move |
 //! | `POST /v2/volumes?attach=ID` | attaches a detached volume |
 //! | `DELETE /v2/volumes?id=ID` | destroys a volume |
@@ -17,6 +17,7 @@ use super::{ApiError, ApiResult, Call, response};
 use crate::access;
 use crate::core::named_volumes::NamedVolume;
 use crate::spec::{PathId, parse_persistence_id};
+use crate::stacks::VolumeState;
 
 impl Call<'_, '_> {
     /// Splits a volume's path into its group, which the client must be allowed to change, and its name.
@@ -39,21 +40,37 @@ impl Call<'_, '_> {
     }
 
     fn volume_states(&self) -> Response {
-        let states = self.scheduler.services.named_volume_states();
-        let visible = states.filter(|(it, _)| self.permissions.allow(Action::ViewRole, Some(&it.role)));
-        let states: BTreeMap<_, _> = visible.map(|(it, state)| (&it.id, state)).collect();
+        let (services, released) =
+            (&self.scheduler.services, self.scheduler.services.unneeded_reservations());
+        let named = services.named_volume_states().map(|(it, state)| (&it.id, &it.role, state));
+        let all = named.chain(released.iter().map(|(id, it)| (id, &it.role, VolumeState::Deleting)));
+        let visible = all.filter(|(_, role, _)| self.permissions.allow(Action::ViewRole, Some(role)));
+        let states = BTreeMap::from_iter(visible.map(|(id, _, state)| (id, state)));
         response(StatusCode::OK, &serde_json::json!(states))
     }
 
-    /// Checks that the client may change the data of the services that mount the volume.
-    fn check_mounting(&self, group: &PathId, name: &str) -> Result<(), ApiError> {
-        self.check_change(group)?;
-        self.scheduler.services.mounting(group, name).try_for_each(|(_, it)| self.check_users(it.service()))
+    /// Checks that the client may change the data of a volume.
+    fn check_volume(&self, volume: &NamedVolume) -> Result<(), ApiError> {
+        let user = volume.user.as_deref().filter(|_| !access::is_team(&self.permissions, &volume.role));
+        Ok(access::check_run(&self.permissions, Some(&volume.role), user)?)
+    }
+
+    /// Checks that the client may give the services that mount `name` another volume.
+    fn check_replacement(&self, group: &PathId, name: &str) -> Result<(), ApiError> {
+        let services = &self.scheduler.services;
+        services.attached_volume(group, name).map_or(Ok(()), |it| self.check_volume(it))?;
+        services.mounting(group, name).try_for_each(|(_, it)| self.check_users(it.service()))
+    }
+
+    fn check_deletion(&self, name: &str) -> Result<(), ApiError> {
+        let mut limits = self.scheduler.services.settings.limits.iter();
+        Ok(limits.try_for_each(|it| it.check_deletion(&format!("the volume {name}")))?)
     }
 
     fn commit_move(&mut self, path: &str, task_id: &str) -> ApiResult {
         let (group, name) = self.volume_at(path)?;
-        self.check_mounting(&group, name)?;
+        self.check_replacement(&group, name)?;
+        self.check_deletion(name)?;
         let moved = self.scheduler.services.commit_move(&group, name, task_id, self.now);
         moved.map_err(|why| ApiError::new(409, why.to_string()))?;
         Ok(Response::new(StatusCode::NO_CONTENT))
@@ -61,12 +78,17 @@ impl Call<'_, '_> {
 
     fn attach_volume(&mut self, id: &str) -> ApiResult {
         let (group, name) = parse_volume_id(id)?;
-        self.check_mounting(&group, name)?;
-        if self.requested_volume(id).is_none() {
-            return Err(ApiError::new(
+        self.check_change(&group)?;
+        self.check_replacement(&group, name)?;
+        let unknown = || {
+            ApiError::new(
                 404,
-                format!("no service of {group} mounts a volume with that name and role"),
-            ));
+                "the scheduler does not know this volume; deploy a service that mounts its name",
+            )
+        };
+        self.check_volume(self.requested_volume(id).ok_or_else(unknown)?)?;
+        if self.scheduler.is_held() {
+            return Err(ApiError::new(409, "a restore awaits review; run `mesos masters accept` first"));
         }
         let attached = self.scheduler.services.attach_named_volume(id);
         attached.map_err(|why| ApiError::new(409, why.to_string()))?;
@@ -89,11 +111,8 @@ impl Call<'_, '_> {
         let Some(volume) = self.requested_volume(&id) else {
             return Ok(Response::new(StatusCode::NO_CONTENT));
         };
-        let user = volume.user.as_deref().filter(|_| !access::is_team(&self.permissions, &volume.role));
-        access::check_run(&self.permissions, Some(&volume.role), user)?;
-        if let Some(limits) = &self.scheduler.services.settings.limits {
-            limits.check_deletion(&format!("the volume {name}"))?;
-        }
+        self.check_volume(volume)?;
+        self.check_deletion(name)?;
         let destroyed = self.scheduler.services.destroy_named_volume(&id, self.now);
         destroyed.map_err(|why| ApiError::new(409, why.to_string()))?;
         Ok(accepted)

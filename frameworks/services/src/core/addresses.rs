@@ -7,6 +7,7 @@ use mesos_discovery::{PublishedPort, Subnet};
 use serde::{Deserialize, Serialize};
 
 use super::{ManagedService, Services};
+use crate::spec::traefik::check_together;
 use crate::spec::{Invalid, NetworkMode, PathId, ServiceSpec};
 
 /// A service's virtual IP. It records its subnet, which cannot change while an address is in use.
@@ -71,15 +72,15 @@ impl Services {
             return;
         }
         let (subnet, used) = (self.subnet(), self.used_addresses().collect::<BTreeSet<_>>());
-        // Rotating through the subnet keeps a freed address unused while clients may still connect to it.
-        let last = self.last_address.or(used.last().copied()).unwrap_or(subnet.network());
+        // Rotating through the subnet keeps a freed address unused while an agent with an old table may still route to it.
+        let last = self.last_address.unwrap_or(subnet.network());
         let rotated = subnet.hosts().filter(|it| *it > last).chain(subnet.hosts().filter(|it| *it <= last));
         let mut free = rotated.filter(|it| !used.contains(it));
         for (id, instance) in wanted {
             let (Some(managed), Some(address)) = (self.all.get_mut(&id), free.next()) else {
                 return tracing::error!(service = %id, %subnet, "no address is free; see --services_subnet");
             };
-            self.last_address = Some(address);
+            (self.last_address, self.dirty.last_address) = (Some(address), true);
             match instance {
                 Some(id) => _ = managed.instances.entry(id).and_modify(|it| it.overlay_ip = Some(address)),
                 None => managed.virtual_ip = Some(VirtualIp { address, subnet }),
@@ -131,6 +132,20 @@ impl Services {
             }
         }
         Ok(())
+    }
+
+    /// Rejects changes after which the routes of a stack would not fit together.
+    pub(super) fn check_routes(
+        &self,
+        changes: &BTreeMap<PathId, Option<ServiceSpec>>,
+    ) -> Result<(), Invalid> {
+        let stacks = BTreeSet::from_iter(changes.keys().map(PathId::parent));
+        let kept =
+            self.addressed().filter(|(id, _)| !changes.contains_key(*id) && stacks.contains(&id.parent()));
+        let kept = kept.filter_map(|(id, _)| self.spec(id)?.effective(id).ingress_routes(id).ok()?);
+        let changed = changes.iter().filter_map(|(id, it)| it.as_ref()?.ingress_routes(id).ok()?);
+        check_together(kept.chain(changed))
+            .map_err(|error| Invalid::value("/template/labels", error.to_string()))
     }
 
     /// Rejects changes that publish another service's port, or need more addresses than are free.

@@ -272,7 +272,7 @@ impl Services {
                 candidates.push(Reverse((rank.after_launch(), candidate)));
             }
         }
-        self.dirty.volumes |= demand.is_some_and(|it| it.has_created);
+        self.dirty.volumes |= demand.is_some_and(|it| it.has_changed);
         managed.queue.processed += tried.len();
         managed.search.iter_mut().for_each(|it| it.needs_offers |= needs_offers);
         if has_launched {

@@ -54,7 +54,7 @@ impl Services {
             let it = Diagnosis { services: self, id, managed, n_up, now };
             let detached = self.named_volumes.detached_of(id, managed.enforced());
             let (waiting, absent) = match it.unavailable_volumes() {
-                _ if detached.iter().any(|(_, is_awaited)| *is_awaited) => (None, None),
+                _ if detached.iter().any(|it| self.named_volumes.blocks_start(it)) => (None, None),
                 Some(problem) => (Some(problem), None),
                 None => (it.waiting(), it.absent_agents()),
             };
@@ -208,18 +208,24 @@ impl Diagnosis<'_> {
         })
     }
 
-    fn detached_volumes(&self, detached: &[(&NamedVolume, bool)]) -> Option<WorkloadProblem> {
-        let describe = |(NamedVolume { id, host, .. }, is_awaited): &(&NamedVolume, bool)| {
-            let doubt = if *is_awaited && is_copy(id) { " (a copy, which may be unfinished)" } else { "" };
-            format!("{id} on {host}{doubt}")
+    fn detached_volumes(&self, detached: &[&NamedVolume]) -> Option<WorkloadProblem> {
+        let blocks_start = |it: &&NamedVolume| self.services.named_volumes.blocks_start(it);
+        let describe = |it: &&NamedVolume| {
+            let doubt =
+                if blocks_start(it) && is_copy(&it.id) { " (a copy, which may be unfinished)" } else { "" };
+            format!("{} on {}{doubt}", it.id, it.host)
+        };
+        let (summary, advice) = match detached {
+            [] => return None,
+            _ if detached.iter().any(blocks_start) => {
+                ("has no attached volume, and cannot start", "choose with `mesos volumes attach`")
+            }
+            _ => (
+                "has a second volume that it does not mount",
+                "it may have the only copy of some data; see `mesos volumes`",
+            ),
         };
         let volumes = Vec::from_iter(detached.iter().map(describe)).join(", ");
-        let (summary, advice) = match detached.iter().map(|(_, is_awaited)| *is_awaited).max()? {
-            true => ("has no attached volume, and cannot start", "choose with `mesos volumes attach`"),
-            false => {
-                ("has a second volume that it does not mount", "use `mesos volumes attach` or `destroy`")
-            }
-        };
         Some(self.problem(Condition::VolumeDetached, summary, &format!("detached: {volumes}; {advice}")))
     }
 

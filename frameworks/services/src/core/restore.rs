@@ -19,8 +19,8 @@ use super::stacks::Turnover;
 use super::volumes::{is_member, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Spec, Task, Timestamp};
 use crate::spec::Restart;
-use crate::spec::{HOLDER_PREFIX, is_copy, parse_persistence_id};
 use crate::spec::{PathId, ServiceSpec};
+use crate::spec::{is_copy, parse_persistence_id};
 use crate::stacks::VolumeState;
 use mesos_host::{Consequence, Difference, Inventory};
 
@@ -128,7 +128,8 @@ impl Services {
             inventory.agents.contains_key(agent) && !reservations.contains_key(owner)
         };
         let has_copy = |id: &str| {
-            reservations.keys().any(|it| is_copy(it) && parse_persistence_id(it) == parse_persistence_id(id))
+            let mut new = reservations.keys().filter(|it| self.named_volume(it).is_none());
+            new.any(|it| is_copy(it) && parse_persistence_id(it) == parse_persistence_id(id))
         };
         let mut differences = Vec::new();
         for (id, managed) in self.all.iter().filter(|(id, _)| defined.contains(id)) {
@@ -162,38 +163,32 @@ impl Services {
         let found =
             named.filter_map(|(id, it)| Some((id.to_string(), self.found_volume(id, it, inventory)?)));
         // A holder may mount an unfinished copy, or the source of a finished move.
-        let is_holder = |task: &str| {
-            name_of(instance_of(task)).rsplit('/').next().is_some_and(|it| it.starts_with(HOLDER_PREFIX))
-        };
+        let is_holder = |task: &str| service_of(instance_of(task)).is_some_and(|it| it.is_volume_holder());
         let tasks = inventory.tasks.iter().filter(|(id, _)| !is_holder(id));
         let used = tasks.flat_map(|(_, it)| &it.resources).filter_map(persistence_id).collect();
         let attached = self.named_volume_states().filter(|(_, state)| *state == VolumeState::Attached);
         let before: BTreeSet<_> = attached.map(|(it, _)| it.id.clone()).collect();
-        self.review_named_volumes(found.collect(), &used, |agent| inventory.agents.contains_key(agent));
+        self.reconcile_after_restore(found.collect(), &used, |agent| inventory.agents.contains_key(agent));
+        let changed = self
+            .named_volume_states()
+            .filter(|(it, state)| *state == VolumeState::Detached || !before.contains(&it.id));
+        changed.map(|(volume, state)| self.describe_volume(volume, state)).collect()
+    }
 
-        let describe = |(volume, state): (&NamedVolume, _)| {
-            let NamedVolume { id, host, .. } = volume;
-            let (object, (group, name)) = (format!("volume {id} on {host}"), parse_persistence_id(id)?);
-            Some(match state {
-                VolumeState::Detached if self.has_named_volume(&group, name) => {
-                    Consequence::Keep.of(object, "detached; another volume has its name")
-                }
-                VolumeState::Detached => {
-                    let doubt = if is_copy(id) { "it may be an unfinished copy" } else { "another volume has the same name" };
-                    let detail = format!("detached, because {doubt}; its services wait for `mesos volumes attach`");
-                    Consequence::Keep.of(object, detail)
-                }
-                _ if before.contains(id) => return None,
-                _ if self.all.iter().any(|(service, it)| self.named_volumes.of(service, it.service()).iter().any(|it| it.id == *id)) => {
-                    Consequence::Adopt.of(object, "the named volume keeps its data")
-                }
-                _ => Consequence::Adopt.of(
-                    object,
-                    "the named volume keeps its data, but no app mounts it; to use it, deploy the newer definition before you accept",
-                ),
-            })
-        };
-        self.named_volume_states().filter_map(describe).collect()
+    fn describe_volume(&self, volume: &NamedVolume, state: VolumeState) -> Difference {
+        let object = format!("volume {} on {}", volume.id, volume.host);
+        let mut mounted = self.all.iter().flat_map(|(id, it)| self.named_volumes.of(id, it.service()));
+        if state != VolumeState::Detached {
+            let advice = ", but no app mounts it; to use it, deploy the newer definition before you accept";
+            let advice = if mounted.any(|it| it.id == volume.id) { "" } else { advice };
+            Consequence::Adopt.of(object, format!("the named volume keeps its data{advice}"))
+        } else if self.named_volumes.blocks_start(volume) {
+            let doubt = if is_copy(&volume.id) { "an unfinished copy" } else { "outdated" };
+            let advice = "its services wait for `mesos volumes attach`, after you accept";
+            Consequence::Keep.of(object, format!("detached, because it may be {doubt}; {advice}"))
+        } else {
+            Consequence::Keep.of(object, "detached; a task mounts another volume with its name")
+        }
     }
 
     fn found_volume(

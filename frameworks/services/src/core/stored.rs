@@ -12,6 +12,7 @@ use mesos_host::{Entry, LoadError};
 const UNNEEDED: &str = "unneeded";
 const VOLUMES: &str = "volumes";
 const SALT: &str = "salt";
+const LAST_ADDRESS: &str = "last_address";
 /// Follows the ID of a stack in its key.
 const STACK_SUFFIX: &str = "#stack";
 
@@ -38,6 +39,7 @@ pub(super) struct DirtyKeys {
     pub(super) unneeded: bool,
     pub(super) volumes: bool,
     pub(super) salt: bool,
+    pub(super) last_address: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,6 +69,8 @@ impl Services {
                 specs.push((place, serde_json::from_str(&value).map_err(wrong)?));
             } else if key == SALT {
                 services.salt = value;
+            } else if key == LAST_ADDRESS {
+                services.last_address = serde_json::from_str(&value).map_err(wrong)?;
             } else if key == VOLUMES {
                 services.named_volumes = serde_json::from_str(&value).map_err(wrong)?;
             } else if !key.starts_with('/') {
@@ -136,6 +140,9 @@ impl Services {
             entries.push((UNNEEDED.to_owned(), serde_json::to_string(&self.unneeded).ok()));
         }
         entries.extend(dirty.salt.then(|| (SALT.to_owned(), Some(self.salt.clone()))));
+        if dirty.last_address {
+            entries.push((LAST_ADDRESS.to_owned(), serde_json::to_string(&self.last_address).ok()));
+        }
         if dirty.volumes {
             entries.push((VOLUMES.to_owned(), serde_json::to_string(&self.named_volumes).ok()));
         }

@@ -329,7 +329,6 @@ impl Services {
     pub(crate) fn tick(&mut self, now: Timestamp) {
         self.wake(now);
         self.clean_up_copies(now);
-        self.forget_unmounted_losses();
         self.all.values_mut().for_each(|managed| managed.check_recovery(now));
         let mut affected = BTreeSet::new();
         let mut kill = Vec::new();

@@ -21,7 +21,7 @@ mod mounts;
 mod network;
 mod process;
 mod template;
-mod traefik;
+pub(crate) mod traefik;
 mod update;
 mod validate;
 

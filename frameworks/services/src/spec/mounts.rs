@@ -212,6 +212,13 @@ pub(crate) fn persistence_id(group: &PathId, name: &str, suffix: u32) -> String 
     }
 }
 
+impl PathId {
+    /// Returns whether this is the ID of a [holder](super::ServiceSpec::as_volume_holder).
+    pub(crate) fn is_volume_holder(&self) -> bool {
+        self.as_str().rsplit('/').next().is_some_and(|name| name.starts_with(HOLDER_PREFIX))
+    }
+}
+
 /// Returns whether an import or a move has created the volume with this persistence ID.
 pub(crate) fn is_copy(id: &str) -> bool {
     id.rsplit('#').next().is_some_and(|suffix| suffix.starts_with(COPY))

@@ -394,6 +394,12 @@ impl Isolator for Cni {
             return Err(failed(what)(io::Error::other(NetworkError::PortNotAllocated(port))));
         }
         let (ns, joined) = self.join(config, &wanted).map_err(failed(what))?;
+        let bridged = joined.iter().filter_map(|it| Some(it.endpoint.as_ref()?.address));
+        let addresses = Vec::from_iter(bridged.chain(member.as_ref().and_then(|it| it.overlay_ip)));
+        if !addresses.is_empty() {
+            bridge::conntrack::forget_flows_of(&addresses)
+                .map_err(failed("delete the conntrack entries of its addresses"))?;
+        }
         if let [Attachment { endpoint: Some(endpoint), interface, .. }] = &joined[..] {
             endpoint
                 .limit(&config.rates, &ns, interface)

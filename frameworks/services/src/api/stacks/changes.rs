@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::no_revision;
 use crate::api::marathon::GroupEdits;
 use crate::api::{ApiError, Call};
-use crate::core::named_volumes::MoveError;
+use crate::core::named_volumes::VolumeError;
 use crate::core::{Refresh, Request};
 use crate::spec::Constraint;
 use crate::spec::VolumeMount;
@@ -269,8 +269,8 @@ impl Call<'_, '_> {
     fn open_volume(&mut self, path: &str) -> Result<Request, ApiError> {
         let (group, name) = self.volume_at(path)?;
         let spec = self.holder(&group, name)?;
-        if !self.scheduler.services.has_named_volume(&group, name) {
-            return Err(ApiError::new(404, MoveError::NoVolume.to_string()));
+        if self.scheduler.services.attached_volume(&group, name).is_none() {
+            return Err(ApiError::new(404, VolumeError::NoVolume.to_string()));
         }
         self.add_holder(&group, spec)
     }

@@ -2,15 +2,16 @@
 //!
 //! 1. Services mount only the attached volume of a name. Any other volume is detached: it is reported, and only a request deletes it.
 //! 2. A name with a detached volume never gets an empty one. Its services wait.
-//! 3. A volume is attached on request, or if there is no doubt: a service's task mounts it, or it is the only one and cannot be an
-//!    unfinished copy.
+//! 3. A volume that is found is attached if it is the only one of its name, cannot be an unfinished copy, and no import runs.
+//! 4. A restore detaches all volumes of a name that has several, except one that a service's task mounts.
+//! 5. Otherwise only a request attaches a volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::v1::{Offer, Resource};
 
 use super::mount::MISSING_AFTER_SECS;
-use super::{MoveError, NamedVolume, NamedVolumes, mounted, path_in, path_of};
+use super::{NamedVolume, NamedVolumes, VolumeError, mounted, path_in, path_of};
 use crate::core::pool::owner_of;
 use crate::core::residency::DataLoss;
 use crate::core::volumes::persistence_id;
@@ -23,26 +24,26 @@ impl NamedVolumes {
         self.detached.values().filter(move |it| path_in(&it.id).as_deref() == Some(path))
     }
 
-    /// Returns the detached volumes with a name that the service `id` mounts, each with whether that name has no attached volume.
-    pub(in crate::core) fn detached_of(
-        &self,
-        id: &PathId,
-        service: &ServiceSpec,
-    ) -> Vec<(&NamedVolume, bool)> {
-        let paths = self.detached.values().filter_map(|it| Some((it, path_in(&it.id)?)));
-        let own = paths.filter(|(_, path)| mounted(id, service).contains(path));
-        own.map(|(it, path)| (it, !self.attached.contains_key(&path))).collect()
+    /// Returns the detached volumes with a name that the service `id` mounts.
+    pub(in crate::core) fn detached_of(&self, id: &PathId, service: &ServiceSpec) -> Vec<&NamedVolume> {
+        let is_own =
+            |it: &&NamedVolume| path_in(&it.id).is_some_and(|path| mounted(id, service).contains(&path));
+        self.detached.values().filter(is_own).collect()
+    }
+
+    /// Returns whether the services that mount the name of the detached `volume` wait for a request.
+    pub(in crate::core) fn blocks_start(&self, volume: &NamedVolume) -> bool {
+        path_in(&volume.id).is_some_and(|path| !self.attached.contains_key(&path))
     }
 
     fn detach(&mut self, path: &str) {
         self.detached.extend(self.attached.remove(path).map(|it| (it.id.clone(), it)));
     }
 
-    /// Rule 3, for a name without an attached volume.
-    fn undisputed(&self, path: &str) -> Option<String> {
-        let [only] = Vec::from_iter(self.detached_at(path))[..] else { return None };
-        let was_attached = self.lost.get(path).is_some_and(|it| it.id == only.id);
-        (was_attached || !is_copy(&only.id)).then(|| only.id.clone())
+    /// Rule 3, for the volume `id` that has just been found.
+    fn is_sole_candidate(&self, path: &str, id: &str) -> bool {
+        let is_alone = !self.attached.contains_key(path) && self.detached_at(path).all(|it| it.id == id);
+        is_alone && self.lost.get(path).map_or(!is_copy(id), |lost| lost.id == id)
     }
 }
 
@@ -65,15 +66,19 @@ impl Services {
     }
 
     /// Attaches the volume with the persistence ID `id` on request. Does nothing if it is attached.
-    pub(crate) fn attach_named_volume(&mut self, id: &str) -> Result<(), MoveError> {
+    pub(crate) fn attach_named_volume(&mut self, id: &str) -> Result<(), VolumeError> {
         let known = parse_persistence_id(id).filter(|_| self.named_volume(id).is_some());
-        let (group, name) = known.ok_or(MoveError::NoVolume)?;
+        let (group, name) = known.ok_or(VolumeError::NoVolume)?;
         if !self.named_volumes.detached.contains_key(id) {
             return Ok(());
         } else if let Some((holder, _)) = self.replacing(&group, name) {
-            return Err(MoveError::InProgress(holder.clone()));
+            return Err(VolumeError::InProgress(holder.clone()));
         } else if let Some((service, _)) = self.mounting(&group, name).find(|(_, it)| it.has_live_task()) {
-            return Err(MoveError::InUse(service.clone()));
+            return Err(VolumeError::InUse(service.clone()));
+        }
+        let role = self.named_volume(id).map(|it| it.role.as_str());
+        if let Some((service, _)) = self.mounting(&group, name).find(|(_, it)| it.service().role() != role) {
+            return Err(VolumeError::OtherRole(service.clone()));
         }
         self.attach(id);
         Ok(())
@@ -88,7 +93,7 @@ impl Services {
         attached.chain(detached.values().map(|it| (it, VolumeState::Detached)))
     }
 
-    /// Records an offered volume that is not attached, if a service of its role mounts its name.
+    /// Records an offered volume that is not attached, if it was lost, or if a service of its role mounts its name.
     pub(super) fn observe_unattached(
         &mut self,
         group: &PathId,
@@ -114,35 +119,31 @@ impl Services {
         let role = resource.reservations.last().map_or("*", |it| it.role());
         let service =
             self.mounting(group, name).map(|(_, it)| it.service()).find(|it| it.role() == Some(role));
-        let Some(user) = service.map(|it| it.template.process.user.clone()) else { return };
-        let (id, role, size) =
-            (id.to_owned(), role.to_owned(), resource.scalar.map_or(0, |it| it.value as u64));
+        let user = service.map(|it| &it.template.process.user);
+        let lost = self.named_volumes.lost.get(&path).filter(|it| it.is(resource));
+        let Some(user) = lost.map(|it| &it.user).or(user).cloned() else { return };
+        let (role, size) = (role.to_owned(), resource.scalar.map_or(0, |it| it.value as u64));
         let volume =
-            NamedVolume { id: id.clone(), agent_id, host, role, user, size, ..NamedVolume::default() };
-        self.named_volumes.detached.insert(id, volume);
+            NamedVolume { id: id.to_owned(), agent_id, host, role, user, size, ..NamedVolume::default() };
+        self.named_volumes.detached.insert(id.to_owned(), volume);
         self.dirty.volumes = true;
+        // An import would delete it, although its user took it for lost.
+        if self.named_volumes.is_sole_candidate(&path, id) && self.replacing(group, name).is_none() {
+            self.attach(id);
+        }
     }
 
-    /// Completes the observation of `offer`: attaches what is beyond doubt, and forgets the detached volumes that the agent lacks.
-    pub(super) fn resolve_detached(&mut self, offer: &Offer, now: Timestamp) {
+    /// Forgets the detached volumes that the agent of `offer` no longer has.
+    pub(super) fn forget_missing(&mut self, offer: &Offer, now: Timestamp) {
         let role = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
-        let mut paths = BTreeSet::new();
-        self.named_volumes.detached.retain(|id, it| {
-            if it.agent_id != offer.agent_id.as_str() || role.is_some_and(|role| role != it.role) {
-                return true;
-            } else if offer.resources.iter().any(|resource| it.is(resource)) {
-                paths.extend(path_in(id));
-                return true;
-            }
-            let is_missing = now.secs_since(*it.missing_since.get_or_insert(now)) >= MISSING_AFTER_SECS;
+        self.named_volumes.detached.retain(|_, it| {
+            let is_missing = it.agent_id == offer.agent_id.as_str()
+                && role.is_none_or(|role| role == it.role)
+                && !offer.resources.iter().any(|resource| it.is(resource))
+                && now.secs_since(*it.missing_since.get_or_insert(now)) >= MISSING_AFTER_SECS;
             self.dirty.volumes |= is_missing;
             !is_missing
         });
-        for path in paths {
-            if !self.named_volumes.attached.contains_key(&path) {
-                self.named_volumes.undisputed(&path).inspect(|id| self.attach(id));
-            }
-        }
     }
 
     /// Forgets a volume whose agent is gone, so that its services start with an empty volume. Nothing is destroyed.
@@ -167,27 +168,15 @@ impl Services {
         self.named_volumes.lost.extend(was_attached.then_some((path, volume)));
     }
 
-    /// Stops waiting for the lost volumes that no service mounts.
-    pub(in crate::core) fn forget_unmounted_losses(&mut self) {
-        let mut lost = std::mem::take(&mut self.named_volumes.lost);
-        let before = lost.len();
-        lost.retain(|_, it| {
-            parse_persistence_id(&it.id)
-                .is_some_and(|(group, name)| self.mounting(&group, name).next().is_some())
-        });
-        self.dirty.volumes |= lost.len() != before;
-        self.named_volumes.lost = lost;
-    }
-
     /// Returns the roles in whose offers a volume may return or disappear, also while no service waits for an offer.
     pub(in crate::core) fn roles_of_unattached_volumes(&self) -> impl Iterator<Item = &str> {
         let NamedVolumes { detached, lost, .. } = &self.named_volumes;
         detached.values().chain(lost.values()).map(|it| it.role.as_str())
     }
 
-    /// Decides the names again after a restore. `found` has the volumes of the registered agents by persistence ID, `used` the IDs
-    /// that tasks of services mount, and `is_registered` takes an agent ID.
-    pub(in crate::core) fn review_named_volumes(
+    /// Rules 3 and 4. `found` has the volumes of the registered agents by persistence ID, `used` the IDs that tasks of services
+    /// mount, and `is_registered` takes an agent ID.
+    pub(in crate::core) fn reconcile_after_restore(
         &mut self,
         found: BTreeMap<String, NamedVolume>,
         used: &BTreeSet<&str>,
@@ -195,41 +184,31 @@ impl Services {
     ) {
         let volumes = &mut self.named_volumes;
         let is_destroyed = |it: &NamedVolume| is_registered(&it.agent_id) && !found.contains_key(&it.id);
-        let mut disputed = BTreeSet::new();
         // A copy may have been committed since the backup.
         for path in Vec::from_iter(volumes.attached.keys().filter(|it| it.ends_with(INCOMING)).cloned()) {
-            let exists = volumes.attached.get(&path).is_some_and(|it| !is_destroyed(it));
-            disputed.extend(path.strip_suffix(INCOMING).filter(|_| exists).map(str::to_owned));
             volumes.detach(&path);
         }
         volumes.detached.retain(|_, it| !is_destroyed(it));
+        let new = Vec::from_iter(found.keys().filter(|id| volumes.get(id).is_none()));
         for (id, volume) in &found {
-            let Some(path) = path_in(id) else { continue };
-            let attached = volumes.attached.get_mut(&path);
-            let is_replaced = attached.as_deref().is_some_and(is_destroyed);
-            match attached.filter(|it| it.id == *id).or(volumes.detached.get_mut(id)) {
-                Some(known) => *known = NamedVolume { user: known.user.take(), seed: None, ..volume.clone() },
-                None => {
-                    volumes.detached.insert(id.clone(), volume.clone());
-                    disputed.insert(path.clone());
-                }
-            }
-            if is_replaced || (used.contains(id.as_str()) && volumes.detached.contains_key(id)) {
-                disputed.insert(path);
-            }
+            let attached = path_in(id).and_then(|it| volumes.attached.get_mut(&it)).filter(|it| it.id == *id);
+            let known = attached.unwrap_or_else(|| volumes.detached.entry(id.clone()).or_default());
+            *known = NamedVolume { user: known.user.take(), ..volume.clone() };
         }
-        for path in disputed {
+        for path in BTreeSet::from_iter(volumes.detached.keys().filter_map(|id| path_in(id))) {
             let volumes = &mut self.named_volumes;
             let user = volumes.attached.get(&path).and_then(|it| it.user.clone());
             volumes.detach(&path);
             volumes.detached.retain(|_, it| !is_destroyed(it));
-            let in_use = volumes.detached_at(&path).map(|it| &it.id).filter(|it| used.contains(it.as_str()));
-            let chosen = match Vec::from_iter(in_use)[..] {
-                [only] => Some(only.clone()),
-                _ => volumes.undisputed(&path),
+            let candidates = || volumes.detached_at(&path).map(|it| &it.id);
+            let chosen = match Vec::from_iter(candidates().filter(|id| used.contains(id.as_str())))[..] {
+                [only] => Some(only),
+                _ => candidates().find(|id| new.contains(id) && volumes.is_sole_candidate(&path, id)),
             };
-            chosen.inspect(|id| self.attach(id));
-            self.named_volumes.attached.entry(path).and_modify(|it| it.user = it.user.take().or(user));
+            if let Some(id) = chosen.cloned() {
+                volumes.detached.entry(id.clone()).and_modify(|it| it.user = it.user.take().or(user));
+                self.attach(&id);
+            }
         }
         self.dirty.volumes = true;
     }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 pub(super) use self::mount::Site;
-pub(crate) use self::moves::MoveError;
+pub(crate) use self::moves::VolumeError;
 use super::instance::has_terminated;
 use super::volumes::persistence_id;
 use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints};
@@ -112,7 +112,7 @@ impl NamedVolumes {
     /// Notes that a task has terminated, or belongs to an instance again. Returns whether it was an orphan.
     pub(super) fn remove_orphan(&mut self, task_id: &str) -> bool {
         let volumes = self.attached.values_mut().chain(self.detached.values_mut());
-        volumes.fold(false, |was_orphan, it| it.orphans.remove(task_id) || was_orphan)
+        volumes.filter_map(|it| it.orphans.take(task_id)).count() > 0
     }
 
     pub(super) fn of(&self, id: &PathId, service: &ServiceSpec) -> Vec<&NamedVolume> {
@@ -183,7 +183,7 @@ impl Services {
                 let group = id.parent();
                 let starts = service.instances > 0 && !service.is_volume_holder();
                 if let Some((holder, _)) = self.replacing(&group, &mount.name).filter(|_| starts) {
-                    return refuse(MoveError::InProgress(holder.clone()).to_string());
+                    return refuse(VolumeError::InProgress(holder.clone()).to_string());
                 }
                 let path = path_of(&group, &mount.name);
                 let Some(volume) = self.named_volumes.attached.get(&path) else {
@@ -268,7 +268,7 @@ impl Services {
             }
             groups.insert(group);
         }
-        self.resolve_detached(offer, now);
+        self.forget_missing(offer, now);
         let mut gone = Vec::new();
         for (id, managed) in groups.iter().flat_map(|group| self.within(group)) {
             for instance in managed.instances.values().filter(|it| managed.is_stranded_with_named_volume(it))
@@ -334,8 +334,8 @@ impl Services {
         self.within(group).filter(move |(id, it)| it.mounts(id, &path))
     }
 
-    pub(crate) fn has_named_volume(&self, group: &PathId, name: &str) -> bool {
-        self.named_volumes.attached.contains_key(&path_of(group, name))
+    pub(crate) fn attached_volume(&self, group: &PathId, name: &str) -> Option<&NamedVolume> {
+        self.named_volumes.attached.get(&path_of(group, name))
     }
 
     /// Looks up an attached or detached volume by its persistence ID.
@@ -351,6 +351,7 @@ impl Services {
             return Err(VolumeInUse(service));
         }
         if let Some(volume) = self.named_volumes.remove(id) {
+            self.named_volumes.lost.retain(|_, it| it.id != id);
             self.release_named_volume(volume, now);
         }
         Ok(())

@@ -35,7 +35,7 @@ pub(in crate::core) struct VolumeDemand {
     /// The last part of new persistence IDs.
     suffix: u32,
     /// Whether [`NamedVolumes`] has changed.
-    pub(in crate::core) has_created: bool,
+    pub(in crate::core) has_changed: bool,
 }
 
 /// An offer, and the response to it so far.
@@ -102,7 +102,7 @@ impl Services {
             agent,
             room,
             suffix: uuid().as_u128() as u32,
-            has_created: false,
+            has_changed: false,
         })
     }
 
@@ -206,6 +206,12 @@ impl NamedVolumes {
                     {
                         return Err(Mismatch::NoCorrespondingReservationFound);
                     }
+                    if is_undecided {
+                        // It was moved, or destroyed, since a backup.
+                        self.attached.remove(&path);
+                        demand.has_changed = true;
+                        return Err(Mismatch::NoCorrespondingReservationFound);
+                    }
                     NamedVolume { missing_since: None, ..volume.clone() }
                 }
                 None => NamedVolume {
@@ -234,7 +240,7 @@ impl NamedVolumes {
         for (path, volume, steps) in created {
             self.attached.insert(path, volume);
             operations.extend(steps);
-            demand.has_created = true;
+            demand.has_changed = true;
         }
         demand.agent = Some(instance.agent_id.clone());
         demand.room -= 1;

@@ -4,7 +4,7 @@
 //!    has the final name.
 //! 2. While a destination has a holder, no service with the volume runs.
 //! 3. One write makes the destination the volume, and releases the old one.
-//! 4. A destination without a holder is released, and a holder that has exited is removed.
+//! 4. A destination without a holder is released, and a holder that has exited or failed is removed.
 
 use super::{NamedVolume, path_of};
 use crate::core::stacks::Request;
@@ -14,8 +14,10 @@ use crate::stacks::{Cause, RevisionState};
 
 /// Why a volume is not copied or attached.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum MoveError {
-    #[error("the volume does not exist: no instance has mounted it yet, or its machine was declared gone")]
+pub(crate) enum VolumeError {
+    #[error(
+        "no volume of that name is attached: none was created yet, its machine was declared gone, or `mesos volumes` lists it as detached"
+    )]
     NoVolume,
     #[error("the volume is already on that machine")]
     SameHost,
@@ -25,6 +27,8 @@ pub(crate) enum MoveError {
     InProgress(PathId),
     #[error("{0} mounts the volume; stop it first, with `mesos apps scale {0} 0`")]
     InUse(PathId),
+    #[error("the volume is reserved for another role than that of {0}")]
+    OtherRole(PathId),
     #[error("the copy has been interrupted, so the volume is unchanged")]
     Interrupted,
 }
@@ -46,19 +50,19 @@ impl Services {
         group: &PathId,
         name: &str,
         host: Option<&str>,
-    ) -> Result<Option<u64>, MoveError> {
+    ) -> Result<Option<u64>, VolumeError> {
         let volume = self.named_volumes.attached.get(&path_of(group, name));
         if let Some((id, _)) = self.replacing(group, name) {
-            return Err(MoveError::InProgress(id.clone()));
-        } else if host.is_some() && Some(volume.ok_or(MoveError::NoVolume)?.host.as_str()) == host {
-            return Err(MoveError::SameHost);
+            return Err(VolumeError::InProgress(id.clone()));
+        } else if host.is_some() && Some(volume.ok_or(VolumeError::NoVolume)?.host.as_str()) == host {
+            return Err(VolumeError::SameHost);
         }
         for (id, managed) in self.mounting(group, name).filter(|(_, it)| !it.service().is_volume_holder()) {
             let mut constraints = managed.service().template.constraints.iter();
             if managed.may_run() {
-                return Err(MoveError::InUse(id.clone()));
+                return Err(VolumeError::InUse(id.clone()));
             } else if host.is_some_and(|host| constraints.any(|it| constraints::excludes_host(it, host))) {
-                return Err(MoveError::Excluded(id.clone()));
+                return Err(VolumeError::Excluded(id.clone()));
             }
         }
         Ok(volume.map(|it| it.size))
@@ -71,11 +75,11 @@ impl Services {
         name: &str,
         task_id: &str,
         now: Timestamp,
-    ) -> Result<(), MoveError> {
+    ) -> Result<(), VolumeError> {
         let (path, incoming) = (path_of(group, name), path_of(group, &format!("{name}{INCOMING}")));
         let mut holders = self.replacing(group, name).into_iter().flat_map(|(_, it)| it.instances.values());
-        holders.find(|it| it.is_running() && it.task_id() == task_id).ok_or(MoveError::Interrupted)?;
-        let mut new = self.named_volumes.attached.remove(&incoming).ok_or(MoveError::Interrupted)?;
+        holders.find(|it| it.is_running() && it.task_id() == task_id).ok_or(VolumeError::Interrupted)?;
+        let mut new = self.named_volumes.attached.remove(&incoming).ok_or(VolumeError::Interrupted)?;
         new.seed = None;
         if let Some(old) = self.named_volumes.attached.remove(&path) {
             (new.user, new.seed) = (old.user.clone(), old.seed.clone());
@@ -88,10 +92,14 @@ impl Services {
 
     /// Rule 4.
     pub(crate) fn clean_up_copies(&mut self, now: Timestamp) {
-        let has_exited = |id| self.stacks.get(id).is_some_and(|it| it.latest().state == RevisionState::Good);
+        let has_ended = |id| {
+            self.stacks.get(id).is_some_and(|it| {
+                matches!(it.latest().state, RevisionState::Good | RevisionState::Failed(..))
+            })
+        };
         let holders =
             self.all.iter().filter(|(_, it)| it.service().is_volume_holder() && !it.is_being_deleted);
-        for id in Vec::from_iter(holders.map(|(id, _)| id).filter(|id| has_exited(*id)).cloned()) {
+        for id in Vec::from_iter(holders.map(|(id, _)| id).filter(|id| has_ended(*id)).cloned()) {
             let request =
                 Request { services: [(id.clone(), None)].into(), cause: Cause::Remove, ..Request::default() };
             if let Err(error) = self.update(&request, id.as_str(), now) {

@@ -137,6 +137,7 @@ impl Services {
         });
         let changed: BTreeMap<_, _> = changed.collect();
         self.check_effective(&changed)?;
+        self.check_routes(&changed)?;
         self.check_stacks(&edits, request)?;
         self.check_needs(&edits, &changed)?;
         Ok(edits)

@@ -140,3 +140,39 @@ fn service_ports_and_roles_are_in_use_until_their_last_app_is_removed() {
     assert_eq!(world.services.roles(), ["*"].into());
     assert_eq!(deploy(&mut world, "/d", "*", 0), 10_000);
 }
+
+#[test]
+fn a_failover_does_not_bring_back_the_addresses_of_a_removed_service() {
+    let mut world = shop();
+    let before = addresses(publication(&world).versioned.table());
+    ["/shop/web", "/shop/db"].into_iter().for_each(|id| world.remove(id));
+    world.settle();
+    world.restart();
+    world.update(json!([member("/bank/db", "one", 81)])).unwrap();
+    world.settle();
+    let after = addresses(publication(&world).versioned.table());
+    assert!(after.len() == 3 && after.is_disjoint(&before), "{after:?}");
+}
+
+#[test]
+fn the_routes_of_a_stack_fit_together() {
+    let with = |id, port, label: &str, value: &str| {
+        let mut service = member(id, "one", port);
+        service["labels"] = json!({
+            format!("traefik.http.routers.r{port}.rule"): "Host(`a.example`)",
+            format!("traefik.http.services.s{port}.loadbalancer.server.port"): "80",
+            format!("traefik.http.{label}"): value,
+        });
+        service
+    };
+    let mut world = ServicesFixture::new(&["a", "b"]);
+    let (user, range) =
+        (with("/shop/web", 80, "routers.r80.middlewares", "m"), "middlewares.m.ipallowlist.sourcerange");
+    assert!(world.update(json!([user])).is_err());
+    world.update(json!([user, with("/shop/db", 81, range, "10.0.0.1")])).unwrap();
+    world.settle();
+    assert!(world.update(json!([member("/shop/db", "one", 81)])).is_err());
+    assert!(world.update(json!([with("/shop/www", 82, range, "0.0.0.0/0")])).is_err());
+    assert!(world.update(json!([with("/shop/www", 82, "routers.r82.service", "nope")])).is_err());
+    world.update(json!([with("/shop/www", 82, range, "10.0.0.1")])).unwrap();
+}

@@ -4,7 +4,7 @@ use mesos_api::problems::Condition;
 
 use super::named_volumes::{app, volume_ids};
 use super::*;
-use crate::core::named_volumes::MoveError;
+use crate::core::named_volumes::VolumeError;
 use crate::core::volumes::persistence_id;
 use crate::spec::{Constraint, INCOMING, is_copy};
 
@@ -28,7 +28,7 @@ fn open_destination(world: &mut ServicesFixture) -> String {
     world.task_ids().pop().unwrap()
 }
 
-fn commit(world: &mut ServicesFixture, task: &str) -> Result<(), MoveError> {
+fn commit(world: &mut ServicesFixture, task: &str) -> Result<(), VolumeError> {
     let result = world.services.commit_move(&id("/shop"), "x", task, world.now);
     world.act();
     result
@@ -44,11 +44,18 @@ fn is_reported(world: &ServicesFixture) -> bool {
     world.services.problems(world.now).iter().any(|it| it.condition == Condition::VolumeDetached)
 }
 
-fn attach(world: &mut ServicesFixture, volume: &str) -> Result<(), MoveError> {
+fn attach(world: &mut ServicesFixture, volume: &str) -> Result<(), VolumeError> {
     let result = world.services.attach_named_volume(volume);
     world.act();
     world.settle();
     result
+}
+
+fn mark_gone(world: &mut ServicesFixture, agent: &str, volume: &str) {
+    let (task_id, agent_id, state) =
+        (volume.into(), Some(agent.into()), TaskState::TaskGoneByOperator as i32);
+    world.services.status(&TaskStatus { task_id, agent_id, state, ..TaskStatus::default() }, world.now);
+    world.act();
 }
 
 /// Returns a cluster whose stopped database has a volume on agent `a`.
@@ -114,29 +121,16 @@ fn only_the_task_that_has_filled_a_destination_commits_it() {
     world.settle();
     assert_eq!((world.services.has_service(&id(HOLDER)), volume_ids(&world)), (false, before));
     let second = open_destination(&mut world);
-    assert_eq!(commit(&mut world, &first), Err(MoveError::Interrupted));
+    assert_eq!(commit(&mut world, &first), Err(VolumeError::Interrupted));
     assert_eq!(commit(&mut world, &second), Ok(()));
 }
 
 #[test]
 fn a_volume_that_returns_after_its_replacement_is_reported_and_can_be_attached() {
-    let mut world = with_stopped_database();
-    let (old, resources) = (volume_ids(&world).remove(0), world.agents.remove("a").unwrap());
-    let status = TaskStatus {
-        task_id: old.as_str().into(),
-        agent_id: Some("a".into()),
-        state: TaskState::TaskGoneByOperator as i32,
-        ..TaskStatus::default()
-    };
-    world.services.status(&status, world.now);
+    let (mut world, old, new) = with_two_volumes();
     scale(&mut world, 1);
-    let new = mounted(&world).unwrap();
-    world.restart();
-    assert!(!world.services.wanted_roles(world.now).is_empty());
-    world.agents.insert("a2".to_owned(), resources);
-    world.settle();
     assert!(is_reported(&world) && mounted(&world) == Some(new.clone()));
-    assert_eq!(attach(&mut world, &old), Err(MoveError::InUse(id("/shop/db"))));
+    assert_eq!(attach(&mut world, &old), Err(VolumeError::InUse(id("/shop/db"))));
     scale(&mut world, 0);
     attach(&mut world, &old).unwrap();
     scale(&mut world, 1);
@@ -145,4 +139,69 @@ fn a_volume_that_returns_after_its_replacement_is_reported_and_can_be_attached()
     world.services.destroy_named_volume(&new, world.now).unwrap();
     world.settle();
     assert_eq!((world.services.problems(world.now), volume_ids(&world)), (vec![], vec![old]));
+}
+
+/// Returns a cluster whose stopped database has a volume on `b`, and an older one on `a2`, which was gone. Also returns their IDs.
+fn with_two_volumes() -> (ServicesFixture, String, String) {
+    let mut world = with_stopped_database();
+    let (old, resources) = (volume_ids(&world).remove(0), world.agents.remove("a").unwrap());
+    mark_gone(&mut world, "a", &old);
+    scale(&mut world, 1);
+    let new = mounted(&world).unwrap();
+    world.restart();
+    assert!(!world.services.wanted_roles(world.now).is_empty());
+    world.agents.insert("a2".to_owned(), resources);
+    scale(&mut world, 0);
+    (world, old, new)
+}
+
+#[test]
+fn an_outdated_volume_does_not_replace_a_lost_one() {
+    let (mut world, _, new) = with_two_volumes();
+    world.agents.remove("b");
+    mark_gone(&mut world, "b", &new);
+    scale(&mut world, 1);
+    assert!(is_reported(&world) && mounted(&world).is_none());
+}
+
+#[test]
+fn a_restore_does_not_undo_the_choice_of_a_volume() {
+    let (mut world, old, _) = with_two_volumes();
+    let backup = world.stored.clone();
+    attach(&mut world, &old).unwrap();
+    world.stored = backup;
+    restore::differences(&mut world);
+    world.restart();
+    scale(&mut world, 1);
+    assert!(is_reported(&world) && mounted(&world).is_none());
+}
+
+#[test]
+fn the_source_of_a_move_is_not_created_again_beside_its_copy() {
+    let mut world = with_stopped_database();
+    let (backup, holder) = (world.stored.clone(), open_destination(&mut world));
+    commit(&mut world, &holder).unwrap();
+    world.remove(HOLDER);
+    world.settle();
+    let (copy, away) = (volume_ids(&world), world.agents.remove_entry("b"));
+    world.stored = backup;
+    restore::differences(&mut world);
+    world.restart();
+    world.agents.extend(away);
+    scale(&mut world, 1);
+    world.settle();
+    assert_eq!((is_reported(&world), mounted(&world), volume_ids(&world)), (true, None, copy));
+}
+
+#[test]
+fn an_import_keeps_a_lost_volume_that_returns_meanwhile() {
+    let mut world = with_stopped_database();
+    let (old, resources) = (volume_ids(&world).remove(0), world.agents.remove("a").unwrap());
+    mark_gone(&mut world, "a", &old);
+    let holder = open_destination(&mut world);
+    world.agents.insert("a2".to_owned(), resources);
+    world.settle();
+    commit(&mut world, &holder).unwrap();
+    world.settle();
+    assert!(is_reported(&world) && volume_ids(&world).contains(&old));
 }

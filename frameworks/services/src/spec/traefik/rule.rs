@@ -30,6 +30,10 @@ pub(crate) enum RuleError {
     Matcher,
     #[error("has a matcher with a wrong number of arguments; join several values with ||")]
     Arguments,
+    #[error(
+        "has an invalid regular expression or range of addresses, or a path that does not start with `/`"
+    )]
+    Value,
     #[error("has a host that is not a DNS name")]
     Host,
     #[error(
@@ -130,6 +134,14 @@ impl<'a> Parser<'a> {
             MATCHERS.into_iter().chain([("Host", 1)]).find(|it| it.0 == name).ok_or(RuleError::Matcher)?;
         if arguments.len() != n_arguments {
             return Err(RuleError::Arguments);
+        }
+        let is_valid = match (name, arguments[n_arguments - 1]) {
+            ("Path" | "PathPrefix", path) => path.starts_with('/'),
+            ("ClientIP", range) => super::is_range(range),
+            (_, value) => !name.ends_with("Regexp") || super::regex::parse(value).is_some(),
+        };
+        if !is_valid {
+            return Err(RuleError::Value);
         }
         if name == "Host" {
             let is_label =

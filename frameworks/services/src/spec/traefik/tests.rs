@@ -52,6 +52,49 @@ fn no_label_reaches_beyond_its_stack() {
 }
 
 #[test]
+fn no_middleware_stops_or_exhausts_traefik() {
+    let (plain, chain) =
+        ("middlewares.a.basicauth.users=me:$2y$05$x", "middlewares.b.chain.middlewares=a,c@file");
+    assert!(routes(&[plain, chain]).is_ok());
+    for label in [
+        "middlewares.x.basicauth.realm=Staff",
+        "middlewares.x.basicauth.users=me:$2y$31$x",
+        "middlewares.a.compress=true",
+        "middlewares.x.retry.attempts=0",
+        "middlewares.x.headers.framedeny=false",
+        "middlewares.x.ipallowlist.sourcerange=10.0.0.0/33",
+        "middlewares.x.chain.middlewares=b",
+        "middlewares.x.chain.middlewares=of-another-service",
+        &format!("routers.web.middlewares={}", ["b"; 17].join(",")),
+    ] {
+        assert!(routes(&[plain, chain, label]).is_err(), "{label}");
+    }
+}
+
+#[test]
+fn no_replacement_multiplies_a_request() {
+    let accepts = |regex: &str, replacement: &str| {
+        let label = |field, value| format!("middlewares.x.replacepathregex.{field}={value}");
+        routes(&[&label("regex", regex), &label("replacement", replacement)]).is_ok()
+    };
+    assert!(
+        accepts(r"^https?://(www\.)?([^/]+)/(\w*)", "https://${2}/$3") && accepts("^/api(/(.*))?", "/$2")
+    );
+    for (regex, replacement) in [
+        ("^(.*)", "$1${1}"),
+        ("^((.*))", "$1$2"),
+        ("^(.*)", "$0$1"),
+        ("^(?P<a>.*)", "$a$1"),
+        ("^|x*", "long"),
+        ("^(", ""),
+        ("^(.*)", "$1$$1$1$$2"),
+        ("^[[a]?((.*))]?", "$1$2"),
+    ] {
+        assert!(!accepts(regex, replacement), "{regex} {replacement}");
+    }
+}
+
+#[test]
 fn a_rule_matches_only_the_hosts_that_it_names() {
     let rule = Rule::parse(r#"(Host("A.example")||Host(`b.example`))&&!PathPrefix(`/x`)"#).unwrap();
     assert_eq!(rule.text, "(Host(`A.example`) || Host(`b.example`)) && !PathPrefix(`/x`)");
@@ -62,6 +105,8 @@ fn a_rule_matches_only_the_hosts_that_it_names() {
         ("!Host(`a`)", RuleError::AnyHost),
         ("HostRegexp(`.*`)", RuleError::Matcher),
         ("Host(`a`, `b`)", RuleError::Arguments),
+        ("Host(`a`) && PathRegexp(`(`)", RuleError::Value),
+        ("Host(`a`) && PathPrefix(`api`)", RuleError::Value),
         ("Host(`*.example`)", RuleError::Host),
         ("Host(`bank.example.`)", RuleError::Host),
         ("Host(`a`) && Path(\"`) || Path(`/\")", RuleError::Syntax),

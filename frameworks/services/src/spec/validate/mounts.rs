@@ -8,8 +8,8 @@ use mesos_api::process_options::is_plain_path;
 
 use super::{NAME_RULE, Validator, is_name};
 use crate::spec::{
-    DiskKind, INCOMING, MountSource, PathId, PersistentVolume, SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX,
-    SHORT_LIST_MAX, TaskTemplate,
+    DiskKind, HOLDER_PREFIX, INCOMING, MountSource, PathId, PersistentVolume, SHIPPED_BYTES_MAX,
+    SHIPPED_ENTRIES_MAX, SHORT_LIST_MAX, TaskTemplate,
 };
 
 const FILES: &str = "/template/files";
@@ -150,6 +150,11 @@ impl Validator<'_> {
 
     fn named_volumes(&mut self, template: &TaskTemplate) {
         let volumes = &template.volumes;
+        self.reject_if(
+            self.id.is_volume_holder() != self.spec.is_volume_holder(),
+            "/id",
+            format_args!("a name that starts with `{HOLDER_PREFIX}` is reserved for `mesos volumes`"),
+        );
         if volumes.is_empty() {
             return;
         }

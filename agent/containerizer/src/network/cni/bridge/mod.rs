@@ -9,7 +9,7 @@
 //! fails if the name is taken. A veth pair disappears with its network namespace, so no address can leak.
 
 pub mod agent_port;
-mod conntrack;
+pub(super) mod conntrack;
 mod firewall;
 mod ports;
 pub(super) mod services;

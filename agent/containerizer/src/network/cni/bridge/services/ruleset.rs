@@ -131,11 +131,14 @@ impl Ruleset {
         let Some(subnet) = plan.subnet else { return };
         let (tunnel, group) = (self.cluster.tunnel(), self.cluster.interface_group());
         let syn = "tcp flags & (syn | ack) == syn";
-        // Not in a NAT chain, which would miss a retransmission. A container could have chosen the number.
-        let leaves = format!("oifname {tunnel} ip saddr != {subnet} {syn}");
+        // Not in a NAT chain, which would miss a retransmission. The number is cleared first, because a container could forge it.
+        let leaves = format!("oifname {tunnel} {syn}");
         let is_external = format!("iifname != \"{INTERFACE_PREFIX}*\" fib saddr type != local");
         self.add("filter_postrouting", format!("{leaves} tcp ackseq set 0"));
-        self.add("filter_postrouting", format!("{leaves} {is_external} tcp ackseq set @nh,96,32"));
+        self.add(
+            "filter_postrouting",
+            format!("{leaves} ip saddr != {subnet} {is_external} tcp ackseq set @nh,96,32"),
+        );
         let arrives = format!("iifname {tunnel} oifgroup {group} ip saddr != {subnet} {syn}");
         self.add("nat_postrouting", format!("{arrives} tcp ackseq != 0 snat ip to tcp ackseq"));
     }
@@ -205,9 +208,10 @@ impl Ruleset {
             let (high, low) = (u16::from_be_bytes([a, b]), u32::from_be_bytes(rest));
             let (check, clear) =
                 (format!("@th,72,16 {high} @th,96,32 {low}"), "@th,72,16 set 0 @th,96,32 set 0");
+            let arrives = format!("{packets} fib daddr type local");
             self.add("raw_output", format!("{packets} @th,72,16 set {high} @th,96,32 set {low} notrack"));
-            self.add("raw_prerouting", format!("{packets} ip saddr {peers} {check} {clear} notrack accept"));
-            self.add("raw_prerouting", format!("{packets} fib daddr type local drop"));
+            self.add("raw_prerouting", format!("{arrives} ip saddr {peers} {check} {clear} notrack accept"));
+            self.add("raw_prerouting", format!("{arrives} drop"));
             self.add("input", format!("{packets} ip saddr {peers} ct state untracked accept"));
             self.add("input", format!("udp dport {TUNNEL_PORT} drop"));
             self.add("forward", format!("{packets} ip saddr {peers} accept"));
