@@ -56,6 +56,7 @@ pub use mesos_containerizer::host::linkage;
 pub use mesos_containerizer::host::wait_status;
 pub use mesos_containerizer::images::ImageGcConfig;
 pub use mesos_containerizer::isolators::auto::{AUTO, ISOLATORS as AUTO_ISOLATORS, LeftOut};
+pub use mesos_containerizer::isolators::gpu::{DetectedGpus, detect as detect_gpus};
 pub use mesos_containerizer::isolators::{IsolationError, check_name as check_isolator};
 pub use mesos_containerizer::network::cni::{AddressPool, is_on_bridge};
 pub use mesos_containerizer::network::dns::DefaultDns;

@@ -31,6 +31,7 @@ use crate::commands::masters::MastersFlags;
 use crate::commands::nodes::NodesFlags;
 use crate::commands::particles::ParticlesFlags;
 use crate::commands::pi::PiFlags;
+use crate::commands::queue::QueueFlags;
 use crate::commands::quota::QuotaFlags;
 use crate::commands::reservations::ReservationsFlags;
 use crate::commands::roles::RolesFlags;
@@ -156,6 +157,8 @@ subcommands! {
     Roles(Box<RolesFlags>),
     /// Manage teams, their members and their privileges.
     Teams(Box<TeamsFlags>),
+    /// Set the partitions and limits of batch jobs, and show their usage.
+    Queue(Box<QueueFlags>),
     /// Show and set quota guarantees and limits.
     Quota(QuotaFlags),
     /// List, add and remove resource reservations.
@@ -214,7 +217,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Tasks", &["execute", "submit", "slurm", "logs", "exec", "attach", "files", "cp"]),
     ("Services", &["run", "apps", "deploy", "jobs", "secrets"]),
-    ("Manage", &["quota", "reservations", "volumes", "maintenance", "accounts", "teams", "api"]),
+    ("Manage", &["queue", "quota", "reservations", "volumes", "maintenance", "accounts", "teams", "api"]),
     ("Set up", &["init", "join", "nodes", "master", "agent", "local"]),
     ("Demos", &["pi", "particles", "simulate"]),
     ("Other", &["login", "logout", "contexts", "actors", "debug", "completion", "help"]),

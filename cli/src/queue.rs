@@ -1,12 +1,13 @@
 //! The commands' connection to the batch queue.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use mesos_api::error::{ErrorCode, with_causes};
 use mesos_batch_api::protocol::QueueAccess;
 use mesos_batch_api::{
-    Attach, ClusterView, Control, Controlled, JobRef, JobSpec, Listing, Program, Progress, Query, Submission,
-    Submitted, Watch,
+    AccountedUsage, Attach, ClusterView, Control, Controlled, JobRef, JobSpec, Listing, Policy, PolicyChange,
+    Program, Progress, Query, Submission, Submitted, UserUsage, Watch,
 };
 use mesos_batch_worker::steps;
 use mesos_client::queue::QueueClient;
@@ -106,6 +107,18 @@ impl Queue {
 
     pub(crate) fn cluster(&self) -> anyhow::Result<ClusterView> {
         self.0.cluster().map_err(classify)
+    }
+
+    pub(crate) fn usage(&self) -> anyhow::Result<Vec<UserUsage>> {
+        self.0.usage().map_err(classify)
+    }
+
+    pub(crate) fn accounting(&self, days: RangeInclusive<u64>) -> anyhow::Result<Vec<AccountedUsage>> {
+        self.0.accounting(days).map_err(classify)
+    }
+
+    pub(crate) fn change_policy(&self, change: &PolicyChange) -> anyhow::Result<Policy> {
+        self.0.change_policy(change).map_err(classify)
     }
 
     /// See [`QueueClient::post`].

@@ -150,6 +150,7 @@ fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Roles(flags) => commands::roles::run(*flags),
         Command::Offers(flags) => lists::run(&lists::OFFERS, flags),
         Command::Teams(flags) => commands::teams::run(*flags),
+        Command::Queue(flags) => commands::queue::run(*flags),
         Command::Quota(flags) => commands::quota::run(flags),
         Command::Reservations(flags) => commands::reservations::run(flags),
         Command::Secrets(flags) => commands::secrets::run(*flags),

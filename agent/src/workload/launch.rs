@@ -145,6 +145,7 @@ impl Workload {
         if let Some(mut launch) = launch {
             launch.trusts_image_users = run.trusts_image_users;
             launch.team_ids = run.team_number.and_then(TeamIds::nth);
+            launch.is_from_queue = run.framework.principal() == mesos_api::built_in::BATCH_PRINCIPAL;
             let (container_id, delay) =
                 (launch.id.clone(), *self.settings.flags.executor_registration_timeout);
             self.effects.push(Effect::Launch(Box::new(launch)));

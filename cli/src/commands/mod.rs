@@ -30,6 +30,7 @@ pub(crate) mod masters;
 pub(crate) mod nodes;
 pub(crate) mod particles;
 pub(crate) mod pi;
+pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod reservations;
 pub(crate) mod roles;

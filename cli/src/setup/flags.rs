@@ -98,6 +98,9 @@ impl SetupFlags {
             let (flag, value) = parse_extra(assignment, role)?;
             settings.set(&flag, value);
         }
+        if role == NodeRole::Agent {
+            offer_gpus(&mut settings);
+        }
         let file = layout.operator_settings(role);
         let overrides = Settings::read(&file)?;
         let is_overridden =
@@ -111,6 +114,22 @@ impl SetupFlags {
             return Err(CommandError::Conflict(why).into());
         }
         Ok(settings)
+    }
+}
+
+/// Adds this machine's GPUs to an agent's settings, unless those already choose the isolators or the number of GPUs.
+fn offer_gpus(settings: &mut Settings) {
+    let has =
+        |flag, name| settings.get(flag).is_some_and(|all| all.split(';').any(|it| it.starts_with(name)));
+    let (has_count, has_model) = (has("resources", "gpus"), has("attributes", "gpu:"));
+    let Ok(Some(gpus)) = mesos_agent::detect_gpus() else { return };
+    if settings.get("isolation") == Some(mesos_agent::AUTO) && !has_count && nix::unistd::geteuid().is_root()
+    {
+        settings.set("isolation", format!("{},gpu/nvidia", mesos_agent::AUTO));
+    }
+    if let Some(model) = gpus.model.filter(|_| !has_model) {
+        let others = settings.get("attributes").map(|it| format!("{it};")).unwrap_or_default();
+        settings.set("attributes", format!("{others}gpu:{model}"));
     }
 }
 

@@ -10,10 +10,16 @@ pub const BATCH_WORKER_COMMAND: &str = "mesos-batch-worker";
 pub mod volume {
     /// Where they find the volume, relative to the working directory.
     pub const DIRECTORY: &str = "mesos-volume";
-    /// Keeps the container running for the others. It exits soon after them, or after some minutes without them.
+    /// Keeps the container running for the others. It exits 20 s after a copy ends, or after 5 minutes if none starts.
     pub const HOLD: &str = "mesos-volume-hold";
     /// Writes the volume to stdout as a tar archive.
     pub const EXPORT: &str = "mesos-volume-export";
     /// Fills an empty volume from the tar archive on stdin.
     pub const IMPORT: &str = "mesos-volume-import";
 }
+
+/// The principal of the batch queue. No account can have this name.
+pub const BATCH_PRINCIPAL: &str = "jobs";
+
+/// The variable that gives a batch worker the path of the file in which its cgroup counts `oom_kill`.
+pub const OOM_EVENTS_VARIABLE: &str = "MESOS_OOM_EVENTS";

@@ -1,6 +1,6 @@
 //! The settings of a command task that `TaskInfo` has no fields for. Not part of Apache Mesos.
 //!
-//! They are JSON in a variable of the task's command. None of them grants a privilege.
+//! They are JSON in a variable of the task's command. Only [`JobProfile::Login`] grants a privilege, and only to the batch queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +35,19 @@ pub struct ProcessOptions {
     pub image_user: Option<String>,
     /// Restrictions, and permissions within the container's own namespaces.
     pub security: Security,
+    /// Set for the worker of a batch job. Out of memory then kills one process, instead of the container.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobProfile>,
+}
+
+/// What limits a batch job, besides its CPUs, memory and GPUs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobProfile {
+    /// All isolators of the agent.
+    Confined,
+    /// Only its Unix user, as in a login shell: it has the host's process IDs, IPC, system calls, setuid programs and devices.
+    Login,
 }
 
 /// The settings of `docker run` that an agent applies without a privilege, or else refuses.
@@ -73,6 +86,8 @@ impl SysctlNamespace {
             |it: &str| !it.is_empty() && it.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
         match name.split('.').collect::<Vec<_>>()[..] {
             ref parts if !parts.iter().copied().all(is_word) => None,
+            // Before Linux 5.13, some of these change the whole machine from any network namespace.
+            ["net", "netfilter", ..] | ["net", "ipv4", "tcp_allowed_congestion_control"] => None,
             ["net", _, ..] => Some(SysctlNamespace::Network),
             ["fs", "mqueue", _] => Some(SysctlNamespace::Ipc),
             [

@@ -24,7 +24,7 @@ pub fn job_variables(job: &Job, cluster_name: &str, nodes: &[NodeShare]) -> Vari
         slurm("NODELIST", &hosts),
         slurm("JOB_NUM_NODES", nodes.len()),
         slurm("NNODES", nodes.len()),
-        slurm("JOB_PARTITION", "main"),
+        slurm("JOB_PARTITION", nodes.first().map_or("", |node| &node.partition)),
         slurm("CLUSTER_NAME", cluster_name),
         slurm("TASKS_PER_NODE", fold_counts(nodes.iter().map(|node| task_slots(job, node)))),
         slurm("JOB_CPUS_PER_NODE", fold_counts(nodes.iter().map(|node| whole_cpus(node.cpus)))),
@@ -71,6 +71,8 @@ fn requested_variables(job: &Job, nodes: &[NodeShare]) -> Variables {
         Gpus::PerNode(n) => slurm("GPUS_PER_NODE", n),
         Gpus::PerTask(n) => slurm("GPUS_PER_TASK", n),
     }));
+    all.extend(request.cpus_per_gpu.map(|n| slurm("CPUS_PER_GPU", n)));
+    all.extend(request.mem_per_gpu.map(|mib| slurm("MEM_PER_GPU", mib)));
     all.extend((!job.spec.account.is_empty()).then(|| slurm("JOB_ACCOUNT", &job.spec.account)));
     all
 }
@@ -101,7 +103,6 @@ pub fn node_variables(job: &Job, node: &NodeShare, gpus: &[String]) -> Variables
         slurm("JOB_USER", &job.owner.user),
         slurm("CPUS_ON_NODE", whole_cpus(node.cpus)),
     ];
-    all.extend(job.owner.uid.map(|uid| slurm("JOB_UID", uid)));
     if !gpus.is_empty() {
         all.extend([
             slurm("GPUS_ON_NODE", gpus.len()),

@@ -6,6 +6,8 @@
 //! No message contains a credential. Each worker and each client of steps generates its own key, and the queue only tells
 //! them which [`PublicKey`]s to accept.
 
+use std::collections::BTreeMap;
+
 use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -227,6 +229,12 @@ pub struct RunningAttempt {
     /// By the worker's clock.
     #[serde(skip_serializing_if = "is_default")]
     pub started_at: Timestamp,
+    /// The latest sample on this node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub usage: Usage,
+    /// The part of `usage` that belongs to each running step, by ID.
+    #[serde(skip_serializing_if = "is_default")]
+    pub step_usage: BTreeMap<u32, Usage>,
     /// Reported by the first worker of a gang.
     #[serde(skip_serializing_if = "is_default")]
     pub steps: Vec<StepRow>,

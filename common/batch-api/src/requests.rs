@@ -9,6 +9,8 @@
 //! | `POST /await` | [`JobRef`] | whether the job runs, after a wait |
 //! | `POST /attach` | [`Attach`] | [`Allocation`](crate::protocol::Allocation), or `null` if the job is still pending after a wait |
 //! | `POST /files` | `mesos_batch_shipping::protocol::Request` | its `Reply` |
+//! | `POST /policy` | [`PolicyChange`](crate::PolicyChange) | the new [`Policy`](crate::Policy) |
+//! | `GET /accounting?from=DAY&to=DAY`, in days since 1970, inclusive | | a list of [`AccountedUsage`](crate::AccountedUsage) |
 //! | `GET /ping` | | `null`, if this master leads |
 //! | `GET /cluster` | | [`ClusterView`](crate::ClusterView) |
 //! | `GET /usage` | | a list of [`UserUsage`](crate::UserUsage) |
@@ -75,6 +77,8 @@ pub struct Filter {
     pub names: Vec<String>,
     /// Roles.
     pub roles: Vec<String>,
+    /// Partitions.
+    pub partitions: Vec<String>,
     /// States.
     pub states: Vec<State>,
     /// Only the client's own jobs.
@@ -93,6 +97,8 @@ pub struct Query {
     pub submitted_until: Option<Timestamp>,
     /// Omits the rows of array tasks that have ended. [`JobView::indices`] still has them.
     pub is_summary: bool,
+    /// Fills [`JobView::earlier_attempts`].
+    pub has_earlier_attempts: bool,
     /// Reverses the order of jobs.
     pub is_newest_first: bool,
     /// The page size in rows. The queue may return fewer rows, or exceed it slightly.
@@ -180,12 +186,14 @@ pub struct Update {
     pub name: Option<String>,
     /// See [`JobSpec::comment`].
     pub comment: Option<String>,
-    /// 0 removes the limit.
+    /// 0 removes the limit. Only a cluster admin can raise the limit of a running job.
     pub time_limit_secs: Option<u64>,
     /// See [`JobSpec::begin`].
     pub begin: Option<Timestamp>,
     /// See [`JobSpec::nice`].
-    pub nice: Option<u32>,
+    pub nice: Option<i32>,
+    /// See [`Request::partitions`](crate::Request::partitions). Only while no task runs.
+    pub partitions: Option<Vec<String>>,
     /// For an array. 0 removes the limit.
     pub running_max: Option<u32>,
     /// Replaces all dependencies.
@@ -263,9 +271,11 @@ impl Filter {
             && (!self.is_mine || owner.name() == client)
     }
 
-    /// Returns whether a job matches `names` and `roles`.
+    /// Returns whether a job matches `names`, `roles` and `partitions`.
     pub fn matches_spec(&self, spec: &JobSpec) -> bool {
         (self.names.is_empty() || self.names.contains(&spec.name))
             && (self.roles.is_empty() || self.roles.contains(&spec.role))
+            && (self.partitions.is_empty()
+                || spec.request.partitions.iter().any(|it| self.partitions.contains(it)))
     }
 }

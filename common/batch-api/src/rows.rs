@@ -55,7 +55,7 @@ pub enum Reason {
     JobArrayTaskLimit,
     /// The nodes that could run it are down, draining or due for maintenance.
     ReqNodeNotAvail,
-    /// Its role has reached its quota limit.
+    /// Its role has reached its quota limit, or its user a [limit](crate::UserLimit).
     Quota,
 }
 
@@ -67,6 +67,9 @@ pub struct JobView {
     pub job: Job,
     /// A single job has one row. An array has one for each task that has started, and rows for groups of other tasks.
     pub rows: Vec<JobRow>,
+    /// On request, the attempts of those rows before their latest. One that was requeued on request is `Cancelled`, by nobody.
+    #[serde(skip_serializing_if = "is_default")]
+    pub earlier_attempts: Vec<JobRow>,
     /// For an array, all its indices by state, whatever the query selected.
     pub indices: BTreeMap<State, IndexSet>,
 }
@@ -144,7 +147,7 @@ pub struct JobRow {
     /// How the main process ended.
     #[serde(skip_serializing_if = "is_default")]
     pub exit: Exit,
-    /// Over all nodes.
+    /// Over all nodes. While it runs, a sample that is at most about 30 s old.
     #[serde(skip_serializing_if = "is_default")]
     pub usage: Usage,
     /// How many nodes have returned files to the masters. A client that finds fewer archives knows that files are lost.
@@ -168,6 +171,9 @@ pub struct NodeShare {
     /// The agent's ID.
     #[serde(skip_serializing_if = "is_default")]
     pub agent_id: String,
+    /// The partition of the attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub partition: String,
     /// The Mesos task, whose sandbox has the logs.
     #[serde(skip_serializing_if = "is_default")]
     pub task_id: String,
@@ -186,6 +192,9 @@ pub struct NodeShare {
     /// The indices of the GPUs, unique among the node's jobs. An agent that isolates GPUs selects the devices itself.
     #[serde(skip_serializing_if = "is_default")]
     pub gpu_ids: Vec<u32>,
+    /// The indices of the CPUs, unique among the node's jobs. Empty if `cpus` is fractional.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cpu_ids: Vec<u32>,
 }
 
 /// How a process ended. At most one field is not 0.
@@ -264,6 +273,8 @@ pub struct ClusterView {
     pub name: String,
     /// By hostname.
     pub nodes: Vec<NodeRow>,
+    /// Its partitions and limits.
+    pub policy: crate::Policy,
     /// The maximum number of tasks in an array.
     pub array_size_max: u64,
     /// The framework that the workers belong to.
@@ -309,6 +320,8 @@ pub struct UserUsage {
     pub role: String,
     /// See [`Owner::name`].
     pub user: String,
+    /// Whether `user` is the client.
+    pub is_own: bool,
     /// Allocated CPU time, with a half-life of 7 days.
     pub cpu_secs: f64,
     /// Allocated GPU time, with the same half-life.
@@ -317,6 +330,35 @@ pub struct UserUsage {
     pub running: u64,
     /// Jobs and array tasks.
     pub pending: u64,
+}
+
+/// What the jobs of a user have held within a role, in a range of days.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct AccountedUsage {
+    /// The role that was charged.
+    pub role: String,
+    /// See [`Owner::name`].
+    pub user: String,
+    /// Allocated, whether used or not.
+    pub cpu_hours: f64,
+    /// Allocated, whether used or not.
+    pub gpu_hours: f64,
+}
+
+impl JobRow {
+    /// Returns the partition of the attempt, or else the partitions that `job` may run in.
+    pub fn partitions<'a>(&'a self, job: &'a Job) -> &'a [String] {
+        let node = self.nodes.first().filter(|_| self.state != State::Pending);
+        node.map_or(&job.spec.request.partitions, |it| std::slice::from_ref(&it.partition))
+    }
+}
+
+impl Usage {
+    /// Adds the usage of another node.
+    pub fn add_node(&mut self, other: &Usage) {
+        self.cpu_ms = self.cpu_ms.saturating_add(other.cpu_ms);
+        self.peak_memory_kib = self.peak_memory_kib.max(other.peak_memory_kib);
+    }
 }
 
 impl State {

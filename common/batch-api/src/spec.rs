@@ -54,9 +54,9 @@ pub struct JobSpec {
     /// The earliest start.
     #[serde(skip_serializing_if = "is_default")]
     pub begin: Option<Timestamp>,
-    /// Lowers the job's priority.
+    /// Orders the jobs of one user, lowest first. A negative value, which only a cluster admin can set, goes before all users.
     #[serde(skip_serializing_if = "is_default")]
-    pub nice: u32,
+    pub nice: i32,
     /// Only displayed.
     #[serde(skip_serializing_if = "is_default")]
     pub comment: String,
@@ -87,6 +87,9 @@ pub struct Access {
     /// The version of the cluster's directory at its submission. A later account of its owner's name is another account.
     #[serde(skip_serializing_if = "is_default")]
     pub directory_version: u64,
+    /// Whether it runs as a personal user, without an image. It can then do what that user's login shell can.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_login: bool,
 }
 
 /// The front end that submitted a job.
@@ -127,12 +130,21 @@ pub struct Request {
     /// Defaults to none.
     #[serde(skip_serializing_if = "is_default")]
     pub gpus: Option<Gpus>,
+    /// Only for the environment: the amount from which the client has derived `cpus_per_task`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cpus_per_gpu: Option<u32>,
+    /// Only for the environment: the MiB from which the client has derived `memory`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mem_per_gpu: Option<u64>,
     /// Further scalar resources on each node, such as `disk` in MiB.
     #[serde(skip_serializing_if = "is_default")]
     pub other: BTreeMap<String, f64>,
     /// Whether the job gets whole nodes.
     #[serde(skip_serializing_if = "is_default")]
     pub is_exclusive: bool,
+    /// The [partitions](crate::Partition) that the job may run in, in order of preference. The queue fills in the default.
+    #[serde(skip_serializing_if = "is_default")]
+    pub partitions: Vec<String>,
     /// Hostnames that must be among the job's nodes.
     #[serde(skip_serializing_if = "is_default")]
     pub required_nodes: Vec<String>,

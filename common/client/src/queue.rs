@@ -1,11 +1,12 @@
 //! The client of the batch queue.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use mesos_batch_api::protocol::Allocation;
 use mesos_batch_api::{
-    Action, Attach, ClusterView, Control, Controlled, JobRef, Listing, NESTED_PATH, Progress, QUEUE_PATH,
-    Query, Submission, Submitted, UserUsage, Watch,
+    AccountedUsage, Action, Attach, ClusterView, Control, Controlled, JobRef, Listing, NESTED_PATH, Policy,
+    PolicyChange, Progress, QUEUE_PATH, Query, Submission, Submitted, UserUsage, Watch,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -87,7 +88,10 @@ impl QueueClient {
             all.unknown.extend(page.unknown);
             for view in page.jobs {
                 match all.jobs.last_mut().filter(|last| last.job.id == view.job.id) {
-                    Some(last) => last.rows.extend(view.rows),
+                    Some(last) => {
+                        last.rows.extend(view.rows);
+                        last.earlier_attempts.extend(view.earlier_attempts);
+                    }
                     None => all.jobs.push(view),
                 }
             }
@@ -134,6 +138,16 @@ impl QueueClient {
     /// Returns the consumption of the users that the client may see.
     pub fn usage(&self) -> Result<Vec<UserUsage>, Error> {
         self.send("GET", "usage", "", true)
+    }
+
+    /// Returns what the users that the client may see have held on these days, which count from 1970 in UTC.
+    pub fn accounting(&self, days: RangeInclusive<u64>) -> Result<Vec<AccountedUsage>, Error> {
+        self.send("GET", &format!("accounting?from={}&to={}", days.start(), days.end()), "", true)
+    }
+
+    /// Changes partitions or limits, as a cluster admin. Returns the result.
+    pub fn change_policy(&self, change: &PolicyChange) -> Result<Policy, Error> {
+        self.post("policy", change)
     }
 
     /// Sends an idempotent request to the route `name`.

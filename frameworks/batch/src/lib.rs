@@ -13,7 +13,7 @@ mod scheduler;
 pub use self::scheduler::{QueueMetrics, Settings};
 
 /// The ID of the process that hosts the queue, its principal, and the path prefix of its API.
-pub const ID: &str = "jobs";
+pub const ID: &str = mesos_api::built_in::BATCH_PRINCIPAL;
 
 /// The process that hosts the queue.
 pub type Host = mesos_host::Host<scheduler::JobScheduler>;

@@ -1,6 +1,6 @@
 //! Batch jobs in images and cgroups.
 
-use mesos_testkit::{capture, shared_dir};
+use mesos_testkit::{Person, TEAM, capture, shared_dir};
 
 use super::*;
 
@@ -37,4 +37,32 @@ fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
     wait_for("2", "OUT_OF_MEMORY");
     eventually_is(SOON, "no cgroup is left", 0, || groups(test).len());
     remove_roots(test);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn only_the_job_of_a_personal_user_is_a_login_shell() {
+    // Every Debian system has this user.
+    let (cluster, user) = (Cluster::start(), "games");
+    let (member, personal) = (cluster.member(), cluster.add_person(user, TEAM, "member"));
+    cluster.admin().ok(&["teams", "allow", TEAM, &format!("user={user}")]);
+    let srun = |person: &Person, script| {
+        person.run(&["slurm", "srun", "--chdir=/", "--mem=200M", "sh", "-c", script])
+    };
+    // access(2) obeys the devices cgroup.
+    let script = "grep -E '^(NoNewPrivs|Seccomp):' /proc/self/status | cut -f2 | xargs
+        unshare -Urm mount -t tmpfs none /mnt && echo mounts
+        /usr/bin/test -r /dev/kmsg && echo devices
+        grep -qsa 'mesos.maste[r]' /proc/[0-9]*/cmdline && echo processes";
+    assert_eq!(srun(&personal, script).stdout, "0 0\nmounts\ndevices\nprocesses\n");
+    assert_eq!(srun(&member, script).stdout, "1 2\n");
+
+    let forged = r#"--env=MESOS_PROCESS_OPTIONS={"job":"login"}"#;
+    let task = personal.run(&["execute", forged, "--command=grep -q '^Seccomp:.2' /proc/self/status"]);
+    assert_eq!(task.code, Some(0), "only the queue chooses the profile: {task:?}");
+
+    for person in [&member, &personal] {
+        let output = srun(person, "tail /dev/zero; echo status $?; exit 1");
+        assert!(output.stdout == "status 137\n" && output.stderr.contains("out of memory"), "{output:?}");
+    }
 }

@@ -4,6 +4,7 @@
 mod addresses;
 mod failover;
 mod ingress;
+mod jobs;
 mod leases;
 mod nemesis;
 mod peers;

@@ -74,7 +74,7 @@ impl Isolator for Pids {
         if is_inner && linux.and_then(|linux| linux.share_pid_namespace).unwrap_or(by_default) {
             return Ok(joins(grants));
         }
-        if linux.is_some_and(|linux| linux.share_pid_namespace()) {
+        if linux.is_some_and(|linux| linux.share_pid_namespace()) || self.may_share && config.is_login() {
             if !self.may_share {
                 return Err(not_shared(self.name(), "pid"));
             }
@@ -109,7 +109,7 @@ impl Isolator for Ipc {
         if config.id.parent.is_some() && mode != IpcMode::Private {
             return Ok(joins(grants));
         }
-        if mode == IpcMode::ShareParent {
+        if mode == IpcMode::ShareParent || self.may_share && config.is_login() {
             if !self.may_share {
                 return Err(not_shared(self.name(), "ipc"));
             }

@@ -58,8 +58,10 @@ impl Isolator for NoNewPrivileges {
         "linux/nnp"
     }
 
-    fn prepare(&self, _: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        Ok(Preparation { no_new_privileges: true, ..Preparation::default() })
+    fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
+        // A volume may have setuid programs that the user could not otherwise reach.
+        let has_volumes = config.container.as_ref().is_some_and(|it| !it.volumes.is_empty());
+        Ok(Preparation { no_new_privileges: !config.is_login() || has_volumes, ..Preparation::default() })
     }
 }
 
@@ -146,6 +148,10 @@ impl LinuxCapabilities {
     /// The bounding set is only an upper limit. Root gets all of it unless an effective set is specified. Any
     /// other user gets at most `--effective_capabilities`, plus [`UNPRIVILEGED_CAPABILITY`] on request.
     fn of(&self, config: &ContainerConfig, is_root: bool) -> Result<Option<Capabilities>, PrivilegeError> {
+        if config.is_login() && !is_root {
+            // A setuid program needs the whole bounding set.
+            return Ok(None);
+        }
         let linux = config.container.as_ref().and_then(|container| container.linux_info.as_ref());
         let none = LinuxInfo::default();
         let linux = linux.unwrap_or(&none);

@@ -91,6 +91,7 @@ impl Seccomp {
                 (None, true) => Ok(Some(None)),
                 _ => Err(SeccompError::AmbiguousRequest),
             },
+            None if config.is_login() => Ok(Some(None)),
             None => Ok(self.inherited.of_ancestor(&config.id)),
         }
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesos_api::process_options::ProcessOptions;
+use mesos_api::process_options::{JobProfile, ProcessOptions};
 use mesos_api::rates::Rates;
 use mesos_api::team_ids::TeamIds;
 use mesos_api::v1::value::Scalar;
@@ -38,6 +38,8 @@ pub struct ContainerConfig {
     pub trusts_image_users: bool,
     /// The subordinate IDs of the container's team, if it has one.
     pub team_ids: Option<TeamIds>,
+    /// Whether the batch queue has launched the container.
+    pub is_from_queue: bool,
     /// The user's credentials in the image, once the containerizer has resolved them. They override `user`.
     pub account: Option<Account>,
     /// How the parent container was launched. The containerizer sets it.
@@ -72,6 +74,23 @@ impl ContainerConfig {
     /// Returns the team's IDs, if this agent can map them.
     pub(crate) fn mappable_ids(&self) -> Option<TeamIds> {
         self.team_ids.filter(|_| nix::unistd::geteuid().is_root())
+    }
+
+    /// Returns the profile of a batch job's container. Only in a team is the queue authenticated, and the user not the agent's.
+    pub(crate) fn job_profile(&self) -> Option<JobProfile> {
+        let requested = (self.is_from_queue && self.id.parent.is_none()).then(|| self.options().job)??;
+        let is_own_user = self.mappable_ids().is_some() && self.user.is_some();
+        // `--default_container_info` can add an image.
+        Some(if is_own_user && super::image_of(self.container.as_ref()).is_none() {
+            requested
+        } else {
+            JobProfile::Confined
+        })
+    }
+
+    /// See [`JobProfile::Login`].
+    pub(crate) fn is_login(&self) -> bool {
+        self.job_profile() == Some(JobProfile::Login)
     }
 
     /// Returns the IDs of the container's user namespace, if it has one for its own image.

@@ -201,6 +201,7 @@ impl Agent {
             user: user.or_else(|| self.root_user(&id)),
             trusts_image_users: self.workload.executor_of(id.root()).is_some_and(|it| it.trusts_image_users),
             team_ids: self.workload.executor_of(id.root()).and_then(|it| TeamIds::nth(it.team_number?)),
+            is_from_queue: false,
             account: None,
             parent: None,
             id,

@@ -2,12 +2,16 @@
 
 use std::process::ExitCode;
 
-use mesos_slurm::accounts;
-use mesos_slurm::sacct::Sacct;
+use anyhow::Context;
+use mesos_slurm::sacct::{Sacct, Sstat};
 use mesos_slurm::sinfo::Sinfo;
+use mesos_slurm::sprio::Sprio;
 use mesos_slurm::squeue::Squeue;
+use mesos_slurm::sshare::Sshare;
+use mesos_slurm::{accounts, seff};
+use nix::unistd::{Group, User};
 
-use super::connection::{connect_to, load_jobs};
+use super::connection::{connect, connect_to, load_jobs};
 use super::{clock, finish};
 use crate::submitter::{environment, user};
 
@@ -28,7 +32,6 @@ pub(super) fn sacct(args: &[String]) -> anyhow::Result<ExitCode> {
     let command = Sacct::parse(args, &environment(), clock())?;
     let query = command.query(nix::unistd::geteuid().is_root());
     let listing = connect_to(&command.clusters)?.query_all(&query)?;
-    command.warning(&listing).iter().for_each(|warning| eprintln!("sacct: warning: {warning}"));
     finish(&command.render(&listing))
 }
 
@@ -42,5 +45,31 @@ pub(super) fn sacctmgr(args: &[String]) -> anyhow::Result<ExitCode> {
 }
 
 pub(super) fn sshare(args: &[String]) -> anyhow::Result<ExitCode> {
-    finish(&accounts::sshare(args, &environment(), &user()?.name)?)
+    finish(&Sshare::parse(args)?.render(&connect()?.usage()?))
+}
+
+pub(super) fn sprio(args: &[String]) -> anyhow::Result<ExitCode> {
+    let command = Sprio::parse(args)?;
+    finish(&command.render(&load_jobs(&[], &command.query())?))
+}
+
+pub(super) fn sstat(args: &[String]) -> anyhow::Result<ExitCode> {
+    let command = Sstat::parse(args, clock())?;
+    finish(
+        &command
+            .render(&load_jobs(&[], &command.query())?)
+            .context("no such step is running; `sacct` shows those that have ended")?,
+    )
+}
+
+pub(super) fn seff(args: &[String]) -> anyhow::Result<ExitCode> {
+    let (query, queue) = (seff::query(args)?, connect()?);
+    let group_of = |user: &str| {
+        let group = User::from_name(user).ok().flatten().and_then(|it| Group::from_gid(it.gid).ok()?);
+        group.map_or_else(|| user.to_owned(), |it| it.name)
+    };
+    finish(
+        &seff::render(&queue.query_all(&query)?, &queue.cluster()?.name, clock(), group_of)
+            .context("Job not found.")?,
+    )
 }

@@ -37,10 +37,13 @@ const COMMANDS: &[(&str, Main)] = &[
     ("sbatch", sbatch::run),
     ("scancel", scancel::run),
     ("scontrol", scontrol::run),
+    ("seff", listings::seff),
     ("sinfo", listings::sinfo),
+    ("sprio", listings::sprio),
     ("squeue", listings::squeue),
     ("srun", srun::run),
     ("sshare", listings::sshare),
+    ("sstat", listings::sstat),
 ];
 
 /// Slurm's other commands, and what to use instead.
@@ -53,7 +56,7 @@ const UNSUPPORTED: [(&str, &str); 4] = [
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Slurm's commands, each with its own --help:
-  sbatch, srun, salloc, squeue, sacct, scancel, sinfo, scontrol, sacctmgr, sshare
+  sbatch, srun, salloc, squeue, sacct, scancel, sinfo, scontrol, sacctmgr, seff, sprio, sshare, sstat
 They use the current context, or MESOS_MASTER, MESOS_CONTEXT, MESOS_KEYS and MESOS_CREDENTIAL.
 
 Examples:

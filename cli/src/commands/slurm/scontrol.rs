@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use mesos_api::v1::master::call;
-use mesos_batch_api::{Action, ClusterView, JobId, NodeState, Refusal};
+use mesos_batch_api::{Action, ClusterView, JobId, NodeState, PolicyChange, Refusal};
 use mesos_slurm::scontrol::{Command, JobUpdate, Scontrol, show};
 use nix::sys::signal::{SigSet, Signal};
 
@@ -19,7 +19,16 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
         Command::Ping => finish(&format!("Slurmctld(primary) at {} is UP\n", cluster(&[])?.name)),
         Command::ShowJobs(query) => finish(&show::jobs(&load_jobs(&clusters, &query)?, clock(), is_one_line)),
         Command::ShowNodes(hosts) => finish(&show::nodes(&cluster(&hosts)?, &hosts, is_one_line)),
-        Command::ShowPartition => finish(&show::partition(&cluster(&[])?, is_one_line)),
+        Command::ShowPartitions(name) => show_partitions(&cluster(&[])?, name.as_deref(), is_one_line),
+        Command::ChangePolicy(change) => {
+            connect_to(&clusters)?.change_policy(&change).map(|_| ExitCode::SUCCESS)
+        }
+        Command::UpdatePartition(update) => {
+            cluster(&[])?.policy.partition(&update.name)?;
+            connect_to(&clusters)?
+                .change_policy(&PolicyChange::SetPartition(update))
+                .map(|_| ExitCode::SUCCESS)
+        }
         Command::ShowConfig => finish(&show::config(&cluster(&[])?, clock())),
         Command::UpdateNodes(hosts, state) => update_nodes(&cluster(&hosts)?, &hosts, state),
         Command::Control(control) => {
@@ -40,6 +49,14 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
             Ok(report(&refused))
         }
     }
+}
+
+fn show_partitions(cluster: &ClusterView, name: Option<&str>, is_one_line: bool) -> anyhow::Result<ExitCode> {
+    if let Some(name) = name.filter(|name| cluster.policy.partition(name).is_err()) {
+        return finish(&format!("Partition {name} not found\n")).map(|_| ExitCode::FAILURE);
+    }
+    let partitions = cluster.policy.partitions.iter().filter(|it| name.is_none_or(|name| it.name == name));
+    finish(&String::from_iter(partitions.map(|it| show::partition(cluster, it, is_one_line))))
 }
 
 fn report(refused: &[(JobId, Refusal)]) -> ExitCode {

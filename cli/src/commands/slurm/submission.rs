@@ -42,6 +42,7 @@ pub(super) fn program(options: &Options, command: Command, output: Output) -> an
     let distribution = options.is_cyclic.then(|| "cyclic".to_owned());
     for (name, value) in [
         ("SLURM_DISTRIBUTION", distribution),
+        ("SLURM_GPU_BIND", options.gpu_bind.as_ref().map(|it| it.text.clone())),
         ("SLURM_OPEN_MODE", open_mode),
         ("SLURM_EXPORT_ENV", options.export.0.clone()),
     ] {

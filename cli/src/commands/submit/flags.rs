@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{ArgAction, Args};
-use mesos_batch_api::{Array, Command, Gpus, JobSpec, Memory, Program, Request, Submission, Sweep, Warning};
+use mesos_batch_api::{
+    Array, Command, Gpus, JobSpec, Memory, Program, Request, Submission, Sweep, Warning, hostlist,
+};
 
 use super::results::Inputs;
 use super::shipping::ShipFlags;
@@ -62,6 +64,15 @@ pub(crate) struct SubmitFlags {
     /// Number of agents, which are allocated together. The command runs on the first; `srun` and `mpirun` use them all.
     #[arg(long = "nodes", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     nodes: Option<u32>,
+    /// Partitions to run in, in order of preference. `mesos queue` lists them.
+    #[arg(long = "partition", value_name = "NAME,…", value_delimiter = ',', action = ArgAction::Set)]
+    partition: Vec<String>,
+    /// Hostnames of agents that the job must run on, such as g1 or 'g[1-2]'.
+    #[arg(long = "node", value_name = "HOSTS")]
+    node: Option<String>,
+    /// Model of the GPUs, such as a100: the agents' attribute `gpu`.
+    #[arg(long = "gpu_type", value_name = "TYPE")]
+    gpu_type: Option<String>,
     /// Time limit for each attempt, such as 90secs, 2hrs or 02:00:00. A job with a limit can start ahead of larger jobs.
     #[arg(long = "time", value_name = "DURATION", value_parser = time_limit)]
     time: Option<mesos_api::flag::Duration>,
@@ -106,7 +117,7 @@ fn absolute(path: &str) -> Result<String, RelativePath> {
 }
 
 /// Also accepts Slurm's `HOURS:MINUTES:SECONDS`. Its shorter forms are easily misread, and are refused.
-fn time_limit(text: &str) -> anyhow::Result<mesos_api::flag::Duration> {
+pub(crate) fn time_limit(text: &str) -> anyhow::Result<mesos_api::flag::Duration> {
     let parts: Option<Vec<u64>> = text.split(':').map(|it| it.parse::<u32>().ok().map(u64::from)).collect();
     Ok(match parts.as_deref() {
         Some([hours, minutes, secs]) => Duration::from_secs(3600 * hours + 60 * minutes + secs).into(),
@@ -115,7 +126,7 @@ fn time_limit(text: &str) -> anyhow::Result<mesos_api::flag::Duration> {
     })
 }
 
-fn whole_secs(duration: mesos_api::flag::Duration) -> u64 {
+pub(crate) fn whole_secs(duration: mesos_api::flag::Duration) -> u64 {
     duration.as_secs_f64().ceil() as u64
 }
 
@@ -196,7 +207,13 @@ impl SubmitFlags {
     }
 
     fn request(&self) -> anyhow::Result<Request> {
-        let mut request = Request { nodes: self.nodes, ..Request::default() };
+        let mut request = Request {
+            nodes: self.nodes,
+            partitions: self.partition.clone(),
+            required_nodes: self.node.as_deref().map(hostlist::expand).transpose()?.unwrap_or_default(),
+            features: self.gpu_type.iter().map(|it| vec![format!("gpu:{it}")]).collect(),
+            ..Request::default()
+        };
         for resource in self.task.resources(&self.resources)?.to_unreserved().to_messages() {
             match (&*resource.name, resource.scalar.map(|it| it.value)) {
                 (name, None) => bail!(CommandError::Usage(format!("--resources: `{name}` must be a number"))),
@@ -206,6 +223,9 @@ impl SubmitFlags {
                 ("gpus", _) => bail!(CommandError::Usage("--resources: gpus must be an integer".to_owned())),
                 (name, Some(amount)) => _ = request.other.insert(name.to_owned(), amount),
             }
+        }
+        if self.gpu_type.is_some() && request.gpus.is_none() {
+            bail!(CommandError::Usage("--gpu_type needs --gpus".to_owned()));
         }
         // `Resources` drops an amount that rounds to 0, and the queue would then use its default.
         for (name, _) in self.task.amounts() {

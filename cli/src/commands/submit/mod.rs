@@ -1,6 +1,6 @@
 //! `mesos submit`: adds a job to the batch queue, follows it, and records its results.
 
-mod flags;
+pub(crate) mod flags;
 mod follow;
 mod interrupt;
 mod output;
@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
-use mesos_batch_api::{Dependency, IndexSet, JobRef, JobView, Output, State, Submission};
+use mesos_batch_api::{Dependency, JobRef, JobView, Output, Program, State, Submission};
 
 pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
@@ -39,7 +39,8 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     };
     results.check(&inputs)?;
     let indices = submission.spec.array.as_ref().map_or_else(|| (1..=1).into(), |it| it.indices.clone());
-    let earlier = resume(&queue, &mut results, &inputs, &indices, flags.detach)?;
+    let request = digest(&flags, &submission, &inputs);
+    let earlier = resume(&queue, &mut results, &inputs, &request, flags.detach)?;
     let is_single = submission.spec.array.is_none() && results.journal.succeeded.last() <= Some(1);
     // A journal that `mesos jobs wait` has recreated does not say which command has succeeded.
     if earlier.is_none() && (is_single || results.journal.inputs().is_none()) {
@@ -90,7 +91,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
                 array.indices = rest;
             }
             results.begin(inputs, &indices)?;
-            submit(&queue, &flags, submission, &results)
+            submit(&queue, &flags, submission, request, &results)
                 .inspect_err(|_| clean_up(&queue, &directory, is_new))?
         }
     };
@@ -99,6 +100,18 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     Follower::new(&queue, &view.job, Some(&mut results)).attend().map(ExitCode::from)
+}
+
+/// Covers all that the user has asked for. What a job inherits from the shell differs between two logins, and is left out.
+fn digest(flags: &SubmitFlags, submission: &Submission, inputs: &Inputs) -> String {
+    let (env, rlimits, submit_host) = Default::default();
+    let program = Program { env, rlimits, submit_host, umask: None, ..submission.program.clone() };
+    let choices = (&flags.after, flags.tenancy.role_of_job(), format!("{:?}", flags.shipping));
+    results::sha256(
+        serde_json::json!([submission.spec, program, submission.user, inputs, choices])
+            .to_string()
+            .as_bytes(),
+    )
 }
 
 /// Tasks that have succeeded are not run again, even if a dependency has run since.
@@ -181,18 +194,17 @@ fn resume(
     queue: &QueueSession,
     results: &mut Results,
     inputs: &Inputs,
-    indices: &IndexSet,
+    request: &str,
     detaches: bool,
 ) -> anyhow::Result<Option<JobView>> {
     let Some(receipt) = Receipt::read(&results.directory)? else { return Ok(None) };
-    let is_same =
-        results.journal.inputs() == Some(inputs) && results.journal.indices().as_ref() == Some(indices);
+    let is_same = receipt.request == request;
     let Some(view) = job_of(queue, &receipt)? else {
         match receipt.id {
             Some(id) if !receipt.is_collected => {
                 eprintln!("warning: this cluster does not know the earlier job {id}")
             }
-            // The unanswered submission was for other tasks, so its key must not be repeated.
+            // The unanswered submission was another request, so its key must not be repeated.
             None if !is_same => Receipt::new().write(&results.directory)?,
             _ => {}
         }
@@ -222,6 +234,7 @@ fn submit(
     queue: &QueueSession,
     flags: &SubmitFlags,
     mut submission: Submission,
+    request: String,
     results: &Results,
 ) -> anyhow::Result<JobView> {
     submission.spec.role = flags.tenancy.role_of_job();
@@ -253,6 +266,7 @@ fn submit(
     let unanswered = previous.filter(|it| it.id.is_none());
     let is_first_try = unanswered.is_none();
     let receipt = unanswered.unwrap_or_else(|| Receipt { fetched, script, ..Receipt::new() });
+    let receipt = Receipt { request, ..receipt };
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
     if !flags.detach {

@@ -81,6 +81,9 @@ struct Line {
 pub(super) struct Receipt {
     /// The idempotency key. It is stored before the submission, so that a crash cannot lead to a second job.
     pub(super) key: String,
+    /// The SHA-256 of the request. Only the same request stands for this submission.
+    #[serde(default)]
+    pub(super) request: String,
     /// `None` until the queue has responded.
     pub(super) id: Option<JobId>,
     /// Tells the job from a job with the same ID in another cluster.
@@ -119,14 +122,16 @@ impl Script {
 
     fn read(path: PathBuf) -> Option<Script> {
         path.metadata().ok().filter(|it| it.is_file() && it.len() <= Script::BYTES_MAX)?;
-        let sha256 =
-            Sha256::digest(std::fs::read(&path).ok()?).iter().map(|it| format!("{it:02x}")).collect();
-        Some(Script { path, sha256 })
+        Some(Script { sha256: sha256(&std::fs::read(&path).ok()?), path })
     }
 
     pub(super) fn has_changed(&self) -> bool {
         Script::read(self.path.clone()).is_some_and(|now| now != *self)
     }
+}
+
+pub(super) fn sha256(data: &[u8]) -> String {
+    Sha256::digest(data).iter().map(|it| format!("{it:02x}")).collect()
 }
 
 impl Receipt {

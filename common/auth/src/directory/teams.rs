@@ -12,7 +12,7 @@ use super::Directory;
 use super::nodes::NodeRole;
 
 /// The principals of the built-in schedulers. No account or team may have these names.
-pub const SCHEDULERS: [&str; 2] = ["services", "jobs"];
+pub const SCHEDULERS: [&str; 2] = ["services", mesos_api::built_in::BATCH_PRINCIPAL];
 
 /// What an account may do in a team. Each level includes the levels below it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, prost::Enumeration)]

@@ -1,6 +1,6 @@
-//! `sacctmgr` and `sshare`, as far as tools use them to validate an account.
+//! `sacctmgr`, as far as tools use it to validate an account.
 //!
-//! An account is only a label here, and every name is valid. Both commands therefore list just `SBATCH_ACCOUNT`, if it is
+//! An account is only a label here, and every name is valid. The command therefore lists just `SBATCH_ACCOUNT`, if it is
 //! set. Given an empty list, Snakemake accepts any account.
 
 use crate::getopt::{Flag, Syntax, set};
@@ -20,12 +20,6 @@ const SACCTMGR: Syntax<Report> = Syntax {
     ignored: &["-s --associations", "-i --immediate", "-Q --quiet", "-r --readonly"],
     unsupported: "--json, --yaml",
     permutes: true,
-};
-
-const SSHARE: Syntax<Report> = Syntax {
-    usage: "sshare [OPTIONS]\n\nLists $SBATCH_ACCOUNT. The web UI shows the usage of each user.",
-    ignored: &["-U --Users"],
-    ..SACCTMGR
 };
 
 #[derive(Default)]
@@ -50,16 +44,6 @@ pub fn sacctmgr(args: &[String], env: &Environment, user: &str) -> Result<String
     }
     report.format =
         conditions.iter().find_map(|it| it.strip_prefix("format=")).map(str::to_owned).or(report.format);
-    report.render(env, user)
-}
-
-/// Returns the output of `sshare` for the calling `user`.
-///
-/// # Errors
-/// If an option or a field is unknown.
-pub fn sshare(args: &[String], env: &Environment, user: &str) -> Result<String, UsageError> {
-    let mut report = Report::default();
-    SSHARE.parse_options(&mut report, args)?;
     report.render(env, user)
 }
 

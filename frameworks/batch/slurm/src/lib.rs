@@ -13,8 +13,11 @@ mod record;
 pub mod sacct;
 pub mod scancel;
 pub mod scontrol;
+pub mod seff;
 pub mod sinfo;
+pub mod sprio;
 pub mod squeue;
+pub mod sshare;
 mod step;
 mod table;
 #[cfg(test)]
@@ -27,8 +30,6 @@ pub use time::Clock;
 
 /// The release of Slurm whose behavior the commands follow. Tools choose their options by it.
 pub const VERSION: &str = "22.05.8";
-/// The only partition. It contains every agent.
-pub const PARTITION: &str = "main";
 
 /// Environment variables by name.
 pub type Environment = std::collections::BTreeMap<String, String>;

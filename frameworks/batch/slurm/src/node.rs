@@ -54,9 +54,10 @@ impl<'a> Node<'a> {
     }
 
     pub(crate) fn gres(&self) -> String {
+        let model = self.0.features.iter().find(|it| it.starts_with("gpu:")).map_or("gpu", String::as_str);
         match self.total("gpus") {
             0 => or_null(""),
-            count => format!("gpu:{count}"),
+            count => format!("{model}:{count}"),
         }
     }
 

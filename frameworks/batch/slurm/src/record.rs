@@ -7,7 +7,7 @@ use mesos_batch_api::{
 
 use crate::layout::{or_null, size, size_in};
 use crate::values::list;
-use crate::{Clock, PARTITION, ValueError};
+use crate::{Clock, ValueError};
 
 /// What a job without a memory request reserves for each CPU, in MiB.
 pub(crate) const DEFAULT_MEM_PER_CPU: u64 = 128;
@@ -45,7 +45,6 @@ pub(crate) fn exit_code(exit: &Exit) -> String {
 pub(crate) struct Selection {
     /// What the queue evaluates. The client evaluates the other fields.
     pub filter: Filter,
-    pub partitions: Vec<String>,
     pub accounts: Vec<String>,
     pub hosts: Vec<String>,
     has_only_absent_states: bool,
@@ -67,18 +66,17 @@ impl Selection {
     }
 
     pub(crate) fn can_match(&self) -> bool {
-        !self.has_only_absent_states && includes_partition(&self.partitions)
+        !self.has_only_absent_states
     }
 
     pub(crate) fn matches(&self, record: &Record) -> bool {
+        let partitions = &self.filter.partitions;
         self.can_match()
+            && (partitions.is_empty()
+                || record.row.partitions(record.job).iter().any(|it| partitions.contains(it)))
             && (self.accounts.is_empty() || self.accounts.contains(&record.job.spec.account))
             && (self.hosts.is_empty() || record.row.nodes.iter().any(|it| self.hosts.contains(&it.host)))
     }
-}
-
-pub(crate) fn includes_partition(partitions: &[String]) -> bool {
-    partitions.is_empty() || partitions.iter().any(|it| it == PARTITION)
 }
 
 /// A job, an array task, or a group of array tasks.
@@ -88,6 +86,8 @@ pub(crate) struct Record<'a> {
     pub row: &'a JobRow,
     /// The row's index, or one index of its group.
     pub index: Option<u32>,
+    /// Whether the task has a later attempt.
+    pub is_earlier: bool,
     /// Has the queue's time.
     pub clock: Clock,
 }
@@ -96,11 +96,20 @@ impl<'a> Record<'a> {
     /// Returns the rows of a listing by job and index.
     pub(crate) fn all(listing: &'a Listing, clock: Clock) -> Vec<Record<'a>> {
         let clock = Clock { now: listing.now, ..clock };
-        let rows = listing.jobs.iter().flat_map(|view| view.rows.iter().map(move |row| (&view.job, row)));
+        let rows = listing.jobs.iter().flat_map(|view| {
+            let earlier = view.earlier_attempts.iter().map(|row| (row, true));
+            earlier
+                .chain(view.rows.iter().map(|row| (row, false)))
+                .map(move |(row, is_earlier)| (&view.job, row, is_earlier))
+        });
         let index =
             |row: &JobRow| row.index.or_else(|| row.group.as_ref().filter(|it| it.len() == 1)?.first());
-        let mut all: Vec<_> = rows.map(|(job, row)| Record { job, row, index: index(row), clock }).collect();
-        all.sort_by_key(|it| (it.job.id, it.index.or_else(|| it.row.group.as_ref()?.first())));
+        let mut all: Vec<_> = rows
+            .map(|(job, row, is_earlier)| Record { job, row, index: index(row), is_earlier, clock })
+            .collect();
+        all.sort_by_key(|it| {
+            (it.job.id, it.index.or_else(|| it.row.group.as_ref()?.first()), it.row.restarts)
+        });
         all
     }
 
@@ -156,6 +165,10 @@ impl<'a> Record<'a> {
     pub(crate) fn priority(&self) -> u64 {
         let unranked = u64::from(self.row.reason != Reason::JobHeldUser);
         self.row.position.map_or(unranked, |it| u64::from(u32::MAX).saturating_sub(it))
+    }
+
+    pub(crate) fn partition(&self) -> String {
+        self.row.partitions(self.job).join(",")
     }
 
     pub(crate) fn uid(&self) -> String {

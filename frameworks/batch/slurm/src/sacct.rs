@@ -1,4 +1,4 @@
-//! `sacct`: current and past jobs, with their steps.
+//! `sacct`: current and past jobs, with their steps. `sstat` shows the same fields for running steps.
 
 use mesos_api::Timestamp;
 use mesos_batch_api::{Listing, Query, State, StepRow, hostlist};
@@ -10,7 +10,7 @@ use crate::step::{Step, StepFilter};
 use crate::table::{Style, Table, name_and_width};
 use crate::time::{cpu_time, duration};
 use crate::values::list;
-use crate::{Clock, Environment, PARTITION, UsageError, ValueError};
+use crate::{Clock, Environment, UsageError, ValueError};
 
 /// A field: its name, its default width (negative aligns left), and the function that computes it.
 #[derive(Clone, Copy)]
@@ -25,7 +25,7 @@ const FIELDS: &[Field] = &[
     Field("AllocCPUS", 10, |l| l.n_cpus().to_string()),
     Field("AllocNodes", 10, |l| l.n_nodes().to_string()),
     Field("AllocTRES", 10, |l| l.of_job(|r| r.started_at().map(|_| r.tres(l.unit)).unwrap_or_default())),
-    Field("AveCPU", 10, |l| l.of_ended_step(|it| duration(it.usage.cpu_ms / 1000 / u64::from(it.tasks.max(1))))),
+    Field("AveCPU", 10, |l| l.of_step(|it| duration(it.usage.cpu_ms / 1000 / u64::from(it.tasks.max(1))))),
     Field("Comment", 14, |l| l.of_job(|r| r.job.spec.comment.clone())),
     Field("CPUTime", 10, |l| duration(l.n_cpus() * l.elapsed_secs())),
     Field("CPUTimeRAW", 10, |l| (l.n_cpus() * l.elapsed_secs()).to_string()),
@@ -37,12 +37,12 @@ const FIELDS: &[Field] = &[
     Field("JobID", -12, |l| l.record.id() + l.suffix),
     Field("JobIDRaw", -12, |l| l.record.row.raw_id.to_string() + l.suffix),
     Field("JobName", 10, |l| l.step.map_or(&l.record.job.spec.name, |it| &it.name).clone()),
-    Field("MaxRSS", 10, |l| l.of_ended_step(|it| size_in(it.usage.peak_memory_kib, l.unit.unwrap_or('K')))),
+    Field("MaxRSS", 10, |l| l.of_step(|it| size_in(it.usage.peak_memory_kib, l.unit.unwrap_or('K')))),
     Field("NCPUS", 10, |l| l.n_cpus().to_string()),
     Field("NNodes", 8, |l| l.n_nodes().to_string()),
     Field("NodeList", 15, |l| l.step.map_or_else(|| or(&l.record.node_list(), "None assigned"), |it| hostlist::fold(&it.hosts))),
     Field("NTasks", 8, |l| l.step.map(|it| it.tasks.to_string()).unwrap_or_default()),
-    Field("Partition", 10, |l| l.of_job(|_| PARTITION.into())),
+    Field("Partition", 10, |l| l.of_job(|r| r.partition())),
     Field("Priority", 10, |l| l.of_job(|r| r.priority().to_string())),
     Field("QOS", 10, |l| l.of_job(|_| "normal".into())),
     Field("Reason", 22, |l| l.of_job(|r| format!("{:?}", r.row.reason))),
@@ -76,7 +76,7 @@ const SYNTAX: Syntax<Sacct> = Syntax {
         Flag("-a --allusers", "jobs of all users (default for root)", |o, _| set(&mut o.is_for_all_users, true)),
         Flag("--name=NAMES", "only jobs with these names", |o, v| add(&mut o.selection.filter.names, list(v)?)),
         Flag("-s --state=STATES", "only these states", |o, v| o.selection.set_states(v)),
-        Flag("-r --partition=NAMES", "only these partitions", |o, v| add(&mut o.selection.partitions, list(v)?)),
+        Flag("-r --partition=NAMES", "only these partitions", |o, v| add(&mut o.selection.filter.partitions, list(v)?)),
         Flag("-A --accounts=NAMES", "only these accounts", |o, v| add(&mut o.selection.accounts, list(v)?)),
         Flag("-N --nodelist=HOSTS", "only jobs on these nodes", |o, v| add(&mut o.selection.hosts, hostlist::expand(v)?)),
         Flag("-M --clusters=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
@@ -87,7 +87,7 @@ const SYNTAX: Syntax<Sacct> = Syntax {
         Flag("-b --brief", "the same as -o JobID,State,ExitCode", |o, _| add(&mut o.fields, fields("JobID,State,ExitCode")?)),
         Flag("-l --long", "show resources and usage too", |o, _| add(&mut o.fields, fields(LONG_FORMAT)?)),
         Flag("--units=K|M|G|T|P", "the unit of sizes", |o, v| set(&mut o.unit, Some(unit(v)?))),
-        Flag("-D --duplicates", "warn of jobs whose earlier attempts are not kept", |o, _| set(&mut o.wants_all_attempts, true)),
+        Flag("-D --duplicates", "list all attempts of a job", |o, _| set(&mut o.wants_all_attempts, true)),
         Flag("-e --helpformat", "list the fields", |o, _| set(&mut o.lists_fields, true)),
         Flag("-n --noheader", "omit the header", |o, _| set(&mut o.table.omits_header, true)),
         Flag("-P --parsable2", "separate fields by |", |o, _| set(&mut o.table.style, Style::Separated)),
@@ -99,6 +99,69 @@ const SYNTAX: Syntax<Sacct> = Syntax {
         -q --qos, -T --truncate, -W --wckeys, --yaml",
     permutes: true,
 };
+
+#[rustfmt::skip]
+const SSTAT: Syntax<Sacct> = Syntax {
+    usage: "sstat [OPTIONS] [IDS]\n\nShows what running steps have used, as of at most 30 s ago.",
+    flags: &[&[
+        Flag("-j --jobs=IDS", "these jobs or steps", |o, v| add(&mut o.selection.filter.jobs, o.steps.add(v)?)),
+        Flag("-a --allsteps", "all steps of a job, instead of its first", |o, _| set(&mut o.has_all_steps, true)),
+        Flag("-o --format --fields=FIELDS", "fields, as in JobID,MaxRSS", |o, v| add(&mut o.fields, fields(v)?)),
+        Flag("-n --noheader", "omit the header", |o, _| set(&mut o.table.omits_header, true)),
+        Flag("-P --parsable2", "separate fields by |", |o, _| set(&mut o.table.style, Style::Separated)),
+        Flag("-p --parsable", "end each field with |", |o, _| set(&mut o.table.style, Style::Terminated)),
+    ]],
+    ignored: &["-v --verbose"],
+    unsupported: "--noconvert, -i --pidformat",
+    permutes: true,
+};
+
+/// A parsed `sstat` command.
+pub struct Sstat(Sacct);
+
+impl Sstat {
+    /// Parses the arguments after the command's name.
+    ///
+    /// # Errors
+    /// If an option is unknown, unsupported or invalid, or no job is named.
+    pub fn parse(args: &[String], clock: Clock) -> Result<Sstat, UsageError> {
+        let mut command = Sacct { clock, ..Sacct::default() };
+        for word in SSTAT.parse(&mut command, args)? {
+            let jobs = command.steps.add(&word).map_err(|it| UsageError::invalid("job id", &word, it))?;
+            command.selection.filter.jobs.extend(jobs);
+        }
+        if command.selection.filter.jobs.is_empty() {
+            return Err(UsageError::Incomplete("expected a job or a step, as in `sstat -j 12`"));
+        } else if command.fields.is_empty() {
+            command.fields = fields("JobID,MaxRSS,AveCPU,NTasks").unwrap_or_default();
+        }
+        Ok(Sstat(command))
+    }
+
+    /// Returns the query whose result [`Sstat::render`] takes.
+    pub fn query(&self) -> Query {
+        Query { filter: self.0.selection.filter.clone(), ..Query::default() }
+    }
+
+    /// Returns the command's output, or `None` if no such step runs.
+    pub fn render(&self, listing: &Listing) -> Option<String> {
+        let (Sstat(command), mut lines) = (self, String::new());
+        for record in &command.records(listing) {
+            let mut steps = Vec::from_iter(Step::all(*record));
+            steps.retain(|it| !it.row.state.is_terminal() && command.steps.matches(record, &it.suffix));
+            if !command.has_all_steps {
+                steps.sort_by_key(|it| it.suffix == ".batch");
+                steps.truncate(1);
+            }
+            for Step { row, suffix, .. } in &steps {
+                let line = Line { record, step: Some(row), suffix, unit: None, is_live: true };
+                lines += &command.table.line(command.fields.iter().map(|it| (it.2(&line), it.1)));
+            }
+        }
+        (!lines.is_empty())
+            .then(|| command.table.header(command.fields.iter().map(|it| (it.0, it.1))) + &lines)
+    }
+}
 
 /// A parsed `sacct` command.
 #[derive(Default)]
@@ -113,6 +176,7 @@ pub struct Sacct {
     start: Option<Timestamp>,
     end: Option<Timestamp>,
     omits_steps: bool,
+    has_all_steps: bool,
     lists_fields: bool,
     fields: Vec<Field>,
     table: Table,
@@ -149,7 +213,13 @@ impl Sacct {
         let ended_since = Some(self.start.or_else(midnight).unwrap_or_default());
         // The end includes its whole second. `now` is no bound, so that a slow clock on this machine hides no new job.
         let submitted_until = self.end.map(|it| it.after_secs(1)).filter(|it| *it < self.clock.now);
-        Query { filter, ended_since, submitted_until, ..Query::default() }
+        Query {
+            filter,
+            ended_since,
+            submitted_until,
+            has_earlier_attempts: self.wants_all_attempts,
+            ..Query::default()
+        }
     }
 
     /// Returns the command's output.
@@ -159,18 +229,11 @@ impl Sacct {
             let steps: Vec<_> = if self.omits_steps { Vec::new() } else { Step::all(*record).collect() };
             let parts = [(None, "")].into_iter().chain(steps.iter().map(|it| (Some(&it.row), &*it.suffix)));
             for (step, suffix) in parts.filter(|(_, suffix)| self.steps.matches(record, suffix)) {
-                let line = Line { record, step, suffix, unit: self.unit };
+                let line = Line { record, step, suffix, unit: self.unit, is_live: false };
                 text += &self.table.line(self.fields.iter().map(|it| (it.2(&line), it.1)));
             }
         }
         text
-    }
-
-    /// Returns a line for stderr if the output lacks attempts that `--duplicates` asks for.
-    pub fn warning(&self, listing: &Listing) -> Option<String> {
-        let records = self.wants_all_attempts.then(|| self.records(listing))?;
-        let count = records.iter().filter(|it| it.row.restarts > 0).count();
-        (count > 0).then(|| format!("only the latest attempt of {count} requeued job(s) is kept"))
     }
 
     fn records<'a>(&self, listing: &'a Listing) -> Vec<Record<'a>> {
@@ -208,6 +271,8 @@ struct Line<'a> {
     suffix: &'a str,
     /// `--units`.
     unit: Option<char>,
+    /// Whether this is a line of `sstat`.
+    is_live: bool,
 }
 
 impl Line<'_> {
@@ -216,14 +281,17 @@ impl Line<'_> {
         if self.step.is_some() { String::new() } else { get(self.record) }
     }
 
-    /// Computes a field that is blank for jobs and for running steps.
-    fn of_ended_step(&self, get: impl Fn(&StepRow) -> String) -> String {
-        self.step.filter(|it| it.ended_at.is_some()).map(get).unwrap_or_default()
+    /// Computes a field that is blank for jobs, and in `sacct` for running steps.
+    fn of_step(&self, get: impl Fn(&StepRow) -> String) -> String {
+        self.step.filter(|it| it.ended_at.is_some() || self.is_live).map(get).unwrap_or_default()
     }
 
     fn state(&self) -> String {
         let row = self.record.row;
         match self.step.map_or((row.state, row.cancelled_by), |it| (it.state, None)) {
+            (State::Cancelled, None) if self.record.is_earlier && self.step.is_none() => {
+                "REQUEUED".to_owned()
+            }
             (State::Cancelled, Some(uid)) => format!("CANCELLED by {uid}"),
             // Slurm's accounting has no COMPLETING, and submitit would take it for a terminal state.
             (State::Completing, _) => "RUNNING".to_owned(),

@@ -1,6 +1,6 @@
 //! `scancel`: cancels or signals jobs.
 
-use mesos_batch_api::{Action, Control, Filter, JobRef, SignalTarget, State};
+use mesos_batch_api::{Action, Control, Filter, JobRef, SignalTarget};
 use nix::libc::SIGKILL;
 
 use crate::getopt::{Flag, Syntax, set};
@@ -16,7 +16,7 @@ const SYNTAX: Syntax<Scancel> = Syntax {
         Flag("--me", "your own jobs", |o, _| set(&mut o.selection.filter.is_mine, true)),
         Flag("-n --name --jobname=NAME", "jobs with this name", |o, v| set(&mut o.selection.filter.names, vec![v.into()])),
         Flag("-t --state=STATE", "PENDING or RUNNING jobs", |o, v| o.selection.set_states(v)),
-        Flag("-p --partition=NAME", "jobs in this partition", |o, v| set(&mut o.selection.partitions, list(v)?)),
+        Flag("-p --partition=NAME", "jobs in this partition", |o, v| set(&mut o.selection.filter.partitions, list(v)?)),
         Flag("-M --clusters=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
         Flag("-s --signal=SIGNAL", "only send this signal, to the steps", |o, v| set(&mut o.signal, Some(signal(v)?))),
         Flag("-b --batch", "signal the script instead", |o, _| set(&mut o.target, SignalTarget::Main)),
@@ -48,12 +48,9 @@ impl Scancel {
         for id in SYNTAX.parse(&mut command, args)? {
             command.add_ids(&id).map_err(|it| UsageError::invalid("job id", &id, it))?;
         }
-        let selection = &mut command.selection;
+        let selection = &command.selection;
         if selection.can_match() && selection.filter == Filter::default() && command.steps.is_empty() {
-            if selection.partitions.is_empty() {
-                return Err(UsageError::Incomplete("No job identification provided"));
-            }
-            selection.filter.states = vec![State::Pending, State::Running];
+            return Err(UsageError::Incomplete("No job identification provided"));
         }
         Ok(command)
     }

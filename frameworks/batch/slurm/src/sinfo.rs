@@ -1,22 +1,22 @@
 //! `sinfo`: nodes and their states.
 
-use std::collections::BTreeMap;
-
 use mesos_batch_api::{ClusterView, NodeState, hostlist};
 
 use crate::getopt::{Flag, Syntax, set};
 use crate::layout::{Field, Format, Layout, NO_LETTER};
-use crate::node::Node;
-use crate::record::includes_partition;
+use crate::node::{Node, host_order};
+use crate::time::short_duration;
 use crate::values::list;
-use crate::{Clock, Environment, PARTITION, UsageError, ValueError};
-use Getter::{Group, Partition, Shared};
+use crate::{Clock, Environment, UsageError, ValueError};
+use Getter::{Fixed, Group, Partition, Shared};
 
 const STATE_ORDER: [&str; 6] = ["drng", "drain", "mix", "alloc", "idle", "down"];
 
 enum Getter {
-    /// A property of the partition.
-    Partition(&'static str),
+    /// The same for all partitions.
+    Fixed(&'static str),
+    /// Partitions share a line only if they have the same value.
+    Partition(fn(&mesos_batch_api::Partition) -> String),
     /// Nodes share a line only if they have the same value.
     Shared(fn(&Node) -> String),
     /// Summarizes the nodes of a line.
@@ -25,7 +25,7 @@ enum Getter {
 
 #[rustfmt::skip]
 const FIELDS: &[Field<Getter>] = &[
-    Field('a', "Available", "AVAIL", Partition("up")),
+    Field('a', "Available", "AVAIL", Fixed("up")),
     Field('A', "NodeAI", "NODES(A/I)", Group(|g| slashed(&by_use(g, whole_node)[..2]))),
     Field('b', "features_act", "ACTIVE_FEATURES", Shared(|n| n.features())),
     Field('c', "CPUs", "CPUS", Shared(|n| n.total("cpus").to_string())),
@@ -35,23 +35,23 @@ const FIELDS: &[Field<Getter>] = &[
     Field('E', "Reason", "REASON", Shared(|n| if n.0.state == NodeState::Up { "none" } else { "see `mesos agents`" }.into())),
     Field('f', "Features", "AVAIL_FEATURES", Shared(|n| n.features())),
     Field('F', "NodeAIOT", "NODES(A/I/O/T)", Group(|g| slashed(&by_use(g, whole_node)))),
-    Field('g', "Groups", "GROUPS", Partition("all")),
+    Field('g', "Groups", "GROUPS", Fixed("all")),
     Field('G', "Gres", "GRES", Shared(|n| n.gres())),
-    Field('h', "OverSubscribe", "OVERSUBSCRIBE", Partition("NO")),
-    Field('l', "Time", "TIMELIMIT", Partition("infinite")),
-    Field('L', "DefaultTime", "DEFAULTTIME", Partition("n/a")),
+    Field('h', "OverSubscribe", "OVERSUBSCRIBE", Fixed("NO")),
+    Field('l', "Time", "TIMELIMIT", Partition(|p| p.max_time_secs.map_or("infinite".into(), short_duration))),
+    Field('L', "DefaultTime", "DEFAULTTIME", Partition(|p| p.default_time_secs.map_or("n/a".into(), short_duration))),
     Field('m', "Memory", "MEMORY", Shared(|n| n.total("mem").to_string())),
     Field('n', "NodeHost", "HOSTNAMES", Shared(|n| n.host().into())),
     Field('N', "NodeList", "NODELIST", Group(|g| hostlist::fold(g.iter().map(Node::host)))),
     Field('o', "NodeAddr", "NODE_ADDR", Shared(|n| n.host().into())),
-    Field('p', "PriorityTier", "PRIO_TIER", Partition("1")),
-    Field('P', "Partition", "PARTITION", Group(|_| format!("{PARTITION}*"))),
-    Field('r', "Root", "ROOT", Partition("no")),
-    Field('R', "PartitionName", "PARTITION", Partition(PARTITION)),
-    Field('s', "Size", "JOB_SIZE", Partition("1-infinite")),
+    Field('p', "PriorityTier", "PRIO_TIER", Fixed("1")),
+    Field('P', "Partition", "PARTITION", Partition(|p| p.name.clone() + if p.is_default { "*" } else { "" })),
+    Field('r', "Root", "ROOT", Fixed("no")),
+    Field('R', "PartitionName", "PARTITION", Partition(|p| p.name.clone())),
+    Field('s', "Size", "JOB_SIZE", Fixed("1-infinite")),
     Field('t', "StateCompact", "STATE", Shared(|n| n.state_names()[1].into())),
     Field('T', "StateLong", "STATE", Shared(|n| n.state_names()[0].into())),
-    Field('w', "Weight", "WEIGHT", Partition("1")),
+    Field('w', "Weight", "WEIGHT", Fixed("1")),
     // What Slurm shows for a node without a configured topology.
     Field('z', "SocketCoreThread", "S:C:T", Shared(|n| format!("{}:1:1", n.total("cpus")))),
     Field(NO_LETTER, "AllocMem", "ALLOCMEM", Shared(|n| n.used("mem").to_string())),
@@ -120,39 +120,72 @@ impl Sinfo {
 
     /// Returns the command's output.
     pub fn render(&self, cluster: &ClusterView) -> String {
-        let lines = if includes_partition(&self.partitions) { self.lines(cluster) } else { Vec::new() };
-        let table = self.layout.render(&lines, !self.omits_header, |getter, nodes| match getter {
-            Partition(value) => (*value).to_owned(),
-            Shared(get) => nodes.first().map_or("n/a".to_owned(), get),
-            Group(get) => get(nodes),
-        });
+        let table = self.layout.render(
+            &self.lines(cluster),
+            !self.omits_header,
+            |getter, Line { partition, nodes }| match getter {
+                Fixed(value) => (*value).to_owned(),
+                Partition(get) => get(partition),
+                Shared(get) => nodes.first().map_or("n/a".to_owned(), get),
+                Group(get) => get(nodes),
+            },
+        );
         if self.is_long && !self.omits_header { self.clock.heading() + &table } else { table }
     }
 
-    fn lines<'a>(&self, cluster: &'a ClusterView) -> Vec<Vec<Node<'a>>> {
-        let nodes = Node::all(cluster).into_iter().filter(|node| {
+    fn lines<'a>(&self, cluster: &'a ClusterView) -> Vec<Line<'a>> {
+        let mut nodes = Node::all(cluster);
+        nodes.retain(|node| {
             (self.hosts.is_empty() || self.hosts.contains(&node.0.host))
                 && (self.states.is_empty()
                     || self.states.iter().any(|it| node.state_names()[0].starts_with(it)))
         });
+        let partitions = cluster
+            .policy
+            .partitions
+            .iter()
+            .filter(|it| self.partitions.is_empty() || self.partitions.contains(&it.name));
         if self.is_by_node {
-            return nodes.map(|it| vec![it]).collect();
+            let lines = |node: Node<'a>| {
+                partitions
+                    .clone()
+                    .filter(move |it| it.contains(node.host()))
+                    .map(move |partition| Line { partition, nodes: vec![node] })
+            };
+            return nodes.into_iter().flat_map(lines).collect();
         }
-        let mut lines: BTreeMap<Vec<String>, Vec<Node>> = BTreeMap::new();
-        for node in nodes {
-            let shared = self
-                .layout
-                .fields()
-                .filter_map(|it| if let Shared(get) = it.3 { Some(get(&node)) } else { None });
-            lines.entry(shared.collect()).or_default().push(node);
-        }
-        let mut lines: Vec<_> = lines.into_values().collect();
         if self.layout.fields().any(|it| it.2 == "STATE") {
-            lines.sort_by_key(|nodes| STATE_ORDER.iter().position(|it| *it == nodes[0].state_names()[1]));
+            nodes.sort_by_key(|node| STATE_ORDER.iter().position(|it| *it == node.state_names()[1]));
         }
-        // The partition is listed even without nodes.
-        if lines.is_empty() { vec![Vec::new()] } else { lines }
+        let mut lines: Vec<(Vec<String>, Line)> = Vec::new();
+        for partition in partitions {
+            let members =
+                Vec::from_iter(nodes.iter().filter(|it| partition.contains(it.host())).copied().map(Some));
+            // A partition is listed even without nodes.
+            for node in if members.is_empty() { vec![None] } else { members } {
+                let key = Vec::from_iter(self.layout.fields().filter_map(|field| match field.3 {
+                    Partition(get) => Some(get(partition)),
+                    Shared(get) => node.as_ref().map(get),
+                    Fixed(_) | Group(_) => None,
+                }));
+                match lines.iter_mut().find(|(other, _)| *other == key) {
+                    Some((_, line)) => line.nodes.extend(node),
+                    None => lines.push((key, Line { partition, nodes: Vec::from_iter(node) })),
+                }
+            }
+        }
+        for (_, Line { nodes, .. }) in &mut lines {
+            nodes.sort_by_key(|it| (host_order(it.host()), &it.0.agent_id));
+            nodes.dedup_by_key(|it| (it.host(), &it.0.agent_id));
+        }
+        lines.into_iter().map(|(_, line)| line).collect()
     }
+}
+
+/// Nodes with equal values, and the first of their partitions.
+struct Line<'a> {
+    partition: &'a mesos_batch_api::Partition,
+    nodes: Vec<Node<'a>>,
 }
 
 fn states(text: &str) -> Result<Vec<String>, ValueError> {

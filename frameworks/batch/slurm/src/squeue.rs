@@ -11,7 +11,7 @@ use crate::record::{Record, Selection, state_names};
 use crate::step::{Step, StepFilter};
 use crate::time::short_duration;
 use crate::values::{jobs, list, positive};
-use crate::{Clock, Environment, PARTITION, UsageError, ValueError};
+use crate::{Clock, Environment, UsageError, ValueError};
 
 type Getter = fn(&Record) -> String;
 type StepGetter = fn(&Step) -> String;
@@ -46,7 +46,7 @@ const FIELDS: &[Field<Getter>] = &[
     Field('N', "NodeList", "NODELIST", |r| r.node_list()),
     Field('o', "Command", "COMMAND", |r| or_null(&r.job.command)),
     Field('p', "Priority", "PRIORITY", |r| format!("{:.14}", r.priority() as f64 / f64::from(u32::MAX))),
-    Field('P', "Partition", "PARTITION", |_| PARTITION.into()),
+    Field('P', "Partition", "PARTITION", |r| r.partition()),
     Field('q', "QOS", "QOS", |_| "normal".into()),
     Field('Q', "PriorityLong", "PRIORITY", |r| r.priority().to_string()),
     Field('r', "Reason", "REASON", |r| r.reason()),
@@ -74,7 +74,7 @@ const STEP_FIELDS: &[Field<StepGetter>] = &[
     Field('j', "StepName", "NAME", |s| s.row.name.clone()),
     Field('M', "TimeUsed", "TIME", |s| short_duration(s.record.clock.now.secs_since(s.row.started_at))),
     Field('N', "Nodes", "NODELIST", |s| hostlist::fold(&s.row.hosts)),
-    Field('P', "Partition", "PARTITION", |_| PARTITION.into()),
+    Field('P', "Partition", "PARTITION", |s| s.record.partition()),
     Field('S', "StartTime", "START_TIME", |s| s.record.clock.format(Some(s.row.started_at), "N/A")),
     Field('u', "UserName", "USER", |s| s.record.job.owner.name().to_owned()),
     Field('U', "UserID", "UID", |s| s.record.uid()),
@@ -89,7 +89,7 @@ const SYNTAX: Syntax<Squeue> = Syntax {
         Flag("--me", "only your own jobs", |o, _| set(&mut o.selection.filter.is_mine, true)),
         Flag("-n --name=NAMES", "only jobs with these names", |o, v| set(&mut o.selection.filter.names, list(v)?)),
         Flag("-t --states=STATES", "these states; `all` includes recently ended jobs", |o, v| o.selection.set_states(v)),
-        Flag("-p --partitions=NAMES", "only these partitions", |o, v| set(&mut o.selection.partitions, list(v)?)),
+        Flag("-p --partitions=NAMES", "only these partitions", |o, v| set(&mut o.selection.filter.partitions, list(v)?)),
         Flag("-A --accounts=NAMES", "only these accounts", |o, v| set(&mut o.selection.accounts, list(v)?)),
         Flag("-w --nodelist=HOSTS", "only jobs on these nodes", |o, v| set(&mut o.selection.hosts, hostlist::expand(v)?)),
         Flag("-M --clusters=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),

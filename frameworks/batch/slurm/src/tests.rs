@@ -171,9 +171,7 @@ fn an_empty_filter_never_cancels_everything() {
     for line in ["", "--user=", "-t PD --user=,", "-s USR1", "12.x"] {
         assert!(Scancel::parse(&words(line)).is_err(), "{line}");
     }
-    for line in ["--me -t SUSPENDED", "--me -p other"] {
-        assert_eq!(Scancel::parse(&words(line)).unwrap().controls(), [], "{line}");
-    }
+    assert_eq!(Scancel::parse(&words("--me -t SUSPENDED")).unwrap().controls(), []);
 }
 
 #[test]

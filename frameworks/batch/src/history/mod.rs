@@ -127,6 +127,13 @@ impl History {
         row.group.iter().for_each(|group| part.indices.insert_all(group));
     }
 
+    /// Adds an attempt that is no result, because its task runs again.
+    pub fn record_attempt(&mut self, job: &Job, row: &JobRow) {
+        if let Some((part, index)) = self.write(job, Kind::Attempt, row).zip(row.index) {
+            part.requeued.insert(index);
+        }
+    }
+
     /// Records that a job has left the queue, after all its results. A job that is not an array may omit `indices`, at the
     /// cost of a lookup.
     pub fn close(&mut self, job: Job, mut indices: BTreeMap<State, IndexSet>, key: String, now: Timestamp) {

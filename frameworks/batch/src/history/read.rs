@@ -1,5 +1,6 @@
 //! Looks up jobs and results in the history.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -93,6 +94,29 @@ impl History {
         });
         page.rows.reverse();
         page
+    }
+
+    /// Returns the attempts that came before the `latest` rows of a job.
+    pub fn earlier_attempts(&self, id: JobId, latest: &[JobRow]) -> Vec<JobRow> {
+        let restarted = Vec::from_iter(latest.iter().filter(|row| row.restarts > 0));
+        let mut indices = IndexSet::from_iter(restarted.iter().filter_map(|row| row.index));
+        restarted.iter().flat_map(|row| &row.group).for_each(|group| indices.insert_all(group));
+        let has_any = |part: &Part| {
+            [&part.indices, &part.requeued].iter().any(|it| !it.intersection(&indices).is_empty())
+        };
+        let parts =
+            self.parts(id).filter(|(_, part)| !restarted.is_empty() && (indices.is_empty() || has_any(part)));
+        // A result is superseded by `mesos jobs retry`.
+        let records = parts.flat_map(|(segment, _)| {
+            [Kind::Attempt, Kind::Result].map(|kind| self.read::<JobRow>(segment, kind, id, 0))
+        });
+        let current = BTreeSet::from_iter(latest.iter().map(|row| (row.index, row.restarts)));
+        let is_earlier = |row: &JobRow| {
+            row.started_at.is_some()
+                && row.index.is_none_or(|it| indices.contains(it))
+                && !current.contains(&(row.index, row.restarts))
+        };
+        records.flatten().filter(is_earlier).collect()
     }
 
     fn page(&self, id: JobId, cursor: u64, limit: usize, is_wanted: impl Fn(&Part) -> bool) -> Page {

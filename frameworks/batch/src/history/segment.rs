@@ -25,6 +25,9 @@ pub(super) struct Part {
     /// The array indices of those results.
     #[serde(default, skip_serializing_if = "IndexSet::is_empty")]
     pub(super) indices: IndexSet,
+    /// The array indices that have a [`Kind::Attempt`] here.
+    #[serde(default, skip_serializing_if = "IndexSet::is_empty")]
+    pub(super) requeued: IndexSet,
     /// When the job left the queue, in milliseconds since the epoch. Only the job's last part counts.
     pub(super) closed: Option<u64>,
 }
@@ -33,6 +36,8 @@ pub(super) struct Part {
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Result,
+    /// An attempt after which its task was requeued.
+    Attempt,
     Ended,
 }
 
@@ -41,6 +46,7 @@ impl Kind {
     pub(super) fn prefix(self, job: JobId) -> String {
         match self {
             Kind::Result => format!("{job} result "),
+            Kind::Attempt => format!("{job} attempt "),
             Kind::Ended => format!("{job} ended "),
         }
     }
@@ -61,7 +67,9 @@ pub(super) struct Segment {
 impl Segment {
     /// Estimates the memory that the segment takes, in bytes.
     pub(super) fn size(&self) -> usize {
-        let part = |part: &Part| PART_BYTES + RANGE_BYTES * part.indices.ranges().len();
+        let part = |part: &Part| {
+            PART_BYTES + RANGE_BYTES * (part.indices.ranges().len() + part.requeued.ranges().len())
+        };
         self.text.len() + self.parts.values().map(part).sum::<usize>()
     }
 
@@ -72,6 +80,7 @@ impl Segment {
         for (job, later) in next.parts {
             let part = self.parts.entry(job).or_insert(Part { start: later.start, ..Part::default() });
             part.indices.insert_all(&later.indices);
+            part.requeued.insert_all(&later.requeued);
             (part.end, part.closed) = (later.end, later.closed);
         }
     }

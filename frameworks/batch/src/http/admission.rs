@@ -35,7 +35,11 @@ impl Identity {
         needs.add(command.as_ref(), container.as_ref(), Nesting::TopLevel);
         let secrets = secrets(TaskInfo { command, container, ..TaskInfo::default() });
         let privileges = needs.privileges.iter().map(ToString::to_string).collect();
-        let mut access = Access { secrets, privileges, ..Access::default() };
+        let is_personal =
+            |it: &Directory| it.team_of_role(role).is_some_and(|(_, team)| it.is_personal_user(team, &user));
+        let is_login =
+            program.image.is_none() && self.permissions.directory().is_some_and(|it| is_personal(&it));
+        let mut access = Access { secrets, privileges, is_login, ..Access::default() };
         if let Some(token) = self.job_token() {
             token.check_covers(&access)?;
             access.agents = token.access.agents.iter().chain([&token.agent_id]).cloned().collect();
@@ -282,7 +286,11 @@ mod tests {
     fn a_personal_user_belongs_to_its_account() {
         let job = submit(&account("alice"), "laptop", None).unwrap();
         assert_eq!((&*job.spec.role, &*job.owner.user), ("eng", "alice"));
-        assert_eq!(submit(&account("bob"), "alice", None).unwrap().owner.user, "shared");
+        let of_bob = submit(&account("bob"), "alice", None).unwrap();
+        assert_eq!(
+            (&*of_bob.owner.user, of_bob.spec.access.is_login, job.spec.access.is_login),
+            ("shared", false, true)
+        );
         assert!(submit(&account("bob"), "alice", Some("alice")).is_err());
         let rights = |name| {
             [Identity::may_view, Identity::may_change, Identity::may_enter].map(|it| it(&account(name), &job))
@@ -314,6 +322,9 @@ mod tests {
             job.spec.access.privileges = privileges.iter().map(|it| (*it).to_owned()).collect();
             job
         };
+        let mut in_image = with(&[], &[]);
+        in_image.spec.access.is_login = false;
+        assert!(submit(&token_of(&in_image, &alice), "", None).is_err(), "that job would leave the image");
         let token = token_of(&with(&["eng/a"], &["host-path=/data"]), &alice);
         assert!(token.may_change(&with(&["eng/a"], &["host-path=/data/set"])));
         assert!(!token.may_change(&with(&["eng/b"], &[])) && !token.may_change(&with(&[], &["host-path=/"])));

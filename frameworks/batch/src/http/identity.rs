@@ -74,6 +74,9 @@ impl JobToken {
         if let Some(secret) = wanted.secrets.difference(&self.access.secrets).next() {
             return Err(ApiError::Escalation("secret", secret.clone()));
         }
+        if wanted.is_login && !self.access.is_login {
+            return Err(ApiError::Escalation("profile", "login shell".to_owned()));
+        }
         let parse = |access: &Access| access.privileges.iter().filter_map(|it| it.parse().ok()).collect();
         match (Needs { privileges: parse(wanted), ..Needs::default() }).missing(&parse(&self.access)) {
             Some(privilege) => Err(ApiError::Escalation("privilege", privilege.to_string())),
@@ -205,6 +208,16 @@ impl Identity {
     fn administers(&self, job: &Job) -> bool {
         let team = job.spec.role.split('/').next().unwrap_or_default();
         self.is_operator || self.proof == Proof::Account && self.permissions.has_level(team, Level::Admin)
+    }
+
+    /// The token of an admin's job is not an admin.
+    pub(super) fn is_cluster_admin(&self) -> bool {
+        self.is_operator || self.proof == Proof::Account && self.permissions.is_administrator()
+    }
+
+    pub(super) fn may_view_usage(&self, role: &str, user: &str) -> bool {
+        self.job_token().is_none_or(|token| token.role == role)
+            && (user == self.name() || access::may_view(&self.permissions, Some(role), Some(user)))
     }
 
     pub(crate) fn may_view(&self, job: &Job) -> bool {

@@ -7,8 +7,9 @@ use mesos_api::error::ErrorCode;
 use mesos_api::store::Size;
 use mesos_auth::AccountToken;
 use mesos_batch_api::protocol::QueueAccess;
-use mesos_batch_api::{Action, Attach, ClusterView, Control, JobRef, Query, Refusal, Submission, Watch};
-use mesos_host::access;
+use mesos_batch_api::{
+    Action, Attach, ClusterView, Control, JobRef, Policy, Query, Refusal, Submission, Watch,
+};
 use mesos_host::{Hosted, response};
 use serde::Serialize;
 
@@ -41,6 +42,7 @@ impl JobScheduler {
         let caller = Caller {
             name: identity.name(),
             uid: identity.uid,
+            is_admin: identity.is_cluster_admin(),
             may_view: &|job| identity.may_view(job),
             may_change: &|job| identity.may_change(job),
         };
@@ -49,6 +51,8 @@ impl JobScheduler {
             ("GET", "ping") => ok(&()),
             ("GET", "cluster") => self.cluster(call, calls),
             ("GET", "usage") => self.usage(call, now),
+            ("GET", "accounting") => self.accounting(call, now),
+            ("POST", "policy") => self.change_policy(call, &caller),
             ("POST", "submit") => self.submit(call, &caller, now),
             ("POST", "query") => {
                 let query: Query = parse(&request.body)?;
@@ -80,6 +84,9 @@ impl JobScheduler {
         call.identity.check_may_submit()?;
         let mut submission: Submission = parse(&call.request.body)?;
         let (owner, warning) = call.identity.admit(&mut submission)?;
+        if submission.spec.nice < 0 && !caller.is_admin {
+            return Err(QueueError::NeedsAdmin("raise the priority of a job").into());
+        }
         if let Some(shipment) = &mut submission.spec.shipment {
             shipment.namespace = call.identity.shipping_namespace();
         }
@@ -172,8 +179,14 @@ impl JobScheduler {
         }
         let (name, id) =
             self.cluster_name.clone().zip(calls.framework_id()).ok_or(ApiError::NotRegistered)?;
+        let mut policy = self.queue.planner.policy().clone();
+        let is_visible = |user: &str| {
+            call.identity.is_cluster_admin() || [call.identity.name(), Policy::ANY_USER].contains(&user)
+        };
+        policy.user_limits.retain(|user, _| is_visible(user));
         ok(&ClusterView {
             name,
+            policy,
             nodes: self.queue.planner.nodes(),
             array_size_max: ARRAY_SIZE_MAX,
             framework_id: id.to_string(),
@@ -182,12 +195,30 @@ impl JobScheduler {
 
     fn usage(&self, Call { identity, .. }: &Call, now: Timestamp) -> Handled {
         let mut rows = self.queue.usage(now);
-        rows.retain(|it| identity.job_token().is_none_or(|token| token.role == it.role));
-        rows.retain(|it| {
-            it.user == identity.name()
-                || access::may_view(&identity.permissions, Some(&it.role), Some(&it.user))
-        });
+        rows.iter_mut().for_each(|it| it.is_own = it.user == identity.name());
+        rows.retain(|it| identity.may_view_usage(&it.role, &it.user));
         ok(&rows)
+    }
+
+    fn accounting(&self, Call { identity, request, .. }: &Call, now: Timestamp) -> Handled {
+        let day = |name| request.query.get(name).and_then(|it| it.parse().ok()).ok_or(ApiError::Days);
+        let mut rows = self.queue.planner.accounting(&(day("from")?..=day("to")?), now);
+        rows.retain(|it| identity.may_view_usage(&it.role, &it.user));
+        ok(&rows)
+    }
+
+    fn change_policy(&mut self, call: &Call, caller: &Caller<'_>) -> Handled {
+        if !caller.is_admin {
+            return Err(QueueError::NeedsAdmin("change partitions and limits").into());
+        }
+        let change = parse(&call.request.body)?;
+        self.check_not_held()?;
+        self.check_room(call)?;
+        // The change may name nodes.
+        if call.ticket.is_none() {
+            return Ok(Reply::Wait(Event::Capacity));
+        }
+        ok(self.queue.change_policy(change)?)
     }
 
     /// The master would reject the whole framework for a role that it does not allow, or for too many roles.

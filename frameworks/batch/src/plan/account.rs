@@ -30,7 +30,7 @@ impl AccountId {
 /// The order of one user's jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket {
-    nice: u32,
+    pub(super) nice: i32,
     pub(super) job: JobId,
 }
 

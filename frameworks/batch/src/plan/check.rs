@@ -29,9 +29,13 @@ pub enum Infeasible {
     Contradiction { min: u32, max: u32 },
     #[error("no agent has the hostname `{0}`; `mesos agents` lists them")]
     UnknownNode(String),
-    #[error("the required node `{0}` is excluded, lacks a requested feature, or is too small")]
+    #[error(
+        "the required node `{0}` is excluded, is not in the partition, lacks a requested feature, or is too small"
+    )]
     UnsuitableNode(String),
-    #[error("no node has the requested features and is not excluded; `mesos agents` lists the nodes")]
+    #[error(
+        "no node of the partition has the requested features and is not excluded; `mesos agents` lists the nodes"
+    )]
     NoMatchingNode,
     #[error("the job needs {requested} {unit} on one node, but the largest that would fit is {largest}")]
     NodeSize { unit: String, requested: Scalar, largest: Scalar },
@@ -39,6 +43,8 @@ pub enum Infeasible {
     ClusterSize { unit: &'static str, requested: u32, largest: u64 },
     #[error("no set of nodes has both the CPUs and the GPUs that the job needs; allow more nodes")]
     Combination,
+    #[error("the job needs more than your limit of {0}")]
+    UserLimit(String),
 }
 
 impl Planner {
@@ -69,6 +75,9 @@ impl Planner {
         let required = || shape.request.required_nodes.iter().cloned();
         if let Some(host) = required().find(|host| !self.nodes.values().any(|it| it.host() == host)) {
             return Err(Infeasible::UnknownNode(host));
+        }
+        if let Some(host) = required().find(|host| !nodes.iter().any(|it| it.host() == host)) {
+            return Err(Infeasible::UnsuitableNode(host));
         }
         if parts.is_empty() {
             return Err(node_shortage(shape, role, nodes));

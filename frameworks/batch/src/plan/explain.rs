@@ -101,6 +101,10 @@ impl Planner {
             let described = match obstacle {
                 Obstacle::Nodes => self.describe_nodes(class, now),
                 Obstacle::Quota => (Reason::Quota, self.describe_quota(&shares, &class.account.role)),
+                Obstacle::UserLimit => {
+                    let user = &class.account.user;
+                    (Reason::Quota, format!("the jobs of {user} may hold at most {}", self.user_limits(user)))
+                }
             };
             summary.obstacles.entry(class.account.clone()).or_default().insert(class.key.clone(), described);
         }

@@ -8,10 +8,12 @@ mod account;
 mod check;
 mod claim;
 mod explain;
+mod ledger;
 pub mod model;
 mod node;
 mod offers;
 mod pass;
+mod policy;
 mod profile;
 mod shape;
 mod shares;
@@ -28,12 +30,13 @@ use account::{Account, AccountId, Class, Ticket};
 pub use check::Infeasible;
 use claim::ClaimState;
 pub use explain::Explanation;
+use ledger::Ledger;
 use mesos_api::Timestamp;
 use mesos_api::clock::ClockStep;
 use mesos_api::resources::Name;
 use mesos_api::v1::scheduler::OfferConstraints;
 use mesos_api::v1::{Offer, OfferId};
-use mesos_batch_api::{Job, JobId, NodeRow, NodeShare, UserUsage};
+use mesos_batch_api::{Job, JobId, NodeRow, NodeShare, Policy, UserUsage};
 use mesos_capacity::RoleCapacity;
 pub use mesos_capacity::{Capacity, CapacityRequest};
 use mesos_host::{Entry, LoadError};
@@ -79,7 +82,7 @@ struct Demand {
     waits_since: Timestamp,
 }
 
-/// The scheduling policy of the batch queue. Only the users' past usage and a contested claim are persistent.
+/// The scheduling policy of the batch queue. Only the admin's policy, the users' past usage and a contested claim are persistent.
 #[derive(Debug, Default)]
 pub struct Planner {
     /// By agent ID.
@@ -87,6 +90,9 @@ pub struct Planner {
     /// See [`Capacity::has_unknown_agents`].
     has_unknown_agents: bool,
     roles: BTreeMap<String, RoleCapacity>,
+    policy: Policy,
+    is_policy_dirty: bool,
+    ledger: Ledger,
     claim: ClaimState,
     offers: OfferPool,
     accounts: BTreeMap<AccountId, Account>,
@@ -113,7 +119,15 @@ impl Planner {
     /// # Errors
     /// [`LoadError::Corrupt`] if an entry cannot be parsed.
     pub fn load(entries: &mut BTreeMap<String, String>) -> Result<Planner, LoadError> {
-        let mut planner = Planner { claim: ClaimState::load(entries)?, ..Planner::default() };
+        let mut planner = Planner {
+            claim: ClaimState::load(entries)?,
+            ledger: Ledger::load(entries)?,
+            ..Planner::default()
+        };
+        if let Some((key, value)) = entries.remove_entry(policy::KEY) {
+            planner.policy =
+                serde_json::from_str(&value).map_err(|source| LoadError::Corrupt { key, source })?;
+        }
         let keys: Vec<String> = entries.keys().filter(|key| key.starts_with(KEY)).cloned().collect();
         for (key, value) in keys.iter().filter_map(|key| entries.remove_entry(key)) {
             let (id, usage) =
@@ -130,7 +144,10 @@ impl Planner {
             // No component of a role starts with a dash.
             (format!("{KEY}{}/-{}", id.role, id.user), value)
         };
-        std::mem::take(&mut self.dirty).into_iter().map(entry).chain(self.claim.take_dirty()).collect()
+        let policy = std::mem::take(&mut self.is_policy_dirty)
+            .then(|| (policy::KEY.to_owned(), serde_json::to_string(&self.policy).ok()));
+        let others = self.ledger.take_dirty().into_iter().chain(self.claim.take_dirty()).chain(policy);
+        std::mem::take(&mut self.dirty).into_iter().map(entry).chain(others).collect()
     }
 
     /// Shifts the recorded times after the wall clock was set.
@@ -193,6 +210,7 @@ impl Planner {
     pub fn plan(&mut self, now: Timestamp) -> Vec<Placement> {
         if now.0 / 1000 != self.outlook.at.0 / 1000 {
             self.forget_idle_accounts(now);
+            self.charge_long_jobs(now);
             self.note_change();
         }
         if !std::mem::take(&mut self.is_stale) {
@@ -255,14 +273,22 @@ impl Planner {
         for part in &start.parts {
             let grant = self.offers.grant(&part.agent_id, &start.class.account.role, &part.resources)?;
             let gpus = shape::whole(part.resources.get(&Name::GPUS));
+            let cpus = part.resources.get(&Name::CPUS);
+            let n_whole_cpus = if cpus.thousandths().is_multiple_of(1000) { shape::whole(cpus) } else { 0 };
+            let starting = earlier.iter().flat_map(|it| &it.nodes).filter(|it| it.agent_id == part.agent_id);
+            let running = self.slots_on(&part.agent_id).map(|(_, it)| (&it.cpu_ids, &it.gpu_ids));
+            let (used_cpus, used_gpus): (Vec<_>, Vec<_>) =
+                running.chain(starting.map(|it| (&it.cpu_ids, &it.gpu_ids))).unzip();
             placement.nodes.push(NodeShare {
                 host: grant.offer.hostname.clone(),
                 agent_id: part.agent_id.clone(),
+                partition: start.partition.clone(),
                 tasks: part.tasks,
-                cpus: part.resources.get(&Name::CPUS).to_f64(),
+                cpus: cpus.to_f64(),
                 mem_mib: part.resources.get(&Name::MEM).thousandths() / 1000,
                 gpus,
-                gpu_ids: self.free_gpus(&part.agent_id, earlier).take(gpus as usize).collect(),
+                gpu_ids: lowest_unused(gpus, used_gpus),
+                cpu_ids: lowest_unused(n_whole_cpus.min(CPU_IDS_MAX), used_cpus),
                 ..NodeShare::default()
             });
             placement.grants.push(grant);
@@ -280,15 +306,6 @@ impl Planner {
         Some(placement)
     }
 
-    fn free_gpus(&self, agent_id: &str, placements: &[Placement]) -> impl Iterator<Item = u32> {
-        (0..).filter(move |id| {
-            let mut starting =
-                placements.iter().flat_map(|it| &it.nodes).filter(|it| it.agent_id == agent_id);
-            !starting.any(|it| it.gpu_ids.contains(id))
-                && !self.slots_on(agent_id).any(|(_, it)| it.gpu_ids.contains(id))
-        })
-    }
-
     fn forget_idle_accounts(&mut self, now: Timestamp) {
         self.accounts.retain(|id, account| {
             let is_negligible = account.is_negligible(now);
@@ -304,6 +321,7 @@ impl Planner {
             let used = self.used_on(&id);
             let node = self.nodes.entry(id.clone()).or_default();
             node.observe(&offer);
+            node.assign_partitions(&self.policy);
             self.offers.add(offer);
             if !node.is_reported {
                 let seen = profile::sum(self.offers.quantities(&id).values()) + &used;
@@ -379,7 +397,9 @@ impl Planner {
         self.update_claim(&capacity, now);
         self.nodes.retain(|id, _| capacity.agents.contains_key(id));
         for (id, agent) in capacity.agents {
-            self.nodes.entry(id.clone()).or_default().update(&id, agent, claim.contains_key(&id), now);
+            let node = self.nodes.entry(id.clone()).or_default();
+            node.update(&id, agent, claim.contains_key(&id), now);
+            node.assign_partitions(&self.policy);
         }
         (self.roles, self.has_unknown_agents) = (capacity.roles, capacity.has_unknown_agents);
         self.note_change();
@@ -410,4 +430,12 @@ impl Planner {
         };
         self.accounts.iter().map(row).collect()
     }
+}
+
+/// `CPU_SETSIZE`. See CPU_SET(3).
+const CPU_IDS_MAX: u32 = 1024;
+
+fn lowest_unused(count: u32, used: Vec<&Vec<u32>>) -> Vec<u32> {
+    let used = std::collections::BTreeSet::from_iter(used.into_iter().flatten());
+    (0..).filter(|id| !used.contains(id)).take(count as usize).collect()
 }

@@ -10,7 +10,7 @@ use mesos_api::resources::Quantities;
 use mesos_api::v1::domain_info::FaultDomain;
 use mesos_api::v1::domain_info::fault_domain::{RegionInfo, ZoneInfo};
 use mesos_api::v1::{DomainInfo, Offer};
-use mesos_batch_api::{NodeRow, NodeState};
+use mesos_batch_api::{NodeRow, NodeState, Policy};
 use mesos_capacity::{AgentCapacity, Availability, NEVER, amounts, maintenance_window, quantities};
 
 use super::profile::{minimum, sum};
@@ -32,6 +32,7 @@ pub(super) struct Node {
     /// False while the agent is known only from offers, so that `total` is a lower bound.
     pub(super) is_reported: bool,
     pub(super) state: NodeState,
+    pub(super) partitions: Vec<String>,
     pub(super) maintenance: Option<Range<Timestamp>>,
     pub(super) total: Quantities,
     pub(super) services: Quantities,
@@ -104,6 +105,12 @@ impl Node {
         self.state = NodeState::Up;
         if !self.is_reported {
             self.description = Offer { resources: Vec::new(), ..offer.clone() };
+        }
+    }
+
+    pub(super) fn assign_partitions(&mut self, policy: &Policy) {
+        if !policy.partitions_of(self.host()).eq(&self.partitions) {
+            self.partitions = policy.partitions_of(self.host()).map(str::to_owned).collect();
         }
     }
 

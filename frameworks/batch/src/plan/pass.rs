@@ -36,6 +36,7 @@ pub(super) struct Booking {
     pub(super) ticket: Ticket,
     pub(super) class: Arc<Class>,
     pub(super) start: Timestamp,
+    pub(super) partition: String,
     /// Whether `start` follows from time limits.
     pub(super) is_predictable: bool,
     pub(super) parts: Vec<BookedPart>,
@@ -54,6 +55,7 @@ pub(super) struct BookedPart {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Obstacle {
     Quota,
+    UserLimit,
     /// They would not fit even after all jobs have ended.
     Nodes,
 }
@@ -65,10 +67,18 @@ pub(super) struct Outlook {
     /// By priority. A booking that starts `at` the time of the pass only waits for offers.
     pub(super) bookings: Vec<Booking>,
     pub(super) obstacles: Vec<(Arc<Class>, Obstacle)>,
-    /// The jobs that were planned first for their age, oldest first.
+    /// The jobs that were planned first, for their negative nice value or their age.
     pub(super) promoted: Vec<JobId>,
     /// Whether more jobs may be able to start.
     pub(super) is_truncated: bool,
+}
+
+/// Whose jobs share a limit.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Budget<'a> {
+    /// A top-level role.
+    Role(&'a str),
+    User(&'a str),
 }
 
 pub(super) struct Pass<'a> {
@@ -76,8 +86,7 @@ pub(super) struct Pass<'a> {
     now: Timestamp,
     timeline: Timeline<'a>,
     shares: Shares,
-    /// By top-level role.
-    quotas: BTreeMap<&'a str, (Limits, Profile)>,
+    budgets: BTreeMap<Budget<'a>, (Limits, Profile)>,
     /// The next job of each class that may still fit.
     cursors: BTreeMap<&'a AccountId, BTreeSet<Ticket>>,
     n_planned: BTreeMap<JobId, u64>,
@@ -97,7 +106,7 @@ impl<'a> Pass<'a> {
             now,
             timeline: Timeline::new(planner, now),
             shares: Shares::new(planner),
-            quotas: BTreeMap::new(),
+            budgets: BTreeMap::new(),
             cursors: waiting
                 .map(|(id, it)| (id, it.heads.iter().take(CLASSES_PER_ACCOUNT_MAX).copied().collect()))
                 .collect(),
@@ -110,10 +119,20 @@ impl<'a> Pass<'a> {
         if let Some(demand) = planner.pinned.and_then(|job| planner.demands.get(&job)) {
             pass.plan_in_front(demand);
         }
+        pass.promote_urgent_jobs();
         pass.promote_old_jobs();
         while pass.n_immediate < STARTS_MAX && pass.plan_next() {}
         pass.outlook.is_truncated = pass.n_immediate >= STARTS_MAX;
         (pass.starts, pass.outlook)
+    }
+
+    fn promote_urgent_jobs(&mut self) {
+        let urgent = self.cursors.values().flat_map(|tickets| tickets.iter().take_while(|it| it.nice < 0));
+        for ticket in BTreeSet::from_iter(urgent.copied()) {
+            if self.plan_in_front(&self.planner.demands[&ticket.job]) {
+                self.outlook.promoted.push(ticket.job);
+            }
+        }
     }
 
     /// Plans one old job of each account first. By fair share alone, a heavy user or role could wait forever.
@@ -123,7 +142,7 @@ impl<'a> Pass<'a> {
         let eligible =
             self.cursors.iter().filter(|(id, _)| planner.accounts[**id].promoted_at.is_none_or(is_old));
         let demands = eligible.flat_map(|(_, tickets)| tickets).map(|it| &planner.demands[&it.job]);
-        let mut old: Vec<_> = demands.filter(|it| is_old(it.waits_since)).collect();
+        let mut old: Vec<_> = demands.filter(|it| is_old(it.waits_since) && it.ticket.nice >= 0).collect();
         old.sort_by_key(|it| (it.waits_since, it.ticket));
         let mut served = BTreeSet::new();
         for demand in old {
@@ -182,12 +201,13 @@ impl<'a> Pass<'a> {
         if class.shape.request.nodes_max.is_some() {
             let role = &class.account.role;
             class.shape.shrink_to(&mut parts, &self.shares.limits(self.planner, top_level(role)), role);
+            class.shape.shrink_to(&mut parts, &self.planner.user_limits(&class.account.user), role);
         }
         let start = if let Source::FreeAt(time) = source { time } else { self.now };
         let needs: Vec<_> = parts.iter().map(|part| class.shape.needs(part, &class.account.role)).collect();
         let total = sum(&needs);
-        if !self.take_quota(class, start, &total) {
-            self.outlook.obstacles.push((Arc::clone(class), Obstacle::Quota));
+        if let Err(obstacle) = self.take_budgets(class, start, &total) {
+            self.outlook.obstacles.push((Arc::clone(class), obstacle));
             return false;
         }
         self.shares.charge(&class.account, &total);
@@ -202,13 +222,21 @@ impl<'a> Pass<'a> {
                 .iter()
                 .zip(&needs)
                 .all(|(part, needs)| self.timeline.lanes[part.index].certain.contains(needs));
+        let partition = class.shape.partition_of(&parts);
         let parts = parts
             .iter()
             .zip(needs)
             .map(|(part, needs)| self.book(class, source, start, part, needs))
             .collect();
         let list = if source == Source::Offered { &mut self.starts } else { &mut self.outlook.bookings };
-        list.push(Booking { ticket: demand.ticket, class: Arc::clone(class), start, is_predictable, parts });
+        list.push(Booking {
+            ticket: demand.ticket,
+            class: Arc::clone(class),
+            start,
+            partition,
+            is_predictable,
+            parts,
+        });
         true
     }
 
@@ -242,30 +270,54 @@ impl<'a> Pass<'a> {
             && self.reserved.iter().filter(|it| Arc::ptr_eq(it, class)).count() < RESERVATIONS_PER_CLASS_MAX
     }
 
-    /// Returns whether the role's quota lets a slot begin at `start`. Otherwise books the quota for the earliest later
-    /// time, so that the role's small jobs cannot starve its large jobs.
-    fn take_quota(&mut self, class: &'a Class, start: Timestamp, needs: &Quantities) -> bool {
-        let top = top_level(&class.account.role);
-        let (limits, profile) = self.quotas.entry(top).or_insert_with(|| {
-            let limits = self.shares.limits(self.planner, top);
-            let slots = self
-                .planner
-                .slots
-                .values()
-                .filter(|it| !limits.is_empty() && is_within(&it.account.role, top));
+    /// Fails unless the role's quota and the user's limit let a slot begin at `start`. It then books them for the earliest later
+    /// time, so that small jobs cannot starve large jobs.
+    fn take_budgets(
+        &mut self,
+        class: &'a Class,
+        start: Timestamp,
+        needs: &Quantities,
+    ) -> Result<(), Obstacle> {
+        let AccountId { role, user } = &class.account;
+        let budgets =
+            [(Budget::Role(top_level(role)), Obstacle::Quota), (Budget::User(user), Obstacle::UserLimit)];
+        let (mut earliest, mut result) = (start, Ok(()));
+        for (budget, obstacle) in budgets {
+            let (limits, profile) = self.budget(budget);
+            let limited: Quantities = needs.iter().filter(|(name, _)| limits.get(name).is_some()).collect();
+            let mut times = std::iter::once(earliest).chain(profile.times().filter(|time| *time > earliest));
+            let time = times.find(|time| {
+                limited.is_empty() || profile.free(&class.shape.period(*time)).contains(&limited)
+            });
+            drop(times);
+            if time != Some(earliest) {
+                (earliest, result) = (time.ok_or(obstacle)?, Err(obstacle));
+            }
+        }
+        for (budget, _) in budgets {
+            let (limits, profile) = self.budget(budget);
+            if !limits.is_empty() {
+                profile.take(&class.shape.period(earliest), needs);
+            }
+        }
+        result
+    }
+
+    fn budget(&mut self, budget: Budget<'a>) -> &mut (Limits, Profile) {
+        self.budgets.entry(budget).or_insert_with(|| {
+            let limits = match budget {
+                Budget::Role(top) => self.shares.limits(self.planner, top),
+                Budget::User(user) => self.planner.user_limits(user),
+            };
+            let slots =
+                self.planner.slots.values().take_while(|_| !limits.is_empty()).filter(|it| match budget {
+                    Budget::Role(top) => is_within(&it.account.role, top),
+                    Budget::User(user) => it.account.user == user,
+                });
             let in_use = slots.map(|it| (it.expected_end(self.now), &it.total)).collect();
             let profile = Profile::new(&limits.iter().collect(), in_use, self.now);
             (limits, profile)
-        });
-        let limited: Quantities = needs.iter().filter(|(name, _)| limits.get(name).is_some()).collect();
-        if limited.is_empty() {
-            return true;
-        }
-        let period = std::iter::once(start)
-            .chain(profile.times().filter(|time| *time > start))
-            .map(|time| class.shape.period(time))
-            .find(|period| profile.free(period).contains(&limited));
-        period.inspect(|period| profile.take(period, &limited)).is_some_and(|period| period.start == start)
+        })
     }
 
     fn book(
@@ -277,7 +329,7 @@ impl<'a> Pass<'a> {
         resources: Quantities,
     ) -> BookedPart {
         let (lane, period) = (&mut self.timeline.lanes[part.index], class.shape.period(start));
-        lane.profile.take(&period, &resources);
+        lane.take(&period, &resources);
         match lane.offered.get_mut(class.account.role.as_str()) {
             Some(offered) if source == Source::Offered => *offered -= &resources,
             // A launch would return the rest of the offer, which this job has to hold until it has all its nodes.

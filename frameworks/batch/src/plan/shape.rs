@@ -94,10 +94,11 @@ impl Shape {
             && !matches!(self.request.gpus, Some(Gpus::Total(1..) | Gpus::PerNode(1..) | Gpus::PerTask(1..)))
     }
 
-    /// Returns whether the node's name and attributes suit the job.
+    /// Returns whether the node's name, partitions and attributes suit the job.
     pub(super) fn admits(&self, node: &Node) -> bool {
-        let features = &self.request.features;
+        let Request { features, partitions, .. } = &self.request;
         !self.excluded.contains(node.host())
+            && (partitions.is_empty() || partitions.iter().any(|it| node.partitions.contains(it)))
             && (self.required.len() < self.nodes_max as usize || self.required.contains(node.host()))
             && (features.is_empty() || features.iter().any(|all| all.iter().all(|it| node.has_feature(it))))
             && are_satisfied(&self.constraints, &node.description, std::iter::empty(), None)
@@ -179,7 +180,24 @@ impl Shape {
     }
 
     /// Selects the job's nodes from the largest parts, which are in order of preference, and divides the job among them.
-    pub(super) fn divide<'a>(&self, mut candidates: Vec<Part<'a>>) -> Option<Vec<Part<'a>>> {
+    pub(super) fn divide<'a>(&self, candidates: Vec<Part<'a>>) -> Option<Vec<Part<'a>>> {
+        if self.request.partitions.len() <= 1 {
+            return self.divide_among(candidates);
+        }
+        self.request.partitions.iter().find_map(|name| {
+            self.divide_among(
+                candidates.iter().filter(|it| it.node.partitions.contains(name)).copied().collect(),
+            )
+        })
+    }
+
+    /// Returns the first of the job's partitions that has all these nodes.
+    pub(super) fn partition_of(&self, parts: &[Part<'_>]) -> String {
+        let has_all = |name: &&String| parts.iter().all(|it| it.node.partitions.contains(name));
+        self.request.partitions.iter().find(has_all).cloned().unwrap_or_default()
+    }
+
+    fn divide_among<'a>(&self, mut candidates: Vec<Part<'a>>) -> Option<Vec<Part<'a>>> {
         let (tasks, gpus) = self.totals();
         let mut required = Vec::new();
         for host in &self.required {

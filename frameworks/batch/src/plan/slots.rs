@@ -8,6 +8,7 @@ use mesos_batch_api::{Job, NodeShare};
 
 use super::Planner;
 use super::account::{AccountId, Ticket};
+use super::ledger::CHARGE_INTERVAL_SECS;
 use super::pass::Booking;
 use super::profile::sum;
 use super::shape::run_secs;
@@ -19,6 +20,8 @@ pub(super) struct Slot {
     pub(super) account: AccountId,
     pub(super) since: Timestamp,
     pub(super) total: Quantities,
+    /// Whether the policy has changed since the slot was planned.
+    pub(super) is_outdated: bool,
     ticket: Ticket,
     secs: u64,
     /// By agent ID.
@@ -29,6 +32,7 @@ pub(super) struct Slot {
 pub(super) struct SlotPart {
     pub(super) resources: Quantities,
     pub(super) gpu_ids: Vec<u32>,
+    pub(super) cpu_ids: Vec<u32>,
 }
 
 impl Slot {
@@ -63,12 +67,15 @@ impl Planner {
             resources.set(Name::CPUS, Scalar::from_f64(node.cpus).unwrap_or_default());
             resources.set(Name::MEM, Scalar::from_units(node.mem_mib));
             resources.set(Name::GPUS, Scalar::from_units(node.gpus.into()));
-            parts.insert(node.agent_id.clone(), SlotPart { resources, gpu_ids: node.gpu_ids.clone() });
+            parts.insert(
+                node.agent_id.clone(),
+                SlotPart { resources, gpu_ids: node.gpu_ids.clone(), cpu_ids: node.cpu_ids.clone() },
+            );
             self.slots_by_agent.entry(node.agent_id.clone()).or_default().insert(slot);
         }
         let (account, total) = (AccountId::of(job), sum(parts.values().map(|it| &it.resources)));
         *self.charge_until(&account, since) += &total;
-        self.slots.insert(slot, Slot { account, since, total, ticket, secs, parts });
+        self.slots.insert(slot, Slot { account, since, total, is_outdated: false, ticket, secs, parts });
     }
 
     /// Records that a slot has released its nodes. Idempotent.
@@ -94,7 +101,7 @@ impl Planner {
     /// Returns whether a slot may run another task of its array: its nodes stay available, and it delays no job with a
     /// higher priority.
     pub fn may_continue(&self, slot: u64, now: Timestamp) -> bool {
-        let Some(slot) = self.slots.get(&slot) else { return false };
+        let Some(slot) = self.slots.get(&slot).filter(|it| !it.is_outdated) else { return false };
         let period = now..now.after_secs(slot.secs);
         if slot.parts.keys().filter_map(|id| self.nodes.get(id)).any(|node| !node.is_available(&period)) {
             return false;
@@ -123,10 +130,21 @@ impl Planner {
         sum(self.slots_on(agent_id).map(|(_, part)| &part.resources))
     }
 
+    pub(super) fn charge_long_jobs(&mut self, now: Timestamp) {
+        let due = self
+            .accounts
+            .iter()
+            .filter(|(_, it)| !it.running.is_empty() && now.secs_since(it.usage.at) >= CHARGE_INTERVAL_SECS);
+        for id in Vec::from_iter(due.map(|(id, _)| id.clone())) {
+            self.charge_until(&id, now);
+        }
+    }
+
     /// Brings an account's usage up to date, and returns its running resources for the caller to change.
     fn charge_until(&mut self, id: &AccountId, now: Timestamp) -> &mut Quantities {
         let account = self.accounts.entry(id.clone()).or_default();
         if now > account.usage.at {
+            self.ledger.charge(id, &account.running, account.usage.at..now);
             account.usage = account.usage_at(now);
             self.dirty.insert(id.clone());
         }

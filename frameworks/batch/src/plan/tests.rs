@@ -113,6 +113,7 @@ fn requests_are_divided_among_nodes() {
         (json!({"constraints": [["hostname", "LIKE", ".1"]]}), "n1 1 1 128 0"),
     ] {
         let mut it = Fixture::new(&MIXED);
+        set_policy(&mut it, json!({"set_cpus_per_gpu": 0}));
         assert_eq!(it.add(request.clone()).run(), [1], "{request}");
         let text =
             |it: &NodeShare| format!("{} {} {} {} {}", it.host, it.tasks, it.cpus, it.mem_mib, it.gpus);
@@ -132,7 +133,7 @@ fn a_refusal_names_the_largest_request_that_fits() {
         (json!({"gpus": {"total": 3}}), "3 GPUs, but the largest number that would fit is 2"),
         (json!({"nodes": 1, "tasks": 3, "tasks_per_node": 2}), "at least 2 nodes"),
         (json!({"required_nodes": ["x"]}), "hostname `x`"),
-        (json!({"features": [["ssd"]]}), "no node has"),
+        (json!({"features": [["ssd"]]}), "has the requested features"),
         (json!({"cpus_per_task": -1}), "not a valid amount"),
     ] {
         let error = planner.check(&job(1, &request).spec).unwrap_err().to_string();
@@ -305,7 +306,13 @@ fn random_jobs_all_run_and_the_first_is_never_delayed() {
                 promises.entry(first.ticket.job).or_insert(first.start);
             }
             let mut gpus = BTreeSet::new();
+            let mut cpus = BTreeSet::new();
             for node in it.running.values().flatten() {
+                assert!(
+                    node.cpu_ids.iter().all(|id| *id < 4 && cpus.insert((&node.host, id))),
+                    "seed {seed}"
+                );
+                assert_eq!(node.cpu_ids.len() as f64, node.cpus, "seed {seed}");
                 assert!(
                     node.gpu_ids.iter().all(|id| *id < 2 && gpus.insert((&node.host, id))),
                     "seed {seed}"
@@ -368,4 +375,72 @@ fn a_job_beyond_its_quota_shrinks_or_gets_a_warning() {
     assert_eq!((it.run(), it.running[&2].len()), (vec![2], 2));
     let [rigid, flexible] = [0, 1].map(|n| it.planner.quota_warning(&it.jobs[n].spec));
     assert!(rigid.unwrap().contains("the guarantees of other roles") && flexible.is_none());
+}
+
+fn set_policy(it: &mut Fixture, change: Value) {
+    let policy = it.planner.policy().clone().changed(serde_json::from_value(change).unwrap()).unwrap();
+    it.planner.set_policy(policy);
+}
+
+#[test]
+fn a_gang_runs_within_one_of_its_partitions() {
+    let mut it = Fixture::new(&[SMALL; 3]);
+    set_policy(&mut it, json!({"set_partition": {"name": "a", "nodes": ["n1"]}}));
+    set_policy(&mut it, json!({"set_partition": {"name": "b", "nodes": ["n2", "n3"]}}));
+    let request = |nodes| json!({"partitions": ["a", "b"], "nodes": nodes});
+    assert!(it.planner.check(&job(1, &request(3)).spec).is_err());
+    assert_eq!(it.add(request(2)).add(request(1)).run(), [1, 2]);
+    let places =
+        |id| Vec::from_iter(it.running[&id].iter().map(|it| format!("{} {}", it.host, it.partition)));
+    assert_eq!([places(1), places(2)], [vec!["n2 b", "n3 b"], vec!["n1 a"]]);
+}
+
+#[test]
+fn a_user_stays_within_the_limit_and_delays_nobody() {
+    let mut it = Fixture::new(&["cpus:8;mem:4096;gpus:6"]);
+    set_policy(&mut it, json!({"set_user_limit": ["*", {"gpus": 2}]}));
+    let of = |user: &str, gpus: u32| json!({"user": user, "gpus": {"total": gpus}});
+    assert!(it.planner.check_user_limit(&job(1, &of("a", 3)).spec, "a").is_err());
+    assert_eq!(it.add(of("a", 1)).add(of("a", 2)).add(of("b", 2)).run(), [1, 3]);
+    assert_eq!(it.why(2).0, Reason::Quota);
+    assert_eq!(it.end(1).run(), [2]);
+    assert!(it.planner.may_continue(2, it.now));
+    set_policy(&mut it, json!({"set_user_limit": ["a", {"gpus": 1}]}));
+    assert!(!it.planner.may_continue(2, it.now));
+}
+
+#[test]
+fn jobs_without_gpus_leave_a_cpu_for_each_gpu_if_they_can() {
+    let mut it = Fixture::new(&["cpus:4;mem:4096;gpus:2"]);
+    let small = || json!({"user": "a", "time_limit_secs": 60});
+    assert_eq!(it.add(small()).add(small()).add(small()).run(), [1, 2]);
+    assert_eq!(it.add(json!({"user": "b", "gpus": {"total": 2}, "time_limit_secs": 60})).run(), [4]);
+    assert_eq!(Fixture::new(&["cpus:4;mem:4096;gpus:2"]).add(json!({"cpus_per_task": 4})).run(), [1]);
+}
+
+#[test]
+fn a_negative_nice_value_goes_before_fair_share() {
+    let mut it = Fixture::new(&[SMALL]);
+    let of = |user: &str, nice: i32| json!({"user": user, "nice": nice, "cpus_per_task": 2});
+    assert_eq!(it.add(of("heavy", 0)).run(), [1]);
+    assert_eq!(it.at(1000).end(1).add(of("light", 0)).add(of("heavy", -1)).run(), [3]);
+}
+
+#[test]
+fn usage_is_accounted_by_day_for_over_a_year_and_survives_a_failover() {
+    const DAY: u64 = 86_400;
+    let mut it = Fixture::new(&["cpus:4;mem:4096;gpus:2"]);
+    assert_eq!(it.at(DAY / 2).add(json!({"cpus_per_task": 2, "gpus": {"total": 1}})).run(), [1]);
+    (1..=600).for_each(|day| drop(it.planner.plan(Timestamp(day * DAY * 1000))));
+    let hours = |planner: &Planner, days, secs: u64| {
+        Vec::from_iter(
+            planner.accounting(&days, Timestamp(secs * 1000)).iter().map(|it| (it.cpu_hours, it.gpu_hours)),
+        )
+    };
+    assert_eq!(hours(&it.planner, 599..=600, 600 * DAY + DAY / 2), [(72.0, 36.0)]);
+    let mut entries =
+        it.planner.take_dirty().into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+    let loaded = Planner::load(&mut entries).unwrap();
+    assert_eq!(hours(&loaded, 200..=299, 0), [(4800.0, 2400.0)]);
+    assert_eq!(hours(&loaded, 0..=50, 0), []);
 }

@@ -1,6 +1,8 @@
 //! Finds where and when a job fits, given the running jobs and the jobs that are planned before it.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use mesos_api::Timestamp;
 use mesos_api::resources::{Name, Quantities, Scalar};
@@ -25,6 +27,9 @@ pub(super) struct Lane<'a> {
     /// What jobs can have if other frameworks keep all their tasks.
     pub(super) certain: Quantities,
     slots: Vec<(&'a Slot, &'a Quantities)>,
+    /// On a node with GPUs, what the jobs without GPUs may hold together, and what they leave of it. The amount does not depend on
+    /// which GPUs are idle, or a job that ends early could delay a reservation.
+    without_gpus: Option<(Quantities, Profile)>,
 }
 
 /// The future of the nodes that are up, in the order of their hostnames.
@@ -34,6 +39,8 @@ pub(super) struct Timeline<'a> {
     pub(super) lanes: Vec<Lane<'a>>,
     /// The lanes that had idle CPUs at the start of the pass. A busy cluster has few.
     pub(super) open: Vec<usize>,
+    /// The results of [`Timeline::can_spare_gpus`].
+    sparing: RefCell<BTreeMap<*const Class, bool>>,
 }
 
 /// Which resources a search may use.
@@ -41,6 +48,10 @@ pub(super) struct Timeline<'a> {
 pub(super) enum Source {
     Offered,
     FreeAt(Timestamp),
+}
+
+fn has_gpus(resources: &Quantities) -> bool {
+    !resources.get(&Name::GPUS).is_zero()
 }
 
 impl<'a> Lane<'a> {
@@ -57,7 +68,22 @@ impl<'a> Lane<'a> {
             // Adds the end of the window to the times at which a job may start.
             profile.take(window, &Quantities::new());
         }
-        Lane { node, profile, offered, certain: total - &transient, slots }
+        let certain = total - &transient;
+        let without_gpus = has_gpus(&node.total).then(|| {
+            let limit = certain.clone() - &planner.kept_for_gpus(node);
+            let in_use =
+                slots.iter().filter(|it| !has_gpus(it.1)).map(|(slot, used)| (slot.expected_end(now), *used));
+            let profile = Profile::new(&limit, in_use.collect(), now);
+            (limit, profile)
+        });
+        Lane { node, profile, offered, certain, slots, without_gpus }
+    }
+
+    pub(super) fn take(&mut self, period: &Range<Timestamp>, resources: &Quantities) {
+        self.profile.take(period, resources);
+        if let Some((_, profile)) = self.without_gpus.as_mut().filter(|_| !has_gpus(resources)) {
+            profile.take(period, resources);
+        }
     }
 
     fn idle_cpus(&self, now: Timestamp) -> Scalar {
@@ -81,28 +107,47 @@ impl<'a> Timeline<'a> {
         let up = planner.sorted_nodes().into_iter().filter(|node| node.state == NodeState::Up);
         let lanes: Vec<_> = up.map(|node| Lane::new(planner, node, now)).collect();
         let open = (0..lanes.len()).filter(|index| !lanes[*index].idle_cpus(now).is_zero()).collect();
-        Timeline { planner, now, lanes, open }
+        Timeline { planner, now, lanes, open, sparing: RefCell::default() }
     }
 
     /// Returns the largest part of a job that fits on a node, and the resources that are free for it.
     fn largest_part(&self, class: &Class, index: usize, source: Source) -> Option<(Part<'a>, Quantities)> {
         let (lane, shape, role) = (&self.lanes[index], &class.shape, class.account.role.as_str());
         let start = if let Source::FreeAt(time) = source { time } else { self.now };
-        if !lane.node.is_available(&shape.period(start)) {
+        if !lane.node.is_available(&shape.period(start))
+            || (source == Source::Offered && !lane.offered.contains_key(role))
+        {
             return None;
         }
-        let free = match source {
-            Source::Offered => {
-                minimum(lane.offered.get(role)?.clone(), &lane.profile.free(&shape.period(self.now)))
+        let mut free = lane.profile.free(&shape.period(start));
+        if let Some((limit, profile)) = lane.without_gpus.as_ref().filter(|_| shape.strands_gpus(lane.node)) {
+            let left = profile.free(&shape.period(start));
+            // A job that could otherwise never run exceeds the limit, but only while no other job counts against it.
+            if left != *limit || self.can_spare_gpus(class) {
+                free = minimum(free, &left);
             }
+        }
+        let free = match source {
+            Source::Offered => minimum(lane.offered.get(role)?.clone(), &free),
             Source::FreeAt(_) if self.planner.offers.is_withheld(lane.node.id(), role, self.now) => {
                 return None;
             }
-            Source::FreeAt(time) => {
-                lane.profile.free(&shape.period(time)) - &lane.off_limits(role, time, self.now)
-            }
+            Source::FreeAt(time) => free - &lane.off_limits(role, time, self.now),
         };
         Some((shape.largest_part(index, lane.node, &free, role).filter(|_| shape.admits(lane.node))?, free))
+    }
+
+    /// Returns whether a job without GPUs would fit beside what is kept for the GPUs, if no other job ran.
+    fn can_spare_gpus(&self, class: &Class) -> bool {
+        let (shape, role) = (&class.shape, &class.account.role);
+        let mut parts = self.lanes.iter().filter(|it| shape.admits(it.node)).filter_map(|lane| {
+            let limit = lane.without_gpus.as_ref().map_or(&lane.certain, |it| &it.0);
+            shape.largest_part(0, lane.node, &minimum(lane.node.usable(role), limit), role)
+        });
+        *self.sparing.borrow_mut().entry(class).or_insert_with(|| match (shape.nodes_min, shape.totals()) {
+            (1, (0 | 1, _)) if shape.request.required_nodes.is_empty() => parts.next().is_some(),
+            _ => shape.divide(parts.collect()).is_some(),
+        })
     }
 
     /// Places a job on some of `lanes` by best fit, which keeps other nodes free for large jobs.

@@ -377,6 +377,7 @@ impl Queue {
             record.tasks.restarts.increment(&one(index));
             record.tasks.pending.insert(index);
             record.backoff.message.clone_from(&row.message);
+            self.history.record_attempt(&record.job, &row);
             record.backoff.requeued = Some(Box::new(JobRow { steps: Vec::new(), ..row }));
         } else {
             record.tasks.end(&one(index), row.state);
@@ -416,10 +417,8 @@ fn take_attempt(
 
 /// The main process decides the result, unless another node failed first, or was lost with files that it had to return.
 fn merge(outcomes: Vec<Outcome>, stop: Option<Stop>, returns_files: bool) -> Outcome {
-    let usage = Usage {
-        cpu_ms: outcomes.iter().fold(0, |sum, it| it.usage.cpu_ms.saturating_add(sum)),
-        peak_memory_kib: outcomes.iter().map(|it| it.usage.peak_memory_kib).max().unwrap_or(0),
-    };
+    let mut usage = Usage::default();
+    outcomes.iter().for_each(|it| usage.add_node(&it.usage));
     let cause = match stop {
         Some(Stop::NodeFail(n)) => outcomes.get(n),
         // The main process can notice the loss of a node before the queue does.
@@ -438,8 +437,10 @@ fn merge(outcomes: Vec<Outcome>, stop: Option<Stop>, returns_files: bool) -> Out
     }
     if let Some((state, message)) = cause
         && match (main.state, state) {
-            (State::Failed | State::NodeFail, _) | (State::Completed, State::Failed) => true,
-            (State::Completed, State::NodeFail | State::OutOfMemory) => returns_files,
+            (State::Failed | State::NodeFail, _) | (State::Completed, State::Failed | State::OutOfMemory) => {
+                true
+            }
+            (State::Completed, State::NodeFail) => returns_files,
             _ => false,
         }
     {

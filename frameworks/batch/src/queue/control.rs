@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::Signal;
 use mesos_batch_api::{
-    Action, Control, Controlled, Filter, IndexSet, JobId, JobSpec, Query, Refusal, SignalTarget, State,
-    Update,
+    Action, Control, Controlled, Filter, IndexSet, JobId, Query, Refusal, SignalTarget, State, Update,
 };
 
 use super::dependencies::Change;
@@ -32,26 +31,12 @@ fn applies(action: &Action, state: State) -> bool {
     }
 }
 
-fn updated(spec: &JobSpec, update: &Update) -> JobSpec {
-    let (mut spec, update) = (spec.clone(), update.clone());
-    spec.name = update.name.unwrap_or(spec.name);
-    spec.comment = update.comment.unwrap_or(spec.comment);
-    spec.time_limit_secs = update.time_limit_secs.or(spec.time_limit_secs).filter(|secs| *secs > 0);
-    spec.begin = update.begin.or(spec.begin);
-    spec.nice = update.nice.unwrap_or(spec.nice);
-    spec.dependencies = update.dependencies.unwrap_or(spec.dependencies);
-    if let Some(array) = &mut spec.array {
-        array.running_max = update.running_max.or(array.running_max).filter(|max| *max > 0);
-    }
-    spec
-}
-
 impl Queue {
     /// Applies an action to one page of the selected jobs. Ended jobs are selected only by ID.
     ///
     /// # Errors
     ///
-    /// [`QueueError::Invalid`] or [`QueueError::Limit`].
+    /// [`QueueError::Invalid`] or [`QueueError::Limit`]. An update can also fail as a submission does, or need an admin.
     pub fn control(
         &mut self,
         control: &Control,
@@ -65,7 +50,7 @@ impl Queue {
         let selection = self.select_for(control, caller);
         let mut result = Controlled { next: selection.next, ..Controlled::default() };
         let targets = self.targets(selection, control, caller, &mut result.refused);
-        self.check_action(&control.action, targets.iter().map(|(id, _)| *id))?;
+        self.check_action(&control.action, targets.iter().map(|(id, _)| *id), caller)?;
         for (id, indices) in targets {
             match &control.action {
                 Action::Hold => self.hold(id, &indices, now),
@@ -77,7 +62,7 @@ impl Queue {
                 Action::Cancel => self.cancel(id, &indices, caller.uid, now),
                 Action::Signal { signal, target } => self.signal(id, &indices, *signal, *target),
                 Action::Requeue | Action::Retry => self.requeue(id, &indices, now),
-                Action::Update(update) => self.update(id, update, now),
+                Action::Update(update) => self.update(id, update, caller, now),
             }
             self.touch(id);
             result.changed.push(id);
@@ -113,7 +98,9 @@ impl Queue {
         let mut targets = Vec::new();
         for (found, only) in selection.jobs {
             let id = found.job().id;
-            let (selected, mut by_state) = (found.selected(only.as_ref()), self.indices(&found));
+            let selected =
+                found.selected(only.as_ref()).difference(&self.tasks_outside(id, &filter.partitions));
+            let mut by_state = self.indices(&found);
             by_state.retain(|state, set| {
                 *set = set.intersection(&selected);
                 !set.is_empty() && (filter.states.is_empty() || filter.states.contains(state))
@@ -137,6 +124,19 @@ impl Queue {
             }
         }
         targets
+    }
+
+    /// Returns the tasks that are placed in none of these `partitions`, unless that list is empty.
+    fn tasks_outside(&self, id: JobId, partitions: &[String]) -> IndexSet {
+        let slots = self
+            .jobs
+            .get(&id)
+            .filter(|_| !partitions.is_empty())
+            .into_iter()
+            .flat_map(|record| self.slots_of(record));
+        let outside =
+            slots.filter(|slot| slot.workers.iter().any(|it| !partitions.contains(&it.node.partition)));
+        outside.flat_map(|slot| slot.attempts.values().copied()).collect()
     }
 
     /// Returns the tasks of `by_state` that the action applies to.
@@ -173,21 +173,31 @@ impl Queue {
             Action::Signal { .. } => self.slots_of(record).any(|it| it.signals.len() >= SIGNALS_MAX),
             // All tasks of an array share their settings.
             Action::Update(update) => {
-                selects_tasks || (update.running_max.is_some() && record.job.spec.array.is_none())
+                selects_tasks
+                    || (update.running_max.is_some() && record.job.spec.array.is_none())
+                    || (update.partitions.is_some() && !record.slots.is_empty())
             }
             _ => false,
         })
     }
 
     /// Checks the action for all jobs of a page before any job changes.
-    fn check_action(&self, action: &Action, ids: impl Iterator<Item = JobId>) -> Result<(), QueueError> {
+    fn check_action(
+        &self,
+        action: &Action,
+        ids: impl Iterator<Item = JobId>,
+        caller: &Caller<'_>,
+    ) -> Result<(), QueueError> {
         let (mut n_jobs, mut n_bytes) = (0, 0);
         for found in ids.filter_map(|id| self.find(id)) {
             let job = found.job();
             match action {
                 Action::Signal { signal, .. } => validate::signal(*signal)?,
                 Action::Update(update) => {
-                    validate::settings(&updated(&job.spec, update))?;
+                    self.jobs
+                        .get(&job.id)
+                        .map(|record| self.updated(record, update, caller.is_admin))
+                        .transpose()?;
                     if update.dependencies.as_ref().is_some_and(|it| self.is_cyclic(job.id, it)) {
                         return Err(InvalidRequest::DependencyCycle(job.id).into());
                     }
@@ -266,11 +276,15 @@ impl Queue {
         self.wake_dependents(id, Change::Membership);
     }
 
-    fn update(&mut self, id: JobId, update: &Update, now: Timestamp) {
+    fn update(&mut self, id: JobId, update: &Update, caller: &Caller<'_>, now: Timestamp) {
+        let Some(Ok(spec)) = self.jobs.get(&id).map(|record| self.updated(record, update, caller.is_admin))
+        else {
+            return;
+        };
         let Some(mut record) = self.jobs.remove(&id) else { return };
         self.dependencies.remove(&record);
         let old = record.job.clone();
-        record.job.spec = updated(&old.spec, update);
+        record.job.spec = spec;
         if update.dependencies.is_some() {
             record.conditions = self.conditions(&record.job);
         }

@@ -1,6 +1,6 @@
 //! Why the queue refuses a request.
 
-use mesos_batch_api::{JobId, JobRef, State};
+use mesos_batch_api::{JobId, JobRef, PolicyError, State};
 
 use crate::plan::Infeasible;
 
@@ -14,6 +14,10 @@ pub enum QueueError {
     Infeasible(#[from] Infeasible),
     #[error(transparent)]
     Limit(#[from] LimitError),
+    #[error(transparent)]
+    Policy(#[from] PolicyError),
+    #[error("Access/permission denied: only a cluster admin can {0}")]
+    NeedsAdmin(&'static str),
     #[error("there is no job {0}")]
     Unknown(JobId),
     #[error("job {0} belongs to another user")]
@@ -44,6 +48,8 @@ pub enum InvalidRequest {
     FilesOfOtherRole(JobId),
     #[error("job {0} is an array; select one task, as in {0}_1")]
     NotOneTask(JobId),
+    #[error("job {0} names this partition; wait for it, cancel it, or move it with `scontrol update`")]
+    PartitionInUse(JobId),
     #[error("the job cannot be encoded: {0}")]
     Encoding(#[from] serde_json::Error),
 }

@@ -14,6 +14,7 @@ mod clients;
 mod control;
 mod dependencies;
 mod error;
+mod policy;
 mod programs;
 mod query;
 mod record;
@@ -61,6 +62,8 @@ pub struct Caller<'a> {
     pub name: &'a str,
     /// Recorded for the jobs that the caller cancels.
     pub uid: Option<u32>,
+    /// Whether the caller is a cluster admin, who is exempt from the [policy](mesos_batch_api::Policy).
+    pub is_admin: bool,
     /// Other jobs appear not to exist.
     pub may_view: &'a dyn Fn(&Job) -> bool,
     /// Whether the caller may control a job and start steps in it.

@@ -135,7 +135,11 @@ impl Queue {
             };
         (!rows.is_empty() || has_omitted_rows).then(|| {
             let indices = if is_array { self.indices(found) } else { BTreeMap::new() };
-            JobView { job: found.job().clone(), rows, indices }
+            let earlier_attempts = match query.has_earlier_attempts {
+                true => self.history.earlier_attempts(found.job().id, &rows),
+                false => Vec::new(),
+            };
+            JobView { job: found.job().clone(), rows, earlier_attempts, indices }
         })
     }
 
@@ -184,13 +188,10 @@ impl Queue {
                 }
             }
         }
-        let running = running.into_iter().map(|(index, (slot, sequence, state))| JobRow {
-            state,
-            started_at: Some(slot.busy_since),
-            nodes: slot.nodes(),
-            steps: slot.running(sequence).map(|it| it.steps.clone()).unwrap_or_default(),
-            previous: record.requeued(|it| it == index),
-            ..record.row(index)
+        let running = running.into_iter().map(|(index, (slot, sequence, state))| {
+            let (usage, steps) = slot.progress(sequence);
+            let (started_at, previous) = (Some(slot.busy_since), record.requeued(|it| it == index));
+            JobRow { state, started_at, nodes: slot.nodes(), usage, steps, previous, ..record.row(index) }
         });
         let pending = self.pending_rows(record, pending, now).into_iter().map(|row| {
             let has_task = |index| {

@@ -7,7 +7,7 @@ use mesos_api::clock::ClockStep;
 use mesos_batch_api::protocol::{
     Attempt, Endpoint, Outcome, Report, RunningAttempt, Signal, Termination, ToWorker,
 };
-use mesos_batch_api::{JobId, NodeShare, State};
+use mesos_batch_api::{JobId, NodeShare, State, StepRow, Usage};
 use serde::{Deserialize, Serialize};
 
 use super::attempts::SILENT_TICKS_MAX;
@@ -163,6 +163,20 @@ impl Slot {
     /// Returns what the first worker has reported about an attempt in progress.
     pub(super) fn running(&self, sequence: u64) -> Option<&RunningAttempt> {
         self.workers.first()?.report.as_ref()?.running.as_ref().filter(|it| it.sequence == sequence)
+    }
+
+    /// Returns the usage and the steps of a running attempt, over all nodes.
+    pub(super) fn progress(&self, sequence: u64) -> (Usage, Vec<StepRow>) {
+        let (mut usage, mut steps) =
+            (Usage::default(), self.running(sequence).map(|it| it.steps.clone()).unwrap_or_default());
+        let reports = self.workers.iter().filter_map(|it| it.report.as_ref()?.running.as_ref());
+        for running in reports.filter(|it| it.sequence == sequence) {
+            usage.add_node(&running.usage);
+            for step in steps.iter_mut().filter(|it| !it.state.is_terminal()) {
+                running.step_usage.get(&step.id).into_iter().for_each(|it| step.usage.add_node(it));
+            }
+        }
+        (usage, steps)
     }
 
     /// Iterates over the sequence number, index and state of each attempt.

@@ -52,7 +52,7 @@ impl Queue {
     ///
     /// # Errors
     ///
-    /// [`QueueError::Invalid`], [`QueueError::Infeasible`] or [`QueueError::Limit`].
+    /// [`QueueError::Invalid`], [`QueueError::Policy`], [`QueueError::Infeasible`] or [`QueueError::Limit`].
     pub fn submit(
         &mut self,
         submission: Submission,
@@ -64,7 +64,10 @@ impl Queue {
         if let Some(&id) = self.keys.get(&(owner.name().to_owned(), key.clone())) {
             return Ok(Submitted { id, owner, ..Submitted::default() });
         }
+        self.planner.policy().apply_defaults(&mut spec)?;
+        self.planner.policy().enforce_time_limit(&mut spec)?;
         self.planner.check(&spec)?;
+        self.planner.check_user_limit(&spec, owner.name())?;
         if program.command == Command::Allocation {
             // Another attempt would have no client.
             (spec.origin, spec.no_requeue, spec.retries) = (Origin::Interactive, true, 0);

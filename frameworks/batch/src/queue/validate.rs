@@ -19,6 +19,7 @@ pub(super) const DEPENDENCIES_MAX: usize = 1000;
 const RANGES_MAX: usize = 10_000;
 /// The maximum size of an attempt's steps. The latest steps are kept.
 const STEPS_BYTES_MAX: usize = 256 << 10;
+const STEP_SAMPLES_MAX: usize = 256;
 
 fn within(what: &'static str, value: impl Into<f64>, min: f64, max: f64) -> Result<(), InvalidRequest> {
     let value = value.into();
@@ -34,10 +35,12 @@ pub(super) fn at_most(what: &'static str, value: usize, max: usize) -> Result<()
 /// # Errors
 ///
 /// [`QueueError::Invalid`] if a list is too long.
-pub fn check_filter(Filter { jobs, users, names, roles, states, .. }: &Filter) -> Result<(), QueueError> {
+pub fn check_filter(
+    Filter { jobs, users, names, roles, partitions, states, .. }: &Filter,
+) -> Result<(), QueueError> {
     at_most("the number of job IDs", jobs.len(), 20_000)?;
-    let n_terms = users.len() + names.len() + roles.len() + states.len();
-    Ok(at_most("the number of users, names, roles and states", n_terms, 256)?)
+    let n_terms = users.len() + names.len() + roles.len() + partitions.len() + states.len();
+    Ok(at_most("the number of users, names, roles, partitions and states", n_terms, 256)?)
 }
 
 pub(super) fn signal(number: i32) -> Result<(), InvalidRequest> {
@@ -83,13 +86,12 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
         1000,
     )?;
     within("the number of retries", spec.retries, 0.0, 1000.0)?;
-    within(
-        "the time limit in seconds",
-        spec.time_limit_secs.unwrap_or(1) as f64,
-        1.0,
-        TIME_LIMIT_MAX_SECS as f64,
-    )?;
+    time_limit(spec.time_limit_secs)?;
     at_most("the size of the job's settings in bytes", serde_json::to_string(spec)?.len(), 256 << 10)
+}
+
+pub(super) fn time_limit(secs: Option<u64>) -> Result<(), InvalidRequest> {
+    within("the time limit in seconds", secs.unwrap_or(1) as f64, 1.0, TIME_LIMIT_MAX_SECS as f64)
 }
 
 /// Keeps the planner's arithmetic in range. The planner checks the rest.
@@ -121,7 +123,11 @@ pub(super) fn trim_report(report: &mut Report) {
     for text in messages.chain(endpoint).chain(&mut report.unusable) {
         *text = shorten(text, TEXT_MAX);
     }
-    report.running.iter_mut().for_each(|it| trim_steps(&mut it.steps));
+    if let Some(running) = &mut report.running {
+        trim_steps(&mut running.steps);
+        running.step_usage =
+            std::mem::take(&mut running.step_usage).into_iter().take(STEP_SAMPLES_MAX).collect();
+    }
     report.outcomes.iter_mut().for_each(|it| trim_steps(&mut it.steps));
 }
 

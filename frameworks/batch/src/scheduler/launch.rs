@@ -3,6 +3,7 @@
 use mesos_api::built_in::BATCH_WORKER_COMMAND;
 use mesos_api::hooks::{JOB_COMMAND_LABEL, JOB_ID_LABEL};
 use mesos_api::json;
+use mesos_api::process_options::{JobProfile, ProcessOptions};
 use mesos_api::resources::Resources;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
@@ -24,11 +25,14 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
     let label = |key: &str, value: String| Label { key: key.to_owned(), value: Some(value) };
     let mut labels =
         vec![label(JOB_ID_LABEL, job.id.to_string()), label(JOB_COMMAND_LABEL, job.command.clone())];
+    let mut command = command(&launch.program, &job.owner.user);
+    let profile = if job.spec.access.is_login { JobProfile::Login } else { JobProfile::Confined };
+    ProcessOptions { job: Some(profile), ..ProcessOptions::default() }.store_in(&mut command);
     let executor = ExecutorInfo {
         labels: Some(Labels { labels: labels.clone() }),
         executor_id: id.into(),
         name: Some(job.spec.name.clone()),
-        command: Some(command(&launch.program, &job.owner.user)),
+        command: Some(command),
         container: container(&launch.program),
         resources: of_executor.unwrap_or_default().to_messages(),
         ..ExecutorInfo::default()

@@ -11,7 +11,7 @@ use mesos_batch_api::environment::{
 };
 use mesos_batch_api::protocol::{Attempt, Launch, QueueAccess};
 use mesos_batch_api::{NodeShare, Origin};
-use nix::unistd::{AccessFlags, access};
+use nix::unistd::{AccessFlags, access, getegid, geteuid};
 
 use crate::error::WorkerError;
 
@@ -25,7 +25,8 @@ const CA_FILE: &str = "authority.crt";
 const GPUS_MAX: u32 = 254;
 
 /// The variables that configure the executor driver. A Mesos program in the job would read some of them as its own flags.
-const DRIVER_VARIABLES: [&str; 10] = [
+const DRIVER_VARIABLES: [&str; 11] = [
+    mesos_api::built_in::OOM_EVENTS_VARIABLE,
     "LIBPROCESS_IP",
     "LIBPROCESS_PORT",
     "MESOS_CHECKPOINT",
@@ -65,7 +66,14 @@ pub(crate) fn write_private(path: &Path, text: &str) -> Result<(), WorkerError> 
 
 /// Returns the variables that a rank gets from its node, whatever `srun` exports.
 pub(crate) fn of_ranks(container: &Environment) -> Variables {
-    container.clone().into_iter().filter(|(name, _)| name.starts_with("MESOS_")).collect()
+    container.clone().into_iter().filter(|(name, _)| name.starts_with("MESOS_")).chain(of_user()).collect()
+}
+
+fn of_user() -> Variables {
+    vec![
+        ("SLURM_JOB_UID".to_owned(), geteuid().to_string()),
+        ("SLURM_JOB_GID".to_owned(), getegid().to_string()),
+    ]
 }
 
 /// Returns the CUDA device IDs of the job on this node.
@@ -93,6 +101,7 @@ pub(crate) fn of_main_process(launch: &Launch, node: &NodeShare, container: Envi
         // These are the devices of the submitter's machine, or of the job that has submitted this job.
         all.remove("CUDA_VISIBLE_DEVICES");
     }
+    all.remove(crate::steps::STEP_VARIABLE);
     all.retain(|name, _| !describes_job(name) && program.secret_env.iter().all(|it| it.name != *name));
     for (name, value) in container {
         if program.image.is_some() || name.starts_with("MESOS_") || !all.contains_key(&name) {
@@ -101,7 +110,7 @@ pub(crate) fn of_main_process(launch: &Launch, node: &NodeShare, container: Envi
     }
     all.extend(job_variables(job, &launch.cluster_name, &launch.nodes));
     all.extend(submit_variables(&program.submit_directory, &program.submit_host));
-    all.extend(node_variables(job, node, &gpus(node)));
+    all.extend(node_variables(job, node, &gpus(node)).into_iter().chain(of_user()));
     all.extend(
         ["PROCID", "LOCALID", "NODEID", "GTIDS"].map(|name| (format!("SLURM_{name}"), "0".to_owned())),
     );

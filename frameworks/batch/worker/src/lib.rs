@@ -11,12 +11,14 @@
 
 #![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
 
+mod affinity;
 #[doc(hidden)] // For simulated clusters.
 pub mod attempts;
 mod environment;
 mod error;
 mod executor;
 mod logs;
+mod oom;
 mod output;
 mod output_file;
 mod processes;

@@ -11,7 +11,7 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use mesos_batch_api::{Exit, Usage};
-use mesos_process_tree::Stat;
+use mesos_process_tree::{Stat, ticks_per_second};
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::resource::{UsageWho, getrusage};
@@ -157,11 +157,18 @@ pub(crate) fn descendants() -> Vec<Pid> {
         .collect()
 }
 
-/// Returns the sum of the resident set sizes. `ru_maxrss` has only the largest process.
-pub(crate) fn resident_kib() -> u64 {
-    let stats = mesos_process_tree::descendants(std::process::id()).into_iter().filter_map(Stat::of);
+/// Returns the CPU time and the sum of the resident set sizes of the live processes, by step. `ru_maxrss` has only the largest process.
+pub(crate) fn sample() -> BTreeMap<Option<u32>, Usage> {
     let page_bytes = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(4096) as u64;
-    stats.map(|stat| stat.resident_pages).sum::<u64>() * page_bytes / 1024
+    let mut by_step = BTreeMap::<_, Usage>::new();
+    for (pid, stat) in
+        descendants().into_iter().filter_map(|pid| Some((pid, Stat::of(pid.as_raw().cast_unsigned())?)))
+    {
+        let usage = by_step.entry(crate::steps::step_of(pid)).or_default();
+        usage.cpu_ms += ((stat.user_ticks + stat.system_ticks) as f64 * 1000.0 / ticks_per_second()) as u64;
+        usage.peak_memory_kib += stat.resident_pages * page_bytes / 1024;
+    }
+    by_step
 }
 
 fn stop_all() -> BTreeSet<u32> {

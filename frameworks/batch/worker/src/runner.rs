@@ -14,10 +14,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use libprocess::Deferred;
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::{Attempt, AttemptId, Endpoint, Launch, Outcome, Report, Termination};
-use mesos_batch_api::{Exit, SignalTarget, Usage};
+use mesos_batch_api::{Exit, SignalTarget, State, Usage};
 use mesos_batch_shipping::protocol::Reply;
 use nix::fcntl::{FcntlArg, fcntl};
-use nix::libc::SIGKILL;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::stat::{Mode, umask};
 use nix::time::ClockId;
@@ -28,13 +27,14 @@ use rustix::event::{EventfdFlags, eventfd};
 use crate::attempts::{Action, Attempts, Cause};
 use crate::error::WorkerError;
 use crate::logs::Logs;
+use crate::oom::OomKills;
 use crate::output::Streams;
 use crate::processes::{self, Children, OnExit, ProcessGroup};
 use crate::program::MainProgram;
 use crate::scratch::Scratch;
 use crate::spawn::Limits;
 use crate::workspace::Workspace;
-use crate::{environment, steps};
+use crate::{affinity, environment, steps};
 
 /// The resolution of time limits, and the delay of the logs in the sandbox.
 const POLL_MILLIS: u8 = 250;
@@ -43,8 +43,6 @@ const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// How long an exiting worker waits for the clients of steps to read the last output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the agent gets to react to an OOM kill.
-const OOM_DELAY: Duration = Duration::from_secs(1);
 /// Above the descriptors that shell scripts usually redirect.
 const SANDBOX_FD_MIN: i32 = 64;
 
@@ -199,6 +197,11 @@ impl Runner {
         crate::program::check_user(&launch)?;
         let workspace = Workspace::prepare(&mut launch, &sandbox, shared.events.clone())?;
         let node = launch.nodes.get(launch.node_index).ok_or(WorkerError::NodeIndex(launch.node_index))?;
+        // The step server's thread and all processes inherit it.
+        affinity::of_job(node, ip)
+            .iter()
+            .try_for_each(affinity::bind)
+            .map_err(WorkerError::system("bind to the job's CPUs"))?;
         let (gpus, mut container) = (environment::gpus(node), environment::of_container());
         if let Some(access) = &launch.access {
             container.extend(environment::of_access(access, &sandbox)?);
@@ -276,6 +279,7 @@ impl Runner {
 
     fn execute(&mut self, attempt: &Attempt, endpoints: &[Endpoint]) -> Outcome {
         let (mut execution, has_token) = (Execution::default(), self.write_token(attempt));
+        let oom_kills = OomKills::now();
         self.steps.begin(attempt, endpoints);
         if let Err(error) = has_token.and_then(|()| self.start_main(attempt, &mut execution)) {
             execution.streams.write_notice(&error.to_string());
@@ -283,6 +287,8 @@ impl Runner {
             self.shared.wake_runner();
         }
         self.supervise(attempt, &mut execution);
+        let out_of_memory = oom_kills.describe_later();
+        out_of_memory.iter().for_each(|it| execution.streams.write_notice(&format!("out of memory: {it}")));
         self.shared.fail_on_error(execution.streams.finish(&mut self.logs));
         self.shared.attempts.lock().mark_exited(now());
         let mut outcome = Outcome::default();
@@ -293,21 +299,10 @@ impl Runner {
                 outcome.message = workspace.warnings().join("; ");
             }
         }
-        self.await_oom_verdict(&execution.exit);
-        Outcome { exit: execution.exit, usage: execution.usage, steps: self.steps.end(), ..outcome }
-    }
-
-    /// With cgroups v1, the OOM killer spares the worker, and the agent then destroys the container with the right reason. An
-    /// earlier outcome would hide that reason, and the next array task would get the blame.
-    #[expect(clippy::disallowed_methods, reason = "the runner is not an actor")]
-    fn await_oom_verdict(&self, exit: &Exit) {
-        let is_killed = exit.signal == SIGKILL || exit.code == 128 + SIGKILL;
-        if is_killed
-            && self.launch.job.spec.request.memory.is_some()
-            && !self.shared.attempts.lock().is_closed()
-        {
-            std::thread::sleep(OOM_DELAY);
+        if let Some(message) = out_of_memory {
+            (outcome.state, outcome.message) = (State::OutOfMemory, message);
         }
+        Outcome { exit: execution.exit, usage: execution.usage, steps: self.steps.end(), ..outcome }
     }
 
     fn start_main(&mut self, attempt: &Attempt, execution: &mut Execution) -> Result<(), WorkerError> {
@@ -339,10 +334,21 @@ impl Runner {
             self.shared.fail_on_error(execution.streams.copy());
             if now >= sample_at {
                 sample_at = now + SAMPLE_INTERVAL_MAX.min(now - started);
-                execution.usage.peak_memory_kib =
-                    execution.usage.peak_memory_kib.max(processes::resident_kib());
+                self.sample(&mut execution.usage);
             }
         }
+    }
+
+    /// `reaped` has the CPU time of the processes that have exited, and the peak memory so far.
+    fn sample(&self, reaped: &mut Usage) {
+        let live = processes::sample();
+        reaped.peak_memory_kib = reaped.peak_memory_kib.max(live.values().map(|it| it.peak_memory_kib).sum());
+        let total = Usage {
+            cpu_ms: reaped.cpu_ms + live.values().map(|it| it.cpu_ms).sum::<u64>(),
+            ..reaped.clone()
+        };
+        let of_steps = live.into_iter().filter_map(|(step, usage)| Some((step?, usage)));
+        self.shared.attempts.lock().set_usage(total, of_steps.collect());
     }
 
     /// Returns whether any process is left.

@@ -29,8 +29,8 @@ fn instruction(code: u8, to: u8, from: u8, offset: i16, number: i32) -> u64 {
 }
 
 /// Builds a program that allows mknod of any device, but opening only the character devices in `allowed`. A
-/// minor number of -1 is a wildcard.
-fn program(allowed: &[(i64, i64)]) -> Vec<u64> {
+/// minor number of -1 is a wildcard. With `only_major`, the list applies to just those character devices, and all others are allowed.
+fn program(allowed: &[(i64, i64)], only_major: Option<u32>) -> Vec<u64> {
     let [result, asked, why, kind, major, minor] = [0, 1, 2, 3, 4, 5];
     let read = |to, offset| instruction(0x61, to, asked, offset, 0);
     let with = |code, register, number| instruction(code, register, 0, 0, number);
@@ -38,6 +38,10 @@ fn program(allowed: &[(i64, i64)]) -> Vec<u64> {
     program.extend([with(SHIFT_RIGHT, why, 16), with(AND, kind, 0xffff)]);
     let mut allows = vec![program.len()];
     program.push(with(EQUAL, why, ACCESS_MKNOD));
+    if let Some(restricted) = only_major {
+        allows.extend([program.len(), program.len() + 1]);
+        program.extend([with(NOT_EQUAL, kind, DEVICE_CHAR), with(NOT_EQUAL, major, restricted as i32)]);
+    }
     // Jump to the deny block, which follows the allowlist. Each entry takes two instructions.
     program.push(instruction(NOT_EQUAL, kind, 0, 2 * allowed.len() as i16, DEVICE_CHAR));
     for (allowed_major, allowed_minor) in allowed {
@@ -117,9 +121,9 @@ fn present(group: &OwnedFd) -> io::Result<Option<OwnedFd>> {
 
 /// Restricts the devices of a cgroup and its descendants for the cgroup's lifetime. Replaces the previous
 /// program.
-pub(super) fn limit(group: &Path, allowed: &[(i64, i64)]) -> io::Result<()> {
+pub(super) fn limit(group: &Path, allowed: &[(i64, i64)], only_major: Option<u32>) -> io::Result<()> {
     // The constants are from linux/bpf.h: BPF_PROG_LOAD, BPF_PROG_TYPE_CGROUP_DEVICE.
-    let program = program(allowed);
+    let program = program(allowed, only_major);
     let mut load = ProgLoadAttr {
         kind: 15,
         n_instructions: program.len() as u32,
@@ -161,14 +165,16 @@ mod tests {
         let group = hierarchy.join(format!("mesos-test-{}", std::process::id()));
         fs::create_dir(&group).unwrap();
         // The second allowlist replaces the first.
-        limit(&group, &[(1, 5)]).unwrap();
-        limit(&group, &[(5, -1), (1, 3)]).unwrap();
+        limit(&group, &[(1, 5)], Some(1)).unwrap();
+        let script = "echo $$ > $0/cgroup.procs && : < /dev/ptmx && : < /dev/zero && ! (: < /dev/urandom) 2> /dev/null";
+        let of_one_major = Command::new("sh").args(["-c", script]).arg(&group).status();
+        limit(&group, &[(5, -1), (1, 3)], None).unwrap();
         let script = "echo $$ > $0/cgroup.procs && : < /dev/null && ! (: < /dev/zero) 2> /dev/null && mknod $0.d c 1 5";
         let device = std::env::temp_dir().join("mesos-test-device");
         let script = script.replace("$0.d", &device.display().to_string());
         let status = Command::new("sh").args(["-c", &script]).arg(&group).status();
         let _ = fs::remove_file(device);
         fs::remove_dir(&group).unwrap();
-        assert!(status.unwrap().success());
+        assert!(of_one_major.unwrap().success() && status.unwrap().success());
     }
 }

@@ -1,16 +1,18 @@
-//! `cgroups/devices`: restricts a container to an allowlist of safe devices.
+//! `cgroups/devices`: restricts a container to an allowlist of safe devices. A login job may open all but NVIDIA's GPUs.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 use cgroups_rs::fs::devices::{DevicePermissions, DeviceType, DevicesController};
 use cgroups_rs::fs::error::Error;
 use cgroups_rs::fs::{Cgroup, DeviceResource};
+use mesos_api::process_options::JobProfile;
 use mesos_api::v1::{ContainerId, Resource};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
-use super::{Cgroups, Controller, device_program};
+use super::{Cgroups, Controller, device_program, job};
 use crate::isolators::gpu;
 use crate::plan::{IsolatorError, ResourceLimits};
 
@@ -20,6 +22,9 @@ pub(super) const NAME: &str = "cgroups/devices";
 /// `null`, `zero`, `full`, `random` and `urandom`. Unlike in Apache Mesos, the host's consoles are not allowed.
 const ALLOWED: [(i64, i64); 9] =
     [(136, -1), (5, 2), (10, 200), (1, 3), (1, 5), (1, 7), (5, 0), (1, 9), (1, 8)];
+
+/// `CHRDEV_MAJOR_MAX` in linux/fs.h.
+const MAJORS: u32 = 512;
 
 pub(super) struct Devices;
 
@@ -57,6 +62,29 @@ impl Controller for Devices {
     }
 }
 
+fn is_login(group: &Path) -> bool {
+    job::profile(group) == Some(JobProfile::Login)
+}
+
+/// Extends the allowlist of a login job's v1 cgroup. A denylist would be shorter, but the kernel does not list its entries, from which GPUs are recovered.
+pub(super) fn allow_login(group: &Path) -> io::Result<()> {
+    if !is_login(group) {
+        return Ok(());
+    }
+    let mut file = File::options().write(true).open(group.join("devices.allow"))?;
+    let characters = (1..MAJORS).filter(|it| *it != gpu::MAJOR).map(|major| format!("c {major}:* rw"));
+    characters.chain(["b *:* rw".to_owned()]).try_for_each(|rule| match file.write_all(rule.as_bytes()) {
+        // The agent's own cgroup lacks the device.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        result => result,
+    })
+}
+
+/// Replaces the program of a v2 cgroup.
+pub(super) fn attach(group: &Path, allowed: &[(i64, i64)]) -> io::Result<()> {
+    device_program::limit(group, allowed, is_login(group).then_some(gpu::MAJOR))
+}
+
 /// The extended attribute in which a v2 cgroup records its GPUs, because the kernel does not list the allowed
 /// devices. Only root can read or write it.
 const ATTRIBUTE: &str = "trusted.mesos.devices";
@@ -85,7 +113,7 @@ fn change(group: &Path, device: (u32, u32), is_allowed: bool) -> io::Result<()> 
         devices.remove(&device);
     }
     let own = devices.iter().map(|(major, minor)| (i64::from(*major), i64::from(*minor)));
-    device_program::limit(group, &ALLOWED.into_iter().chain(own).collect::<Vec<_>>())?;
+    attach(group, &ALLOWED.into_iter().chain(own).collect::<Vec<_>>())?;
     if is_allowed { Ok(()) } else { record_devices(group, &devices) }
 }
 

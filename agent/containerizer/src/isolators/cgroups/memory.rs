@@ -1,5 +1,5 @@
 //! `cgroups/mem`: limits memory. A container that exceeds its limit is OOM-killed, and its framework receives
-//! the memory statistics.
+//! the memory statistics. In a batch job, the kernel kills only the largest process, and the worker reports that.
 
 use std::fs;
 
@@ -11,10 +11,11 @@ use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{Resource, ResourceStatistics, value};
 
 use super::oom::{OomWatch, has_reached_limit};
-use super::{CgroupFiles, Controller, amount};
+use super::{CgroupFiles, Controller, amount, job};
 use crate::host::machine::whole_machine;
 use crate::plan::{Limitation, ResourceLimits};
 
+pub(super) const NAME: &str = "cgroups/mem";
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 /// The minimum limit. No executor runs with less.
 const BYTES_MIN: i64 = 32 << 20;
@@ -28,7 +29,7 @@ pub(super) struct Memory {
 
 impl Controller for Memory {
     fn name(&self) -> &'static str {
-        "cgroups/mem"
+        NAME
     }
 
     fn needs(&self) -> [&'static [&'static str]; 2] {
@@ -56,7 +57,10 @@ impl Controller for Memory {
         if group.v2() {
             // Make the OOM killer kill the whole cgroup. Otherwise the executor may report the task's exit
             // without the reason.
-            if is_new && let Err(error) = fs::write(memory.path().join("memory.oom.group"), "1") {
+            if is_new
+                && job::profile(memory.path()).is_none()
+                && let Err(error) = fs::write(memory.path().join("memory.oom.group"), "1")
+            {
                 tracing::warn!(%error, "cannot set memory.oom.group; OOM-killed tasks may fail without a reason");
             }
             let max = is_raised.then_some(MaxValue::Value(bytes));
@@ -114,7 +118,7 @@ impl Controller for Memory {
     }
 
     fn watch(&self, watch: &OomWatch, group: &Cgroup) -> Option<Future<Limitation>> {
-        let memory = group.controller_of::<MemController>()?;
+        let memory = group.controller_of::<MemController>().filter(|it| job::profile(it.path()).is_none())?;
         let (path, is_v2) = (memory.path().to_owned(), group.v2());
         let group = memory.clone();
         let watched = watch.add(&path, is_v2, move || limitation(&group));
@@ -123,7 +127,7 @@ impl Controller for Memory {
 
     fn limitation_at_exit(&self, group: &Cgroup) -> Option<Limitation> {
         let memory = group.controller_of::<MemController>()?;
-        let events = memory.path().join(if group.v2() { "memory.events" } else { "memory.oom_control" });
+        let events = memory.path().join(events_file(group.v2()));
         let events = fs::read_to_string(events).unwrap_or_default();
         let has_killed = events.lines().any(|line| line.strip_prefix("oom_kill ").is_some_and(|n| n != "0"));
         // In cgroups v1, reclaiming the page cache also counts as reaching the limit.
@@ -137,6 +141,11 @@ impl Controller for Memory {
                 .to_owned(),
         })
     }
+}
+
+/// Returns the name of the file that counts `oom_kill`.
+pub(super) fn events_file(is_v2: bool) -> &'static str {
+    if is_v2 { "memory.events" } else { "memory.oom_control" }
 }
 
 /// Builds the limitation for the framework, with the limit and the memory statistics.

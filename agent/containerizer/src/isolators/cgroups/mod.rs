@@ -11,6 +11,7 @@ mod device_program;
 mod devices;
 mod files;
 pub(crate) mod hierarchy;
+mod job;
 mod memory;
 mod oom;
 mod pids;
@@ -26,6 +27,7 @@ use std::{fs, io};
 use cgroups_rs::fs::Cgroup;
 use cgroups_rs::fs::error::Error;
 use libprocess::Future;
+use mesos_api::built_in::OOM_EVENTS_VARIABLE;
 use mesos_api::v1::{ContainerId, Resource, ResourceStatistics};
 use mesos_process_tree::Stat;
 
@@ -44,6 +46,8 @@ use crate::plan::{
 const LEAF: &str = "leaf";
 /// The directory for nested containers' cgroups inside the top-level container's cgroup.
 const NESTED: &str = "mesos";
+/// Where an image has its cgroups.
+const MOUNT_POINT: &str = "/sys/fs/cgroup";
 /// The cgroups v1 controller that suspends all processes of a cgroup.
 const FREEZER: &str = "freezer";
 
@@ -261,7 +265,7 @@ impl Cgroups {
             Preparation { grants: vec![IsolationFeature::Cgroups], cgroups, ..Preparation::default() };
         // A container that sees the host's cgroup mounts needs the full path of its cgroup to find its
         // limits, so it gets no cgroup namespace.
-        let place = Path::new("/sys/fs/cgroup");
+        let place = Path::new(MOUNT_POINT);
         let mut volumes = config.container.iter().flat_map(|it| &it.volumes);
         if config.image.is_some() && !volumes.any(|it| place.starts_with(&it.container_path)) {
             entry.namespaces.push(Namespace::Cgroup);
@@ -312,8 +316,12 @@ impl Cgroups {
         let limited = controllers.try_for_each(|it| it.limit(&group, resources, limits, is_new));
         limited.map_err(self.failed("limit", container))?;
         let devices = self.controllers.iter().find_map(|it| it.devices());
-        if let Some(devices) = devices.filter(|_| self.is_v2 && is_new && !is_inner) {
-            device_program::limit(&self.directory(container), devices).map_err(|source| {
+        if let Some(devices) = devices.filter(|_| is_new && !is_inner) {
+            let limited = match self.roots.iter().find(|root| root.controller == "devices") {
+                Some(v1) => devices::allow_login(&v1.path.join(name_of(container))),
+                None => devices::attach(&self.directory(container), devices),
+            };
+            limited.map_err(|source| {
                 let what = format!("limit the devices of {container}");
                 IsolatorError { isolator: devices::NAME, what, source }
             })?;
@@ -347,6 +355,12 @@ impl Isolator for Cgroups {
         let path = self.path(&config.id);
         let innermost = if self.is_v2 { format!("{path}/{LEAF}") } else { path };
         self.at(&innermost).create().map_err(self.failed("create", &config.id))?;
+        if let Some(profile) = config.job_profile()
+            && let Err(error) =
+                self.directories().try_for_each(|it| job::set_profile(&it.join(name_of(&config.id)), profile))
+        {
+            tracing::warn!(%error, "cannot mark the cgroup of a batch job, so out of memory will kill all its processes");
+        }
         if self.is_v2 {
             // `cgroups-rs` does not report a failure to enable a controller.
             let there = hierarchy::controllers_of(&self.directory(&config.id));
@@ -363,6 +377,17 @@ impl Isolator for Cgroups {
             self.limit(&config.id, &config.resources, config.limits, true)?;
         }
         let mut entry = self.entry(config, &config.id);
+        if config.job_profile().is_some()
+            && self.controllers.iter().any(|it| it.name() == memory::NAME)
+            && let Some(root) = self.roots.iter().find(|root| self.is_v2 || root.controller == "memory")
+        {
+            let group = match entry.namespaces.contains(&Namespace::Cgroup) {
+                true => Path::new(MOUNT_POINT).join(&root.controller),
+                false => root.path.join(name_of(&config.id)),
+            };
+            entry = entry
+                .variable(OOM_EVENTS_VARIABLE, group.join(memory::events_file(self.is_v2)).to_string_lossy());
+        }
         if self.controllers.iter().any(|it| it.name() == blkio::NAME)
             && let Some(root) = self.roots.iter().find(|root| self.is_v2 || root.controller == "blkio")
         {

@@ -35,17 +35,57 @@ pub(crate) trait Driver {
 /// The real driver, queried through NVML.
 pub(crate) struct Nvidia;
 
+fn load() -> Result<Nvml, NvmlError> {
+    // Clusterd's agents read this variable, too.
+    match std::env::var_os("MESOS_NVIDIA_LIB").filter(|path| !path.is_empty()) {
+        Some(path) => Nvml::builder().lib_path(&path).init(),
+        None => Nvml::init(),
+    }
+}
+
+/// The NVIDIA GPUs of this machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DetectedGpus {
+    /// At least 1.
+    pub count: usize,
+    /// Such as `a100`. `None` if they differ, or the driver does not say.
+    pub model: Option<String>,
+}
+
+/// Finds the GPUs that `gpu/nvidia` would offer. Returns `None` on a machine without NVIDIA's driver or GPUs. Blocks.
+///
+/// # Errors
+///
+/// If the driver is loaded, but cannot be queried.
+pub fn detect() -> Result<Option<DetectedGpus>, GpuError> {
+    if !Path::new(super::CONTROLS[0]).exists() {
+        return Ok(None);
+    }
+    let (count, nvml) = (Nvidia.gpus()?.len(), load().map_err(GpuError::Nvml)?);
+    let mut models = Vec::from_iter(
+        (0..count as u32).map(|index| model_of(&nvml.device_by_index(index).ok()?.name().ok()?)),
+    );
+    models.dedup();
+    Ok((count > 0)
+        .then(|| DetectedGpus { count, model: models.pop().flatten().filter(|_| models.is_empty()) }))
+}
+
+/// Shortens a product name to the form that job scripts use: its first word with a digit, after a series such as RTX.
+fn model_of(product: &str) -> Option<String> {
+    let name = product.to_ascii_lowercase();
+    let words = Vec::from_iter(name.split(|it: char| !it.is_ascii_alphanumeric()));
+    let at = words.iter().position(|word| word.contains(|it: char| it.is_ascii_digit()))?;
+    let has_series = at > 0 && words[at].starts_with(|it: char| it.is_ascii_digit());
+    Some(words[at - usize::from(has_series)..=at].concat())
+}
+
 impl Driver for Nvidia {
     fn gpus(&self) -> Result<Vec<u32>, GpuError> {
         if crate::host::linkage::is_static() {
             return Err(GpuError::StaticBinary);
         }
         let find = || -> Result<Vec<u32>, NvmlError> {
-            // Clusterd's agents read this variable, too.
-            let nvml = match std::env::var_os("MESOS_NVIDIA_LIB").filter(|path| !path.is_empty()) {
-                Some(path) => Nvml::builder().lib_path(&path).init()?,
-                None => Nvml::init()?,
-            };
+            let nvml = load()?;
             let minor = |index| nvml.device_by_index(index)?.minor_number();
             (0..nvml.device_count()?).map(minor).collect()
         };
@@ -83,6 +123,18 @@ fn libraries(list: &str) -> impl Iterator<Item = (&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_product_name_is_shortened_to_its_model() {
+        let names = [
+            "NVIDIA A100-SXM4-80GB",
+            "Tesla T4",
+            "NVIDIA GeForce RTX 4090",
+            "NVIDIA RTX A6000",
+            "NVIDIA H100 80GB HBM3",
+        ];
+        assert_eq!(names.map(|it| model_of(it).unwrap()), ["a100", "t4", "rtx4090", "a6000", "h100"]);
+    }
 
     #[test]
     fn the_libraries_of_the_driver_are_found_but_not_those_of_cuda() {

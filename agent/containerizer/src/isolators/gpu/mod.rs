@@ -20,13 +20,14 @@ use serde::{Deserialize, Serialize};
 use self::assignments::{AssignmentChange, Assignments};
 use self::driver::Driver;
 pub(super) use self::driver::Nvidia;
+pub use self::driver::{DetectedGpus, detect};
 use super::filesystem_linux::has_image;
 use crate::host::machine::scalar_amount;
 use crate::plan::{ContainerConfig, Image, Isolator, IsolatorError, Mount, Preparation, ResourceLimits};
 
 const NAME: &str = "gpu/nvidia";
 /// The major device number of NVIDIA GPUs.
-const MAJOR: u32 = 195;
+pub(super) const MAJOR: u32 = 195;
 /// The control devices that every GPU program also opens.
 const CONTROLS: [&str; 2] = ["/dev/nvidiactl", "/dev/nvidia-uvm"];
 /// An optional control device.

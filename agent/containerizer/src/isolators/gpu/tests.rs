@@ -69,6 +69,7 @@ fn config(id: &str, n: f64) -> ContainerConfig {
         stdio: None,
         trusts_image_users: false,
         team_ids: None,
+        is_from_queue: false,
         account: None,
         parent: None,
         image: None,

@@ -100,7 +100,16 @@ impl<'a> Launcher<'a> {
             .grant
             .nodes
             .iter()
-            .map(|node| NodeLaunch { gpus: node.gpus.clone(), ..common.clone() })
+            .map(|node| {
+                // Steps that run side by side must not all choose the first CPUs, so only a step with all tasks of the node is bound.
+                let share = self
+                    .allocation
+                    .nodes
+                    .get(node.index)
+                    .filter(|it| it.tasks == node.tasks && it.tasks > 1 && !self.options.is_unbound);
+                let cpus_per_rank = share.map(|it| it.cpu_ids.len() / it.tasks as usize);
+                NodeLaunch { gpus: node.gpus.clone(), cpus_per_rank, ..common.clone() }
+            })
             .collect();
         for (rank, (place, local_rank)) in (0..).zip(self.distribution()) {
             launches[place].ranks.push(self.rank(place, rank, local_rank));
@@ -231,6 +240,9 @@ impl<'a> Launcher<'a> {
     }
 
     fn gpus(&self, node: &StepNode, local_rank: u32) -> Vec<u32> {
+        if let Some(binding) = &self.options.gpu_bind {
+            return binding.select(&node.gpus, local_rank);
+        }
         match self.options.spec.request.gpus.as_ref().or(self.allocation.job.spec.request.gpus.as_ref()) {
             Some(&Gpus::PerTask(each)) => {
                 node.gpus.iter().copied().skip((local_rank * each) as usize).take(each as usize).collect()

@@ -11,17 +11,19 @@
 //! ```
 
 mod export;
+mod gpu_bind;
 mod resources;
 mod script;
 mod table;
 
 pub use export::Export;
+pub use gpu_bind::GpuBind;
 use mesos_batch_api::{JobId, JobSpec, Origin, Warning};
 use resources::{PerGpu, SetBySource};
 pub use script::{ScriptError, check_script};
 use table::{BATCH_VARIABLES, JOB_VARIABLES, SALLOC, SBATCH, SRUN, STEP_VARIABLES};
 
-use crate::{Clock, Environment, PARTITION, UsageError, ValueError, values};
+use crate::{Clock, Environment, UsageError, values};
 
 /// A command that creates jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,10 +89,13 @@ pub struct Options {
     pub is_whole: bool,
     /// `--distribution=cyclic`.
     pub is_cyclic: bool,
-    // These three are checked last, so that the command line can override a directive meant for another cluster.
+    /// `--cpu-bind=none`.
+    pub is_unbound: bool,
+    /// `--gpu-bind`.
+    pub gpu_bind: Option<GpuBind>,
+    // These two are checked last, so that the command line can override a directive meant for another cluster.
     array: Option<String>,
     dependency: String,
-    partitions: String,
     per_gpu: PerGpu,
     set_by_source: SetBySource,
     clock: Clock,
@@ -174,9 +179,6 @@ impl Options {
         self.spec.dependencies =
             values::dependencies(&self.dependency).map_err(rejected("Job dependency problem"))?;
         self.spec.needs_any_dependency = self.dependency.contains('?');
-        if !self.partitions.is_empty() && self.partitions.split(',').all(|it| it != PARTITION) {
-            return Err(rejected("Invalid partition name specified")(ValueError::Expected(PARTITION)));
-        }
         Ok(())
     }
 }

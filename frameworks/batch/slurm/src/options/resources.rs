@@ -106,6 +106,7 @@ impl PerGpu {
                 ));
             }
         };
+        (request.cpus_per_gpu, request.mem_per_gpu) = (self.cpus, self.mem_mib);
         if let Some(model) = &self.model {
             request.features.resize(request.features.len().max(1), Vec::new());
             request.features.iter_mut().for_each(|it| it.push(model.clone()));

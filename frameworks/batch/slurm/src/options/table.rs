@@ -2,7 +2,7 @@
 
 use mesos_batch_api::{Gpus, Memory, hostlist};
 
-use super::{Export, Options};
+use super::{Export, GpuBind, Options};
 use crate::ValueError::{self, Expected};
 use crate::getopt::{Flag, Syntax, set};
 use crate::layout::or;
@@ -25,7 +25,6 @@ pub(super) const SALLOC: Syntax<Options> = Syntax {
     usage: "salloc [OPTIONS] [PROGRAM [ARGUMENTS]]\n\nHolds nodes while a local program runs, by default a shell.",
     flags: &[INTERACTIVE, JOB, RESOURCES],
     ignored: &[
-        "--cpu-bind --cpu_bind=TYPE",
         "--get-user-env[=MODE]",
         "--hint=HINT",
         "--ignore-pbs",
@@ -43,7 +42,7 @@ pub(super) const SALLOC: Syntax<Options> = Syntax {
     ],
     unsupported: "--acctg-freq, --batch, --bb, --bbf, --bcast, --cluster-constraint, --container, --contiguous, \
         -S --core-spec, --cores-per-socket, --cpu-freq, --deadline, --epilog, --export-file, -B --extra-node-info, --gid, \
-        --gpu-bind, --gpu-freq, --gpus-per-socket, --gres-flags, --het-group, --json, -L --licenses, --mincpus, \
+        --gpu-freq, --gpus-per-socket, --het-group, --json, -L --licenses, --mincpus, \
         --multi-prog, --network, -k --no-kill, --no-shell, -F --nodefile, --ntasks-per-socket, \
         -O --overcommit, --prefer, -E --preserve-env, --priority, --profile, --prolog, --propagate, --reboot, \
         --reservation, --sockets-per-node, --spread-job, --switches, --task-epilog, --task-prolog, --test-only, \
@@ -61,7 +60,7 @@ const JOB: &[Flag<Options>] = &[
     Flag("-H --hold", "wait for `scontrol release`", |o, _| set(&mut o.spec.is_held, true)),
     Flag("--nice[=N]", "lower the priority, by default by 100", |o, v| set(&mut o.spec.nice, number(&or(v, "100"))?)),
     Flag("-D --chdir=DIR", "working directory", |o, v| set(&mut o.chdir, Some(v.into()))),
-    Flag("-p --partition=NAME", "must be `main`", |o, v| set(&mut o.partitions, v.into())),
+    Flag("-p --partition=NAMES", "partitions, in order of preference", |o, v| set(&mut o.spec.request.partitions, list(v).unwrap_or_default())),
     Flag("-M --clusters --cluster=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
     Flag("--role=ROLE", "Mesos role to charge", |o, v| set(&mut o.spec.role, v.into())),
     Flag("-A --account=NAME", "a label for accounting", |o, v| set(&mut o.spec.account, v.into())),
@@ -85,6 +84,9 @@ const RESOURCES: &[Flag<Options>] = &[
     Flag("--ntasks-per-gpu=N", "tasks for each GPU", |o, v| set(&mut o.per_gpu.tasks, Some(positive(v)?))),
     Flag("--cpus-per-gpu=N", "CPUs for each GPU", |o, v| set(&mut o.per_gpu.cpus, Some(positive(v)?))),
     Flag("--mem-per-gpu=SIZE", "memory for each GPU", |o, v| set(&mut o.per_gpu.mem_mib, Some(mebibytes(v)?))),
+    Flag("--gpu-bind=none|closest|per_task:N|single:N|map_gpu:LIST", "the GPUs that each task sees", |o, v| set(&mut o.gpu_bind, Some(GpuBind::parse(v)?))),
+    Flag("--cpu-bind --cpu_bind=TYPE", "`none` lets all tasks use all CPUs of the job; other types divide them", |o, v| set(&mut o.is_unbound, v.split(',').any(|it| it == "no" || it == "none"))),
+    Flag("--gres-flags=FLAGS", "tasks can always reach each other's GPUs", |_, v| gres_flags(v)),
     Flag("--exclusive", "whole nodes; for a step, the same as --exact", |o, _| set(&mut o.spec.request.is_exclusive, true)),
     Flag("-w --nodelist=HOSTS", "nodes to include", |o, v| set(&mut o.spec.request.required_nodes, hosts(v)?)),
     Flag("-x --exclude=HOSTS", "nodes to avoid", |o, v| set(&mut o.spec.request.excluded_nodes, hosts(v)?)),
@@ -141,6 +143,7 @@ pub(super) const JOB_VARIABLES: &[(&str, &str)] = &[
     ("GPUS", "--gpus"),
     ("GPUS_PER_NODE", "--gpus-per-node"),
     ("GPUS_PER_TASK", "--gpus-per-task"),
+    ("GPU_BIND", "--gpu-bind"),
     ("GRES", "--gres"),
     ("JOB_NAME", "--job-name"),
     ("MEM_PER_CPU", "--mem-per-cpu"),
@@ -171,6 +174,8 @@ pub(super) const STEP_VARIABLES: &[(&str, &str)] = &[
     ("SLURM_DISTRIBUTION", "--distribution"),
     ("SLURM_EXACT", "--exact"),
     ("SLURM_EXPORT_ENV", "--export"),
+    ("SLURM_GPU_BIND", "--gpu-bind"),
+    ("SLURM_CPU_BIND", "--cpu-bind"),
     ("SLURM_KILL_BAD_EXIT", "--kill-on-bad-exit"),
     ("SLURM_LABELIO", "--label"),
     ("SLURM_MPI_TYPE", "--mpi"),
@@ -185,6 +190,15 @@ pub(super) const STEP_VARIABLES: &[(&str, &str)] = &[
 
 fn require(is_valid: bool, expected: &'static str) -> Result<(), ValueError> {
     if is_valid { Ok(()) } else { Err(Expected(expected)) }
+}
+
+/// A job's devices are not divided among its tasks, and are not tied to CPUs. So these flags all hold.
+fn gres_flags(text: &str) -> Result<(), ValueError> {
+    let known = ["allow-task-sharing", "disable-binding", "enforce-binding"];
+    require(
+        list(text)?.iter().all(|it| known.contains(&it.as_str())),
+        "allow-task-sharing, disable-binding or enforce-binding",
+    )
 }
 
 fn secs(text: &str) -> Result<u64, ValueError> {

@@ -1,27 +1,31 @@
-//! `scontrol`: shows and changes jobs and nodes.
+//! `scontrol`: shows and changes jobs, nodes and partitions.
 
 pub mod show;
 mod update;
 
-use mesos_batch_api::{Action, Control, Filter, JobRef, NodeState, Query, hostlist};
+use mesos_batch_api::{
+    Action, Control, Filter, JobRef, NodeState, PartitionUpdate, PolicyChange, Query, hostlist,
+};
 pub use update::{JobUpdate, UpdateError};
 
 use crate::ValueError::Expected;
 use crate::getopt::{Flag, Syntax, set};
 use crate::node::host_order;
-use crate::values::{jobs, list};
-use crate::{Clock, Environment, PARTITION, UsageError};
+use crate::values::{jobs, list, yes_or_no};
+use crate::{Clock, Environment, UsageError, ValueError, time};
 
 #[rustfmt::skip]
 const SYNTAX: Syntax<Scontrol> = Syntax {
     usage: "scontrol [OPTIONS] COMMAND
 
 Commands:
-  show job [ID] | node [HOSTS] | partition | config
+  show job [ID] | node [HOSTS] | partition [NAME] | config
   show hostnames [HOSTS] | hostlist HOSTS | hostlistsorted HOSTS
   hold IDS | release IDS | requeue IDS
-  update JobId=ID [JobName=] [TimeLimit=[+|-]] [StartTime=] [Dependency=] [Nice=] [Comment=] [ArrayTaskThrottle=]
+  update JobId=ID [JobName=] [TimeLimit=[+|-]] [StartTime=] [Dependency=] [Nice=] [Partition=] [Comment=] [ArrayTaskThrottle=]
   update NodeName=HOSTS State=DRAIN|DOWN|RESUME [Reason=]
+  create|update PartitionName=NAME [Nodes=HOSTS|ALL] [Default=YES] [DefaultTime=] [MaxTime=]
+  delete PartitionName=NAME
   ping",
     flags: &[&[
         Flag("-o --oneliner", "print each record on one line", |o, _| set(&mut o.is_one_line, true)),
@@ -55,8 +59,12 @@ pub enum Command {
     ShowJobs(Query),
     /// See [`show::nodes`].
     ShowNodes(Vec<String>),
-    /// See [`show::partition`].
-    ShowPartition,
+    /// See [`show::partition`]. Without a name, shows all.
+    ShowPartitions(Option<String>),
+    /// Creates or deletes a partition.
+    ChangePolicy(PolicyChange),
+    /// Changes a partition that exists.
+    UpdatePartition(PartitionUpdate),
     /// See [`show::config`].
     ShowConfig,
     /// Changes jobs.
@@ -81,6 +89,20 @@ impl Scontrol {
             "help" | "version" => return Scontrol::parse(&[format!("--{verb}")], env, clock),
             "show" => parse_show(rest, env, clock)?,
             "update" => parse_update(rest, clock)?,
+            verb @ ("create" | "delete") => match parse_update(rest, clock) {
+                Ok(Command::UpdatePartition(it)) if verb == "create" => {
+                    Command::ChangePolicy(PolicyChange::SetPartition(it))
+                }
+                Ok(Command::UpdatePartition(it)) => {
+                    Command::ChangePolicy(PolicyChange::RemovePartition(it.name))
+                }
+                Err(error @ UsageError::Invalid { .. }) => return Err(error),
+                _ => {
+                    return Err(UsageError::Unsupported(format!(
+                        "scontrol {verb} without PartitionName=NAME"
+                    )));
+                }
+            },
             "hold" | "uhold" => control(&rest.join(","), Action::Hold)?,
             "release" => control(&rest.join(","), Action::Release)?,
             "requeue" => control(&rest.join(","), Action::Requeue)?,
@@ -117,8 +139,9 @@ fn parse_show(words: &[String], env: &Environment, clock: Clock) -> Result<Comma
             ..Query::default()
         }),
         "node" => Command::ShowNodes(hosts(name)?),
-        "part" | "partition" if name.is_empty() || name == PARTITION => Command::ShowPartition,
-        "part" | "partition" => return Err(UsageError::invalid("partition", name, Expected(PARTITION))),
+        "part" | "partition" | "partitionname" => {
+            Command::ShowPartitions((!name.is_empty()).then(|| name.to_owned()))
+        }
         "conf" | "config" => Command::ShowConfig,
         "hostlist" => Command::Print(hostlist::fold(hosts(name)?) + "\n"),
         "hostlistsorted" => {
@@ -159,14 +182,44 @@ fn parse_update(words: &[String], clock: Clock) -> Result<Command, UsageError> {
         }
         return Ok(Command::UpdateJobs(filter(ids)?.jobs, update));
     }
+    if let Some(name) = take(&["PartitionName"]) {
+        let mut update = PartitionUpdate { name: name.to_owned(), ..PartitionUpdate::default() };
+        for (key, value) in settings {
+            set_partition(&mut update, key, value).map_err(|it| UsageError::invalid(key, value, it))?;
+        }
+        return Ok(Command::UpdatePartition(update));
+    }
     let (Some(names), Some(state), _) = (take(&["NodeName", "Node"]), take(&["State"]), take(&["Reason"]))
     else {
-        return Err(UsageError::Incomplete("expected JobId=ID, or NodeName=HOSTS and State=STATE"));
+        return Err(UsageError::Incomplete(
+            "expected JobId=ID, PartitionName=NAME, or NodeName=HOSTS and State=STATE",
+        ));
     };
     match settings.first() {
         Some((key, _)) => Err(UsageError::Unsupported(format!("updating a node's {key}"))),
         None => Ok(Command::UpdateNodes(hosts(names)?, node_state(state)?)),
     }
+}
+
+fn set_partition(update: &mut PartitionUpdate, key: &str, value: &str) -> Result<(), ValueError> {
+    let secs = || {
+        if value.eq_ignore_ascii_case("none") { Ok(0) } else { time::limit(value).map(|it| it.unwrap_or(0)) }
+    };
+    match key.to_ascii_lowercase().as_str() {
+        "nodes" if value.eq_ignore_ascii_case("all") => update.nodes = Some(Default::default()),
+        "nodes" if value.is_empty() => return Err(Expected("hostnames, or ALL")),
+        "nodes" => update.nodes = Some(hostlist::expand(value)?.into_iter().collect()),
+        "default" => update.is_default = Some(yes_or_no(value)?),
+        "defaulttime" => update.default_time_secs = Some(secs()?),
+        "maxtime" => update.max_time_secs = Some(secs()?),
+        _ => {
+            return Err(ValueError::Field {
+                name: key.to_owned(),
+                known: "Nodes Default DefaultTime MaxTime".to_owned(),
+            });
+        }
+    }
+    Ok(())
 }
 
 fn node_state(text: &str) -> Result<NodeState, UsageError> {

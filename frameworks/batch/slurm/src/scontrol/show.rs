@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use mesos_batch_api::{
-    ClusterView, FilenameContext, Listing, Memory, NodeState, Origin, Output, State, hostlist,
+    ClusterView, FilenameContext, Listing, Memory, NodeState, Origin, Output, Partition, State, hostlist,
 };
 
 use crate::layout::{or_null, printable};
 use crate::node::Node;
 use crate::record::{DEFAULT_MEM_PER_CPU, Record, exit_code, state_names};
 use crate::time::duration;
-use crate::{Clock, MIN_JOB_AGE_SECS, PARTITION, VERSION};
+use crate::{Clock, MIN_JOB_AGE_SECS, VERSION};
 
 /// Describes each row of a listing.
 pub fn jobs(listing: &Listing, clock: Clock, is_one_line: bool) -> String {
@@ -37,7 +37,7 @@ pub fn nodes(cluster: &ClusterView, hosts: &[String], is_one_line: bool) -> Stri
             format!("NodeAddr={0} NodeHostName={0}", node.host()),
             format!("RealMemory={} AllocMem={}", node.total("mem"), node.used("mem")),
             format!("State={state} TmpDisk={}", node.total("disk")),
-            format!("Partitions={PARTITION}"),
+            format!("Partitions={}", Vec::from_iter(cluster.policy.partitions_of(node.host())).join(",")),
         ];
         block(&lines, is_one_line)
     };
@@ -48,15 +48,20 @@ pub fn nodes(cluster: &ClusterView, hosts: &[String], is_one_line: bool) -> Stri
         .collect()
 }
 
-/// Describes the only partition.
-pub fn partition(cluster: &ClusterView, is_one_line: bool) -> String {
-    let nodes = Node::all(cluster);
+/// Describes a partition.
+pub fn partition(cluster: &ClusterView, partition: &Partition, is_one_line: bool) -> String {
+    let nodes = Vec::from_iter(Node::all(cluster).into_iter().filter(|it| partition.contains(it.host())));
     let [cpus, mem, gpus] =
         ["cpus", "mem", "gpus"].map(|name| nodes.iter().map(|it| it.total(name)).sum::<u64>());
     let gpus = if gpus > 0 { format!(",gres/gpu={gpus}") } else { String::new() };
     let lines = [
-        format!("PartitionName={PARTITION}"),
-        "AllowAccounts=ALL Default=YES DefaultTime=NONE MaxNodes=UNLIMITED MaxTime=UNLIMITED".to_owned(),
+        format!("PartitionName={}", partition.name),
+        format!(
+            "AllowAccounts=ALL Default={} DefaultTime={} MaxNodes=UNLIMITED MaxTime={}",
+            if partition.is_default { "YES" } else { "NO" },
+            partition.default_time_secs.map_or("NONE".to_owned(), duration),
+            partition.max_time_secs.map_or("UNLIMITED".to_owned(), duration)
+        ),
         format!("Nodes={}", or_null(&hostlist::fold(nodes.iter().map(Node::host)))),
         format!("State=UP TotalCPUs={cpus} TotalNodes={}", nodes.len()),
         format!("DefMemPerCPU={DEFAULT_MEM_PER_CPU} MaxMemPerNode=UNLIMITED"),
@@ -119,7 +124,7 @@ fn resources(record: &Record) -> Vec<String> {
     let unit = if matches!(request.memory, Some(Memory::PerNode(_))) { "Node" } else { "CPU" };
     let (nodes, cpus, tasks) = (record.n_nodes(), record.n_cpus(), record.n_tasks());
     vec![
-        format!("Partition={PARTITION}"),
+        format!("Partition={}", record.partition()),
         format!("ReqNodeList={required} ExcNodeList={excluded}"),
         format!("NodeList={}", record.node_list()),
         format!("BatchHost={}", or_null(record.hosts().next().unwrap_or_default())),

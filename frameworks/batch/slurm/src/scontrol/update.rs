@@ -3,7 +3,7 @@
 use mesos_batch_api::{Action, Control, Filter, IndexSet, JobId, JobRef, JobView, Listing, Query, Update};
 
 use crate::ValueError::{self, Expected};
-use crate::values::{dependencies, number};
+use crate::values::{dependencies, list, number};
 use crate::{Clock, time};
 
 /// New settings, some of which may be relative to a job's current settings.
@@ -41,12 +41,13 @@ impl JobUpdate {
             ("timelimit", _) => update.time_limit_secs = Some(time::limit(value)?.unwrap_or(0)),
             ("starttime" | "eligibletime", _) => update.begin = Some(clock.parse_future(value)?),
             ("nice", _) => update.nice = Some(number(value)?),
+            ("partition", _) => update.partitions = Some(list(value)?),
             ("arraytaskthrottle", _) => update.running_max = Some(number(value)?),
             ("dependency", _) if value.contains('?') => return Err(Expected("conditions joined by `,`")),
             ("dependency", _) => update.dependencies = Some(dependencies(value)?),
             _ => {
-                let known =
-                    "JobName Comment TimeLimit StartTime Nice ArrayTaskThrottle Dependency".to_owned();
+                let known = "JobName Comment TimeLimit StartTime Nice Partition ArrayTaskThrottle Dependency"
+                    .to_owned();
                 return Err(ValueError::Field { name: key.to_owned(), known });
             }
         }

@@ -9,7 +9,8 @@ use mesos_batch_api::*;
 use self::cluster::Cluster;
 use super::*;
 
-const ANYONE: Caller<'_> = Caller { name: "alice", uid: Some(7), may_view: &|_| true, may_change: &|_| true };
+const ANYONE: Caller<'_> =
+    Caller { name: "alice", uid: Some(7), is_admin: true, may_view: &|_| true, may_change: &|_| true };
 
 fn alice() -> Owner {
     Owner { user: "alice".to_owned(), ..Owner::default() }
@@ -282,4 +283,55 @@ fn the_limit_of_one_user_does_not_affect_another() {
     assert!(matches!(queue.submit(job(1, 0), alice(), now), Err(QueueError::Limit(_))));
     assert!(queue.take_dirty().is_empty());
     queue.submit(job(1, 0), Owner { user: "bob".to_owned(), ..Owner::default() }, now).unwrap();
+}
+
+#[test]
+fn only_an_admin_lengthens_a_running_job_or_raises_a_priority() {
+    let mut cluster = Cluster::new(0);
+    let limited = |is_held| {
+        with(job(60_000, 0), |spec| (spec.time_limit_secs, spec.nice, spec.is_held) = (Some(600), 5, is_held))
+    };
+    let (running, held) = (cluster.submit(limited(false)), cluster.submit(limited(true)));
+    let update =
+        PartitionUpdate { name: "main".to_owned(), max_time_secs: Some(900), ..PartitionUpdate::default() };
+    cluster.queue.change_policy(PolicyChange::SetPartition(update)).unwrap();
+    cluster.run(1);
+    cluster.fail_over();
+    let mut is_allowed = |id, is_admin, time_limit_secs, nice| {
+        let action = Action::Update(Update { time_limit_secs, nice, ..Update::default() });
+        cluster
+            .queue
+            .control(&Control::new(filter(id), action), &Caller { is_admin, ..ANYONE }, cluster.now)
+            .is_ok()
+    };
+    assert_eq!(
+        [601, 0, 300, 301].map(|secs| is_allowed(running, false, Some(secs), None)),
+        [false, false, true, false]
+    );
+    assert_eq!([901, 0, 900].map(|secs| is_allowed(held, false, Some(secs), None)), [false, false, true]);
+    assert_eq!([4, 6].map(|nice| is_allowed(held, false, None, Some(nice))), [false, true]);
+    assert!(is_allowed(running, true, Some(0), Some(-1)));
+}
+
+#[test]
+fn every_attempt_is_listed_on_request() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(with(array(job(1, 2), "1-2"), |spec| spec.retries = 1));
+    cluster.drain();
+    cluster.control(id, Action::Retry);
+    cluster.drain();
+    cluster.fail_over();
+    let query = Query {
+        filter: filter(id),
+        ended_since: Some(Timestamp(0)),
+        has_earlier_attempts: true,
+        ..Query::default()
+    };
+    let view = cluster.queue.query(&query, &ANYONE, cluster.now).jobs.remove(0);
+    let attempts =
+        |rows: &[JobRow]| BTreeSet::from_iter(rows.iter().map(|it| (it.index.unwrap(), it.restarts)));
+    assert_eq!(
+        (attempts(&view.earlier_attempts), attempts(&view.rows)),
+        ([(2, 0), (2, 1), (2, 2)].into(), [(1, 0), (2, 3)].into())
+    );
 }

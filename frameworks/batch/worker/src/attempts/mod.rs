@@ -13,7 +13,7 @@ use mesos_api::v1::TaskState;
 use mesos_batch_api::protocol::{
     Attempt, Endpoint, Launch, Outcome, Report, RunningAttempt, Termination, ToWorker,
 };
-use mesos_batch_api::{Exit, SignalTarget, State, Warning};
+use mesos_batch_api::{Exit, SignalTarget, State, Usage, Warning};
 
 /// The time from SIGTERM to SIGKILL. Slurm's default `KillWait`.
 pub(crate) const GRACE: Duration = Duration::from_secs(30);
@@ -80,6 +80,8 @@ struct Running {
     ending: Option<Ending>,
     /// When the last process exited.
     exited: Option<Duration>,
+    /// The latest sample, in total and by step.
+    usage: (Usage, BTreeMap<u32, Usage>),
     actions: Vec<Action>,
 }
 
@@ -207,6 +209,7 @@ impl Attempts {
             is_warned: false,
             ending: None,
             exited: None,
+            usage: Default::default(),
             actions: self.early_signals.remove(&attempt.sequence).unwrap_or_default(),
         });
         Some(attempt)
@@ -304,18 +307,24 @@ impl Attempts {
             && self.ending().is_some_and(|ending| now >= ending.kill_at + KILL_TIMEOUT)
     }
 
-    /// Records the outcome of the current attempt. `measured` has its exit, usage and steps.
+    /// Records the outcome of the current attempt. `measured` has its exit, usage and steps, and may say that it ran out of memory.
     pub fn finish(&mut self, measured: Outcome, now: Duration) {
         let Some(running) = self.running.take() else { return };
         let cause =
             running.ending.map_or_else(|| Cause::Exited(measured.exit.clone()), |ending| ending.cause);
+        let state = match (measured.state, cause.state()) {
+            // As in Slurm, even if the script has ignored the death of its program.
+            (State::OutOfMemory, State::Completed | State::Failed) => State::OutOfMemory,
+            (_, state) => state,
+        };
         self.unreported.push(Outcome {
             sequence: running.attempt.sequence,
-            state: cause.state(),
+            state,
             message: if measured.message.is_empty() { cause.message().to_owned() } else { measured.message },
             started_at: running.started_at,
             elapsed_ms: running.exited.unwrap_or(now).saturating_sub(running.started).as_millis() as u64,
             exit: match cause {
+                _ if state == State::OutOfMemory => Exit { code: 0, signal: nix::libc::SIGKILL },
                 Cause::Exited(exit) => exit,
                 Cause::Error(_) => Exit { code: 1, signal: 0 },
                 _ => measured.exit,
@@ -350,6 +359,16 @@ impl Attempts {
         self.running.is_none() || !self.unstored.is_empty()
     }
 
+    /// Records a sample of the current attempt, for the next report. A step keeps its peak memory.
+    pub fn set_usage(&mut self, total: Usage, mut of_steps: BTreeMap<u32, Usage>) {
+        let Some(running) = &mut self.running else { return };
+        for (step, usage) in &mut of_steps {
+            usage.peak_memory_kib =
+                usage.peak_memory_kib.max(running.usage.1.get(step).map_or(0, |it| it.peak_memory_kib));
+        }
+        running.usage = (total, of_steps);
+    }
+
     /// Returns a report with the new outcomes, or with all unacknowledged outcomes if `repeats` is set.
     pub fn take_report(&mut self, repeats: bool, now: Duration) -> Report {
         let new = std::mem::take(&mut self.unreported);
@@ -361,6 +380,8 @@ impl Attempts {
             running: self.running.as_ref().map(|running| RunningAttempt {
                 sequence: running.attempt.sequence,
                 started_at: running.started_at,
+                usage: running.usage.0.clone(),
+                step_usage: running.usage.1.clone(),
                 ..RunningAttempt::default()
             }),
             outcomes: if repeats { self.unstored.values().cloned().collect() } else { new },

@@ -81,6 +81,8 @@ pub struct NodeLaunch {
     pub appends: bool,
     /// Whether output is forwarded in whole lines, so that the lines of different ranks do not mix.
     pub is_line_buffered: bool,
+    /// If set, each rank is bound to so many CPUs, provided that this divides those of the worker.
+    pub cpus_per_rank: Option<usize>,
     /// See [`StepNode::gpus`].
     pub gpus: Vec<u32>,
     /// The processes to start.

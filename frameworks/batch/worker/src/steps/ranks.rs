@@ -26,10 +26,12 @@ use super::output::{Outbox, Output};
 use super::server::Node;
 use super::stdio::{self, End, Files};
 use super::{NodeLaunch, RankSpec, Stream};
+use crate::affinity;
+use crate::oom::OomKills;
 use crate::spawn::Limits;
 
 /// Its value is unique to a step, unlike `SLURM_STEP_ID`, which a job can inherit from its submitter.
-const STEP_VARIABLE: &str = "MESOS_BATCH_STEP";
+pub(crate) const STEP_VARIABLE: &str = "MESOS_BATCH_STEP";
 const OUTBOX_FRAMES: usize = 8;
 /// How far a rank may fall behind in reading stdin before it blocks the input of the other ranks.
 const INPUT_CHUNKS: usize = 128;
@@ -57,6 +59,7 @@ pub(super) async fn run(
         processes: Processes::new(&node.sandbox, launch.step),
         terminal: None,
         limits: Limits::new(&launch.rlimits),
+        oom_kills: OomKills::now(),
     };
     let Streams { inputs, outputs, feeders: _feeders } = tokio::select! {
         streams = ranks.start(ends) => streams?,
@@ -109,6 +112,7 @@ struct Ranks<'a> {
     processes: Processes,
     terminal: Option<End>,
     limits: Limits,
+    oom_kills: OomKills,
 }
 
 #[derive(Default)]
@@ -183,8 +187,14 @@ impl Ranks<'_> {
         }
         let (mask, has_terminal) = (self.launch.umask.map(Mode::from_bits_truncate), spec.terminal.is_some());
         let limits = self.limits.clone();
+        let ranks = &self.launch.ranks;
+        let local_rank = ranks.iter().position(|it| it.rank == spec.rank);
+        let cpus = local_rank
+            .zip(self.launch.cpus_per_rank)
+            .and_then(|(it, each)| affinity::of_rank(it, ranks.len(), each));
         let prepare = move || {
             setsid()?;
+            cpus.iter().try_for_each(affinity::bind)?;
             limits.apply()?;
             if let Some(mask) = mask {
                 umask(mask);
@@ -269,6 +279,17 @@ impl Ranks<'_> {
                 Ok(end) => end,
                 Err(error) => (self.report_failure(rank, &error, outbox).await?, Usage::default()),
             };
+            if let Some(message) = self
+                .oom_kills
+                .describe_later()
+                .filter(|_| exit.signal == SIGKILL || exit.code == 128 + SIGKILL)
+            {
+                let text = format!("srun: error: task {rank}: out of memory: {message}\n");
+                outbox
+                    .send((FromNode::Output(Stream::Stderr), text.into()))
+                    .await
+                    .map_err(io::Error::other)?;
+            }
             total.cpu_ms += usage.cpu_ms;
             total.peak_memory_kib += usage.peak_memory_kib;
             post(outbox, FromNode::Exited { rank, exit }).await?;
@@ -323,6 +344,15 @@ impl SignalFilter {
         self.latest = (!is_duplicate).then_some((signal, sender, now));
         is_duplicate
     }
+}
+
+/// Returns the ID of the step that a process belongs to.
+pub(crate) fn step_of(pid: Pid) -> Option<u32> {
+    let environ = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let marker = environ
+        .split(|&byte| byte == 0)
+        .find_map(|it| it.strip_prefix(STEP_VARIABLE.as_bytes())?.strip_prefix(b"="))?;
+    str::from_utf8(marker.rsplit(|&byte| byte == b'.').next()?).ok()?.parse().ok()
 }
 
 /// The processes of a step. Each rank leads a session.

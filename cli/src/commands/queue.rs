@@ -1,0 +1,221 @@
+//! `mesos queue`: the partitions and limits of the batch queue, and its accounting.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use clap::{ArgAction, Args, Subcommand};
+use jiff::civil::{Date, date};
+use mesos_batch_api::{
+    AccountedUsage, Partition, PartitionUpdate, Policy, PolicyChange, UserLimit, hostlist,
+};
+
+use super::submit::flags::{time_limit, whole_secs};
+use crate::change::ChangeFlags;
+use crate::client::ClusterFlags;
+use crate::error::CommandError;
+use crate::lists::{List, OutputFlags, amount, column, print_all};
+use crate::output::{counted, now, outln, span};
+
+static PARTITIONS: List<Partition> = List {
+    view: "partitions",
+    name: "name",
+    key: &["name"],
+    name_fields: &["name"],
+    columns: &[
+        column("PARTITION", |it| it.name.clone() + if it.is_default { " (default)" } else { "" }),
+        column("NODES", |it| if it.nodes.is_empty() { "all".to_owned() } else { hostlist::fold(&it.nodes) }),
+        amount("DEFAULT TIME", |it| time(it.default_time_secs)),
+        amount("MAX TIME", |it| time(it.max_time_secs)),
+    ],
+};
+
+static USAGE: List<AccountedUsage> = List {
+    view: "usage",
+    name: "user",
+    key: &["role", "user"],
+    name_fields: &["user"],
+    columns: &[
+        column("TEAM", |it| it.role.clone()),
+        column("USER", |it| it.user.clone()),
+        amount("CPU HOURS", |it| format!("{:.2}", it.cpu_hours)),
+        amount("GPU HOURS", |it| format!("{:.2}", it.gpu_hours)),
+    ],
+};
+
+#[derive(Args, Debug, Clone)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = "Examples:
+  mesos queue                                list the partitions and limits
+  mesos queue partition gpu --nodes='g[1-4]' --default_time=1hrs --max_time=2days
+  mesos queue limit '*' --gpus=4             for each user; `mesos quota` limits a team
+  mesos queue usage --from=2026-01-01 --to=2026-03-31")]
+pub(crate) struct QueueFlags {
+    #[command(subcommand)]
+    command: Option<QueueCommand>,
+    #[command(flatten)]
+    form: OutputFlags,
+    #[command(flatten)]
+    cluster: ClusterFlags,
+}
+
+#[derive(Subcommand, Debug, Clone)]
+enum QueueCommand {
+    /// Create or change a partition: a named set of nodes with time limits. Settings that are not named keep their values.
+    Partition(PartitionFlags),
+    /// Remove a partition.
+    RemovePartition {
+        name: String,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Limit what the running jobs of a user hold together. Without --cpus and --gpus, removes the user's limit.
+    Limit {
+        /// An account, or * for each user without a limit of their own.
+        user: String,
+        /// Maximum number of CPUs.
+        #[arg(long, value_name = "N")]
+        cpus: Option<u32>,
+        /// Maximum number of GPUs.
+        #[arg(long, value_name = "N")]
+        gpus: Option<u32>,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Set how many CPUs jobs without GPUs leave for each GPU of a node.
+    CpusPerGpu {
+        #[arg(value_name = "N")]
+        cpus: u32,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Show the CPU-hours and GPU-hours that jobs have held, by team and user, for up to 15 months back.
+    Usage {
+        /// First day, in UTC. Defaults to the first day of the month of --to.
+        #[arg(long, value_name = "YYYY-MM-DD")]
+        from: Option<Date>,
+        /// Last day, in UTC. Defaults to today.
+        #[arg(long, value_name = "YYYY-MM-DD")]
+        to: Option<Date>,
+        #[command(flatten)]
+        form: OutputFlags,
+        #[command(flatten)]
+        cluster: ClusterFlags,
+    },
+}
+
+#[derive(Args, Debug, Clone)]
+struct PartitionFlags {
+    name: String,
+    /// Hostnames, such as g1,g2 or 'g[1-4]', or `all`. A new partition has all nodes.
+    #[arg(long, value_name = "HOSTS", value_parser = nodes)]
+    nodes: Option<BTreeSet<String>>,
+    /// Use it for the jobs that name no partition.
+    #[arg(long = "default", default_value_t = false, action = ArgAction::Set)]
+    is_default: bool,
+    /// Time limit of a job that has none, such as 1hrs, or `none`. Without it, such a job gets the maximum.
+    #[arg(long = "default_time", value_name = "DURATION", value_parser = secs)]
+    default_time: Option<u64>,
+    /// Highest time limit of a job, such as 2days, or `none`.
+    #[arg(long = "max_time", value_name = "DURATION", value_parser = secs)]
+    max_time: Option<u64>,
+    #[command(flatten)]
+    flags: ChangeFlags,
+}
+
+fn nodes(text: &str) -> anyhow::Result<BTreeSet<String>> {
+    let hosts = BTreeSet::from_iter(hostlist::expand(text)?);
+    anyhow::ensure!(!hosts.is_empty(), "expected hostnames, or `all`");
+    Ok(if text == "all" { BTreeSet::new() } else { hosts })
+}
+
+fn secs(text: &str) -> anyhow::Result<u64> {
+    if text == "none" { Ok(0) } else { time_limit(text).map(whole_secs) }
+}
+
+fn time(secs: Option<u64>) -> String {
+    secs.map_or("–".to_owned(), |it| span(it as f64))
+}
+
+pub(crate) fn run(QueueFlags { command, form, cluster }: QueueFlags) -> anyhow::Result<ExitCode> {
+    let (change, flags) = match command {
+        None => return Ok(print_policy(&cluster.client()?.queue().cluster()?.policy, &form)),
+        Some(QueueCommand::Usage { from, to, form, cluster }) => {
+            return print_usage(from, to, &form, &cluster);
+        }
+        Some(QueueCommand::Partition(PartitionFlags {
+            name,
+            nodes,
+            is_default,
+            default_time,
+            max_time,
+            flags,
+        })) => {
+            let (is_default, default_time_secs, max_time_secs) =
+                (is_default.then_some(true), default_time, max_time);
+            (
+                PolicyChange::SetPartition(PartitionUpdate {
+                    name,
+                    nodes,
+                    is_default,
+                    default_time_secs,
+                    max_time_secs,
+                }),
+                flags,
+            )
+        }
+        Some(QueueCommand::RemovePartition { name, flags }) => (PolicyChange::RemovePartition(name), flags),
+        Some(QueueCommand::Limit { user, cpus, gpus, flags }) => {
+            (PolicyChange::SetUserLimit(user, cpus.or(gpus).map(|_| UserLimit { cpus, gpus })), flags)
+        }
+        Some(QueueCommand::CpusPerGpu { cpus, flags }) => (PolicyChange::SetCpusPerGpu(cpus), flags),
+    };
+    let queue = flags.client()?.queue();
+    if flags.dry_run {
+        print_policy(&queue.cluster()?.policy.changed(change)?, &form);
+        return Err(CommandError::DryRun.into());
+    }
+    Ok(print_policy(&queue.change_policy(&change)?, &form))
+}
+
+fn print_policy(policy: &Policy, form: &OutputFlags) -> ExitCode {
+    print_all(&PARTITIONS, &policy.partitions, form);
+    if form.output().is_none() {
+        outln!("\nJobs without GPUs leave {} for each GPU.", counted(policy.cpus_per_gpu.into(), "CPU"));
+        for (user, UserLimit { cpus, gpus }) in &policy.user_limits {
+            let amounts = [(cpus, "CPU"), (gpus, "GPU")]
+                .into_iter()
+                .filter_map(|(n, what)| Some(counted((*n)?.into(), what)));
+            let user = if user == Policy::ANY_USER { "a user without another limit" } else { user };
+            outln!("The jobs of {user} hold at most {}.", Vec::from_iter(amounts).join(" and "));
+        }
+    }
+    ExitCode::SUCCESS
+}
+
+fn print_usage(
+    from: Option<Date>,
+    to: Option<Date>,
+    form: &OutputFlags,
+    cluster: &ClusterFlags,
+) -> anyhow::Result<ExitCode> {
+    let to =
+        to.unwrap_or(jiff::Timestamp::from_second(now() as i64)?.to_zoned(jiff::tz::TimeZone::UTC).date());
+    let from = from.unwrap_or(to.first_of_month());
+    anyhow::ensure!(from <= to, CommandError::Usage(format!("--from is after {to}")));
+    let day = |it: Date| u64::try_from((it - date(1970, 1, 1)).get_days()).unwrap_or(0);
+    let users = cluster.client()?.queue().accounting(day(from)..=day(to))?;
+    eprintln!("from {from} to {to}, in UTC");
+    let mut rows = Vec::new();
+    for team in users.chunk_by(|a, b| a.role.split('/').next() == b.role.split('/').next()) {
+        rows.extend_from_slice(team);
+        // A program would count the hours twice.
+        rows.extend((team.len() > 1 && form.output().is_none()).then(|| AccountedUsage {
+            role: team[0].role.split('/').next().unwrap_or_default().to_owned(),
+            user: "(total)".to_owned(),
+            cpu_hours: team.iter().map(|it| it.cpu_hours).sum(),
+            gpu_hours: team.iter().map(|it| it.gpu_hours).sum(),
+        }));
+    }
+    print_all(&USAGE, &rows, form);
+    Ok(ExitCode::SUCCESS)
+}
