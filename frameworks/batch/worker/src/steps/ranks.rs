@@ -279,17 +279,6 @@ impl Ranks<'_> {
                 Ok(end) => end,
                 Err(error) => (self.report_failure(rank, &error, outbox).await?, Usage::default()),
             };
-            if let Some(message) = self
-                .oom_kills
-                .describe_later()
-                .filter(|_| exit.signal == SIGKILL || exit.code == 128 + SIGKILL)
-            {
-                let text = format!("srun: error: task {rank}: out of memory: {message}\n");
-                outbox
-                    .send((FromNode::Output(Stream::Stderr), text.into()))
-                    .await
-                    .map_err(io::Error::other)?;
-            }
             total.cpu_ms += usage.cpu_ms;
             total.peak_memory_kib += usage.peak_memory_kib;
             post(outbox, FromNode::Exited { rank, exit }).await?;
@@ -298,6 +287,10 @@ impl Ranks<'_> {
         drop(exited);
         if let Some(error) = forwarders.join_all().await.into_iter().find_map(Result::err) {
             post(outbox, FromNode::OutputLost(error.to_string())).await?;
+        }
+        if let Some(message) = self.oom_kills.describe_later() {
+            let text = format!("srun: error: out of memory: {message}\n");
+            outbox.send((FromNode::Output(Stream::Stderr), text.into())).await.map_err(io::Error::other)?;
         }
         post(outbox, FromNode::Done(total)).await
     }
