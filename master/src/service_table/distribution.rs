@@ -193,6 +193,19 @@ impl Distribution {
         }
     }
 
+    /// Returns a machine whose ingress gets traffic, but has missed a change of the table.
+    fn stale_ingress(&self, agents: &BTreeMap<&AgentId, AgentView<'_>>) -> Option<String> {
+        let services = self.routed.table().services.values();
+        let ingresses = services.filter(|it| it.stack.as_ref().is_some_and(|it| it.is_ingress));
+        ingresses.flat_map(Service::published_instances).filter_map(|it| it.agent_ip).find_map(|ip| {
+            match agents.iter().find(|(_, it)| it.pid.is_some_and(|pid| pid.address().ip() == ip)) {
+                Some((id, agent)) => self.routers.get(*id)?.is_skipped.then(|| agent.hostname.to_owned()),
+                // It is unreachable, unless it is among those that have not reregistered yet.
+                None => agents.values().all(|it| it.pid.is_some()).then(|| ip.to_string()),
+            }
+        })
+    }
+
     /// Describes the first failure of each service. An absent agent is reported as a problem of its own.
     fn failures(&self, agents: &BTreeMap<&AgentId, AgentView<'_>>) -> BTreeMap<String, String> {
         let services = &self.routed.table().services;
@@ -211,6 +224,16 @@ impl Distribution {
             for (service, _) in services.iter().filter(|(_, it)| it.is_routed()) {
                 found.entry(service).or_insert((host, reason, 0)).2 += silent.len();
             }
+        }
+        let stale_ingress = self.stale_ingress(agents);
+        if let Some(host) = &stale_ingress {
+            let reason = "the ingress keeps its old routes, because its agent does not answer";
+            found.extend(
+                services
+                    .iter()
+                    .filter(|(_, it)| it.routes.is_some())
+                    .map(|(id, _)| (id, (host.as_str(), reason, 1))),
+            );
         }
         let known = found.into_iter().filter(|(service, _)| services.contains_key(*service));
         known
@@ -315,6 +338,29 @@ mod tests {
         it.now += TIMEOUT;
         assert!(it.exchange(2).failures.is_empty());
         assert_eq!(it.agents[1].table().services, it.scheduler.table().services);
+    }
+
+    #[test]
+    fn routes_fail_until_the_agent_of_the_ingress_has_them() {
+        let mut it = Fixture::new();
+        let service = |value| serde_json::from_value::<Service>(value).unwrap();
+        let stack = |is_ingress| serde_json::json!({"stack": "/s", "names": [], "networks": {}, "virtual_ip": "198.19.0.1", "is_ingress": is_ingress});
+        let instances = serde_json::json!({"i": {"agent_ip": "10.0.0.1", "is_published": true}});
+        it.scheduler.set_service(
+            "/ingress",
+            Some(&service(serde_json::json!({"stack": stack(true), "instances": instances}))),
+        );
+        it.exchange(2);
+        let web = Service {
+            routes: Some(Default::default()),
+            ..service(serde_json::json!({"stack": stack(false)}))
+        };
+        it.scheduler.set_service("/web", Some(&web));
+        assert!(it.exchange(0).failures.is_empty());
+        it.now += TIMEOUT;
+        assert!(it.exchange(0).failures["/web"].starts_with("on a: the ingress keeps its old routes"));
+        it.now += TIMEOUT;
+        assert!(it.exchange(2).failures.is_empty());
     }
 
     #[test]
