@@ -119,6 +119,21 @@ fn agents(it: &mut Operator, cluster: &Cluster) {
         it.repair(command, more);
     }
 
+    let file = cluster.dir.path().join("compose.yaml");
+    let db = "command: [sleep, '1000'], volumes: ['rows:/rows'], stop_grace_period: 0s";
+    fs::write(&file, format!("services: {{db: {{{db}}}}}\nvolumes: {{rows: {{x-mesos: {{size: 10M}}}}}}"))
+        .expect("written");
+    mesos_testkit::output_of(cluster.command().arg("deploy").arg(file).args([
+        "--yes",
+        "--no-wait",
+        "--stack=shop",
+    ]));
+    it.check("mesos volumes", "attached");
+    let volumes: serde_json::Value =
+        serde_json::from_str(&cluster.ok(&["volumes", "-o", "json"])).expect("JSON");
+    it.set(&["VOLUME"], volumes[0]["id"].as_str().expect("an ID"));
+    it.repair("mesos volumes attach AGENT VOLUME", &[]);
+
     let token = it.admin.ok(&["nodes", "token"]);
     let stop_new_agent = |it: &mut Operator, host: &str| {
         it.arguments("mesos join");

@@ -82,7 +82,7 @@ impl Call<'_, '_> {
         self.check_replacement(&group, name)?;
         let unknown = || {
             ApiError::new(
-                404,
+                409,
                 "the scheduler does not know this volume; deploy a service that mounts its name",
             )
         };
