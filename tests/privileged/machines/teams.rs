@@ -147,7 +147,7 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
 
     // Only an import creates a volume.
     site.deploy(&member, "copy", anywhere);
-    assert!(member.run(&["volumes", "export", "copy/data"]).stderr.contains("does not exist"));
+    assert!(member.run(&["volumes", "export", "copy/data"]).stderr.contains("none was created yet"));
     let imported = import(&member, "copy/data");
     assert!(imported.status.success(), "{imported:?}");
     member.ok(&["apps", "scale", "copy/db", "1", "--yes"]);
