@@ -62,7 +62,7 @@ fn efficiency(record: &Record) -> Vec<String> {
     let size =
         |mib: f64| if mib < 1024.0 { format!("{mib:.2} MB") } else { format!("{:.2} GB", mib / 1024.0) };
     let (usage, core_secs) = (&record.row.usage, record.n_cpus() * record.elapsed_secs());
-    // The peak is that of one node.
+    // Peak memory is measured per node.
     let (peak, mib) = (
         usage.peak_memory_kib as f64 / 1024.0,
         record.row.nodes.iter().map(|it| it.mem_mib).max().unwrap_or(0) as f64,

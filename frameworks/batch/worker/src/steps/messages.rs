@@ -81,7 +81,7 @@ pub struct NodeLaunch {
     pub appends: bool,
     /// Whether output is forwarded in whole lines, so that the lines of different ranks do not mix.
     pub is_line_buffered: bool,
-    /// If set, each rank is bound to so many CPUs, provided that this divides those of the worker.
+    /// CPUs per rank for affinity. Ignored unless the ranks together use exactly the worker's CPUs.
     pub cpus_per_rank: Option<usize>,
     /// See [`StepNode::gpus`].
     pub gpus: Vec<u32>,

@@ -27,7 +27,7 @@ pub(crate) enum VolumeError {
     InProgress(PathId),
     #[error("{0} mounts the volume; stop it first, with `mesos apps scale {0} 0`")]
     InUse(PathId),
-    #[error("the volume is reserved for another role than that of {0}")]
+    #[error("the volume is reserved for a role that {0} does not use")]
     OtherRole(PathId),
     #[error("the copy has been interrupted, so the volume is unchanged")]
     Interrupted,

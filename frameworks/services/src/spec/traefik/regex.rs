@@ -1,4 +1,4 @@
-//! Checks the regular expressions of labels. Go's syntax is nearly that of `regex_syntax`.
+//! Checks the regular expressions of labels. `regex_syntax` accepts nearly the same syntax as Go.
 
 use std::collections::BTreeSet;
 
