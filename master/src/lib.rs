@@ -40,5 +40,5 @@ pub use mesos_registry::{
     read_directory, restore,
 };
 pub use redirect::NotLeading;
-pub use snapshot::{Fault, Report, Snapshot};
+pub use snapshot::{Fault, Faults, Report, Snapshot};
 pub use start::{Handle, Prepared, StartError, prepare, prepare_with, start};

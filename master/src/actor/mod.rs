@@ -57,7 +57,7 @@ use crate::cluster::{Cluster, OperatorError, counters};
 use crate::endpoints::{self, Serve};
 use crate::flags::StoreLimits;
 use crate::health::Observer;
-use crate::snapshot::{Fault, Report};
+use crate::snapshot::{Faults, Report};
 
 /// Interval between heartbeats on an event stream.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
@@ -129,8 +129,7 @@ pub struct Master {
     leads: bool,
     /// The current leader, as last reported by the contender.
     leadership: Option<Leadership>,
-    /// What does not work beside this master, and why.
-    faults: imbl::OrdMap<Fault, String>,
+    faults: Faults,
     reports: imbl::OrdMap<mesos_api::v1::FrameworkId, Report>,
     gate: LeaseGate,
     setup: MasterConfig,
@@ -331,7 +330,7 @@ impl Master {
             elected: None,
             leads: false,
             leadership: None,
-            faults: imbl::OrdMap::new(),
+            faults: Faults::default(),
             reports: imbl::OrdMap::new(),
             gate: LeaseGate::new(lease),
             gauges: RefCell::default(),

@@ -150,15 +150,22 @@ impl Master {
     }
 
     pub(crate) fn set_fault(&mut self, fault: Fault, why: Option<String>) {
-        if self.faults.get(&fault) != why.as_ref() {
-            self.faults = self.faults.alter(|_| why, fault);
+        if self.faults.own.get(&fault) != why.as_ref() {
+            self.faults.own = self.faults.own.alter(|_| why, fault);
             self.version += 1;
         }
     }
 
-    /// Returns the error for a client that would add to the log. See [`Fault::NoSpace`].
-    pub(crate) fn no_space(&self) -> Option<&String> {
-        self.faults.get(&Fault::NoSpace)
+    pub(crate) fn set_standby_faults(&mut self, faults: imbl::OrdMap<String, Vec<(Fault, String)>>) {
+        if self.faults.standbys != faults {
+            self.faults.standbys = faults;
+            self.version += 1;
+        }
+    }
+
+    /// See [`crate::Faults::no_space`].
+    pub(crate) fn no_space(&self) -> Option<String> {
+        self.faults.no_space(&self.cluster.info)
     }
 
     /// Returns the allocator, which runs while this master leads.

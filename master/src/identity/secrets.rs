@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::Identity;
 use super::directory::EditError;
-use crate::{Fault, LeaderRequest};
+use crate::LeaderRequest;
 
 impl Identity {
     /// `GET /secrets` lists the secrets of the client's teams. `POST /secrets/TEAM/NAME` sets a secret, and
@@ -20,7 +20,7 @@ impl Identity {
             return EditError::NotManaged.response(status).into();
         };
         if request.method != Method::GET {
-            let changed = self.change_secret(keyring, &request, cluster.faults.get(&Fault::NoSpace), ctx);
+            let changed = self.change_secret(keyring, &request, cluster.faults.no_space(&cluster.info), ctx);
             return changed.unwrap_or_else(|error| EditError::Rejected(error).response(status).into());
         }
         if !request.rest.is_empty() {
@@ -46,7 +46,7 @@ impl Identity {
         &mut self,
         keyring: Keyring,
         request: &Request,
-        full_disk: Option<&String>,
+        full_disk: Option<String>,
         ctx: &mut Context<Self>,
     ) -> Result<Answer, SecretError> {
         let name: SecretName = request.rest.join("/").parse()?;
@@ -61,7 +61,7 @@ impl Identity {
                 (SetSecret::parse(&request.body)?, ctx.wall_time().as_secs_f64() as u64);
             name.check_value(&keyring.get().fingerprint_key(name.team()), &value)?;
             if let Some(why) = full_disk {
-                return Ok(Response::text(StatusCode::INSUFFICIENT_STORAGE, why.clone()).into());
+                return Ok(Response::text(StatusCode::INSUFFICIENT_STORAGE, why).into());
             }
             let updated_by = permissions.name().unwrap_or_default().to_owned();
             // Inside the edit, so that no secret gets a key that an earlier edit in the queue retires.

@@ -96,6 +96,15 @@ impl LocalMaster {
         self.0.call(|contender, _| contender.set_fault(fault, why));
     }
 
+    /// Replaces [`Faults::standbys`](crate::Faults::standbys), if this master leads.
+    pub fn report_standbys(&self, faults: imbl::OrdMap<String, Vec<(Fault, String)>>) {
+        self.0.call(|contender, _| {
+            if let Some(master) = contender.master() {
+                master.call(|master, _| master.set_standby_faults(faults));
+            }
+        });
+    }
+
     /// Adapts `handler` to a route that only the leader serves. Other masters redirect the client, or answer 503.
     pub fn on_leader<P: Process, R: Into<Answer>, H>(
         &self,
@@ -141,7 +150,7 @@ impl LocalMaster {
         let admitted = self.with_master(|master, ctx| {
             let permissions = master.permissions(&request);
             let redirect = master.redirect_if_not_leader(&request, ctx);
-            let no_space = master.no_space().cloned();
+            let no_space = master.no_space();
             Future::ready(redirect.map_or(Ok(Admitted { request, permissions, no_space }), Err))
         });
         admitted.map(|admitted| admitted.unwrap_or_else(|| Err(crate::redirect::no_leader())))

@@ -42,7 +42,7 @@ pub(crate) use routes::Lists;
 use summary::summary;
 use window::{Query, ROWS_MAX, Window};
 
-use crate::{Fault, Snapshot};
+use crate::Snapshot;
 
 /// All data that views are rendered from, at one point in time.
 #[derive(Clone)]
@@ -54,7 +54,6 @@ struct ViewSnapshot {
     /// The monotonic clock at `now`.
     monotonic: libprocess::Time,
     clocks: Arc<skew::ClockOffsets>,
-    standby_faults: StandbyFaults,
     roles: Arc<RoleTree>,
     /// Not filtered by the client's permissions.
     all_roles: Arc<RoleTree>,
@@ -65,9 +64,6 @@ struct ViewSnapshot {
     since: Arc<ProblemStartTimes>,
     events: Arc<Events>,
 }
-
-/// The faults of the standbys with their descriptions, by master.
-type StandbyFaults = imbl::OrdMap<String, Vec<(Fault, String)>>;
 
 impl ViewSnapshot {
     /// Returns the `host:port` and the contender of each standby that the leader has heard from lately.

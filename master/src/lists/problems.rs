@@ -16,7 +16,6 @@ use mesos_api::views;
 use mesos_registry::LineageConflict;
 
 use self::kind::Kind;
-pub(super) use self::survival::no_space;
 use self::workloads::absent_schedulers;
 pub(super) use self::workloads::conditions;
 use super::ViewSnapshot;
@@ -547,7 +546,7 @@ fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         let detail = "no app or job is started or stopped until you accept it";
         problem(Kind::RestorePending, "A restore awaits your review", detail, "mesos masters diff")
     });
-    let failure = snapshot.faults.get(&Fault::Backups).map(|why| {
+    let failure = snapshot.faults.own.get(&Fault::Backups).map(|why| {
         problem(Kind::BackupFailing, "Scheduled backups are failing", why, "mesos masters backup --help")
     });
     let conflicts = snapshot.lineage_conflicts.iter().map(move |conflict| match conflict {
@@ -606,7 +605,7 @@ fn failing_extensions(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
 
 fn unannounced_leader(seen: &ViewSnapshot) -> Option<Problem> {
     Some(Problem {
-        detail: seen.snapshot.faults.get(&Fault::Announcement)?.clone(),
+        detail: seen.snapshot.faults.own.get(&Fault::Announcement)?.clone(),
         key: "announcement".to_owned(),
         what: "The leader is not announced in ZooKeeper".to_owned(),
         link: "#/masters".to_owned(),

@@ -18,8 +18,8 @@ use super::problems::{self, ProblemStartTimes};
 use super::skew::{self, SkewMonitor};
 use super::tabs::{RenderBatch, Sink, TICK, Tabs};
 use super::why::Subject;
-use super::{StandbyFaults, ViewQuery, ViewSnapshot, document};
-use crate::{Change, Fault, LeaderRequest, ListFaults, LocalMaster, Snapshot};
+use super::{ViewQuery, ViewSnapshot, document};
+use crate::{Change, LeaderRequest, ListFaults, LocalMaster, Snapshot};
 
 pub(super) struct Viewer {
     master: LocalMaster,
@@ -31,7 +31,6 @@ pub(super) struct Viewer {
     events: Arc<Events>,
     tabs: Tabs,
     skew: SkewMonitor,
-    standby_faults: StandbyFaults,
     /// Cached snapshots for clients with restricted permissions.
     pub(super) limited: FilteredSnapshots,
 }
@@ -54,7 +53,6 @@ impl Viewer {
             events: Arc::new(Events::new(hostname, now)),
             tabs: Tabs::default(),
             skew: SkewMonitor::default(),
-            standby_faults: StandbyFaults::new(),
             limited: FilteredSnapshots::default(),
         }
     }
@@ -106,7 +104,6 @@ impl Viewer {
         let (history, since, events) = (self.history.clone(), self.since.clone(), self.events.clone());
         let (snapshot, now) = (Arc::new(snapshot), ctx.wall_time().as_secs_f64());
         let (monotonic, clocks) = (ctx.now(), self.skew.offsets.clone());
-        let standby_faults = self.standby_faults.clone();
         let (promise, seen) = Promise::new();
         roles.settled(move |roles| {
             masters.settled(move |masters| {
@@ -119,7 +116,6 @@ impl Viewer {
                         now,
                         monotonic,
                         clocks,
-                        standby_faults,
                         all_roles: roles.clone(),
                         roles,
                         masters,
@@ -220,10 +216,8 @@ impl Viewer {
                 .map(|failing| Some((name, failing.ok()?)))
         });
         let answers = Future::all(Vec::from_iter(answers));
-        let snapshot = seen.snapshot.clone();
         ctx.then(answers, move |viewer, answers, _| {
-            viewer.standby_faults = answers.unwrap_or_default().into_iter().flatten().collect();
-            viewer.master.report(Fault::NoSpace, problems::no_space(&snapshot, &viewer.standby_faults));
+            viewer.master.report_standbys(answers.unwrap_or_default().into_iter().flatten().collect());
         });
     }
 

@@ -34,8 +34,6 @@ pub enum Fault {
     Extension(String),
     /// The registry's disk is nearly full.
     Disk,
-    /// Some master has the fault `Disk`, so the leader refuses what clients would add to the log. Its description is the error.
-    NoSpace,
     /// The registry's log is corrupt.
     Log,
     /// The master's keys are damaged, or differ from the leader's.
@@ -46,6 +44,37 @@ pub enum Fault {
     CaExpiry,
     /// No backups are scheduled.
     NoBackups,
+}
+
+/// The faults that the leader knows of, each with its description.
+#[derive(Clone, Default, PartialEq)]
+pub struct Faults {
+    /// What the actors beside the leader have reported.
+    pub own: OrdMap<Fault, String>,
+    /// By the `HOST:PORT` of each standby that has answered the latest poll.
+    pub standbys: OrdMap<String, Vec<(Fault, String)>>,
+}
+
+impl Faults {
+    /// Returns the faults of all masters, each with the `HOST:PORT` of its master.
+    pub fn all(
+        &self,
+        leader: &MasterInfo,
+    ) -> impl Iterator<Item = (String, &Fault, &String)> + use<'_> {
+        let name = format!("{}:{}", leader.hostname(), leader.port);
+        let own = self.own.iter().map(move |(fault, why)| (name.clone(), fault, why));
+        let standbys = self.standbys.iter();
+        own.chain(standbys.flat_map(|(name, all)| all.iter().map(|(fault, why)| (name.clone(), fault, why))))
+    }
+
+    /// Returns the error for a client that would add to the log. Every master stores every write, so one full disk is enough, as
+    /// with etcd's alarm `NOSPACE`. The reserve is then left to deletions and task states.
+    pub fn no_space(&self, leader: &MasterInfo) -> Option<String> {
+        let (master, ..) = self.all(leader).find(|(_, fault, _)| **fault == Fault::Disk)?;
+        Some(format!(
+            "the disk of master {master} is full, so nothing can be added; stop or remove what fills it, or see `mesos status`"
+        ))
+    }
 }
 
 /// The state of the cluster at one moment. It is cheap to take, to clone and to keep, and any thread may read it.
@@ -100,8 +129,8 @@ pub struct Snapshot {
     pub reports: OrdMap<FrameworkId, Report>,
     /// A copy of the registry's quotas, weights, priorities and maintenance state.
     pub policy: Registry,
-    /// What the actors beside this master have reported, with their descriptions.
-    pub faults: OrdMap<Fault, String>,
+    /// What does not work beside this master and the standbys.
+    pub faults: Faults,
     /// This master's audit log.
     pub audit: mesos_auth::audit::AuditLog,
     pub(crate) masters: Vec<String>,

@@ -52,7 +52,7 @@ impl Master {
         }
         match (change(&request), self.no_space()) {
             // A framework retries this error, and does not abort.
-            (Ok(change), Some(why)) if !change.set.is_empty() => answer(unavailable::<()>(why)).into(),
+            (Ok(change), Some(why)) if !change.set.is_empty() => answer(unavailable::<()>(&why)).into(),
             (Ok(change), _) => {
                 let changed = self.change_entries(owner, change, ctx);
                 changed.map(|changed| answer(changed.map(|version| TransactionResponse { version }))).into()

@@ -4,9 +4,8 @@ use mesos_api::views::ProblemRow;
 use mesos_auth::directory::accounts::TokenKind;
 
 use super::{Kind, PER_KIND_MAX, Problem, ViewSnapshot, counted};
-use crate::lists::StandbyFaults;
+use crate::Fault;
 use crate::self_check::EXPIRY_NOTICE_SECS;
-use crate::{Fault, Snapshot};
 
 /// The kinds that do not make the cluster unhealthy.
 pub(super) const NOTICES: [Kind; 3] = [Kind::EvenMasters, Kind::NoBackups, Kind::Expiring];
@@ -24,26 +23,6 @@ fn problem(kind: Kind, what: String, detail: &str, command: &str) -> Problem {
         command: command.to_owned(),
         ..Problem::new(kind)
     }
-}
-
-/// Returns the faults of all masters, each with its master and its description.
-fn faults<'a>(
-    leader: &'a Snapshot,
-    standbys: &'a StandbyFaults,
-) -> impl Iterator<Item = (String, &'a Fault, &'a String)> {
-    let name = format!("{}:{}", leader.info.hostname(), leader.info.port);
-    let own = leader.faults.iter().map(move |(fault, why)| (name.clone(), fault, why));
-    let others = standbys.iter().flat_map(|(name, all)| all.iter().map(|(it, why)| (name.clone(), it, why)));
-    own.chain(others)
-}
-
-/// Returns the description of [`Fault::NoSpace`]. Every master stores every write, so one full disk is enough, as with etcd's
-/// alarm `NOSPACE`. The reserve is then left to deletions and task states.
-pub(in crate::lists) fn no_space(leader: &Snapshot, standbys: &StandbyFaults) -> Option<String> {
-    let (master, ..) = faults(leader, standbys).find(|(_, fault, _)| **fault == Fault::Disk)?;
-    Some(format!(
-        "the disk of master {master} is full, so nothing can be added; stop or remove what fills it, or see `mesos status`"
-    ))
 }
 
 /// Reports the faults that matter on a standby too.
@@ -68,7 +47,7 @@ pub(super) fn master_faults(seen: &ViewSnapshot) -> Vec<Problem> {
             _ => return None,
         })
     };
-    faults(&seen.snapshot, &seen.standby_faults).filter_map(describe).collect()
+    seen.snapshot.faults.all(&seen.snapshot.info).filter_map(describe).collect()
 }
 
 pub(super) fn notices(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
@@ -82,7 +61,7 @@ pub(super) fn notices(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         (Fault::CaExpiry, Kind::Expiring, "The cluster's CA expires soon", "mesos nodes rotate-keys --help"),
     ];
     let of_leader = of_leader.into_iter().filter_map(|(fault, kind, what, command)| {
-        Some(problem(kind, what.to_owned(), seen.snapshot.faults.get(&fault)?, command))
+        Some(problem(kind, what.to_owned(), seen.snapshot.faults.own.get(&fault)?, command))
     });
     even.into_iter().chain(of_leader).chain(expiring_tokens(seen).take(PER_KIND_MAX))
 }

@@ -99,7 +99,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         duplicates: OrdMap::new(),
         lost: OrdMap::new(),
         reports: Default::default(),
-        faults: OrdMap::new(),
+        faults: Default::default(),
         audit: Default::default(),
         masters: Vec::new(),
         lineage_conflicts: Vec::new(),
