@@ -16,6 +16,8 @@ pub struct TableStatus {
     pub confirmed: Option<Revision>,
     /// By service ID, where and why its addresses do not work. For display.
     pub failures: BTreeMap<String, String>,
+    /// A machine whose ingress gets traffic, although its agent lacks the `confirmed` revision.
+    pub stale_ingress: Option<String>,
     /// Set if the master ignores the scheduler's table.
     pub refusal: Option<Refusal>,
 }

@@ -249,6 +249,8 @@ pub enum Outcome {
     Superseded,
     /// It is stored, but nothing is deployed until the restore of a backup is accepted.
     AwaitingRestore,
+    /// It is applied, but the ingress on this host still has the stack's earlier routes, because its agent does not answer.
+    StaleIngress(String),
 }
 
 /// An entry of a stack's history.

@@ -55,7 +55,7 @@ impl ServiceScheduler {
         let is_embedded = self.is_embedded();
         let table = &mut self.directory.table;
         match reply {
-            Some(status) => table.status = status,
+            Some(status) => table.set_status(status),
             None if !is_embedded && table.status.received.is_none() => {
                 table.status.refusal = Some(Refusal::Unsupported)
             }

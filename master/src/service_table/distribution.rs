@@ -120,11 +120,14 @@ impl Distribution {
         self.track(agents);
         let updates = self.updates(agents, now);
         self.confirm(now);
-        let failures = self.failures(agents);
-        (
-            updates,
-            TableStatus { received: self.all.revision(), confirmed: self.confirmed, failures, refusal: None },
-        )
+        let status = TableStatus {
+            received: self.all.revision(),
+            confirmed: self.confirmed,
+            failures: self.failures(agents),
+            stale_ingress: self.stale_ingress(agents),
+            refusal: None,
+        };
+        (updates, status)
     }
 
     fn track(&mut self, agents: &BTreeMap<&AgentId, AgentView<'_>>) {
@@ -224,16 +227,6 @@ impl Distribution {
             for (service, _) in services.iter().filter(|(_, it)| it.is_routed()) {
                 found.entry(service).or_insert((host, reason, 0)).2 += silent.len();
             }
-        }
-        let stale_ingress = self.stale_ingress(agents);
-        if let Some(host) = &stale_ingress {
-            let reason = "the ingress keeps its old routes, because its agent does not answer";
-            found.extend(
-                services
-                    .iter()
-                    .filter(|(_, it)| it.routes.is_some())
-                    .map(|(id, _)| (id, (host.as_str(), reason, 1))),
-            );
         }
         let known = found.into_iter().filter(|(service, _)| services.contains_key(*service));
         known
@@ -341,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_fail_until_the_agent_of_the_ingress_has_them() {
+    fn an_ingress_is_stale_until_its_agent_has_the_table() {
         let mut it = Fixture::new();
         let service = |value| serde_json::from_value::<Service>(value).unwrap();
         let stack = |is_ingress| serde_json::json!({"stack": "/s", "names": [], "networks": {}, "virtual_ip": "198.19.0.1", "is_ingress": is_ingress});
@@ -356,11 +349,11 @@ mod tests {
             ..service(serde_json::json!({"stack": stack(false)}))
         };
         it.scheduler.set_service("/web", Some(&web));
-        assert!(it.exchange(0).failures.is_empty());
+        assert_eq!(it.exchange(0).stale_ingress, None);
         it.now += TIMEOUT;
-        assert!(it.exchange(0).failures["/web"].starts_with("on a: the ingress keeps its old routes"));
+        assert_eq!(it.exchange(0).stale_ingress.as_deref(), Some("a"));
         it.now += TIMEOUT;
-        assert!(it.exchange(2).failures.is_empty());
+        assert_eq!(it.exchange(2).stale_ingress, None);
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub(super) use names::{Names, dns_label};
 pub use replica::NameReplica;
 use serde::Serialize;
 use serde_json::json;
-pub(super) use table::Publication;
+pub(super) use table::{Publication, RouteState};
 use tokio::sync::watch;
 
 use super::access::Audience;

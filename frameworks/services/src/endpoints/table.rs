@@ -17,6 +17,8 @@ pub(crate) struct Publication {
     pub(crate) status: TableStatus,
     /// The routed services, each with the revision of its latest change.
     routed: BTreeMap<PathId, Option<Revision>>,
+    /// The services whose HTTP routes the ingress may lack, each with the revision that has added, changed or removed them.
+    route_changes: BTreeMap<PathId, Option<Revision>>,
     /// Whether any service has been routed since the scheduler started.
     pub(crate) has_routed: bool,
     /// A change may move a port between services. The old service keeps it until its last instance has stopped.
@@ -26,12 +28,21 @@ pub(crate) struct Publication {
     withdrawals: BTreeMap<String, Option<Revision>>,
 }
 
+/// Whether a change of HTTP routes has reached the ingress.
+#[derive(Debug, PartialEq)]
+pub(crate) enum RouteState {
+    Applied,
+    Pending,
+    /// The ingress on this host has missed it.
+    Stale(String),
+}
+
 impl Publication {
     /// Starts the revisions. Withdrawals are tracked from the next update on.
     pub(crate) fn begin(&mut self, epoch: u64) {
         self.versioned.begin_epoch(epoch);
         let revision = self.versioned.revision();
-        self.routed.values_mut().for_each(|it| *it = revision);
+        self.routed.values_mut().chain(self.route_changes.values_mut()).for_each(|it| *it = revision);
     }
 
     /// Rebuilds the entries of the `changed` services, and returns the IDs of the entries that differ.
@@ -50,6 +61,7 @@ impl Publication {
         for port in old.iter().flat_map(|it| &it.published) {
             self.port_owners.remove(&(port.port, port.protocol));
         }
+        let old_routes = old.and_then(|it| it.routes.clone());
         let mut ports = managed.map(ManagedService::live_ports).unwrap_or_default();
         ports.retain(|it| {
             let is_own = *self.port_owners.entry((it.port, it.protocol)).or_insert_with(|| id.clone()) == *id;
@@ -59,6 +71,9 @@ impl Publication {
         let entry = managed
             .map(|it| table::Service { images: services.pinned_digests(id), ..service_entry(id, it, ports) });
         let has_changed = self.versioned.set_service(id.as_str(), entry.as_ref());
+        if entry.as_ref().and_then(|it| it.routes.as_ref()) != old_routes.as_ref() {
+            self.route_changes.insert(id.clone(), self.versioned.revision());
+        }
         let (is_routed, revision) = (entry.is_some_and(|it| it.is_routed()), self.versioned.revision());
         self.has_routed |= is_routed;
         if !is_routed {
@@ -72,6 +87,28 @@ impl Publication {
             self.withdrawals.entry(instance.id.clone()).or_insert(revision.filter(|_| is_routed));
         }
         has_changed.then(|| id.to_string())
+    }
+
+    /// Records the master's reply.
+    pub(crate) fn set_status(&mut self, status: TableStatus) {
+        self.status = status;
+        if self.status.stale_ingress.is_none() {
+            let mut changes = std::mem::take(&mut self.route_changes);
+            changes.retain(|_, revision| !self.is_settled(*revision));
+            self.route_changes = changes;
+        }
+    }
+
+    /// Returns whether the ingress has the HTTP routes of `stack`, and none that the stack has removed.
+    pub(crate) fn routes_of(&self, stack: &PathId) -> RouteState {
+        let mut changes =
+            self.route_changes.iter().filter(|(id, _)| *id == stack || id.parent() == *stack).peekable();
+        match &self.status.stale_ingress {
+            _ if changes.peek().is_none() => RouteState::Applied,
+            _ if changes.any(|(_, revision)| !self.is_settled(*revision)) => RouteState::Pending,
+            Some(host) => RouteState::Stale(host.clone()),
+            None => RouteState::Applied,
+        }
     }
 
     /// Returns the withdrawn instances to which no agent routes any more.
@@ -97,12 +134,15 @@ impl Publication {
     pub(crate) fn addresses_of(&self, id: &PathId) -> Option<ServiceAddresses> {
         let (revision, entry) = (self.routed.get(id)?, self.versioned.table().services.get(id.as_str())?);
         let refusal = self.status.refusal.map(|it| it.to_string());
+        let stale = self.status.stale_ingress.as_ref().filter(|_| entry.routes.is_some()).map(|host| {
+            format!("on {host}: the ingress keeps its old routes, because its agent does not answer")
+        });
         Some(ServiceAddresses {
             id: id.to_string(),
             ports: entry.published.clone(),
             stack: entry.stack.clone(),
             is_pending: !self.is_settled(*revision) || self.waiting_for_ports.contains(id),
-            failure: refusal.or_else(|| self.status.failures.get(id.as_str()).cloned()),
+            failure: refusal.or(stale).or_else(|| self.status.failures.get(id.as_str()).cloned()),
         })
     }
 }

@@ -23,6 +23,7 @@ use self::changes::Proposal;
 use super::marathon::Group;
 use super::{ApiError, ApiResult, Call, ok, path_id};
 use crate::core::{Revision, Stack};
+use crate::endpoints::RouteState;
 use crate::spec::{Invalid, PathId, ServiceSpec};
 use crate::stacks::{
     Apply, Cause, Change, Outcome, Phase, RevisionSummary, ServiceStatus, StackSpecs, StackStatus,
@@ -156,6 +157,13 @@ impl Call<'_, '_> {
                 status.outcome = None;
             }
             status.services.insert(member.to_string(), service);
+        }
+        if status.outcome == Some(Outcome::Good) {
+            status.outcome = match self.scheduler.directory.table.routes_of(id) {
+                RouteState::Applied => Some(Outcome::Good),
+                RouteState::Pending => None,
+                RouteState::Stale(host) => Some(Outcome::StaleIngress(host)),
+            };
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
         let down: BTreeSet<_> = status

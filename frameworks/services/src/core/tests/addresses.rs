@@ -1,7 +1,7 @@
-use mesos_discovery::ServiceTable;
+use mesos_discovery::{ServiceTable, TableStatus};
 
 use super::*;
-use crate::endpoints::Publication;
+use crate::endpoints::{Publication, RouteState};
 
 fn member(id: &str, cmd: &str, port: u16) -> Value {
     json!({
@@ -78,6 +78,30 @@ fn a_withdrawal_waits_for_the_revision_that_unpublishes_it() {
     assert!(publication.take_withdrawals().is_empty());
     publication.status.confirmed = publication.versioned.revision();
     assert_eq!(publication.take_withdrawals().len(), 1);
+}
+
+#[test]
+fn a_removed_route_counts_until_the_ingress_has_the_change() {
+    let (mut world, mut web) = (shop(), member("/shop/web", "one", 80));
+    web["labels"] = json!({
+        "traefik.http.routers.r.rule": "Host(`a.example`)", "traefik.http.services.s.loadbalancer.server.port": "80",
+    });
+    world.update(json!([web])).unwrap();
+    world.settle();
+    let mut publication = publication(&world);
+    let confirm = |publication: &mut Publication, stale: Option<&str>| {
+        let (confirmed, stale_ingress) = (publication.versioned.revision(), stale.map(str::to_owned));
+        publication.set_status(TableStatus { confirmed, stale_ingress, ..TableStatus::default() });
+        publication.routes_of(&id("/shop"))
+    };
+    assert_eq!(confirm(&mut publication, None), RouteState::Applied);
+    world.update(json!([member("/shop/web", "one", 80)])).unwrap();
+    world.settle();
+    publication.update(&world.services, &[id("/shop/web")].into());
+    assert_eq!(publication.routes_of(&id("/shop")), RouteState::Pending);
+    assert_eq!(confirm(&mut publication, Some("a")), RouteState::Stale("a".to_owned()));
+    assert_eq!(publication.routes_of(&id("/blog")), RouteState::Applied);
+    assert_eq!(confirm(&mut publication, None), RouteState::Applied);
 }
 
 #[test]
