@@ -15,7 +15,7 @@ use mesos_services::{NameReplica, NameServer};
 use serde::Serialize;
 
 /// The default of `--max_shipping_size`.
-pub(crate) const SHIPPING_SIZE: Bytes = Bytes(16 << 30);
+pub(crate) const SHIPPING_SIZE: Bytes = Bytes(64 << 30);
 
 #[derive(Args, Debug, Clone, Serialize)]
 pub(crate) struct ServicesFlags {
@@ -37,7 +37,7 @@ pub(crate) struct ServicesFlags {
     /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT", requires = "services")]
     pub(crate) dns_port: Option<u16>,
-    /// Disk space for the directories that `mesos submit` ships, and for their results. One user may take half of it.
+    /// Disk space for the directories that `mesos submit` ships, and for their results. See also `mesos queue file-limit`.
     #[arg(long = "max_shipping_size", value_name = "SIZE", default_value_t = SHIPPING_SIZE)]
     pub(crate) max_shipping_size: Bytes,
 }
@@ -130,7 +130,8 @@ pub(crate) fn start(
     let shipments = ShipmentStore::new(
         master.work_dir.as_ref().map(|dir| dir.join("shipping")),
         *shipping_size,
-        mesos_master::disk_shortage,
+        // Uploads stop well before the disk counts as full, when the master would refuse everyone's changes.
+        |directory| mesos_master::disk_shortage(directory, 4),
     );
     let shipments = Some(node.spawn(store::ID, shipments)?);
     let allowed_roles = queue.roles.clone();

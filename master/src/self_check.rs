@@ -83,7 +83,7 @@ pub(crate) fn scrub_pause(duration: Duration) -> Duration {
 }
 
 fn full_disk(registry: &Path) -> Option<String> {
-    let lack = mesos_registry::disk_shortage(registry)?;
+    let lack = mesos_registry::disk_shortage(registry, 1)?;
     let reserve_mb = mesos_registry::reserve_bytes(registry) >> 20;
     Some(format!("{} has {lack}, and a reserve of {reserve_mb} MB", registry.display()))
 }

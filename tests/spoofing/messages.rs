@@ -196,7 +196,16 @@ impl KnownIds {
             }
             "mesos.raft.SnapshotPieceReceived" => encode(&(7u64, 1u64, 1u64), &mut out),
             "mesos.shipping.Replicate" => encode(
-                &(1u128, Request { shipment: 1, operation: Operation::PutChunk(Data(vec![1])) }, None::<()>),
+                &(
+                    1u128,
+                    Request {
+                        shipment: 1,
+                        role: String::new(),
+                        operation: Operation::PutChunk(Data(vec![1])),
+                    },
+                    None::<()>,
+                    None::<()>,
+                ),
                 &mut out,
             ),
             "mesos.shipping.Summarize" => encode(&Some((1u128, 1u64)), &mut out),

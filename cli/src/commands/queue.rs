@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::{ArgAction, Args, Subcommand};
 use jiff::civil::{Date, date};
+use mesos_api::flag::Bytes;
 use mesos_batch_api::{
     AccountedUsage, Partition, PartitionUpdate, Policy, PolicyChange, UserLimit, hostlist,
 };
@@ -88,6 +89,14 @@ enum QueueCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
+    /// Set how much space the files of a team's jobs may take on each master: shipped directories, and unfetched results.
+    FileLimit {
+        team: String,
+        /// Such as 50GB. The default is 10GB. The masters' --max_shipping_size bounds all teams together.
+        size: Bytes,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
     /// Show the CPU-hours and GPU-hours that jobs have held, by team and user, for up to 15 months back.
     Usage {
         /// First day, in UTC. Defaults to the first day of the month of --to.
@@ -167,6 +176,9 @@ pub(crate) fn run(QueueFlags { command, form, cluster }: QueueFlags) -> anyhow::
         Some(QueueCommand::Limit { user, cpus, gpus, flags }) => {
             (PolicyChange::SetUserLimit(user, cpus.or(gpus).map(|_| UserLimit { cpus, gpus })), flags)
         }
+        Some(QueueCommand::FileLimit { team, size, flags }) => {
+            (PolicyChange::SetFileLimit(team, size.0), flags)
+        }
         Some(QueueCommand::CpusPerGpu { cpus, flags }) => (PolicyChange::SetCpusPerGpu(cpus), flags),
     };
     let queue = flags.client()?.queue();
@@ -187,6 +199,9 @@ fn print_policy(policy: &Policy, form: &OutputFlags) -> ExitCode {
                 .filter_map(|(n, what)| Some(counted((*n)?.into(), what)));
             let user = if user == Policy::ANY_USER { "a user without another limit" } else { user };
             outln!("The jobs of {user} hold at most {}.", Vec::from_iter(amounts).join(" and "));
+        }
+        for (team, n_bytes) in &policy.file_limits {
+            outln!("The shipped files of the team {team} take at most {}.", Bytes(*n_bytes));
         }
     }
     ExitCode::SUCCESS

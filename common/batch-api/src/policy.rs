@@ -25,6 +25,9 @@ pub struct Policy {
     pub user_limits: BTreeMap<String, UserLimit>,
     /// How many CPUs the jobs without GPUs leave for each GPU of a node. Only a job that could otherwise never run takes them.
     pub cpus_per_gpu: u32,
+    /// By team, how many bytes its shipped files may take on each master. See [`Policy::file_limit`].
+    #[serde(default)]
+    pub file_limits: BTreeMap<String, u64>,
 }
 
 /// A named set of nodes, as in slurm.conf(5).
@@ -63,6 +66,8 @@ pub enum PolicyChange {
     SetUserLimit(String, Option<UserLimit>),
     /// See [`Policy::cpus_per_gpu`].
     SetCpusPerGpu(u32),
+    /// Sets a team's entry in [`Policy::file_limits`].
+    SetFileLimit(String, u64),
 }
 
 /// New settings of a [`Partition`]. `None` keeps a setting, and a time of 0 removes it.
@@ -101,7 +106,12 @@ pub enum PolicyError {
 impl Default for Policy {
     fn default() -> Policy {
         let main = Partition { name: "main".to_owned(), is_default: true, ..Partition::default() };
-        Policy { partitions: vec![main], user_limits: BTreeMap::new(), cpus_per_gpu: 1 }
+        Policy {
+            partitions: vec![main],
+            user_limits: BTreeMap::new(),
+            cpus_per_gpu: 1,
+            file_limits: BTreeMap::new(),
+        }
     }
 }
 
@@ -115,6 +125,8 @@ impl Partition {
 impl Policy {
     /// See [`Policy::user_limits`].
     pub const ANY_USER: &str = "*";
+    /// The limit for the shipped files of a team without another, in bytes.
+    pub const FILE_LIMIT_DEFAULT: u64 = 10 << 30;
 
     /// Looks up a partition.
     ///
@@ -135,6 +147,11 @@ impl Policy {
     /// Returns the limit that applies to a user.
     pub fn limit_of(&self, user: &str) -> UserLimit {
         self.user_limits.get(user).or(self.user_limits.get(Policy::ANY_USER)).copied().unwrap_or_default()
+    }
+
+    /// Returns how many bytes the shipped files of a team may take.
+    pub fn file_limit(&self, team: &str) -> u64 {
+        self.file_limits.get(team).copied().unwrap_or(Policy::FILE_LIMIT_DEFAULT)
     }
 
     /// Gives a job its default partition and time limit.
@@ -183,8 +200,14 @@ impl Policy {
             PolicyChange::SetUserLimit(user, Some(limit)) => _ = self.user_limits.insert(user, limit),
             PolicyChange::SetUserLimit(user, None) => _ = self.user_limits.remove(&user),
             PolicyChange::SetCpusPerGpu(cpus) => self.cpus_per_gpu = cpus,
+            PolicyChange::SetFileLimit(team, n_bytes) => _ = self.file_limits.insert(team, n_bytes),
         }
-        let lengths = self.partitions.iter().map(|it| it.nodes.len()).chain([self.user_limits.len()]);
+        self.file_limits.retain(|_, n_bytes| *n_bytes != Policy::FILE_LIMIT_DEFAULT);
+        let lengths = self
+            .partitions
+            .iter()
+            .map(|it| it.nodes.len())
+            .chain([self.user_limits.len(), self.file_limits.len()]);
         if !self.partitions.iter().any(|it| it.is_default) {
             Err(PolicyError::NoDefault(default.unwrap_or_default()))
         } else if self.partitions.len() > PARTITIONS_MAX || lengths.max() > Some(LIST_MAX) {

@@ -20,15 +20,15 @@ pub struct Shipment {
     /// When a worker uses a copy.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: ShipMode,
-    /// The shipments of the job's dependencies, oldest first. A copy includes the files that those jobs have written.
+    /// The declared outputs: paths below the directory, in which `*` stands for any part of a name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub outputs: Vec<String>,
+    /// The shipments of the job's dependencies, oldest first. A copy starts with their declared outputs.
     #[serde(skip_serializing_if = "is_default")]
     pub after: Vec<u64>,
     /// Whether the directory was uploaded before the submission.
     #[serde(skip_serializing_if = "is_default")]
     pub is_uploaded: bool,
-    /// Whether a dependency had not ended at the submission, and so may have written to the directory afterwards.
-    #[serde(skip_serializing_if = "is_default")]
-    pub predates_dependencies: bool,
 }
 
 /// When a worker uses a copy of the submitter's directory.

@@ -57,10 +57,7 @@ pub struct Faults {
 
 impl Faults {
     /// Returns the faults of all masters, each with the `HOST:PORT` of its master.
-    pub fn all(
-        &self,
-        leader: &MasterInfo,
-    ) -> impl Iterator<Item = (String, &Fault, &String)> + use<'_> {
+    pub fn all(&self, leader: &MasterInfo) -> impl Iterator<Item = (String, &Fault, &String)> + use<'_> {
         let name = format!("{}:{}", leader.hostname(), leader.port);
         let own = self.own.iter().map(move |(fault, why)| (name.clone(), fault, why));
         let standbys = self.standbys.iter();

@@ -151,7 +151,7 @@ fn an_interrupted_submit_fetches_the_files_although_its_pipe_is_closed() {
     let shell = Shell::new();
     let terminal = std::fs::File::create(shell.directory.path().join("terminal")).unwrap();
     let (reader, writer) = std::io::pipe().unwrap();
-    let line = "submit --ship=always -- trap 'echo saving; sleep 1; echo 1 > saved; exit' TERM; \
+    let line = "submit --output=saved -- trap 'echo saving; sleep 1; echo 1 > saved; exit' TERM; \
                 echo live >&2; while :; do sleep 0.1; done";
     let mut running = Daemon::start(shell.command(line).stdout(writer).stderr(terminal));
     drop(reader);

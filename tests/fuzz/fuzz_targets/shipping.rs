@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use mesos_batch_shipping::protocol::{Data, Frame, INPUT, Operation, Reply, Request, ResultName};
-use mesos_batch_shipping::{Remote, ShipError, Transport, Versions};
+use mesos_batch_shipping::protocol::{ArchiveName, Data, Frame, INPUT, Operation, Reply, Request};
+use mesos_batch_shipping::{Remote, ShipError, Transport};
 use mesos_fuzz::fuzz_target;
 use sha2::{Digest, Sha256};
 
@@ -31,11 +31,11 @@ fn with_checksums(input: &[u8]) -> Vec<u8> {
 
 fuzz_target!(|input: &[u8]| {
     Frame::<Request>::decode(input);
-    ResultName::parse(&String::from_utf8_lossy(input));
+    ArchiveName::parse(&String::from_utf8_lossy(input));
 
     let parent = tempfile::tempdir().unwrap();
     let root = parent.path().join("root");
     fs::create_dir(&root).unwrap();
-    _ = Remote::new(&Archive(&with_checksums(input)), 1).download(INPUT, &root, &mut Versions::default());
+    _ = Remote::new(&Archive(&with_checksums(input)), 1).download(INPUT, &root);
     assert_eq!(fs::read_dir(&parent).unwrap().count(), 1);
 });

@@ -24,7 +24,10 @@ fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
     };
 
     fs::write(dir.path().join("input"), "shipped ").expect("written");
-    let output = run("submit --image=test:1 --name=copy --", "cat input /etc/name > result; echo $COLOR");
+    let output = run(
+        "submit --image=test:1 --name=copy --output=result --",
+        "cat input /etc/name > result; echo $COLOR",
+    );
     assert_eq!((output.code, &*output.stdout), (Some(0), "of the image\n"), "{output:?}");
     assert_eq!(fs::read_to_string(dir.path().join("result")).expect("it has come back"), "shipped two");
 

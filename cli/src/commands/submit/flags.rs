@@ -27,14 +27,15 @@ const SCRIPT_HEAD_BYTES: u64 = 16 << 10;
 #[command(after_help = "Examples:
   mesos submit -- python train.py                         print its output, and exit with its status
   mesos submit --detach --gpus=1 --time=2hrs -- ./train   print the job's ID; see `mesos jobs`
+  mesos submit --output=ckpt --retries=3 -- ./train       each attempt starts with ckpt, which also comes back here
   mesos submit --array=1-10000 -- ./process {}
   mesos submit --lines=files.txt -- 'gzip < {} > {}.gz'
   mesos submit --grid=rate=0.1,0.01 --grid=seed=1,2,3 --env=SEED={seed} -- python train.py --rate={rate}
   mesos submit --after=process -- ./merge                 after all tasks of `process` have succeeded
   mesos submit --nodes=2 -- mesos slurm srun hostname
 
-The job runs as you, with your environment, in this directory. An agent that does not share the directory gets a copy, and the files that
-the job writes come back. Each task adds a line to NAME.results/results.jsonl. The output of task 17 is in NAME.results/17.out and 17.err.
+The job runs as you, with your environment, in this directory. An agent that does not share the directory gets a copy. Each task adds a
+line to NAME.results/results.jsonl. Task 17 prints to NAME.results/17.out and 17.err, and what it writes in a copy comes to NAME.results/17/.
 The index replaces {#}, and also {} without --lines. It is in $MESOS_STEP and $SLURM_ARRAY_TASK_ID too. The job's stdin is empty.
 
 Ctrl-C cancels the job. If anything else ends this program, the job keeps running, and the same command follows it again. Once an array
@@ -42,7 +43,7 @@ has ended, the same command runs the tasks that have not succeeded. The others k
 There is a warning only for the first file of at most 4 MiB that the command names by a relative path.
 
 Exit codes: a single job's own status; for an array, 0 if all tasks succeed and 1 otherwise; 4 if TLS or authentication is required, 5 if
-no master answers within a minute.")]
+no master answers within a minute, 8 after --dry-run, 9 if the job has succeeded but its files or its output are lost.")]
 pub(crate) struct SubmitFlags {
     /// Name of the job. Defaults to the program's name, numbered if another command has results under that name.
     #[arg(long = "name")]
@@ -50,6 +51,9 @@ pub(crate) struct SubmitFlags {
     /// Print the job's ID and exit. `mesos jobs wait ID` collects the results.
     #[arg(short = 'd', long = "detach", default_value_t = false, action = ArgAction::Set)]
     pub(super) detach: bool,
+    /// List the files that would be shipped, and submit nothing.
+    #[arg(long = "dry_run", default_value_t = false, action = ArgAction::Set)]
+    pub(super) dry_run: bool,
     #[command(flatten)]
     sweep: SweepFlags,
     /// Maximum number of array tasks running concurrently.

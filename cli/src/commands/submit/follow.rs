@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Context;
-use mesos_batch_api::{Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
+use mesos_batch_api::{IndexSet, Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
 use mesos_driver::run::{ProgressCounters, ProgressObserver};
 
 use super::output::LiveOutput;
 use super::results::{Journal, Results, local_directory};
-use super::shipping::{Fetcher, mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors};
+use super::shipping::{
+    Fetcher, LostFiles, mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors,
+};
 use super::{array_tasks, interrupt};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
+use crate::error::CommandError;
 use crate::output::{now, number, outln, span};
 use crate::progress::StderrProgress;
 
@@ -33,7 +36,7 @@ pub(crate) fn wait(queue: &QueueSession, job: &Job) -> anyhow::Result<u8> {
     let mut follower = Follower::new(queue, job, results.as_mut());
     let view = follower.collect()?;
     outln!("{}", follower.summary(&view));
-    Ok(exit_code(&view))
+    follower.outcome(&view)
 }
 
 /// Returns the job's results directory if it is on this machine, once no other process is writing to it.
@@ -57,7 +60,8 @@ fn lock_results(job: &Job) -> anyhow::Result<Option<Results>> {
 pub(super) fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
     for view in unfetched_ancestors(queue, job)? {
         let mut results = lock_results(&view.job)?;
-        let fetched = Follower::new(queue, &view.job, results.as_mut()).collect();
+        let mut follower = Follower::new(queue, &view.job, results.as_mut());
+        let fetched = follower.collect().and_then(|view| follower.outcome(&view));
         fetched.with_context(|| format!("cannot fetch the files of its dependency, job {}", view.job.id))?;
     }
     Ok(())
@@ -72,13 +76,14 @@ pub(super) struct Follower<'a> {
     failures: BTreeMap<u32, String>,
     /// The latest end of a task, in Unix milliseconds.
     ended_ms: u64,
+    lost: Option<LostFiles>,
 }
 
 impl<'a> Follower<'a> {
     pub(super) fn new(queue: &QueueSession, job: &'a Job, results: Option<&'a mut Results>) -> Follower<'a> {
         // The job is durable, so no outage is a reason to give up.
         let queue = queue.with_timeout(Duration::MAX);
-        Follower { queue, job, results, output: None, failures: BTreeMap::new(), ended_ms: 0 }
+        Follower { queue, job, results, output: None, failures: BTreeMap::new(), ended_ms: 0, lost: None }
     }
 
     /// Follows the job in the foreground: prints a single job's output, and cancels on Ctrl-C. Returns the exit code.
@@ -98,7 +103,15 @@ impl<'a> Follower<'a> {
         } else if exit_code(&view) != 0 {
             eprintln!("{}", self.summary(&view));
         }
-        Ok(exit_code(&view))
+        self.outcome(&view)
+    }
+
+    /// Returns the exit code for the job's state. Fails if the files of a success are not here.
+    fn outcome(&self, view: &JobView) -> anyhow::Result<u8> {
+        match &self.lost {
+            Some(lost) => Err(CommandError::OutputIncomplete(lost.to_string()).into()),
+            None => Ok(exit_code(view)),
+        }
     }
 
     /// Returns once the job has ended and its results are recorded.
@@ -110,9 +123,9 @@ impl<'a> Follower<'a> {
         let mut display = Display::new(self.job);
         let mut watch = Watch { id: self.job.id, ..Watch::default() };
         loop {
-            let mut progress = self.queue.watch(&watch)?;
-            fetcher.as_mut().map(|it| it.update(&mut progress)).transpose()?;
-            self.record(&progress)?;
+            let progress = self.queue.watch(&watch)?;
+            fetcher.as_mut().map(|it| it.update(&progress)).transpose()?;
+            self.record(&progress, fetcher.as_ref().map(Fetcher::lost))?;
             display.update(&progress);
             if progress.is_done {
                 break;
@@ -124,20 +137,26 @@ impl<'a> Follower<'a> {
             (watch.cursor, watch.counts) = (progress.cursor, progress.counts);
         }
         drop(display);
-        let mut view = self.queue.view(self.job.id.into())?;
+        let view = self.queue.view(self.job.id.into())?;
         if let Some(results) = &mut self.results {
-            fetcher.as_mut().map(|it| it.correct(&mut view, &results.journal.succeeded)).transpose()?;
-            record_expired(results, &view)?;
+            let mut unseen = view.indices.get(&State::Completed).cloned().unwrap_or_default();
+            unseen.remove_all(&results.journal.succeeded);
+            if let Some(fetcher) = &mut fetcher {
+                fetcher.check_unseen(&unseen)?;
+                unseen.remove_all(fetcher.lost());
+            }
+            record_expired(results, &unseen)?;
             results.close()?;
         } else {
             mention_unfetched(&queue, self.job);
         }
         mention_foreign(self.job);
-        fetcher.map(|it| it.finish(&view)).transpose()?;
+        self.lost = fetcher.map(|it| it.finish(&view)).transpose()?.flatten();
         Ok(view)
     }
 
-    fn record(&mut self, progress: &Progress) -> anyhow::Result<()> {
+    /// The tasks whose files are `lost` get no line in the journal, so that the same command runs them again.
+    fn record(&mut self, progress: &Progress, lost: Option<&IndexSet>) -> anyhow::Result<()> {
         if let (Some(output), Some(row)) = (&self.output, progress.active.first().or(progress.results.last()))
         {
             output.update(row);
@@ -156,7 +175,9 @@ impl<'a> Follower<'a> {
                 self.failures.pop_last();
             }
         }
-        self.results.as_mut().map_or(Ok(()), |results| results.record(&progress.results))
+        let rows =
+            progress.results.iter().filter(|row| lost.is_none_or(|it| !it.contains(row.index.unwrap_or(1))));
+        self.results.as_mut().map_or(Ok(()), |results| results.record(rows))
     }
 
     /// Formats a summary line, and for an array a second line that lists failures.
@@ -173,7 +194,7 @@ impl<'a> Follower<'a> {
         let n_failed = n.saturating_sub(count(State::Completed) + n_cancelled);
         let journal = self.results.as_ref().map(|it| &it.journal);
         let with_earlier = journal.and_then(|it| Some(it.indices()?.intersection(&it.succeeded).len()));
-        let n_succeeded = with_earlier.unwrap_or(count(State::Completed));
+        let n_succeeded = with_earlier.unwrap_or(0).max(count(State::Completed));
         let mut text =
             format!("{} succeeded, {} failed", number(n_succeeded as f64), number(n_failed as f64));
         if n_cancelled > 0 {
@@ -198,9 +219,7 @@ impl<'a> Follower<'a> {
 }
 
 /// Records the successes whose rows the history no longer has, so that they do not run again.
-fn record_expired(results: &mut Results, view: &JobView) -> anyhow::Result<()> {
-    let Some(completed) = view.indices.get(&State::Completed) else { return Ok(()) };
-    let missing = completed.difference(&results.journal.succeeded);
+fn record_expired(results: &mut Results, missing: &IndexSet) -> anyhow::Result<()> {
     let mut rows =
         missing.iter().map(|it| JobRow { index: Some(it), state: State::Completed, ..JobRow::default() });
     while let batch @ [_, ..] = &Vec::from_iter(rows.by_ref().take(BATCH_SIZE))[..] {

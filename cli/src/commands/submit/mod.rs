@@ -8,7 +8,7 @@ mod results;
 mod shipping;
 mod sweep;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
 pub(crate) use self::follow::wait;
 pub(crate) use self::output::print_output;
-use self::results::{Inputs, Journal, RECEIPT, Receipt, Results, Script, backups_note};
+use self::results::{Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};
 pub(crate) use self::shipping::{FetchFlags, check_retry, fetch, repair_shipments};
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
@@ -32,6 +32,11 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let (mut submission, inputs) = flags.job()?;
     submission.spec.name = name(&flags, &inputs)?;
     let queue = QueueSession::of(&flags.cluster.client()?).with_timeout(MASTER_TIMEOUT);
+    if flags.dry_run {
+        complete(&queue, &flags, &mut submission)?;
+        shipping::list_input(&queue, &flags, &submission)?;
+        return Err(CommandError::DryRun.into());
+    }
     let directory = results_directory(&submission.spec.name);
     let is_new = !directory.exists();
     let Some(mut results) = Results::lock(&directory)? else {
@@ -55,17 +60,15 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         && let Some(script) = Receipt::read(&directory)?.and_then(|it| it.script).filter(Script::has_changed)
     {
         eprintln!(
-            "warning: {} has changed since the first results in {}; remove that directory to run all tasks with the new version{}",
+            "warning: {} has changed since the first results in {}; remove that directory to run all tasks with the new version",
             script.path.display(),
-            directory.display(),
-            backups_note(&directory)
+            directory.display()
         );
     }
     if rest.is_empty() && earlier.is_none() {
         let text = format!(
-            "{all} had succeeded before; remove {} to run them with the current code and environment{}",
-            directory.display(),
-            backups_note(&directory)
+            "{all} had succeeded before; remove {} to run them with the current code and environment",
+            directory.display()
         );
         if flags.detach {
             // A script expects an ID.
@@ -127,9 +130,8 @@ fn warn_of_newer_dependencies(
             && view.job.submitted_at > receipt.submitted_at
         {
             eprintln!(
-                "warning: the results in {} are older than job {word}, and do not have its output; remove them to run those tasks again{}",
-                directory.display(),
-                backups_note(directory)
+                "warning: the results in {} are older than job {word}, and do not have its output; remove them to run those tasks again",
+                directory.display()
             );
         }
     }
@@ -145,15 +147,11 @@ fn warn_of_incomplete_journal(queue: &QueueSession, dependency: &str) {
         && journal.indices().is_some_and(|it| !it.difference(&journal.succeeded).is_empty())
     {
         eprintln!(
-            "warning: this job gets the output files of {dependency}, but not a complete {}; if it reads that file, \
+            "warning: {} is not complete yet; if this job reads the files there, \
              run `mesos jobs wait {dependency}` before you submit it",
-            directory.join(results::JOURNAL).display()
+            directory.display()
         );
     }
-}
-
-fn results_directory(name: &str) -> PathBuf {
-    PathBuf::from(format!("{name}.results"))
 }
 
 fn array_tasks(n: u64) -> String {
@@ -230,13 +228,8 @@ fn resume(
     Ok(None)
 }
 
-fn submit(
-    queue: &QueueSession,
-    flags: &SubmitFlags,
-    mut submission: Submission,
-    request: String,
-    results: &Results,
-) -> anyhow::Result<JobView> {
+/// Adds the job's role and dependencies.
+fn complete(queue: &QueueSession, flags: &SubmitFlags, submission: &mut Submission) -> anyhow::Result<()> {
     submission.spec.role = flags.tenancy.role_of_job();
     for word in &flags.after {
         if let Some(dependency) = dependency(queue, word)? {
@@ -244,6 +237,17 @@ fn submit(
             submission.spec.dependencies.push(dependency);
         }
     }
+    Ok(())
+}
+
+fn submit(
+    queue: &QueueSession,
+    flags: &SubmitFlags,
+    mut submission: Submission,
+    request: String,
+    results: &Results,
+) -> anyhow::Result<JobView> {
+    complete(queue, flags, &mut submission)?;
     if let Some(script) = flags.sbatch_script() {
         eprintln!(
             "warning: the #SBATCH lines of {script} are ignored; pass them as flags, or use `mesos slurm sbatch`"
@@ -255,18 +259,16 @@ fn submit(
         eprintln!("warning: `{path}` is at $MESOS_SANDBOX/{path}, not in the job's working directory");
     }
     submission.program.output = Output::Directory(results.directory.display().to_string());
-    submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission, &results.directory)?);
+    submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission)?);
     submission.spec.array.iter().try_for_each(|it| results.clear_failed(&it.indices))?;
     let previous = Receipt::read(&results.directory)?;
-    // The files of the tasks that are not run again are not among the new job's files.
     let resumed = previous.as_ref().filter(|_| !results.journal.succeeded.is_empty());
-    let fetched = resumed.map(|it| it.fetched.clone()).unwrap_or_default();
     let script =
         resumed.map_or_else(|| results.journal.inputs().and_then(Script::of), |it| it.script.clone());
     let unanswered = previous.filter(|it| it.id.is_none());
     let is_first_try = unanswered.is_none();
-    let receipt = unanswered.unwrap_or_else(|| Receipt { fetched, script, ..Receipt::new() });
-    let receipt = Receipt { request, ..receipt };
+    let receipt = unanswered.unwrap_or_else(|| Receipt { script, ..Receipt::new() });
+    let receipt = Receipt { request, outputs: flags.shipping.outputs.clone(), ..receipt };
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
     if !flags.detach {

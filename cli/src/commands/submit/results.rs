@@ -92,9 +92,9 @@ pub(super) struct Receipt {
     pub(super) is_collected: bool,
     /// Whether the job was submitted with `--detach`.
     pub(super) is_detached: bool,
-    /// A sample of the paths that came back from copies, for this job and the jobs that it resumes.
+    /// The paths of `--output`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) fetched: Vec<PathBuf>,
+    pub(super) outputs: Vec<String>,
     /// The script as it was for the oldest of the results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) script: Option<Script>,
@@ -164,16 +164,8 @@ pub(super) fn local_directory(job: &Job) -> Option<PathBuf> {
     [PathBuf::from(name), Path::new(&job.directory).join(name)].into_iter().find(has_receipt)
 }
 
-/// Returns the sentence that must follow any advice to remove a results directory, or nothing if the directory has no backups.
-pub(super) fn backups_note(directory: &Path) -> String {
-    let backups = directory.join(mesos_batch_shipping::REPLACED);
-    match backups.exists() {
-        true => format!(
-            ". Before that, check {}: it has the only copies of your files that jobs have replaced",
-            backups.display()
-        ),
-        false => String::new(),
-    }
+pub(super) fn results_directory(name: &str) -> PathBuf {
+    PathBuf::from(format!("{name}.results"))
 }
 
 pub(super) fn open_if_present(path: &Path) -> anyhow::Result<Option<File>> {
@@ -277,10 +269,7 @@ impl Results {
         {
             let directory = self.directory.display();
             let lines = if old.to_string() == inputs.to_string() { ", with other lines" } else { "" };
-            let note = backups_note(&self.directory);
-            bail!(
-                "`{directory}` has the results of `{old}`{lines}; choose another --name, or remove it{note}"
-            );
+            bail!("`{directory}` has the results of `{old}`{lines}; choose another --name, or remove it");
         }
         if self.journal.inputs().is_none() && Receipt::read(&self.directory)?.is_none() {
             let directory = self.directory.display();
@@ -312,14 +301,22 @@ impl Results {
         }
     }
 
-    /// Removes the output of all attempts of the selected tasks.
+    /// Removes the stdout and stderr of all attempts of the selected tasks. Their files may be the only copies, and get the
+    /// suffix `.job-ID`.
     fn remove_output(&self, is_selected: impl Fn(u32) -> bool) -> anyhow::Result<()> {
         let failed = || format!("cannot remove the earlier output in {}", self.directory.display());
+        let job = Receipt::read(&self.directory)?.and_then(|it| it.id).unwrap_or_default();
         for entry in fs::read_dir(&self.directory).with_context(failed)? {
             let entry = entry.with_context(failed)?;
-            if entry.file_name().to_str().and_then(index_of_output).is_some_and(&is_selected) {
-                fs::remove_file(entry.path()).with_context(failed)?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if !index_of_output(&name).is_some_and(&is_selected) {
+                continue;
             }
+            let removed = match entry.file_type()?.is_dir() {
+                true => fs::rename(entry.path(), self.directory.join(format!("{name}.job-{job}"))),
+                false => fs::remove_file(entry.path()),
+            };
+            removed.with_context(failed)?;
         }
         Ok(())
     }
@@ -335,10 +332,10 @@ impl Results {
     }
 
     /// Records the terminal rows that are new. Groups of cancelled tasks never ran, and get no line.
-    pub(super) fn record(&mut self, rows: &[JobRow]) -> anyhow::Result<()> {
+    pub(super) fn record<'a>(&mut self, rows: impl IntoIterator<Item = &'a JobRow>) -> anyhow::Result<()> {
         let parameters = self.journal.inputs().map(|it| it.parameters.clone()).unwrap_or_default();
         let sweep = Sweep { parameters, ..Sweep::default() };
-        let lines = rows.iter().filter(|row| row.group.is_none()).map(|row| line(row, &sweep));
+        let lines = rows.into_iter().filter(|row| row.group.is_none()).map(|row| line(row, &sweep));
         let lines: Vec<_> = lines.filter(|line| self.journal.add(line)).collect();
         self.append(&lines)
     }
@@ -360,11 +357,15 @@ impl Results {
     }
 }
 
-/// Returns 7 for `7.out`, `7.err` and `7.out.attempt-1`. Similar names, such as `07.out`, are the user's own files.
+/// Returns 7 for `7`, `7.node-1`, `7.out`, `7.err` and `7.out.attempt-1`. Similar names, such as `07.out`, are the user's own files.
 fn index_of_output(name: &str) -> Option<u32> {
     let exact = |text: &str| text.parse::<u32>().ok().filter(|number| number.to_string() == text);
     let (name, attempt) = name.split_once(".attempt-").unwrap_or((name, "1"));
-    exact(attempt).and(exact(name.strip_suffix(".out").or(name.strip_suffix(".err"))?))
+    let (index, node) = match name.strip_suffix(".out").or(name.strip_suffix(".err")) {
+        Some(index) => (index, "0"),
+        None => name.split_once(".node-").unwrap_or((name, "0")),
+    };
+    exact(attempt).and(exact(node)).and(exact(index))
 }
 
 /// Creates a missing directory. The job may run as another user, so any user who could replace the directory may write to it.
@@ -440,7 +441,16 @@ mod tests {
 
     #[test]
     fn only_the_output_of_attempts_is_removed() {
-        let names = ["7.out", "7.err.attempt-2", "07.out", "+7.out", "7.out.attempt-2.bak"];
-        assert_eq!(names.map(index_of_output), [Some(7), Some(7), None, None, None]);
+        let names = [
+            "7",
+            "7.node-1.attempt-1",
+            "7.out",
+            "7.err.attempt-2",
+            "7.job-1",
+            "07.out",
+            "+7.out",
+            "7.out.attempt-2.bak",
+        ];
+        assert_eq!(names.map(index_of_output), [Some(7), Some(7), Some(7), Some(7), None, None, None, None]);
     }
 }

@@ -2,18 +2,70 @@
 //!
 //! Boundaries depend on the content (Xia et al., "FastCDC", USENIX ATC 2016), so an edit changes only the chunks around it.
 
+use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read, Write};
 
 use fastcdc::v2020::FastCDC;
 
-use crate::protocol::{Data, Hash, Operation, Reply, hash};
-use crate::{Remote, ShipError};
+use crate::protocol::{Data, Hash, LIMIT_BYTES_MAX, OBJECT_BYTES_MAX, Operation, Reply, hash};
+use crate::{Progress, Remote, ShipError};
 
 const BYTES_MIN: usize = 128 << 10;
 const BYTES_AVERAGE: usize = 256 << 10;
 const BYTES_MAX: usize = 512 << 10;
 /// Sending a smaller chunk is cheaper than asking whether the masters have it.
 const LINK_BYTES_MIN: usize = 8 << 10;
+
+/// A list of this many hashes is continued: its last hash names a chunk with the next list.
+const LIST_LEN_MAX: usize = OBJECT_BYTES_MAX / size_of::<Hash>();
+const LISTS_MAX: usize = (LIMIT_BYTES_MAX / (BYTES_MIN * (LIST_LEN_MAX - 1)) as u64) as usize;
+
+/// The chunks that a record refers to.
+#[derive(Default)]
+pub(crate) struct Manifest {
+    /// The archive, in order.
+    pub(crate) data: Vec<Hash>,
+    /// The continuations of the record's list.
+    lists: Vec<Hash>,
+}
+
+impl Manifest {
+    /// Returns `None` if the record is malformed, or if `read_chunk` finds no continuation.
+    pub(crate) fn read<E>(
+        record: &[u8],
+        mut read_chunk: impl FnMut(&Hash) -> Result<Option<Vec<u8>>, E>,
+    ) -> Result<Option<Manifest>, E> {
+        let (mut manifest, mut list) = (Manifest::default(), Some(record.to_vec()));
+        while let Some((hashes, [])) = list.as_deref().map(<[u8]>::as_chunks)
+            && manifest.lists.len() <= LISTS_MAX
+        {
+            manifest.data.extend(hashes);
+            let Some(next) = manifest.data.pop_if(|_| hashes.len() == LIST_LEN_MAX) else {
+                return Ok(Some(manifest));
+            };
+            manifest.lists.push(next);
+            list = read_chunk(&next)?;
+        }
+        Ok(None)
+    }
+
+    /// Returns the record of an archive. Calls `write_chunk` with each continuation.
+    pub(crate) fn write<E>(
+        data: &[Hash],
+        mut write_chunk: impl FnMut(Vec<u8>) -> Result<(), E>,
+    ) -> Result<Vec<u8>, E> {
+        let mut lists = data.chunks(LIST_LEN_MAX - 1).rev().map(<[Hash]>::concat);
+        let last = lists.next().unwrap_or_default();
+        lists.try_fold(last, |next, mut list| {
+            list.extend(hash(&next));
+            write_chunk(next).map(|()| list)
+        })
+    }
+
+    pub(crate) fn into_set(self) -> BTreeSet<Hash> {
+        self.data.into_iter().chain(self.lists).collect()
+    }
+}
 
 pub(crate) struct ChunkWriter<'a> {
     remote: Remote<'a>,
@@ -75,26 +127,29 @@ impl Write for ChunkWriter<'_> {
 
 pub(crate) struct ChunkReader<'a> {
     remote: Remote<'a>,
-    hashes: std::slice::Iter<'a, Hash>,
+    hashes: &'a [Hash],
+    n_read: usize,
+    progress: Progress<'a>,
     current: Cursor<Vec<u8>>,
 }
 
 impl<'a> ChunkReader<'a> {
-    pub(crate) fn new(remote: Remote<'a>, hashes: &'a [Hash]) -> ChunkReader<'a> {
-        ChunkReader { remote, hashes: hashes.iter(), current: Cursor::default() }
+    pub(crate) fn new(remote: Remote<'a>, hashes: &'a [Hash], progress: Progress<'a>) -> ChunkReader<'a> {
+        ChunkReader { remote, hashes, n_read: 0, progress, current: Cursor::default() }
     }
 }
 
 impl Read for ChunkReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.current.position() == self.current.get_ref().len() as u64
-            && let Some(next) = self.hashes.next()
+            && let Some(next) = self.hashes.get(self.n_read)
         {
             let chunk = self.remote.read(Operation::GetChunk(*next)).map_err(io::Error::other)?;
             if hash(&chunk) != *next {
                 return Err(io::Error::other(ShipError::Corrupt));
             }
-            self.current = Cursor::new(chunk);
+            (self.current, self.n_read) = (Cursor::new(chunk), self.n_read + 1);
+            (self.progress)(self.n_read as f64 / self.hashes.len() as f64);
         }
         self.current.read(buffer)
     }

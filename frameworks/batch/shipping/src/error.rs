@@ -11,15 +11,14 @@ use crate::protocol::StoreError;
 pub enum ShipError {
     #[error("cannot {action} `{}`: {cause}", path.display())]
     File { action: &'static str, path: PathBuf, cause: io::Error },
-    #[error("the files exceed the limit of {} at `{}`", size(*limit), path.display())]
+    #[error("the files exceed the team's limit of {} at `{}`", size(*limit), path.display())]
     TooLarge { limit: u64, path: PathBuf },
     #[error("`{}` is not readable", .0.display())]
     Unreadable(PathBuf),
-    #[error(
-        "`{}` has conflicting versions, from the job's dependencies or from your edit; give each task its own file, or run \
-         `mesos jobs wait` for the dependencies, choose a version, and submit again", .0.display()
-    )]
-    Conflict(PathBuf),
+    #[error("`{}` has changed while it was read", .0.display())]
+    Rewritten(PathBuf),
+    #[error("`{}` is a symlink that leads out of the directory, so no output can be copied there", .0.display())]
+    LinkedOutput(PathBuf),
     #[error("the masters no longer have the job's files")]
     Missing,
     #[error("the masters sent corrupt data")]
@@ -32,7 +31,7 @@ pub enum ShipError {
     Transport(Box<dyn std::error::Error + Send + Sync>),
 }
 
-fn size(n_bytes: u64) -> String {
+pub(crate) fn size(n_bytes: u64) -> String {
     if n_bytes < 1 << 20 { format!("{} KiB", n_bytes >> 10) } else { format!("{} MiB", n_bytes >> 20) }
 }
 

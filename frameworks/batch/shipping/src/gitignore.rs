@@ -8,7 +8,8 @@ use std::rc::Rc;
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
-use crate::{ShipError, is_hidden_in_home};
+use crate::ShipError;
+use crate::tree::is_hidden_in_home;
 
 /// The rules that apply in a directory, by file. Within each list, the last rule that matches decides.
 #[derive(Clone, Default)]

@@ -1,6 +1,6 @@
 //! The requests that submitters and workers send to the leading master. All are idempotent.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -8,8 +8,12 @@ use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
+use crate::error::size;
+
 /// The maximum size of a chunk or a record.
 pub const OBJECT_BYTES_MAX: usize = 640 << 10;
+/// The highest limit for the files of a team. It bounds the length of a record's list of chunks.
+pub const LIMIT_BYTES_MAX: u64 = 256 << 30;
 /// The maximum number of names in a reply.
 pub const NAMES_MAX: usize = 4096;
 /// The record of the submitter's directory.
@@ -18,10 +22,8 @@ pub const INPUT: &str = "input";
 pub const WANTED: &str = "wanted";
 /// An empty record by which the submitter says that it cannot upload [`INPUT`].
 pub const WITHHELD: &str = "withheld";
-/// An empty record that says that the job has run in the submitter's directory, so its results lack some of its files.
+/// An empty record that says that the job has run in the submitter's directory itself.
 pub const SHARED: &str = "shared";
-/// An empty record from the submitter of a dependent job. It tells a job that wrote no files from one whose files are lost.
-pub const REQUIRED: &str = "required";
 /// An empty record by which the submitter allows the masters to delete the shipment once no active job needs it.
 pub const RELEASED: &str = "released";
 
@@ -30,18 +32,31 @@ const FRAME_PREFIX: &[u8] = b"ship:";
 /// The SHA-256 of a chunk.
 pub type Hash = [u8; 32];
 
-pub(crate) fn hash(bytes: &[u8]) -> Hash {
+/// Returns the name of a chunk.
+pub fn hash(bytes: &[u8]) -> Hash {
     Sha256::digest(bytes).into()
 }
 
-/// The name of the record with the files that one attempt wrote on one node. Earlier attempts sort first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct ResultName {
+/// What an archive from a worker has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ArchiveKind {
+    /// What an attempt has written, except for the declared outputs.
+    #[default]
+    Result,
+    /// The declared outputs that a task has written in all its attempts so far. It supersedes the task's earlier saves on that node.
+    Save,
+}
+
+/// The name of a record with files that a task wrote on one node. Earlier attempts sort first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ArchiveName {
+    /// Which files it has.
+    pub kind: ArchiveKind,
     /// How many attempts of the task came before.
     pub restarts: u32,
     /// See [`worker_id`].
     pub worker: u64,
-    /// How many results the worker has stored before.
+    /// A result's number among those of its worker, or a save's number among those of its task and node.
     pub sequence: u32,
     /// The array index, or 1.
     pub index: u32,
@@ -49,29 +64,31 @@ pub struct ResultName {
     pub node: u32,
 }
 
-impl ResultName {
-    /// Returns `None` if the record is not a result.
-    pub fn parse(record: &str) -> Option<ResultName> {
-        let mut parts = record.strip_prefix("result-")?.split('-');
+impl ArchiveName {
+    /// Returns `None` for the name of any other record.
+    pub fn parse(record: &str) -> Option<ArchiveName> {
+        let mut parts = record.split('-');
+        let kind = if parts.next()? == "save" { ArchiveKind::Save } else { ArchiveKind::Result };
         let worker = u64::from_str_radix(parts.next()?, 16).ok()?;
         let mut next = || parts.next()?.parse().ok();
-        let name = ResultName { worker, sequence: next()?, index: next()?, node: next()?, restarts: next()? };
+        let name =
+            ArchiveName { kind, worker, sequence: next()?, index: next()?, node: next()?, restarts: next()? };
         (name.to_string() == record).then_some(name)
     }
 
-    /// Returns whether this result was written later in the same copy, or by a later attempt of the same task.
-    pub fn follows(&self, other: &ResultName) -> bool {
-        match self.worker == other.worker {
-            true => self.sequence > other.sequence,
-            false => self.index == other.index && self.restarts > other.restarts,
-        }
+    /// Returns the latest save of each array index and node.
+    pub fn latest_saves(all: impl IntoIterator<Item = ArchiveName>) -> BTreeMap<(u32, u32), ArchiveName> {
+        let mut saves = Vec::from_iter(all.into_iter().filter(|it| it.kind == ArchiveKind::Save));
+        saves.sort_unstable_by_key(|it| (it.sequence, it.restarts, it.worker));
+        saves.into_iter().map(|it| ((it.index, it.node), it)).collect()
     }
 }
 
-impl fmt::Display for ResultName {
+impl fmt::Display for ArchiveName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ResultName { worker, sequence, index, node, restarts } = self;
-        write!(f, "result-{worker:x}-{sequence}-{index}-{node}-{restarts}")
+        let ArchiveName { kind, worker, sequence, index, node, restarts } = self;
+        let kind = if *kind == ArchiveKind::Save { "save" } else { "result" };
+        write!(f, "{kind}-{worker:x}-{sequence}-{index}-{node}-{restarts}")
     }
 }
 
@@ -89,6 +106,9 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 pub struct Request {
     /// The shipment's ID. The first write creates the shipment.
     pub shipment: u64,
+    /// The role whose team is charged for a write. Empty stands for the caller's default. A job's writes are charged to its own team.
+    #[serde(default)]
+    pub role: String,
     /// What to do.
     pub operation: Operation,
 }
@@ -109,8 +129,21 @@ pub enum Operation {
     GetRecord(String),
     /// Lists the first [`NAMES_MAX`] records whose names sort after this name.
     ListAfter(String),
+    /// Asks how many bytes the team may store.
+    Limit,
     /// Makes the masters copy all shipments to each other. Repeat it with the pass from [`Reply::Repairing`].
     Repair(Option<RepairPass>),
+}
+
+impl Operation {
+    /// Returns whether it concerns a team's limit. A release has to work when that is exhausted.
+    pub fn is_charged(&self) -> bool {
+        match self {
+            Operation::LinkChunk(_) | Operation::PutChunk(_) | Operation::Limit => true,
+            Operation::PutRecord(name, _) => name != RELEASED,
+            _ => false,
+        }
+    }
 }
 
 /// Identifies one comparison of the masters' disks.
@@ -132,6 +165,8 @@ pub enum Reply {
     Data(Data),
     /// Sorted names of records.
     Names(Vec<String>),
+    /// In bytes.
+    Limit(u64),
     /// This pass has not finished yet.
     Repairing(RepairPass),
     /// The pass has finished. These masters, as `host:port`, may still lack files.
@@ -150,10 +185,15 @@ pub enum StoreError {
     #[error("the request has an invalid name or too much data, or is for the files of another job")]
     Invalid,
     #[error(
-        "the masters have no room for more shipped files ({} MiB in all, half of that for each user); \
-         run `mesos jobs fetch --release` for ended jobs, or raise the masters' --max_shipping_size", limit >> 20
+        "the masters have no room for more shipped files ({} in all); run `mesos jobs fetch --release` for ended jobs, or \
+         raise the masters' --max_shipping_size", size(*limit)
     )]
     Full { limit: u64 },
+    #[error(
+        "the team's shipped files have reached its limit of {}; run `mesos jobs fetch --release` for ended jobs, or ask an \
+         admin for `mesos queue file-limit`", size(*limit)
+    )]
+    TeamFull { limit: u64 },
     #[error("a master cannot access the shipped files: {0}")]
     Disk(String),
 }

@@ -1,17 +1,18 @@
 //! The client's side of a shipment.
 
-use std::path::Path;
+use std::cell::Cell;
+use std::path::{Path, PathBuf};
 
-use crate::chunks::{ChunkReader, ChunkWriter};
-use crate::protocol::{Data, Hash, NAMES_MAX, Operation, Reply, Request, ResultName};
+use crate::chunks::{ChunkReader, ChunkWriter, Manifest};
+use crate::protocol::{ArchiveKind, ArchiveName, Data, NAMES_MAX, Operation, Reply, Request};
 use crate::unpack::Unpacker;
-use crate::{Policy, ShipError, Tree, Versions};
+use crate::{ShipError, Tree};
 
-/// The maximum size of a shipped directory, and of the files that one attempt writes on one node. The hashes of its chunks
-/// fit into one record.
-pub const ARCHIVE_BYTES_MAX: u64 = 2 << 30;
 /// An upload is repeated if masters have failed or were restored meanwhile, so that no quorum has all its chunks.
 const UPLOADS_MAX: usize = 3;
+
+/// Gets the share of a transfer that is done, from 0 to 1.
+pub type Progress<'a> = &'a dyn Fn(f64);
 
 /// A way to the leading master.
 pub trait Transport {
@@ -24,34 +25,55 @@ pub trait Transport {
 pub struct Remote<'a> {
     transport: &'a dyn Transport,
     shipment: u64,
+    role: &'a str,
+    progress: Progress<'a>,
 }
 
 impl<'a> Remote<'a> {
     /// Sends no request.
     pub fn new(transport: &'a dyn Transport, shipment: u64) -> Remote<'a> {
-        Remote { transport, shipment }
+        Remote { transport, shipment, role: "", progress: &drop }
     }
 
-    /// Stores the entries of `tree`, which are below `root`, as a record. Calls `progress` with the size of each chunk.
-    /// Returns how many bytes had to be sent.
+    /// See [`Request::role`].
+    pub fn with_role(self, role: &'a str) -> Remote<'a> {
+        Remote { role, ..self }
+    }
+
+    /// Reports each chunk of an upload or a download.
+    pub fn with_progress(self, progress: Progress<'a>) -> Remote<'a> {
+        Remote { progress, ..self }
+    }
+
+    /// Returns how many bytes the team may store.
+    pub fn limit(self) -> Result<u64, ShipError> {
+        let Reply::Limit(n_bytes) = self.call(Operation::Limit)? else { return Err(ShipError::Corrupt) };
+        Ok(n_bytes)
+    }
+
+    /// Stores the entries of `tree`, which are below `root`, as a record. Returns how many bytes had to be sent.
     ///
     /// # Errors
-    /// `File` if a file is unreadable, or shrinks while it is read.
-    pub fn upload(
-        self,
-        record: &str,
-        root: &Path,
-        tree: &Tree,
-        ancestors: &Versions,
-        progress: &dyn Fn(u64),
-    ) -> Result<u64, ShipError> {
-        let mut n_bytes_sent = 0;
+    /// `File` if a file is unreadable, or shrinks while it is read. A save is stored only if its files are from one moment, and
+    /// otherwise fails with `Rewritten`.
+    pub fn upload(self, record: &str, root: &Path, tree: &Tree) -> Result<u64, ShipError> {
+        let is_save = ArchiveName::parse(record).is_some_and(|it| it.kind == ArchiveKind::Save);
+        let (mut n_bytes_sent, size) = (0, tree.archive_bytes().max(1) as f64);
         for _ in 0..UPLOADS_MAX {
-            let mut writer = ChunkWriter::new(self, progress);
-            tree.pack(root, ancestors, &mut writer)?;
-            writer.drain(0)?;
+            let n_done = Cell::new(0);
+            let progress = |n_bytes| {
+                n_done.set(n_done.get() + n_bytes);
+                (self.progress)((n_done.get() as f64 / size).min(1.0));
+            };
+            let mut writer = ChunkWriter::new(self, &progress);
+            let packed = tree.pack(root, &mut writer);
+            if let Some(path) = is_save.then(|| tree.find_rewritten(root)).flatten() {
+                return Err(ShipError::Rewritten(path.to_owned()));
+            }
+            packed.and_then(|()| writer.drain(0))?;
             n_bytes_sent += writer.n_bytes_sent;
-            match self.write(Operation::PutRecord(record.to_owned(), Data(writer.hashes.concat()))) {
+            let list = Manifest::write(&writer.hashes, |it| self.write(Operation::PutChunk(Data(it))))?;
+            match self.write(Operation::PutRecord(record.to_owned(), Data(list))) {
                 Err(ShipError::Missing) => {}
                 stored => return stored.map(|()| n_bytes_sent),
             }
@@ -63,25 +85,37 @@ impl<'a> Remote<'a> {
     ///
     /// # Errors
     /// `Missing` without the record; `File` if an entry cannot be written, after unpacking the other entries.
-    pub fn download(self, record: &str, root: &Path, policy: &mut dyn Policy) -> Result<(), ShipError> {
+    pub fn download(self, record: &str, root: &Path) -> Result<(), ShipError> {
+        self.download_to(record, root, |path, _| vec![path.to_owned()])
+    }
+
+    /// As [`Remote::download`]. `place` takes the relative path of an entry, and whether it is a regular file. It returns the paths
+    /// below `root` that the entry goes to.
+    pub fn download_to(
+        self,
+        record: &str,
+        root: &Path,
+        mut place: impl FnMut(&Path, bool) -> Vec<PathBuf>,
+    ) -> Result<(), ShipError> {
+        let manifest = self.manifest(&self.read(Operation::GetRecord(record.to_owned()))?)?;
         let staging_name = crate::tree::staging_name(self.shipment);
-        Unpacker { root, policy, staging_name }.unpack(ChunkReader::new(self, &self.chunks_of(record)?))
+        Unpacker { root, staging_name }
+            .unpack(ChunkReader::new(self, &manifest.data, self.progress), &mut place)
     }
 
     pub(crate) fn copy(self, record: &str, to: Remote<'_>) -> Result<(), ShipError> {
-        let hashes = self.chunks_of(record)?;
-        for hash in &hashes {
-            if to.call(Operation::LinkChunk(*hash))? != Reply::Stored {
-                to.write(Operation::PutChunk(Data(self.read(Operation::GetChunk(*hash))?)))?;
+        let list = self.read(Operation::GetRecord(record.to_owned()))?;
+        for hash in self.manifest(&list)?.into_set() {
+            if to.call(Operation::LinkChunk(hash))? != Reply::Stored {
+                to.write(Operation::PutChunk(Data(self.read(Operation::GetChunk(hash))?)))?;
             }
         }
-        to.write(Operation::PutRecord(record.to_owned(), Data(hashes.concat())))
+        to.write(Operation::PutRecord(record.to_owned(), Data(list)))
     }
 
-    fn chunks_of(self, record: &str) -> Result<Vec<Hash>, ShipError> {
-        let list = self.read(Operation::GetRecord(record.to_owned()))?;
-        let (hashes, []) = list.as_chunks() else { return Err(ShipError::Corrupt) };
-        Ok(hashes.to_vec())
+    fn manifest(self, record: &[u8]) -> Result<Manifest, ShipError> {
+        Manifest::read(record, |hash| self.read(Operation::GetChunk(*hash)).map(Some))?
+            .ok_or(ShipError::Corrupt)
     }
 
     /// Stores an empty record.
@@ -94,11 +128,11 @@ impl<'a> Remote<'a> {
         Ok(self.call(Operation::GetRecord(record.to_owned()))? != Reply::Missing)
     }
 
-    /// Returns the sorted names of the results.
-    pub fn results(self) -> Result<Vec<ResultName>, ShipError> {
-        let mut results: Vec<_> = self.records()?.iter().filter_map(|it| ResultName::parse(it)).collect();
-        results.sort_unstable();
-        Ok(results)
+    /// Returns the sorted names of the results and the saves.
+    pub fn archives(self) -> Result<Vec<ArchiveName>, ShipError> {
+        let mut archives: Vec<_> = self.records()?.iter().filter_map(|it| ArchiveName::parse(it)).collect();
+        archives.sort_unstable();
+        Ok(archives)
     }
 
     /// Returns the sorted names of all records.
@@ -118,7 +152,11 @@ impl<'a> Remote<'a> {
     }
 
     pub(crate) fn call(self, operation: Operation) -> Result<Reply, ShipError> {
-        match self.transport.call(Request { shipment: self.shipment, operation })? {
+        match self.transport.call(Request {
+            shipment: self.shipment,
+            role: self.role.to_owned(),
+            operation,
+        })? {
             Reply::Failed(error) => Err(error.into()),
             reply => Ok(reply),
         }

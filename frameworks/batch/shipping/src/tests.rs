@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
@@ -12,18 +13,29 @@ use mesos_api::expiry::Clocks;
 use tar::{EntryType, Header};
 use tempfile::{TempDir, tempdir};
 
-use crate::protocol::{Data, INPUT, Operation, RELEASED, Reply, Request, ResultName, StoreError, hash};
-use crate::store::Replicate;
+use crate::chunks::Manifest;
+use crate::protocol::{
+    ArchiveKind, ArchiveName, Data, INPUT, Operation, RELEASED, Reply, Request, StoreError, hash,
+};
 use crate::store::disk::{Disk, ShipmentKey, Summary, owner_key};
 use crate::store::repair::{Replica, repair};
+use crate::store::{Quota, Replicate};
 use crate::unpack::Unpacker;
-use crate::{Remote, ShipError, Transport, Tree, Versions};
+use crate::{Outputs, Remote, ShipError, Transport, Tree};
 
+/// Each role but the default has a limit of 300 KiB.
 struct User<'a>(&'a str, &'a RefCell<Disk>);
 
 impl Transport for User<'_> {
     fn call(&self, request: Request) -> Result<Reply, ShipError> {
-        Ok(self.1.borrow_mut().perform(&Replicate { owner: owner_key(self.0), request, modified: None })?)
+        let limit = if request.role.is_empty() { u64::MAX } else { 300 << 10 };
+        let quota = request.operation.is_charged().then(|| Quota::new(&request.role, limit));
+        Ok(self.1.borrow_mut().perform(&Replicate {
+            owner: owner_key(self.0),
+            request,
+            quota,
+            modified: None,
+        })?)
     }
 }
 
@@ -52,8 +64,12 @@ fn noise(seed: u32, n_bytes: u32) -> Vec<u8> {
     (0..n_bytes / 32).flat_map(|n| hash(&(seed << 24 | n).to_le_bytes())).collect()
 }
 
+fn all(root: &Path) -> Tree {
+    Tree::copy(root, &Outputs::default()).unwrap()
+}
+
 fn upload(user: &User<'_>, id: u64, root: &TempDir) -> Result<u64, ShipError> {
-    Remote::new(user, id).upload(INPUT, root.path(), &Tree::all(root.path())?, &Versions::default(), &drop)
+    Remote::new(user, id).upload(INPUT, root.path(), &all(root.path()))
 }
 
 #[test]
@@ -67,7 +83,7 @@ fn a_copy_has_modes_and_symlinks_and_an_edit_sends_little() {
     fs::write(source.path().join("a.sh"), [1; 2000]).unwrap();
     assert!(upload(&alice, 2, &source).unwrap() < 2 << 20);
 
-    Remote::new(&alice, 2).download(INPUT, copy.path(), &mut Versions::default()).unwrap();
+    Remote::new(&alice, 2).download(INPUT, copy.path()).unwrap();
     assert!(
         copy.path().join("link").read_link().unwrap().is_relative()
             && fs::read(copy.path().join("link")).unwrap() == big
@@ -75,10 +91,7 @@ fn a_copy_has_modes_and_symlinks_and_an_edit_sends_little() {
     assert_eq!(copy.path().join("a.sh").metadata().unwrap().permissions().mode() & 0o7777, 0o700);
 
     let bob = User("bob", &disk);
-    assert!(matches!(
-        Remote::new(&bob, 2).download(INPUT, copy.path(), &mut Versions::default()),
-        Err(ShipError::Missing)
-    ));
+    assert!(matches!(Remote::new(&bob, 2).download(INPUT, copy.path()), Err(ShipError::Missing)));
     assert!(upload(&bob, 2, &source).unwrap() > 3 << 20, "bob must not learn what alice has");
     assert!(Remote::new(&bob, 2).call(Operation::GetRecord("../x".to_owned())).is_err());
 }
@@ -94,7 +107,8 @@ fn ignored_files_are_not_listed_or_counted() {
         ("p/out/1.out", b""),
         (&format!("p/{}", crate::tree::staging_name(7)), &[0; 9000]),
     ]);
-    let list = |limit| Tree::unignored(&repository.path().join("p"), Path::new("out"), limit);
+    let list =
+        |limit| Tree::input(&repository.path().join("p"), &Outputs::default(), Path::new("out"), limit);
     assert!(list(8000).unwrap().paths().eq([".mesosignore", "keep.bin"].map(Path::new)));
     assert!(matches!(list(1000), Err(ShipError::TooLarge { .. })));
 }
@@ -109,18 +123,32 @@ fn credentials_are_never_shipped() {
         ("mesos/parser/token", b""),
         ("p/.netrc", b""),
     ]);
-    let tree = Tree::unignored(home.path(), Path::new("out"), u64::MAX).unwrap();
+    let tree =
+        Tree::input(home.path(), &Outputs::new([".ssh".to_owned()]), Path::new("out"), u64::MAX).unwrap();
     let shipped = [".config", ".mesosignore", "mesos", "mesos/parser", "mesos/parser/token", "p"];
     assert!(tree.paths().eq(shipped.map(Path::new)), "{tree:?}");
 }
 
 #[test]
-fn a_renamed_file_is_deleted_and_an_edited_file_is_not() {
-    let root = directory(&[("edited", b"1"), ("old", b"1")]);
-    let earlier = Tree::all(root.path()).unwrap();
-    fs::write(root.path().join("edited"), "22").unwrap();
-    fs::rename(root.path().join("old"), root.path().join("new")).unwrap();
-    assert!(Tree::all(root.path()).unwrap().deleted_since(&earlier).eq([Path::new("old")]));
+fn an_output_counts_even_if_it_is_ignored_or_in_a_cache() {
+    let root = directory(&[
+        (".gitignore", b"target"),
+        (".venv/pyvenv.cfg", b""),
+        ("sub/.git/config", b""),
+        ("target/CACHEDIR.TAG", b""),
+        ("target/out/app", b""),
+        ("target/other", b""),
+    ]);
+    let outputs = Outputs::new(["target/out", "sub"].map(str::to_owned));
+    let paths = |tree: Result<Tree, _>| {
+        Vec::from_iter(tree.unwrap().paths().map(|it| it.display().to_string())).join(" ")
+    };
+    assert_eq!(paths(Tree::outputs(root.path(), &outputs)), "sub target/out target/out/app");
+    assert_eq!(paths(Tree::copy(root.path(), &outputs)), ".gitignore sub target target/out target/out/app");
+    assert!(
+        paths(Tree::input(root.path(), &outputs, Path::new(""), u64::MAX))
+            .ends_with("sub target target/out target/out/app")
+    );
 }
 
 #[test]
@@ -146,10 +174,8 @@ fn a_hostile_archive_writes_nothing_outside() {
             header.set_cksum();
             archive.extend_from_slice(header.as_bytes());
         }
-        let (root, policy) = (&outer.path().join("root"), &mut Versions::default());
-        let result = Unpacker { root, policy, staging_name: "part".to_owned() }.unpack(&archive[..]);
-        // A directory replaces the symlink.
-        assert_eq!(result.is_ok(), entries[0].1 == Symlink, "{entries:?}");
+        let unpacker = Unpacker { root: &outer.path().join("root"), staging_name: "part".to_owned() };
+        assert!(unpacker.unpack(&archive[..], &mut |path, _| vec![path.to_owned()]).is_err(), "{entries:?}");
         assert!(!outer.path().join("x").exists());
     }
 }
@@ -163,7 +189,7 @@ fn a_full_disk_refuses_uploads() {
 
 #[test]
 fn space_is_bounded_and_reclaimed_once_no_job_needs_it() {
-    let disk = RefCell::new(Disk::new(None, 400 << 10, |_| None));
+    let disk = RefCell::new(Disk::new(None, 300 << 10, |_| None));
     let (alice, bob) = (User("alice", &disk), User("bob", &disk));
     let [first, second] = [1, 2].map(|seed| directory(&[("a", &noise(seed, 100 << 10))]));
     let now =
@@ -176,13 +202,13 @@ fn space_is_bounded_and_reclaimed_once_no_job_needs_it() {
     upload(&alice, 1, &first).unwrap();
     Remote::new(&alice, 1).mark(RELEASED).unwrap();
     sweep(&[("alice".to_owned(), 1)], 0);
-    assert!(matches!(upload(&alice, 2, &second), Err(ShipError::Store(StoreError::Full { .. }))));
     upload(&bob, 2, &second).unwrap();
+    assert!(matches!(upload(&alice, 2, &second), Err(ShipError::Store(StoreError::Full { .. }))));
     sweep(&[], 0);
     upload(&alice, 2, &second).unwrap();
 
     sweep(&[("alice".to_owned(), 2)], 6);
-    let n_records = || [&alice, &bob].map(|user| Remote::new(user, 2).records().unwrap().len());
+    let n_records = || [&alice, &bob].map(|user| usize::from(Remote::new(user, 2).has(INPUT).unwrap()));
     sweep_at(&[], 6, 400);
     assert_eq!(n_records(), [1, 1], "the clock is wrong");
     sweep(&[], 8);
@@ -201,7 +227,7 @@ fn a_new_master_gets_copies_that_expire_with_the_originals() {
     let masters = [("down", None), ("full", Some(&full)), ("new", Some(&new)), ("old", Some(&old))];
     let lagging = repair(&BTreeMap::from(masters.map(|(name, disk)| (name.to_owned(), disk))));
     assert_eq!(Vec::from_iter(lagging), ["down", "full"]);
-    Remote::new(&User("alice", &new), 1).download(INPUT, copy.path(), &mut Versions::default()).unwrap();
+    Remote::new(&User("alice", &new), 1).download(INPUT, copy.path()).unwrap();
     assert_eq!(fs::read(copy.path().join("a")).unwrap(), b"1");
     assert_eq!(new.borrow().summaries(None).unwrap()[0].modified, std::time::UNIX_EPOCH);
 }
@@ -216,36 +242,65 @@ fn a_record_is_not_stored_without_its_chunks() {
 #[test]
 fn an_oversized_file_does_not_keep_the_others_back() {
     let root = directory(&[("small", b"1")]);
-    fs::File::create(root.path().join("large")).unwrap().set_len(crate::ARCHIVE_BYTES_MAX).unwrap();
-    let mut tree = Tree::all(root.path()).unwrap();
-    assert!(matches!(tree.remove_unshippable(root.path())[..], [ShipError::TooLarge { .. }]));
+    fs::File::create(root.path().join("large")).unwrap().set_len(1 << 20).unwrap();
+    let mut tree = all(root.path());
+    assert!(matches!(tree.remove_unshippable(root.path(), 1 << 20)[..], [ShipError::TooLarge { .. }]));
     assert!(tree.paths().eq([Path::new("small")]));
 }
 
 #[test]
-fn dependencies_conflict_unless_one_started_from_the_version_of_the_other() {
+fn a_team_has_one_limit_for_all_its_members() {
     let disk = RefCell::new(Disk::new(None, 1 << 30, |_| None));
-    let alice = User("alice", &disk);
-    // The job reads the file `f`, and overwrites it with its ID.
-    let run = |id: u64, input: &[(&str, &[u8])], after: &[u64]| -> Result<String, ShipError> {
-        let (copy, mut versions) = (directory(input), Versions::default());
-        let root = copy.path();
-        versions.merge(&Vec::from_iter(after.iter().map(|id| Remote::new(&alice, *id))), root)?;
-        let seen = fs::read_to_string(root.join("f")).unwrap_or_default();
-        fs::write(root.join("f"), id.to_string()).unwrap();
-        Remote::new(&alice, id).upload(
-            &ResultName::default().to_string(),
-            root,
-            &Tree::all(root)?,
-            &versions,
-            &drop,
-        )?;
-        Ok(seen)
+    let upload = |user, team, seed| {
+        let root = directory(&[("a", &noise(seed, 200 << 10))]);
+        Remote::new(&User(user, &disk), seed.into()).with_role(team).upload(
+            INPUT,
+            root.path(),
+            &all(root.path()),
+        )
     };
-    run(1, &[], &[]).unwrap();
-    assert_eq!([2, 3].map(|id| run(id, &[], &[1]).unwrap()), ["1", "1"]);
-    assert_eq!(run(4, &[], &[1, 2]).unwrap(), "2");
-    assert_eq!(run(5, &[("f", b"2")], &[1, 2]).unwrap(), "2");
-    assert!(matches!(run(6, &[], &[1, 2, 3]), Err(ShipError::Conflict(_))));
-    assert!(matches!(run(7, &[("f", b"edited")], &[1]), Err(ShipError::Conflict(_))));
+    upload("alice", "eng", 1).unwrap();
+    upload("bob", "lab", 2).unwrap();
+    // The usage is measured again.
+    disk.borrow_mut().sweep(&[], Clocks { monotonic: Time::EPOCH, wall: Time::EPOCH }).unwrap();
+    assert!(matches!(upload("bob", "eng", 3), Err(ShipError::Store(StoreError::TeamFull { .. }))));
+    assert!(Remote::new(&User("bob", &disk), 2).mark("team-1").is_err());
+}
+
+#[test]
+fn a_save_takes_the_place_of_the_previous_one_unless_it_is_torn() {
+    let (disk, root, copy) =
+        (RefCell::new(Disk::new(None, 1 << 30, |_| None)), tempdir().unwrap(), tempdir().unwrap());
+    let alice = User("alice", &disk);
+    let (remote, file) = (Remote::new(&alice, 1).with_role("eng"), root.path().join("checkpoint"));
+    let name = |sequence| ArchiveName { kind: ArchiveKind::Save, sequence, ..ArchiveName::default() };
+    for n in 0..10 {
+        fs::write(&file, noise(n, 100 << 10)).unwrap();
+        remote.upload(&name(n).to_string(), root.path(), &all(root.path())).unwrap();
+    }
+    let scanned = all(root.path());
+    fs::write(&file, "half").unwrap();
+    assert!(matches!(
+        remote.upload(&name(10).to_string(), root.path(), &scanned),
+        Err(ShipError::Rewritten(_))
+    ));
+    disk.borrow_mut().sweep(&[], Clocks { monotonic: Time::EPOCH, wall: Time::EPOCH }).unwrap();
+    assert_eq!(remote.archives().unwrap(), [name(9)]);
+    remote.download(&name(9).to_string(), copy.path()).unwrap();
+    assert!(fs::read(copy.path().join("checkpoint")).unwrap() == noise(9, 100 << 10));
+}
+
+#[test]
+fn a_long_list_of_chunks_is_continued() {
+    for n_chunks in [0_u32, 20_479, 20_480, 50_000] {
+        let data = Vec::from_iter((0..n_chunks).map(|it| hash(&it.to_le_bytes())));
+        let mut lists = BTreeMap::new();
+        let Ok(record) = Manifest::write(&data, |it| {
+            lists.insert(hash(&it), it);
+            Ok::<_, Infallible>(())
+        });
+        assert!(lists.values().chain([&record]).all(|it| it.len() <= crate::protocol::OBJECT_BYTES_MAX));
+        let Ok(read) = Manifest::read(&record, |it| Ok::<_, Infallible>(lists.remove(it)));
+        assert!(read.unwrap().data == data && lists.is_empty());
+    }
 }

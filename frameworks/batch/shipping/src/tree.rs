@@ -8,14 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use rustix::fs::{Access, access};
-use serde::{Deserialize, Serialize};
 use tar::{Builder, Header};
 use walkdir::WalkDir;
 
 use crate::gitignore::{Rules, is_git_directory};
-use crate::protocol::{Hash, hex};
-use crate::versions::ANCESTORS;
-use crate::{ARCHIVE_BYTES_MAX, ShipError, Versions};
+use crate::{Outputs, ShipError};
 
 const TAR_BLOCK_BYTES: u64 = 512;
 /// Not shipped in either direction, because Python rebuilds it.
@@ -32,8 +29,8 @@ const CREDENTIALS: [&str; 9] = [
     ".git-credentials",
     ".pgpass",
 ];
-/// The directory in `NAME.results` with the previous versions of overwritten files. It is not shipped.
-pub const REPLACED: &str = "replaced";
+/// The files by which a directory marks itself as a cache (<https://bford.info/cachedir/>) or as a virtualenv (PEP 405).
+const CACHE_TAGS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
 
 /// Returns the name of a file while it is being downloaded. An interrupted download leaves that file behind.
 pub(crate) fn staging_name(shipment: u64) -> String {
@@ -51,8 +48,8 @@ pub fn is_results_directory(path: &Path) -> bool {
 }
 
 /// Identifies a version of a file without reading it. Readable directories have the default stamp.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Stamp {
     inode: u64,
     size: u64,
     /// Seconds and nanoseconds. Unlike the mtime, a program cannot set it.
@@ -61,13 +58,8 @@ pub struct Stamp {
 
 impl Stamp {
     /// Takes the result of lstat(2).
-    pub fn of(file: &Metadata) -> Stamp {
+    fn of(file: &Metadata) -> Stamp {
         Stamp { inode: file.ino(), size: file.len(), ctime: (file.ctime(), file.ctime_nsec()) }
-    }
-
-    /// Returns whether this file was changed after `other`, which must be on the same filesystem.
-    pub fn is_newer_than(&self, other: &Stamp) -> bool {
-        self.ctime > other.ctime
     }
 
     fn archive_bytes(&self) -> u64 {
@@ -75,47 +67,81 @@ impl Stamp {
     }
 }
 
-/// Regular files, symlinks and directories, by relative path.
-#[derive(Debug, Default)]
+/// What a scan lists beside the outputs.
+#[derive(Clone)]
+enum Selection {
+    Unignored(Rules),
+    AllButCaches,
+    Nothing,
+}
+
+impl Selection {
+    fn includes(&self, path: &Path, is_dir: bool) -> bool {
+        match self {
+            Selection::Unignored(rules) => !rules.ignores(path, is_dir),
+            Selection::AllButCaches => !(is_dir && CACHE_TAGS.iter().any(|it| path.join(it).exists())),
+            Selection::Nothing => false,
+        }
+    }
+}
+
+/// Regular files, symlinks and directories, by relative path. No tree has a Git repository, or Python's bytecode.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tree(BTreeMap<PathBuf, Stamp>);
 
 impl Tree {
-    /// Lists everything below `root`.
-    ///
-    /// # Errors
-    /// `File` if `root` is unreadable.
-    pub fn all(root: &Path) -> Result<Tree, ShipError> {
-        Tree::scan(root, None, Path::new(""), u64::MAX)
-    }
-
-    /// Lists what is below the absolute path `root`, except for ignored files and the relative path `excluded`.
+    /// Lists the input of a job: the outputs, and what else is below the absolute path `root` and is not ignored. Leaves out
+    /// credentials, and the relative path `excluded`.
     ///
     /// # Errors
     /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if `root` or a file of rules is unreadable.
-    pub fn unignored(root: &Path, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
-        Tree::scan(root, Some(Rules::above(root)?), excluded, limit)
+    pub fn input(root: &Path, outputs: &Outputs, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
+        let is_excluded = |it: &Path| it == excluded || is_staging_file(it) || is_credential(&root.join(it));
+        Tree::scan(root, Selection::Unignored(Rules::above(root)?), outputs, &is_excluded, limit)
     }
 
-    fn scan(root: &Path, rules: Option<Rules>, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
-        let (mut tree, mut n_bytes, mut pending) = (Tree::default(), 0_u64, vec![(PathBuf::new(), rules)]);
-        while let Some((parent, rules)) = pending.pop() {
+    /// Lists what could come back from a job's copy: the outputs, and what else is not in a cache or a virtualenv.
+    ///
+    /// # Errors
+    /// `File` if `root` is unreadable.
+    pub fn copy(root: &Path, outputs: &Outputs) -> Result<Tree, ShipError> {
+        Tree::scan(root, Selection::AllButCaches, outputs, &|_| false, u64::MAX)
+    }
+
+    /// Lists the outputs.
+    ///
+    /// # Errors
+    /// `File` if `root` is unreadable.
+    pub fn outputs(root: &Path, outputs: &Outputs) -> Result<Tree, ShipError> {
+        Ok(Tree::scan(root, Selection::Nothing, outputs, &|_| false, u64::MAX)?.split(outputs).0)
+    }
+
+    fn scan(
+        root: &Path,
+        selection: Selection,
+        outputs: &Outputs,
+        is_excluded: &dyn Fn(&Path) -> bool,
+        limit: u64,
+    ) -> Result<Tree, ShipError> {
+        let (mut tree, mut n_bytes, mut pending) =
+            (Tree::default(), 0_u64, vec![(PathBuf::new(), selection)]);
+        while let Some((parent, mut selection)) = pending.pop() {
             let directory = root.join(&parent);
-            let rules = rules.map(|rules| rules.enter(&directory)).transpose()?;
+            if let Selection::Unignored(rules) = selection {
+                selection = Selection::Unignored(rules.enter(&directory)?);
+            }
             for entry in fs::read_dir(&directory).map_err(ShipError::file("list", &directory))? {
                 let entry = entry.map_err(ShipError::file("list", &directory))?;
                 let path = parent.join(entry.file_name());
                 let Some(file) = if_present(entry.metadata()).map_err(ShipError::file("read", &path))? else {
                     continue;
                 };
+                let is_selected = selection.includes(&entry.path(), file.is_dir());
                 if !(file.is_file() || file.is_dir() || file.is_symlink())
-                    || path == excluded
-                    || path.ends_with(REPLACED) && is_results_directory(&parent)
+                    || !(is_selected || outputs.covers(&path) || !file.is_file() && outputs.leads_to(&path))
                     || path.ends_with(PYTHON_CACHE)
-                    || rules.is_some()
-                        && (is_git_directory(&entry.path())
-                            || is_staging_file(&path)
-                            || is_credential(&entry.path()))
-                    || rules.as_ref().is_some_and(|rules| rules.ignores(&entry.path(), file.is_dir()))
+                    || is_git_directory(&entry.path())
+                    || is_excluded(&path)
                 {
                     continue;
                 }
@@ -125,11 +151,22 @@ impl Tree {
                 if n_bytes > limit {
                     return Err(ShipError::TooLarge { limit, path });
                 }
-                pending.extend(descends.then(|| (path.clone(), rules.clone())));
+                if descends {
+                    pending.push((
+                        path.clone(),
+                        if is_selected { selection.clone() } else { Selection::Nothing },
+                    ));
+                }
                 tree.0.insert(path, stamp);
             }
         }
         Ok(tree)
+    }
+
+    /// Returns the outputs, and the other entries.
+    pub fn split(self, outputs: &Outputs) -> (Tree, Tree) {
+        let (declared, others) = self.0.into_iter().partition(|(path, _)| outputs.covers(path));
+        (Tree(declared), Tree(others))
     }
 
     /// Returns the entries that are new or different.
@@ -138,21 +175,16 @@ impl Tree {
         Tree(changed.map(|(path, stamp)| (path.clone(), *stamp)).collect())
     }
 
-    /// Returns the sorted paths that only `earlier` has.
-    pub fn deleted_since<'a>(&self, earlier: &'a Tree) -> impl Iterator<Item = &'a Path> {
-        earlier.paths().filter(|path| !self.contains(path))
-    }
-
-    /// Removes the unreadable entries, and the largest files until the rest fits into an archive. Returns an error for each.
-    pub fn remove_unshippable(&mut self, root: &Path) -> Vec<ShipError> {
+    /// Removes the unreadable entries, and the largest files until the rest has at most `limit` bytes. Returns an error for each.
+    pub fn remove_unshippable(&mut self, root: &Path, limit: u64) -> Vec<ShipError> {
         let mut by_size = Vec::from_iter(std::mem::take(&mut self.0));
         by_size.sort_by_key(|(_, stamp)| stamp.size);
-        let (mut room, mut removed) = (ARCHIVE_BYTES_MAX, Vec::new());
+        let (mut room, mut removed) = (limit, Vec::new());
         for (path, stamp) in by_size {
             if is_unreadable(&root.join(&path)) {
                 removed.push(ShipError::Unreadable(path));
             } else if stamp.archive_bytes() > room {
-                removed.push(ShipError::TooLarge { limit: ARCHIVE_BYTES_MAX, path });
+                removed.push(ShipError::TooLarge { limit, path });
             } else {
                 room -= stamp.archive_bytes();
                 self.0.insert(path, stamp);
@@ -176,16 +208,42 @@ impl Tree {
         self.0.keys().map(PathBuf::as_path)
     }
 
+    /// Returns whether there are no entries.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Checks the size of the archive.
+    ///
+    /// # Errors
+    /// `TooLarge`, with the largest file, if the archive would exceed `limit` bytes.
+    pub fn check_size(&self, limit: u64) -> Result<(), ShipError> {
+        match self.0.iter().max_by_key(|(_, stamp)| stamp.size).filter(|_| self.archive_bytes() > limit) {
+            Some((path, _)) => Err(ShipError::TooLarge { limit, path: path.clone() }),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the approximate size of the archive.
     pub fn archive_bytes(&self) -> u64 {
         self.0.values().map(Stamp::archive_bytes).fold(0, u64::saturating_add)
     }
 
-    pub(crate) fn pack(&self, root: &Path, ancestors: &Versions, to: impl Write) -> Result<(), ShipError> {
+    /// Returns a file that has changed since the scan. One that has only grown, as a log does, does not count.
+    pub(crate) fn find_rewritten(&self, root: &Path) -> Option<&Path> {
+        let is_intact =
+            |old: &Stamp, new: Stamp| *old == new || old.inode == new.inode && old.size < new.size;
+        let mut files = self.0.iter().filter(|(_, stamp)| **stamp != Stamp::default());
+        let found = files.find(|(path, old)| {
+            !root.join(path).symlink_metadata().is_ok_and(|it| is_intact(old, Stamp::of(&it)))
+        });
+        found.map(|(path, _)| path.as_path())
+    }
+
+    pub(crate) fn pack(&self, root: &Path, to: impl Write) -> Result<(), ShipError> {
         let mut archive = Builder::new(to);
         for path in self.paths() {
-            if_present(append(&mut archive, root, path, ancestors.of(path)))
-                .map_err(ShipError::file("read", path))?;
+            if_present(append(&mut archive, root, path)).map_err(ShipError::file("read", path))?;
         }
         archive.finish().map_err(ShipError::archive)
     }
@@ -222,7 +280,7 @@ static RESOLVED_CREDENTIALS: LazyLock<BTreeSet<PathBuf>> = LazyLock::new(|| {
 });
 
 /// Returns whether `path` is a hidden entry directly in the user's home directory, where programs keep tokens and startup files.
-pub fn is_hidden_in_home(path: &Path) -> bool {
+pub(crate) fn is_hidden_in_home(path: &Path) -> bool {
     path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"."))
         && std::env::home_dir().and_then(|it| it.canonicalize().ok()).is_some_and(|home| {
             Path::new(".").join(path).parent().and_then(|it| it.canonicalize().ok()) == Some(home)
@@ -237,15 +295,11 @@ fn is_unreadable(path: &Path) -> bool {
 }
 
 /// Writes nothing if the source has disappeared.
-fn append(archive: &mut Builder<impl Write>, root: &Path, name: &Path, ancestors: &[Hash]) -> io::Result<()> {
+fn append(archive: &mut Builder<impl Write>, root: &Path, name: &Path) -> io::Result<()> {
     let source = &root.join(name);
     let (file, mut header) = (source.symlink_metadata()?, Header::new_gnu());
     let link = file.is_symlink().then(|| source.read_link()).transpose()?;
     let content = file.is_file().then(|| File::open(source)).transpose()?;
-    if !ancestors.is_empty() {
-        let list = Vec::from_iter(ancestors.iter().map(|it| hex(it))).join(" ");
-        archive.append_pax_extensions([(ANCESTORS, list.as_bytes())])?;
-    }
     header.set_metadata(&file);
     let Some(mut content) = content.map(|it| it.take(file.len())) else {
         // The mtime of a directory changes with its ignored entries, and would change the chunk.

@@ -85,7 +85,7 @@ impl Identity {
         )
     }
 
-    fn role_for(&self, spec: &JobSpec) -> Result<String, ApiError> {
+    pub(super) fn role_for(&self, spec: &JobSpec) -> Result<String, ApiError> {
         let role = match (&self.proof, spec.role.as_str()) {
             (Proof::Job(token), wanted) if wanted.is_empty() || wanted == token.role => token.role.clone(),
             (Proof::Job(token), _) => return Err(ApiError::OtherRole(token.role.clone())),

@@ -21,6 +21,8 @@ pub(crate) enum ApiError {
     Body(#[from] BodyError),
     #[error("invalid request: {}", quoted(&.0.to_string()))]
     Field(#[from] serde_path_to_error::Error<serde_json::Error>),
+    #[error("invalid request: unknown field `{}`", quoted(.0))]
+    UnknownField(String),
     #[error("invalid request: expected the parameters `from` and `to`, in days since 1970")]
     Days,
     #[error("the job token is not valid; it ends with its attempt, its machine and its account")]
@@ -91,8 +93,8 @@ impl From<ApiError> for Response {
             Held | RoleLimit | Queue(QueueError::Limit(..) | QueueError::Ended { .. }) => {
                 StatusCode::CONFLICT
             }
-            Body(_) | Field(_) | Days | UnknownRole(_) | InvalidRole(_) | InvalidUser(_) | Denied(_)
-            | Queue(_) => StatusCode::BAD_REQUEST,
+            Body(_) | Field(_) | UnknownField(_) | Days | UnknownRole(_) | InvalidRole(_)
+            | InvalidUser(_) | Denied(_) | Queue(_) => StatusCode::BAD_REQUEST,
             Busy => StatusCode::TOO_MANY_REQUESTS,
             NotRegistered | WorkerUnknown => StatusCode::SERVICE_UNAVAILABLE,
             Full(_) | Share(_) => StatusCode::INSUFFICIENT_STORAGE,

@@ -77,6 +77,15 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     Ok(serde_path_to_error::deserialize(parse_body(body, BODY_MAX)?)?)
 }
 
+/// As [`parse`], but refuses unknown fields. A misspelled field would otherwise get its default.
+fn parse_strictly<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    let mut unknown = None;
+    let mut note = |path: serde_ignored::Path<'_>| _ = unknown.get_or_insert_with(|| path.to_string());
+    let json = serde_ignored::Deserializer::new(parse_body(body, BODY_MAX)?, &mut note);
+    let parsed = serde_path_to_error::deserialize(json)?;
+    unknown.map_or(Ok(parsed), |path| Err(ApiError::UnknownField(path.replace(".?", ""))))
+}
+
 impl Requests {
     fn charge(&mut self, call: &Call) -> Result<(), ApiError> {
         let used = self.bytes_by_user.entry(call.identity.name().to_owned()).or_default();

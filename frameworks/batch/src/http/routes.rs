@@ -8,13 +8,14 @@ use mesos_api::store::Size;
 use mesos_auth::AccountToken;
 use mesos_batch_api::protocol::QueueAccess;
 use mesos_batch_api::{
-    Action, Attach, ClusterView, Control, JobRef, Policy, Query, Refusal, Submission, Watch,
+    Action, Attach, ClusterView, Control, JobRef, JobSpec, Policy, Query, Refusal, Submission, Watch,
 };
+use mesos_batch_shipping::protocol;
 use mesos_host::{Hosted, response};
 use serde::Serialize;
 
 use super::error::{ROLE_LEN_MAX, ROLES_MAX, TEAM_ROLES_MAX};
-use super::{ApiError, Call, Event, parse};
+use super::{ApiError, Call, Event, parse_strictly};
 use crate::queue::{ARRAY_SIZE_MAX, Caller, Credential, QueueError, check_filter};
 use crate::scheduler::{Calls, JobScheduler};
 
@@ -55,7 +56,7 @@ impl JobScheduler {
             ("POST", "policy") => self.change_policy(call, &caller),
             ("POST", "submit") => self.submit(call, &caller, now),
             ("POST", "query") => {
-                let query: Query = parse(&request.body)?;
+                let query: Query = parse_strictly(&request.body)?;
                 check_filter(&query.filter)?;
                 let mut listing = self.queue.query(&query, &caller, now);
                 listing.jobs.iter_mut().for_each(|view| identity.redact(&mut view.job));
@@ -72,7 +73,12 @@ impl JobScheduler {
 
     fn files(&self, Call { identity, request, .. }: &Call) -> Handled {
         identity.check_may_submit()?;
-        let (namespace, request) = (identity.shipping_namespace(), parse(&request.body)?);
+        let (namespace, mut request): (_, protocol::Request) =
+            (identity.shipping_namespace(), parse_strictly(&request.body)?);
+        let role = std::mem::take(&mut request.role);
+        if request.operation.is_charged() {
+            request.role = identity.role_for(&JobSpec { role, ..JobSpec::default() })?;
+        }
         let reply = match identity.job_token() {
             Some(_) => self.access_shipment_as_job(namespace, request),
             None => self.access_shipment(namespace, request),
@@ -82,7 +88,7 @@ impl JobScheduler {
 
     fn submit(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
         call.identity.check_may_submit()?;
-        let mut submission: Submission = parse(&call.request.body)?;
+        let mut submission: Submission = parse_strictly(&call.request.body)?;
         let (owner, warning) = call.identity.admit(&mut submission)?;
         if submission.spec.nice < 0 && !caller.is_admin {
             return Err(QueueError::NeedsAdmin("raise the priority of a job").into());
@@ -121,7 +127,7 @@ impl JobScheduler {
 
     fn control(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
         call.identity.check_may_run_jobs()?;
-        let control: Control = parse(&call.request.body)?;
+        let control: Control = parse_strictly(&call.request.body)?;
         if let Action::Update(update) = &control.action {
             self.queue.check_visible(update.dependencies.as_deref().unwrap_or_default(), caller)?;
         }
@@ -138,7 +144,7 @@ impl JobScheduler {
     }
 
     fn watch(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
-        let watch: Watch = parse(&call.request.body)?;
+        let watch: Watch = parse_strictly(&call.request.body)?;
         let progress = self.queue.watch(&watch, caller, now)?;
         let has_changed =
             progress.is_done || progress.cursor != watch.cursor || progress.counts != watch.counts;
@@ -150,7 +156,7 @@ impl JobScheduler {
     }
 
     fn await_start(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
-        let job: JobRef = parse(&call.request.body)?;
+        let job: JobRef = parse_strictly(&call.request.body)?;
         match self.queue.attach(&job, None, caller, now)? {
             None if self.may_wait(call) => Ok(Reply::Wait(Event::Job(job.id))),
             allocation => ok(&allocation.is_some()),
@@ -158,7 +164,7 @@ impl JobScheduler {
     }
 
     fn attach(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
-        let (Attach { job, key }, identity) = (parse(&call.request.body)?, &call.identity);
+        let (Attach { job, key }, identity) = (parse_strictly(&call.request.body)?, &call.identity);
         let token_id = call.request.principal.as_ref().and_then(AccountToken::id_of).map(str::to_owned);
         let credential = match (identity.job_token(), identity.permissions.name()) {
             (Some(token), _) => Credential::Job(token.attempt.clone()),
@@ -211,7 +217,7 @@ impl JobScheduler {
         if !caller.is_admin {
             return Err(QueueError::NeedsAdmin("change partitions and limits").into());
         }
-        let change = parse(&call.request.body)?;
+        let change = parse_strictly(&call.request.body)?;
         self.check_not_held()?;
         self.check_room(call)?;
         // The change may name nodes.

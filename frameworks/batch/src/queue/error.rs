@@ -34,6 +34,8 @@ pub enum InvalidRequest {
     OutOfRange { what: &'static str, value: f64, min: f64, max: f64 },
     #[error("the name and the account must not contain a NUL character")]
     Nul,
+    #[error("the job has nothing to run; `program.command` needs `argv` or `script`")]
+    NoCommand,
     #[error("an interactive job cannot be an array")]
     InteractiveArray,
     #[error("no job is selected; give an ID, a user, a name, a role or a state")]

@@ -1,12 +1,17 @@
 //! Changes the [`Policy`], and holds changes of jobs to it.
 
 use mesos_batch_api::{JobSpec, Policy, PolicyChange, Update};
+use mesos_batch_shipping::protocol::LIMIT_BYTES_MAX;
 
 use super::record::Record;
 use super::{InvalidRequest, Queue, QueueError, validate};
 use crate::plan::Infeasible;
 
 impl Queue {
+    pub(crate) fn policy(&self) -> &Policy {
+        self.planner.policy()
+    }
+
     /// Applies a change by a cluster admin.
     ///
     /// # Errors
@@ -37,6 +42,14 @@ impl Queue {
             }
             PolicyChange::SetUserLimit(user, _) => {
                 validate::at_most("the length of the user's name", user.len(), 256)?
+            }
+            PolicyChange::SetFileLimit(team, n_bytes) => {
+                validate::at_most("the length of the team's name", team.len(), 256)?;
+                validate::at_most(
+                    "the limit in MiB",
+                    (n_bytes >> 20) as usize,
+                    (LIMIT_BYTES_MAX >> 20) as usize,
+                )?;
             }
             PolicyChange::SetCpusPerGpu(_) => {}
         }

@@ -1,7 +1,9 @@
 //! The bounds on what users and workers send.
 
 use mesos_batch_api::protocol::Report;
-use mesos_batch_api::{Command, Dependency, Filter, Gpus, JobSpec, Memory, Request, StepRow, Submission};
+use mesos_batch_api::{
+    Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Request, StepRow, Submission,
+};
 
 use super::{InvalidRequest, QueueError};
 
@@ -49,6 +51,8 @@ pub(super) fn signal(number: i32) -> Result<(), InvalidRequest> {
 
 pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> Result<(), InvalidRequest> {
     match &program.command {
+        Command::Allocation if spec.origin != Origin::Interactive => return Err(InvalidRequest::NoCommand),
+        Command::Script { text, .. } if text.trim().is_empty() => return Err(InvalidRequest::NoCommand),
         Command::Allocation if spec.array.is_some() => return Err(InvalidRequest::InteractiveArray),
         Command::Argv(argv) => {
             within("the number of words in the command", argv.len() as f64, 1.0, COUNT_MAX)?
@@ -85,6 +89,7 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
         spec.shipment.as_ref().map_or(0, |it| it.after.len()),
         1000,
     )?;
+    at_most("the number of outputs", spec.shipment.as_ref().map_or(0, |it| it.outputs.len()), 100)?;
     within("the number of retries", spec.retries, 0.0, 1000.0)?;
     time_limit(spec.time_limit_secs)?;
     at_most("the size of the job's settings in bytes", serde_json::to_string(spec)?.len(), 256 << 10)

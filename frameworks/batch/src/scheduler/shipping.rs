@@ -7,9 +7,9 @@ use libprocess::Future;
 use mesos_api::v1::{AgentId, ExecutorId};
 use mesos_batch_api::Job;
 use mesos_batch_shipping::protocol::{
-    Frame, Operation, Reply, Request, ResultName, SHARED, StoreError, WANTED,
+    ArchiveName, Frame, Operation, Reply, Request, SHARED, StoreError, WANTED,
 };
-use mesos_batch_shipping::store;
+use mesos_batch_shipping::store::{self, Quota};
 
 use super::{Calls, JobScheduler};
 
@@ -35,18 +35,22 @@ fn is_allowed(job: &Job, request: &Request) -> bool {
         Operation::GetChunk(_) | Operation::GetRecord(_) | Operation::ListAfter(_) => {
             shipments(job).any(|id| id == request.shipment)
         }
-        Operation::LinkChunk(_) | Operation::PutChunk(_) => is_own,
+        Operation::LinkChunk(_) | Operation::PutChunk(_) | Operation::Limit => is_own,
         Operation::PutRecord(name, _) => {
-            is_own && (name == WANTED || name == SHARED || ResultName::parse(name).is_some())
+            is_own && (name == WANTED || name == SHARED || ArchiveName::parse(name).is_some())
         }
         Operation::Repair(_) => false,
     }
 }
 
 impl JobScheduler {
+    /// The caller must be authorized for the request's role if the operation is charged.
     pub(crate) fn access_shipment(&self, owner: String, request: Request) -> Future<Reply> {
+        let team = request.role.split('/').next().unwrap_or_default();
+        let quota =
+            request.operation.is_charged().then(|| Quota::new(team, self.queue.policy().file_limit(team)));
         match &self.settings.shipments {
-            Some(shipments) => store::perform(shipments, owner, request),
+            Some(shipments) => store::perform(shipments, owner, quota, request),
             None => Future::ready(Reply::Failed(StoreError::Unavailable)),
         }
     }
@@ -69,7 +73,10 @@ impl JobScheduler {
         let Frame { number, body: request } = frame;
         let job = self.queue.job_of_worker(executor.as_str(), agent.as_str());
         let reply = match job.filter(|job| is_allowed(job, &request)) {
-            Some(job) => self.access_shipment_as_job(namespace_of(job), request),
+            Some(job) => self.access_shipment_as_job(
+                namespace_of(job),
+                Request { role: job.spec.role.clone(), ..request },
+            ),
             None => Future::ready(Reply::Failed(StoreError::Invalid)),
         };
         calls.then(reply, move |_, body, calls| {

@@ -27,12 +27,7 @@ pub(crate) enum WorkerError {
         path.display()
     )]
     Directory { path: PathBuf, cause: io::Error },
-    #[error(
-        "the job would miss files of its dependencies, because only some jobs run in copies of the directory; run \
-         `mesos jobs wait` for the dependencies and submit again, or pass --ship=always to all jobs"
-    )]
-    SplitPipeline,
-    #[error("the masters no longer have the files of the job's dependencies; submit it again")]
+    #[error("the masters no longer have the outputs of the job's dependencies; submit it again")]
     DependencyFilesGone,
     #[error("the agent cannot run the job as `{0}`: that requires root and --switch_user")]
     WrongUser(String),
@@ -53,7 +48,7 @@ pub(crate) enum WorkerError {
 impl WorkerError {
     /// Returns whether another worker on this node would fail in the same way.
     pub(crate) fn rules_out_node(&self) -> bool {
-        matches!(self, Self::NotShared(_) | Self::InputGone | Self::SplitPipeline | Self::WrongUser(_))
+        matches!(self, Self::NotShared(_) | Self::InputGone | Self::WrongUser(_))
     }
 
     pub(crate) fn file(

@@ -6,15 +6,16 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::SyncSender;
+use std::sync::mpsc::{SyncSender, channel};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use libprocess::Deferred;
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::{Attempt, AttemptId, Endpoint, Launch, Outcome, Report, Termination};
 use mesos_batch_api::{Exit, SignalTarget, State, Usage};
+use mesos_batch_shipping::ShipError;
 use mesos_batch_shipping::protocol::Reply;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::poll::{PollFd, PollFlags, poll};
@@ -245,7 +246,6 @@ impl Runner {
         self.shared.events.call(Event::Ready(self.steps.clone()));
         while let Some((attempt, endpoints)) = self.wait_for_attempt() {
             self.shared.request_report();
-            self.workspace.iter_mut().for_each(Workspace::begin_attempt);
             let outcome = self.execute(&attempt, &endpoints);
             self.shared.attempts.lock().finish(outcome, now());
             self.shared.request_report();
@@ -278,22 +278,40 @@ impl Runner {
     }
 
     fn execute(&mut self, attempt: &Attempt, endpoints: &[Endpoint]) -> Outcome {
-        let (mut execution, has_token) = (Execution::default(), self.write_token(attempt));
+        let mut execution = Execution::default();
+        let is_prepared = self
+            .write_token(attempt)
+            .and_then(|()| self.workspace.iter_mut().try_for_each(|it| it.begin_attempt(attempt)));
         let oom_kills = OomKills::now();
         self.steps.begin(attempt, endpoints);
-        if let Err(error) = has_token.and_then(|()| self.start_main(attempt, &mut execution)) {
+        if let Err(error) = is_prepared.and_then(|()| self.start_main(attempt, &mut execution)) {
             execution.streams.write_notice(&error.to_string());
             self.shared.end(Cause::Error(error.to_string()));
             self.shared.wake_runner();
         }
-        self.supervise(attempt, &mut execution);
-        let out_of_memory = oom_kills.describe_later();
-        out_of_memory.iter().for_each(|it| execution.streams.write_notice(&format!("out of memory: {it}")));
-        self.shared.fail_on_error(execution.streams.finish(&mut self.logs));
-        self.shared.attempts.lock().mark_exited(now());
+        let (mut workspace, save_error) = (self.workspace.take(), OnceLock::new());
+        let out_of_memory = std::thread::scope(|scope| {
+            // The end of this closure stops the saves.
+            let (_stop, stopped) = channel();
+            if let Some(workspace) = workspace.as_mut().filter(|it| it.saves_outputs()) {
+                let save_error = &save_error;
+                let save = move || workspace.save_until(&stopped, |error| _ = save_error.set(error));
+                let spawned = std::thread::Builder::new().name("saves".to_owned()).spawn_scoped(scope, save);
+                self.shared.fail_on_error(spawned.map_err(WorkerError::system("start a thread")));
+            }
+            self.supervise(attempt, &mut execution, &save_error);
+            let out_of_memory = oom_kills.describe_later();
+            out_of_memory
+                .iter()
+                .for_each(|it| execution.streams.write_notice(&format!("out of memory: {it}")));
+            self.shared.fail_on_error(std::mem::take(&mut execution.streams).finish(&mut self.logs));
+            self.shared.attempts.lock().mark_exited(now());
+            out_of_memory
+        });
+        self.workspace = workspace;
         let mut outcome = Outcome::default();
         if let Some(workspace) = &mut self.workspace {
-            self.shared.fail_on_error(workspace.return_files(attempt, &mut outcome));
+            self.shared.fail_on_error(workspace.return_files(&mut outcome));
             // The message of a failure is its cause.
             if self.shared.attempts.lock().has_succeeded() {
                 outcome.message = workspace.warnings().join("; ");
@@ -315,8 +333,8 @@ impl Runner {
     }
 
     /// Returns when the attempt has ended, and all its processes are reaped.
-    fn supervise(&self, attempt: &Attempt, execution: &mut Execution) {
-        let started = now();
+    fn supervise(&self, attempt: &Attempt, execution: &mut Execution, save_error: &OnceLock<ShipError>) {
+        let (started, mut unreported) = (now(), Some(save_error));
         let mut sample_at = started + SAMPLE_INTERVAL_MIN;
         loop {
             self.shared.wait(execution.streams.pipes());
@@ -332,6 +350,9 @@ impl Runner {
                 return;
             }
             self.shared.fail_on_error(execution.streams.copy());
+            if let Some(error) = unreported.take_if(|it| it.get().is_some()).and_then(OnceLock::get) {
+                execution.streams.write_notice(&format!("cannot save the job's outputs: {error}"));
+            }
             if now >= sample_at {
                 sample_at = now + SAMPLE_INTERVAL_MAX.min(now - started);
                 self.sample(&mut execution.usage);

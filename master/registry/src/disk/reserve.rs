@@ -96,11 +96,11 @@ impl Reserve {
     }
 }
 
-/// Describes what a master's disk lacks, such as `3 MB free`, if less is free than a reserve should hold. Blocks.
-pub fn disk_shortage(directory: &Path) -> Option<String> {
+/// Describes what a master's disk lacks, such as `3 MB free`, if less is free than `n_reserves` reserves should hold. Blocks.
+pub fn disk_shortage(directory: &Path, n_reserves: u64) -> Option<String> {
     let space = Space::of(directory).ok()?;
     match space.has_inodes {
-        true if space.available_bytes >= space.reserve_bytes => None,
+        true if space.available_bytes >= n_reserves * space.reserve_bytes => None,
         true => Some(format!("{} MB free", space.available_bytes >> 20)),
         false => Some("no inodes left".to_owned()),
     }

@@ -1,25 +1,30 @@
 //! The submitter's side of shipping: uploads the working directory, and fetches the files that the job wrote.
 
+mod dependencies;
 mod download;
-mod merge;
+mod fetcher;
 mod upload;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use mesos_batch_api::{IndexSet, JobId, JobRow};
-use mesos_batch_shipping::protocol::{Operation, Reply, Request, ResultName, StoreError};
-use mesos_batch_shipping::{ShipError, Stamp, Transport};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use mesos_batch_api::{IndexSet, JobRow};
+use mesos_batch_shipping::protocol::{ArchiveName, Operation, Reply, Request, StoreError};
+use mesos_batch_shipping::{ShipError, Transport};
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::dependencies::unfetched_ancestors;
 pub(crate) use self::download::{FetchFlags, check_retry, fetch};
 pub(super) use self::download::{
-    Fetcher, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched, recreate_results,
-    release_unused, runs_in_copy,
+    has_stale_output, mention_foreign, mention_old_copy, mention_unfetched, recreate_results, release_unused,
+    runs_in_copy,
 };
-pub(super) use self::upload::{ShipFlags, prepare, unfetched_ancestors};
+pub(super) use self::fetcher::{Fetcher, LostFiles};
+pub(super) use self::upload::{ShipFlags, list_input, prepare};
 use super::results::open_if_present;
 use crate::commands::jobs::session::QueueSession;
 use crate::output::now;
@@ -27,6 +32,8 @@ use crate::output::now;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a request is repeated while the leader lacks a quorum of responsive disks.
 const RETRY_SECS: f64 = 60.0;
+/// How often a transfer reports its progress if stderr is not a terminal.
+const REPORT_SECS: f64 = 10.0;
 /// How long a repair may take before it is mentioned.
 const QUIET_SECS: f64 = 3.0;
 
@@ -53,7 +60,11 @@ impl Transport for QueueSession {
 pub(crate) fn repair_shipments(queue: &QueueSession) -> anyhow::Result<BTreeSet<String>> {
     let (mut awaited, mut report_at) = (None, Some(now() + QUIET_SECS));
     loop {
-        match queue.call(Request { shipment: 0, operation: Operation::Repair(awaited) })? {
+        match queue.call(Request {
+            shipment: 0,
+            role: String::new(),
+            operation: Operation::Repair(awaited),
+        })? {
             Reply::Repaired(lagging) => return Ok(lagging),
             Reply::Repairing(pass) => awaited = Some(pass),
             Reply::Failed(error) => bail!(error),
@@ -66,38 +77,52 @@ pub(crate) fn repair_shipments(queue: &QueueSession) -> anyhow::Result<BTreeSet<
     }
 }
 
-/// The content of a shipment's [marker](mesos_batch_api::Shipment::marker). Workers check only that the file exists.
+/// Returns a [`Progress`](mesos_batch_shipping::Progress) that shows a long transfer on stderr.
+fn progress(verb: &'static str) -> impl Fn(f64) {
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {percent}%, {eta} left")
+        .expect("the template is valid");
+    let bar =
+        ProgressBar::new(1000).with_style(style).with_message(verb).with_finish(ProgressFinish::AndClear);
+    let (started, reported_at) = (now(), Cell::new(now()));
+    move |done| {
+        if bar.is_hidden() && now() > reported_at.get() + REPORT_SECS {
+            reported_at.set(now());
+            eprintln!("{verb}: {:.0}%", 100.0 * done);
+        } else if now() > started + 0.5 {
+            bar.set_position((1000.0 * done) as u64);
+        }
+    }
+}
+
+/// The content of a shipment's [marker](mesos_batch_api::Shipment::marker): what has been fetched. Workers check only that the
+/// file exists.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Marker {
-    /// `None` until something is fetched.
-    job: Option<JobId>,
-    /// `--ship_max`.
-    limit: Option<u64>,
-    /// The marker's own first stamp: the time of the submission by the filesystem's clock.
-    submitted: Stamp,
     /// Whether the results were fetched after the job had ended.
     is_collected: bool,
     /// The sequence numbers of the fetched results, by worker.
     fetched: BTreeMap<u64, IndexSet>,
     /// Their array indices, by the number of restarts and then by node.
     attempts: BTreeMap<u32, BTreeMap<u32, IndexSet>>,
-    /// The tasks that have succeeded, but whose files the masters have lost.
-    lost: IndexSet,
-    /// The fetched files by path, each with the result that it is from.
-    written: BTreeMap<String, (Stamp, ResultName)>,
-    /// The paths whose conflicts have been reported, each with the suffix of its attempt.
-    conflicts: BTreeSet<String>,
-    /// Whether the job has replaced a file that its copy did not have.
-    has_replaced_ignored: bool,
+    /// The saves that were fetched without a result of their attempt.
+    saves: BTreeSet<String>,
 }
 
 impl Marker {
-    fn has_result(&self, result: &ResultName) -> bool {
+    fn has_result(&self, result: &ArchiveName) -> bool {
         self.fetched.get(&result.worker).is_some_and(|it| it.contains(result.sequence))
     }
 
-    fn add_result(&mut self, result: &ResultName) {
+    /// Returns whether a result of the archive's task and node has been fetched for the attempt after `restarts` others.
+    fn has_attempt(&self, archive: &ArchiveName, restarts: u32) -> bool {
+        self.attempts
+            .get(&restarts)
+            .and_then(|it| it.get(&archive.node))
+            .is_some_and(|it| it.contains(archive.index))
+    }
+
+    fn add_result(&mut self, result: &ArchiveName) {
         self.fetched.entry(result.worker).or_default().insert(result.sequence);
         self.attempts
             .entry(result.restarts)

@@ -4,9 +4,10 @@
 //! OWNER/cache/HASH                 every chunk of the owner
 //! OWNER/SHIPMENT/HASH              a hard link to the chunk, so that the filesystem counts the references
 //! OWNER/SHIPMENT/NAME.record
+//! OWNER/SHIPMENT/team-TEAM.record  empty; the team is charged for the shipment
 //! ```
 //!
-//! A disk that has a record also has all its chunks.
+//! A disk that has a record also has all its chunks. A save that a later one supersedes is not listed, and the next sweep deletes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, Metadata};
@@ -20,17 +21,22 @@ use mesos_api::expiry::{Clocks, Countdowns, Expiry};
 use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, TempDir};
 
-use super::Replicate;
+use super::{Quota, Replicate};
+use crate::chunks::Manifest;
 use crate::protocol::{
-    Data, Hash, NAMES_MAX, OBJECT_BYTES_MAX, Operation, RELEASED, Reply, StoreError, hash, hex,
+    ArchiveKind, ArchiveName, Data, Hash, NAMES_MAX, OBJECT_BYTES_MAX, Operation, RELEASED, Reply,
+    StoreError, hash, hex,
 };
 use crate::tree::if_present;
 
 const CACHE: &str = "cache";
 const RECORD_SUFFIX: &str = ".record";
+const TEAM_PREFIX: &str = "team-";
 const NAME_BYTES_MAX: usize = 80;
 /// How long a shipment is kept after its last write or active job, and an unreferenced chunk after its upload.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// How long a chunk that no record lists may belong to an upload in progress. A longer upload is repeated.
+const UPLOAD_SECS_MAX: i64 = 3600;
 /// What each directory entry is charged in addition to its content, so that the quota bounds inodes too.
 const ENTRY_BYTES: u64 = 4096;
 /// The maximum number of summaries in a reply.
@@ -79,22 +85,31 @@ pub(crate) struct Disk {
     temporary: Option<TempDir>,
     limit: u64,
     shortage: Shortage,
-    /// Bytes by owner directory. `None` until it is measured.
-    usage: Option<BTreeMap<PathBuf, u64>>,
+    /// `None` until it is measured.
+    usage: Option<Usage>,
     /// Of the shipments that no job needs, by directory.
     countdowns: Countdowns<PathBuf>,
 }
 
-/// The directories that a request concerns.
+/// In bytes.
+#[derive(Default)]
+struct Usage {
+    total: u64,
+    /// A chunk counts once for each team whose shipments have it.
+    by_team: BTreeMap<u128, u64>,
+}
+
+/// The directories that a request concerns, and who is charged for it.
 struct Paths {
     owner: PathBuf,
     shipment: PathBuf,
+    quota: Option<Quota>,
 }
 
 impl Paths {
     fn new(root: &Path, owner: u128, shipment: u64) -> Paths {
         let owner = root.join(format!("{owner:032x}"));
-        Paths { shipment: owner.join(format!("{shipment:016x}")), owner }
+        Paths { shipment: owner.join(format!("{shipment:016x}")), owner, quota: None }
     }
 
     fn cached(&self, hash: &Hash) -> PathBuf {
@@ -109,7 +124,10 @@ impl Disk {
 
     /// A write is fsynced when this returns.
     pub(crate) fn perform(&mut self, message: &Replicate) -> Result<Reply, StoreError> {
-        let paths = Paths::new(&self.root()?, message.owner, message.request.shipment);
+        let paths = Paths {
+            quota: message.quota,
+            ..Paths::new(&self.root()?, message.owner, message.request.shipment)
+        };
         let reply = self.apply(&paths, &message.request.operation)?;
         if let (Reply::Stored, Some(modified)) = (&reply, message.modified) {
             if_present(File::open(&paths.shipment).and_then(|it| it.set_modified(modified)))?;
@@ -137,7 +155,11 @@ impl Disk {
             }
             Operation::PutRecord(name, Data(bytes)) => {
                 let path = record_path(&paths.shipment, name)?;
-                if !bytes.chunks(size_of::<Hash>()).all(|chunk| paths.shipment.join(hex(chunk)).exists()) {
+                if name.starts_with(TEAM_PREFIX) && paths.quota.is_some() {
+                    return Err(StoreError::Invalid);
+                }
+                let is_here = |chunk: &Hash| paths.shipment.join(hex(chunk)).exists();
+                if !chunks_of(&paths.shipment, bytes)?.is_some_and(|it| it.iter().all(is_here)) {
                     return Ok(Reply::Missing);
                 }
                 // A release has to work when the quota is exhausted.
@@ -153,10 +175,10 @@ impl Disk {
                 Ok(found(if_present(fs::read(record_path(&paths.shipment, name)?))?))
             }
             Operation::ListAfter(after) => {
-                let names = record_names(&paths.shipment)?.into_iter().filter(|name| name > after);
+                let names = records(&paths.shipment)?.0.into_iter().filter(|name| name > after);
                 Ok(Reply::Names(names.take(NAMES_MAX).collect()))
             }
-            Operation::Repair(_) => Err(StoreError::Invalid),
+            Operation::Repair(_) | Operation::Limit => Err(StoreError::Invalid),
         }
     }
 
@@ -170,7 +192,7 @@ impl Disk {
             );
         }
         let summarize = |(key, path): (_, PathBuf)| {
-            let digest = hash(record_names(&path)?.join(" ").as_bytes());
+            let digest = hash(records(&path)?.0.join(" ").as_bytes());
             Ok(Summary { key, digest, modified: path.metadata()?.modified()? })
         };
         shipments
@@ -190,6 +212,7 @@ impl Disk {
         let mut unused = Vec::new();
         for owner in entries(root)? {
             for shipment in entries(&owner)?.into_iter().filter(|it| !it.ends_with(CACHE)) {
+                delete_superseded(&shipment, now.wall)?;
                 if active.contains(&shipment) {
                     File::open(shipment)?.set_modified(UNIX_EPOCH + (now.wall - Time::EPOCH))?;
                 } else if record_path(&shipment, RELEASED)?.exists() {
@@ -219,7 +242,7 @@ impl Disk {
 
     fn link(&mut self, paths: &Paths, hash: &Hash) -> Result<Reply, StoreError> {
         if paths.cached(hash).exists() {
-            self.reserve(&paths.owner, ENTRY_BYTES)?;
+            self.reserve(paths, ENTRY_BYTES)?;
         }
         // The reservation may have evicted the chunk.
         if paths.cached(hash).exists() { link_durably(paths, hash) } else { Ok(Reply::Missing) }
@@ -230,7 +253,7 @@ impl Disk {
         if bytes.len() > OBJECT_BYTES_MAX {
             return Err(StoreError::Invalid);
         }
-        self.reserve(&paths.owner, bytes.len() as u64 + 2 * ENTRY_BYTES)?;
+        self.reserve(paths, bytes.len() as u64 + 2 * ENTRY_BYTES)?;
         if !path.exists() {
             let cache = paths.owner.join(CACHE);
             create_durably(&cache)?;
@@ -244,17 +267,33 @@ impl Disk {
         Ok(())
     }
 
-    /// Charges the owner. Evicts the unreferenced chunks if there is no room.
-    fn reserve(&mut self, owner: &Path, n_bytes: u64) -> Result<(), StoreError> {
+    /// Charges the team. If there is no room, first deletes what nobody needs.
+    fn reserve(&mut self, paths: &Paths, n_bytes: u64) -> Result<(), StoreError> {
         let root = self.root()?;
-        self.charge(&root, owner, n_bytes).or_else(|_| {
-            entries(&root)?.iter().try_for_each(|owner| evict(owner, |_| true))?;
-            self.usage = None;
-            self.charge(&root, owner, n_bytes)
-        })
+        match self.charge(&root, paths.quota, n_bytes) {
+            Err(StoreError::Full { .. } | StoreError::Disk(_)) => {
+                entries(&root)?.iter().try_for_each(|owner| evict(owner, |_| true))?;
+                self.usage = None;
+                self.charge(&root, paths.quota, n_bytes)?;
+            }
+            Err(StoreError::TeamFull { .. }) if delete_superseded(&paths.shipment, Time::EPOCH)? => {
+                self.usage = None;
+                self.charge(&root, paths.quota, n_bytes)?;
+            }
+            charged => charged?,
+        }
+        if let Some(Quota { team, .. }) = paths.quota
+            && let path = record_path(&paths.shipment, &format!("{TEAM_PREFIX}{team:032x}"))?
+            && !path.exists()
+        {
+            // The write that follows fsyncs the directory.
+            create_durably(&paths.shipment)?;
+            File::create(path)?;
+        }
+        Ok(())
     }
 
-    fn charge(&mut self, root: &Path, owner: &Path, n_bytes: u64) -> Result<(), StoreError> {
+    fn charge(&mut self, root: &Path, quota: Option<Quota>, n_bytes: u64) -> Result<(), StoreError> {
         create_durably(root)?;
         if let Some(lack) = (self.shortage)(root) {
             return Err(io::Error::other(format!("its disk has {lack}")).into());
@@ -263,11 +302,17 @@ impl Disk {
             Some(usage) => usage,
             none => none.insert(measure(root)?),
         };
-        let (total, own) = (usage.values().sum::<u64>(), usage.get(owner).copied().unwrap_or(0));
-        if total + n_bytes > self.limit || own + n_bytes > self.limit / 2 {
+        if usage.total + n_bytes > self.limit {
             return Err(StoreError::Full { limit: self.limit });
         }
-        usage.insert(owner.to_owned(), own + n_bytes);
+        if let Some(Quota { team, limit }) = quota {
+            let used = usage.by_team.entry(team).or_default();
+            if *used + n_bytes > limit {
+                return Err(StoreError::TeamFull { limit });
+            }
+            *used += n_bytes;
+        }
+        usage.total += n_bytes;
         Ok(())
     }
 }
@@ -278,11 +323,52 @@ fn record_path(shipment: &Path, name: &str) -> Result<PathBuf, StoreError> {
     is_valid.then(|| shipment.join(format!("{name}{RECORD_SUFFIX}"))).ok_or(StoreError::Invalid)
 }
 
-fn record_names(shipment: &Path) -> io::Result<Vec<String>> {
-    let name = |path: &PathBuf| Some(path.file_name()?.to_str()?.strip_suffix(RECORD_SUFFIX)?.to_owned());
-    let mut names: Vec<_> = entries(shipment)?.iter().filter_map(name).collect();
+fn record_name(path: &Path) -> Option<&str> {
+    path.file_name()?.to_str()?.strip_suffix(RECORD_SUFFIX)
+}
+
+/// Returns the sorted names of the current records, and those of the superseded saves.
+fn records(shipment: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
+    let mut names =
+        Vec::from_iter(entries(shipment)?.iter().filter_map(|it| record_name(it).map(str::to_owned)));
     names.sort_unstable();
-    Ok(names)
+    let save = |name: &String| ArchiveName::parse(name).filter(|it| it.kind == ArchiveKind::Save);
+    let latest = ArchiveName::latest_saves(names.iter().filter_map(save));
+    Ok(names
+        .into_iter()
+        .partition(|name| save(name).is_none_or(|it| latest.get(&(it.index, it.node)) == Some(&it))))
+}
+
+/// Returns `None` if the record is malformed or incomplete.
+fn chunks_of(shipment: &Path, record: &[u8]) -> io::Result<Option<BTreeSet<Hash>>> {
+    Ok(Manifest::read(record, |list| if_present(fs::read(shipment.join(hex(list)))))?.map(Manifest::into_set))
+}
+
+/// Deletes the superseded saves with the chunks that only they need, and what is left of failed uploads. Returns whether
+/// there were any such saves.
+fn delete_superseded(shipment: &Path, now: Time) -> Result<bool, StoreError> {
+    let (current, superseded) = records(shipment)?;
+    if superseded.is_empty() {
+        return Ok(false);
+    }
+    let listed_by = |names: &[String]| -> Result<BTreeSet<PathBuf>, StoreError> {
+        let mut paths = BTreeSet::new();
+        for name in names {
+            let chunks = chunks_of(shipment, &fs::read(record_path(shipment, name)?)?)?;
+            paths.extend(chunks.iter().flatten().map(|it| shipment.join(hex(it))));
+        }
+        Ok(paths)
+    };
+    let (needed, obsolete) = (listed_by(&current)?, listed_by(&superseded)?);
+    superseded.iter().try_for_each(|it| Ok::<_, StoreError>(fs::remove_file(record_path(shipment, it)?)?))?;
+    for chunk in entries(shipment)?.iter().filter(|it| record_name(it).is_none() && !needed.contains(*it)) {
+        // link(2) sets the ctime.
+        if obsolete.contains(chunk) || chunk.metadata()?.ctime() + UPLOAD_SECS_MAX < now.as_secs_f64() as i64
+        {
+            fs::remove_file(chunk)?;
+        }
+    }
+    Ok(true)
 }
 
 fn link_durably(paths: &Paths, hash: &Hash) -> Result<Reply, StoreError> {
@@ -321,16 +407,22 @@ fn evict(owner: &Path, is_due: impl Fn(&Metadata) -> bool) -> io::Result<()> {
     Ok(())
 }
 
-fn measure(root: &Path) -> io::Result<BTreeMap<PathBuf, u64>> {
-    entries(root)?.into_iter().map(|owner| size(&owner).map(|size| (owner, size))).collect()
-}
-
-/// Divides the size of a file among its hard links.
-fn size(path: &Path) -> io::Result<u64> {
-    let file = path.symlink_metadata()?;
-    let content = match file.is_dir() {
-        true => entries(path)?.iter().map(|it| size(it)).sum::<io::Result<u64>>()?,
-        false => file.len() / file.nlink().max(1),
-    };
-    Ok(ENTRY_BYTES + content)
+fn measure(root: &Path) -> io::Result<Usage> {
+    let (mut usage, mut counted) = (Usage::default(), BTreeSet::new());
+    for owner in entries(root)? {
+        for directory in entries(&owner)? {
+            let files = entries(&directory)?;
+            let team =
+                |path: &PathBuf| u128::from_str_radix(record_name(path)?.strip_prefix(TEAM_PREFIX)?, 16).ok();
+            let teams = Vec::from_iter(files.iter().filter_map(team));
+            for path in &files {
+                let file = path.symlink_metadata()?;
+                let mut size_for =
+                    |team| ENTRY_BYTES + if counted.insert((team, file.ino())) { file.len() } else { 0 };
+                usage.total += size_for(None);
+                teams.iter().for_each(|it| *usage.by_team.entry(*it).or_default() += size_for(Some(*it)));
+            }
+        }
+    }
+    Ok(usage)
 }

@@ -37,12 +37,28 @@ const PENDING_MAX: usize = 64;
 const PENDING_PER_OWNER_MAX: usize = 16;
 const UNAVAILABLE: Reply = Reply::Failed(StoreError::Unavailable);
 
+/// The team that is charged for a write.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Quota {
+    team: u128,
+    limit: u64,
+}
+
+impl Quota {
+    /// The shipments of `team` may take `limit` bytes on each master.
+    pub fn new(team: &str, limit: u64) -> Quota {
+        Quota { team: owner_key(team), limit }
+    }
+}
+
 /// From the leader's store to the store of each master.
 #[derive(Clone, Serialize, Deserialize, Message)]
 #[message(name = "mesos.shipping.Replicate", reply = Performed, codec = libprocess::codec::bincode)]
 pub(crate) struct Replicate {
     pub(crate) owner: u128,
     pub(crate) request: Request,
+    /// `None` if the operation is not charged, or is part of a repair.
+    pub(crate) quota: Option<Quota>,
     /// Backdates a write, so that a copy expires together with its original.
     pub(crate) modified: Option<SystemTime>,
 }
@@ -69,12 +85,23 @@ struct Sweep {
     active: Vec<(String, u64)>,
 }
 
-/// Performs a request of the authenticated `owner`. The store must be the leading master's.
-pub fn perform(store: &Pid<ShipmentStore>, owner: String, request: Request) -> Future<Reply> {
+/// Performs a request of the authenticated `owner`, with a `quota` if it [is charged](Operation::is_charged). The store must be
+/// the leading master's.
+pub fn perform(
+    store: &Pid<ShipmentStore>,
+    owner: String,
+    quota: Option<Quota>,
+    request: Request,
+) -> Future<Reply> {
     let (promise, reply) = Promise::new();
-    store.call(move |store, ctx| match request.operation {
-        Operation::Repair(pass) => promise.set(store.repair(pass, ctx)),
-        _ => store.coordinate(Replicate { owner: owner_key(&owner), request, modified: None }, promise, ctx),
+    store.call(move |store, ctx| match (&request.operation, quota) {
+        (Operation::Repair(pass), _) => promise.set(store.repair(*pass, ctx)),
+        (Operation::Limit, Some(quota)) => promise.set(Reply::Limit(quota.limit.min(store.limit))),
+        _ => store.coordinate(
+            Replicate { owner: owner_key(&owner), request, quota, modified: None },
+            promise,
+            ctx,
+        ),
     });
     reply.outcome().map(|reply| reply.unwrap_or(UNAVAILABLE))
 }
@@ -160,7 +187,7 @@ impl Process for ShipmentStore {
 }
 
 impl ShipmentStore {
-    /// Keeps up to `limit` bytes in `directory`, or else in a temporary directory. One owner may use half of the limit.
+    /// Keeps up to `limit` bytes in `directory`, or else in a temporary directory.
     /// Uploads are refused while `shortage` finds the disk full.
     pub fn new(directory: Option<PathBuf>, limit: u64, shortage: Shortage) -> ShipmentStore {
         ShipmentStore {

@@ -39,7 +39,9 @@ impl Tally {
     pub(super) fn add(&mut self, reply: Reply) -> Option<Reply> {
         self.n_replies += 1;
         match reply {
-            Reply::Data(_) | Reply::Repairing(_) | Reply::Repaired(_) => return Some(reply),
+            Reply::Data(_) | Reply::Limit(_) | Reply::Repairing(_) | Reply::Repaired(_) => {
+                return Some(reply);
+            }
             // The client then sends the chunk, which also repairs that master.
             Reply::Missing if self.is_link => return Some(reply),
             Reply::Missing => self.n_missing += 1,

@@ -93,7 +93,7 @@ impl ShipmentCopy<'_> {
 
 impl Transport for ShipmentCopy<'_> {
     fn call(&self, request: Request) -> Result<Reply, ShipError> {
-        let message = Replicate { owner: self.key.owner, request, modified: self.modified };
+        let message = Replicate { owner: self.key.owner, request, quota: None, modified: self.modified };
         Ok(self.replica.perform(message).unwrap_or(UNAVAILABLE))
     }
 }

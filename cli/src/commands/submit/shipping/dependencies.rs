@@ -1,0 +1,110 @@
+//! Passes the declared outputs of a job's dependencies on to it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::bail;
+use mesos_batch_api::{Dependency, Job, JobId, JobRef, JobSpec, JobView, Shipment, State};
+use mesos_batch_shipping::Remote;
+use mesos_batch_shipping::protocol::{INPUT, RELEASED};
+
+use super::download::{has_unreleased_files, recreate_results};
+use crate::commands::jobs::describe::overall_state;
+use crate::commands::jobs::session::QueueSession;
+use crate::commands::submit::results::local_directory;
+use crate::error::CommandError;
+
+/// The declared outputs of the jobs before a new job.
+#[derive(Default)]
+pub(super) struct Inherited {
+    pub(super) outputs: Vec<String>,
+    /// The shipments that have them, oldest first. The outputs of the other jobs have been copied into place.
+    pub(super) shipments: Vec<u64>,
+}
+
+impl Inherited {
+    /// Considers the jobs that were submitted from `root`.
+    pub(super) fn of(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Inherited> {
+        let mut inherited = Inherited::default();
+        for JobView { job, .. } in ancestors(queue, spec, root)? {
+            let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id != 0 && !it.outputs.is_empty())
+            else {
+                continue;
+            };
+            let (id, results) = (job.id, local_directory(&job));
+            let directory = copy_of(id, root).unwrap_or(Path::new(&job.directory));
+            // A relative path means that the job is from here, even if the directory has been renamed.
+            if directory != root && !results.as_ref().is_some_and(|it| it.is_relative()) {
+                if directory.starts_with(root) || root.starts_with(directory) {
+                    bail!(CommandError::Conflict(format!(
+                        "the outputs of job {id} belong to {}; submit both jobs from one directory",
+                        directory.display()
+                    )));
+                }
+                continue;
+            }
+            let remote = Remote::new(queue, shipment.id);
+            if remote.has(INPUT)? && !remote.has(RELEASED)? {
+                inherited.shipments.push(shipment.id);
+            } else if results.is_some_and(|it| shipment.marker(&it).exists()) {
+                bail!(CommandError::Conflict(format!(
+                    "the masters no longer have the outputs of job {id}; submit it again"
+                )));
+            }
+            inherited.outputs.extend(shipment.outputs.iter().cloned());
+        }
+        Ok(inherited)
+    }
+}
+
+/// Returns the jobs that must succeed before the job `spec`, directly or not, oldest first. A job in between may have been
+/// fetched, or be from another directory, while the files of an earlier job are still on the masters.
+fn ancestors(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Vec<JobView>> {
+    let parents = |spec: &JobSpec| -> Vec<JobRef> {
+        let required = spec.dependencies.iter().filter_map(|it| match it {
+            Dependency::AfterOk(job) => Some(job.clone()),
+            _ => None,
+        });
+        required.collect()
+    };
+    let (mut found, mut pending) = (BTreeMap::new(), parents(spec));
+    while let Some(job) = pending.pop() {
+        if found.contains_key(&job.id) {
+            continue;
+        }
+        // The history may have dropped an indirect dependency. The queue refuses a missing direct dependency.
+        let Some(view) = queue.find(job)? else { continue };
+        // A job's copy already has the files of the job's dependencies.
+        if copy_of(view.job.id, root).is_none() {
+            pending.extend(parents(&view.job.spec));
+        }
+        found.insert(view.job.id, view);
+    }
+    Ok(found.into_values().collect())
+}
+
+/// Returns the dependencies of `job` that have succeeded in copies of the same directory and were not collected, oldest first.
+pub(crate) fn unfetched_ancestors(queue: &QueueSession, job: &Job) -> anyhow::Result<Vec<JobView>> {
+    let mut unfetched = Vec::new();
+    for view in ancestors(queue, &job.spec, Path::new(&job.directory))? {
+        if let Some(shipment) = &view.job.spec.shipment
+            && view.job.directory == job.directory
+            && overall_state(&view) == State::Completed
+            && has_unreleased_files(queue, shipment)?
+        {
+            recreate_results(&view.job)?;
+            if local_directory(&view.job).is_some_and(|it| shipment.marker(&it).exists()) {
+                unfetched.push(view);
+            }
+        }
+    }
+    Ok(unfetched)
+}
+
+/// Returns the root of the copy around `directory`, if `job` runs in it.
+fn copy_of(job: JobId, directory: &Path) -> Option<&Path> {
+    Shipment::copy_around(directory).filter(|copy| {
+        std::fs::read_to_string(copy.with_file_name(Shipment::COPY_MARKER))
+            .is_ok_and(|it| it == job.to_string())
+    })
+}

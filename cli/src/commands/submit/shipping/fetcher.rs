@@ -1,0 +1,405 @@
+//! Brings the files that a job wrote in copies of its directory to the submitter.
+//!
+//! Each task, node and attempt has paths of its own in `NAME.results`, so no file there meets another. Only the outputs that
+//! were declared on this machine are written anywhere else.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use mesos_batch_api::{
+    IndexSet, Job, JobId, JobRef, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
+};
+use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
+use mesos_batch_shipping::{Outputs, Remote, ShipError, is_credential, is_git_directory};
+
+use super::download::{LOST, release};
+use super::upload::{OnDemand, Upload};
+use super::{Marker, progress, repair_shipments};
+use crate::commands::jobs::describe::overall_state;
+use crate::commands::jobs::session::QueueSession;
+use crate::commands::submit::follow::fetch_dependencies;
+use crate::commands::submit::results::{Receipt, local_directory};
+use crate::output::counted;
+
+/// A listing costs the masters time for each record, so a follower lists a large shipment less often.
+const PAUSE_PER_RECORD: Duration = Duration::from_micros(200);
+/// How many tasks are fetched before the queue is asked for the latest attempts again.
+const TASKS_PER_QUERY: usize = 100;
+/// Maximum number of task IDs in a warning.
+const SANDBOXES_SHOWN_MAX: usize = 20;
+
+/// Tasks have succeeded, but their files cannot be fetched.
+#[derive(Debug, thiserror::Error)]
+#[error("job {job}, task {tasks}: {LOST}. The same `mesos submit` runs it again")]
+pub(crate) struct LostFiles {
+    job: JobId,
+    tasks: IndexSet,
+}
+
+/// The unfetched archives of one task on one node.
+#[derive(Default)]
+struct Unfetched {
+    results: Vec<ArchiveName>,
+    save: Option<ArchiveName>,
+}
+
+/// Where the files of a job go.
+struct Destination {
+    root: PathBuf,
+    /// The results directory, relative to `root`.
+    results: PathBuf,
+    /// From the local receipt. A job that another job has submitted can declare anything.
+    outputs: Outputs,
+    /// What needs an fsync, relative to `root`.
+    dirty: BTreeSet<PathBuf>,
+    /// The number of fetched files, apart from stdout and stderr.
+    n_files: usize,
+}
+
+impl Destination {
+    /// Returns the directory for an archive's files, its stdout and its stderr. Only the first node has the streams.
+    fn paths(&self, ArchiveName { index, node, .. }: &ArchiveName) -> Vec<PathBuf> {
+        let names = match node {
+            0 => vec![index.to_string(), format!("{index}.out"), format!("{index}.err")],
+            _ => vec![format!("{index}.node-{node}")],
+        };
+        names.iter().map(|it| self.results.join(it)).collect()
+    }
+
+    /// Gives what is at the paths of `result` the first of these attempts' names that is free.
+    fn set_aside(&mut self, result: &ArchiveName, attempts: [u32; 2]) -> Result<(), ShipError> {
+        for path in self.paths(result).iter().map(|it| self.root.join(it)).filter(|it| it.exists()) {
+            if let Some(earlier) =
+                attempts.iter().map(|it| Output::of_attempt(&path, *it)).find(|it| !it.exists())
+            {
+                fs::rename(&path, earlier).map_err(|cause| ShipError::File {
+                    action: "rename",
+                    path,
+                    cause,
+                })?;
+                self.dirty.insert(self.results.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Unpacks an archive, under the names of its attempt if a later attempt has started.
+    fn unpack(
+        &mut self,
+        remote: Remote<'_>,
+        archive: &ArchiveName,
+        is_superseded: bool,
+    ) -> Result<(), ShipError> {
+        let (paths, root) = (self.paths(archive), self.root.clone());
+        let named = |path: &Path| {
+            if is_superseded { Output::of_attempt(path, archive.restarts + 1) } else { path.to_owned() }
+        };
+        let place = |path: &Path, is_file: bool| {
+            let mut targets = Vec::new();
+            // The streams are printed, so they must not lead to other local files.
+            if is_file && paths[1..].iter().any(|it| it == path) {
+                targets.push(named(path));
+            } else if !path.iter().any(|it| it.eq_ignore_ascii_case(".git")) {
+                targets.push(named(&paths[0]).join(path));
+                targets.extend(
+                    (archive.kind == ArchiveKind::Save && self.may_replace(path)).then(|| path.to_owned()),
+                );
+                self.n_files += usize::from(is_file);
+            }
+            self.dirty.extend(targets.iter().flat_map(|it| it.ancestors()).map(Path::to_owned));
+            targets
+        };
+        remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place)
+    }
+
+    fn may_replace(&self, path: &Path) -> bool {
+        let is_protected = |path: PathBuf| is_git_directory(&path) || is_credential(&path);
+        self.outputs.covers(path) && !path.ancestors().any(|it| is_protected(self.root.join(it)))
+    }
+
+    fn sync(&mut self) -> anyhow::Result<()> {
+        let paths = std::mem::take(&mut self.dirty).into_iter().map(|it| self.root.join(it));
+        for path in paths.filter(|path| path.symlink_metadata().is_ok_and(|it| it.is_file() || it.is_dir())) {
+            File::open(&path)
+                .and_then(|it| it.sync_all())
+                .with_context(|| format!("cannot fsync {}", path.display()))?;
+        }
+        Ok(())
+    }
+}
+
+/// Fetches the files of a job as its tasks end. Its caller holds the lock on the results.
+pub(crate) struct Fetcher<'a> {
+    queue: &'a QueueSession,
+    job: &'a Job,
+    shipment: &'a Shipment,
+    to: Destination,
+    marker: Marker,
+    n_records: u32,
+    /// The tasks that have succeeded, but whose files the masters have lost.
+    lost: IndexSet,
+    warnings: Warnings,
+    /// Whether the files of the job's dependencies must come first. They go only to the directory of the submission.
+    awaits_dependencies: bool,
+    /// Dropping it stops the uploads.
+    _upload: Option<OnDemand>,
+}
+
+impl<'a> Fetcher<'a> {
+    /// Also uploads the directory if a worker asks for it. Returns `None` if the job has nothing left to fetch.
+    pub(crate) fn start(
+        queue: &'a QueueSession,
+        job: &'a Job,
+        results: Option<&Path>,
+    ) -> anyhow::Result<Option<Fetcher<'a>>> {
+        let Some((shipment, results)) = job.spec.shipment.as_ref().zip(results) else { return Ok(None) };
+        let Some(marker) = Marker::read(&shipment.marker(results))? else { return Ok(None) };
+        let mut fetcher = Fetcher::new(queue, job, shipment, results, marker)?;
+        if matches!(shipment.mode, ShipMode::Auto | ShipMode::Always) {
+            let Destination { root, results, outputs, .. } = &fetcher.to;
+            let (root, results, outputs) = (root.clone(), results.clone(), outputs.clone());
+            let upload =
+                Upload { shipment: shipment.id, role: job.spec.role.clone(), root, results, outputs };
+            fetcher._upload = Some(upload.on_demand(queue.clone(), shipment.is_uploaded)?);
+        }
+        Ok(Some(fetcher))
+    }
+
+    pub(super) fn new(
+        queue: &'a QueueSession,
+        job: &'a Job,
+        shipment: &'a Shipment,
+        results: &Path,
+        marker: Marker,
+    ) -> anyhow::Result<Fetcher<'a>> {
+        let results = std::path::absolute(results)?;
+        let (root, name) =
+            results.parent().zip(results.file_name()).context("the results directory has no name")?;
+        let outputs =
+            Outputs::new(Receipt::read(&results)?.filter(|it| it.is_of(job)).unwrap_or_default().outputs);
+        Ok(Fetcher {
+            queue,
+            job,
+            shipment,
+            to: Destination {
+                root: root.to_owned(),
+                results: name.into(),
+                outputs,
+                dirty: BTreeSet::new(),
+                n_files: 0,
+            },
+            marker,
+            n_records: 0,
+            lost: IndexSet::default(),
+            warnings: Warnings::default(),
+            awaits_dependencies: local_directory(job)
+                .is_some_and(|it| std::path::absolute(it).is_ok_and(|it| it == results)),
+            _upload: None,
+        })
+    }
+
+    /// Fetches the files of the tasks that have ended. Call it before recording the tasks, because a recorded success never
+    /// runs again.
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+    pub(crate) fn update(&mut self, progress: &Progress) -> anyhow::Result<()> {
+        if progress.is_done || progress.results.iter().any(|row| !self.marker.has_files_of(row)) {
+            if !progress.active.is_empty() {
+                std::thread::sleep(PAUSE_PER_RECORD * self.n_records);
+            }
+            self.fetch(progress.is_done)?;
+        }
+        if self.lost.is_empty() && progress.results.iter().any(|row| !self.marker.has_files_of(row)) {
+            // The listing may have come from a master that has just joined.
+            repair_shipments(self.queue)?;
+            self.fetch(progress.is_done)?;
+        }
+        self.warnings.update(progress);
+        for row in progress.results.iter().filter(|it| !self.marker.has_files_of(it)) {
+            if row.state == State::Completed {
+                self.lost.insert(row.index.unwrap_or(1));
+            } else if row.index.is_none() {
+                eprintln!("warning: job {}: {LOST}", self.job.id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the tasks that have succeeded, but whose files are lost.
+    pub(crate) fn lost(&self) -> &IndexSet {
+        &self.lost
+    }
+
+    /// Takes successes whose rows the history has dropped, for which only the loss of the whole shipment shows.
+    pub(crate) fn check_unseen(&mut self, tasks: &IndexSet) -> anyhow::Result<()> {
+        if !tasks.is_empty()
+            && self.shipment.is_uploaded
+            && !Remote::new(self.queue, self.shipment.id).has(INPUT)?
+        {
+            self.lost.insert_all(tasks);
+        }
+        Ok(())
+    }
+
+    fn lost_files(&self) -> Option<LostFiles> {
+        (!self.lost.is_empty()).then(|| LostFiles { job: self.job.id, tasks: self.lost.clone() })
+    }
+
+    /// Fetches all that the job has so far, and returns the number of files. Fails if those of a success are lost.
+    pub(super) fn fetch_all(&mut self) -> anyhow::Result<usize> {
+        self.fetch(true)?;
+        let mut watch = Watch { id: self.job.id, ..Watch::default() };
+        loop {
+            let progress = self.queue.watch(&watch)?;
+            self.update(&progress)?;
+            watch.cursor = progress.cursor;
+            if progress.is_done || progress.results.is_empty() {
+                return self.lost_files().map_or(Ok(self.to.n_files), |it| Err(it.into()));
+            }
+        }
+    }
+
+    /// Releases the shipment of a job that has succeeded. Any other job may be retried.
+    pub(crate) fn finish(self, view: &JobView) -> anyhow::Result<Option<LostFiles>> {
+        let (marker, lost) = (self.marker_path(), self.lost_files());
+        if self.to.n_files > 0 && self.job.spec.array.is_none() {
+            let results = self.to.root.join(&self.to.results);
+            let results = results.strip_prefix(std::env::current_dir()?).unwrap_or(&results);
+            eprintln!(
+                "fetched {} to {}",
+                counted(self.to.n_files as f64, "file"),
+                results.join("1").display()
+            );
+        }
+        if overall_state(view) != State::Completed || lost.is_some() {
+            return Marker { is_collected: true, ..self.marker }.write(&marker).map(|()| lost);
+        }
+        // The job itself has returned nothing.
+        if self.awaits_dependencies {
+            fetch_dependencies(self.queue, self.job)?;
+        }
+        release(self.queue, self.shipment.id, &marker).map(|()| None)
+    }
+
+    fn marker_path(&self) -> PathBuf {
+        self.shipment.marker(&self.to.root.join(&self.to.results))
+    }
+
+    /// Lists what is new, by array index and node. A save comes with a result, or else only if `takes_all_saves`.
+    fn unfetched(&mut self, takes_all_saves: bool) -> Result<BTreeMap<(u32, u32), Unfetched>, ShipError> {
+        let (archives, mut tasks) =
+            (Remote::new(self.queue, self.shipment.id).archives()?, BTreeMap::<_, Unfetched>::new());
+        self.n_records = archives.len() as u32;
+        for result in
+            archives.iter().filter(|it| it.kind == ArchiveKind::Result && !self.marker.has_result(it))
+        {
+            tasks.entry((result.index, result.node)).or_default().results.push(*result);
+        }
+        for (key, save) in ArchiveName::latest_saves(archives) {
+            let is_fetched = || {
+                self.marker.has_attempt(&save, save.restarts) || self.marker.saves.contains(&save.to_string())
+            };
+            if tasks.contains_key(&key) || takes_all_saves && !is_fetched() {
+                tasks.entry(key).or_default().save = Some(save);
+            }
+        }
+        Ok(tasks)
+    }
+
+    /// Returns once the files are fsynced. If a file cannot be written, fetches the others before it fails.
+    fn fetch(&mut self, takes_all_saves: bool) -> anyhow::Result<()> {
+        let mut tasks = Vec::from_iter(self.unfetched(takes_all_saves)?);
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        if std::mem::take(&mut self.awaits_dependencies) {
+            fetch_dependencies(self.queue, self.job)?;
+        }
+        // If several nodes have written an output, the first node's version stays in place.
+        tasks.sort_by_key(|((index, node), _)| (*index, std::cmp::Reverse(*node)));
+        let mut unwritten = Ok(());
+        let fetched = tasks.chunks(TASKS_PER_QUERY).try_for_each(|tasks| {
+            let latest =
+                latest_attempts(self.queue, self.job, tasks.iter().map(|((index, _), _)| *index).collect())?;
+            for ((index, _), task) in tasks {
+                match self.fetch_task(task, latest.get(index).copied().unwrap_or(0)) {
+                    // `update` reports a loss.
+                    Ok(()) | Err(ShipError::Missing) => {}
+                    failed @ Err(ShipError::File { .. }) => unwritten = failed,
+                    failed => failed?,
+                }
+            }
+            anyhow::Ok(())
+        });
+        let saved = self.to.sync().and_then(|()| self.marker.write(&self.marker_path()));
+        let fetched = fetched.and(unwritten.map_err(anyhow::Error::from));
+        fetched.context("cannot fetch all of the job's files, which stay on the masters").and(saved)
+    }
+
+    /// `restarts` is the number of attempts before the task's latest.
+    fn fetch_task(
+        &mut self,
+        Unfetched { results, save }: &Unfetched,
+        restarts: u32,
+    ) -> Result<(), ShipError> {
+        let remote = Remote::new(self.queue, self.shipment.id);
+        let restarts = results.iter().map(|it| it.restarts).fold(restarts, u32::max);
+        if let Some(result) = results.iter().find(|it| it.restarts == restarts && restarts > 0) {
+            // An attempt that was killed has returned nothing, so the files may be from an attempt before it.
+            let previous = (1..=restarts).rev().find(|n| self.marker.has_attempt(result, n - 1));
+            self.to.set_aside(result, [previous.unwrap_or(restarts), restarts])?;
+        }
+        results.iter().try_for_each(|it| self.to.unpack(remote, it, it.restarts < restarts))?;
+        save.iter().try_for_each(|it| self.to.unpack(remote, it, false))?;
+        results.iter().for_each(|it| self.marker.add_result(it));
+        self.marker.saves.extend(save.filter(|_| results.is_empty()).map(|it| it.to_string()));
+        Ok(())
+    }
+}
+
+/// Returns the number of restarts before the latest attempt that has started, by array index. An attempt in the shared directory
+/// has no result, so only the queue knows about it.
+fn latest_attempts(queue: &QueueSession, job: &Job, indices: IndexSet) -> anyhow::Result<BTreeMap<u32, u32>> {
+    let rows =
+        queue.rows(JobRef { id: job.id, indices: job.spec.array.is_some().then_some(indices) })?.into_iter();
+    Ok(rows.filter(|it| !it.nodes.is_empty()).map(|it| (it.index.unwrap_or(1), it.restarts)).collect())
+}
+
+/// The message of a success names files that do not come back.
+#[derive(Default)]
+struct Warnings {
+    indices: BTreeSet<u32>,
+    /// The IDs of the Mesos tasks that ran them.
+    sandboxes: BTreeSet<String>,
+}
+
+impl Warnings {
+    /// The tasks of an array tend to be alike, so this prints the first message, and counts the others.
+    fn update(&mut self, progress: &Progress) {
+        for row in progress.results.iter().filter(|it| it.state == State::Completed && !it.message.is_empty())
+        {
+            let Some(node) = row.nodes.first() else { continue };
+            if self.indices.is_empty() {
+                let index = row.index.map(|it| format!("array task {it}: ")).unwrap_or_default();
+                let others = if row.nodes.len() > 1 { ", or another node of the job" } else { "" };
+                eprintln!("warning: {index}{} (task {} on {}{others})", row.message, node.task_id, node.host);
+            }
+            self.indices.insert(row.index.unwrap_or(1));
+            self.sandboxes.extend(row.nodes.iter().map(|it| it.task_id.clone()));
+        }
+        if progress.is_done && self.indices.len() > 1 {
+            let shown = Vec::from_iter(self.sandboxes.iter().take(SANDBOXES_SHOWN_MAX).map(String::as_str));
+            let more = match self.sandboxes.len() - shown.len() {
+                0 => String::new(),
+                n => format!(" and {n} more"),
+            };
+            eprintln!(
+                "warning: {} had such warnings, in the sandboxes of {}{more}",
+                counted(self.indices.len() as f64, "array task"),
+                shown.join(", ")
+            );
+        }
+    }
+}

@@ -1,0 +1,323 @@
+//! Runs a job in a copy of the submitter's directory if this node does not share it, and returns the files that it writes.
+
+mod link;
+mod saves;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use libprocess::Deferred;
+use mesos_api::try_eprintln;
+use mesos_batch_api::protocol::{Attempt, Launch, Outcome};
+use mesos_batch_api::{Output, Program, ShipMode, Shipment};
+use mesos_batch_shipping::protocol::{ArchiveName, INPUT, RELEASED, SHARED, WANTED, WITHHELD, worker_id};
+use mesos_batch_shipping::{Outputs, Remote, ShipError, Tree};
+use nix::time::ClockId;
+use nix::unistd::{AccessFlags, access};
+
+use self::link::QueueLink;
+use crate::error::WorkerError;
+use crate::runner::{Event, now};
+use crate::scratch::HOME;
+
+/// How long a worker waits for a submitter who has expected the directory to be shared.
+const INPUT_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A copy of the submitter's directory in the sandbox. The tasks of an array use it one after another.
+pub(crate) struct Workspace {
+    link: QueueLink,
+    shipment: u64,
+    root: PathBuf,
+    /// `NAME.results` in the copy, which has stdout and stderr.
+    results: PathBuf,
+    outputs: Outputs,
+    /// The team's limit, in bytes.
+    limit: u64,
+    /// The name of the current attempt's result.
+    result: ArchiveName,
+    /// The latest save of each array index and node, as far as this worker knows.
+    saves: BTreeMap<(u32, u32), ArchiveName>,
+    /// Whether the current attempt has all of the latest save. Otherwise it must not replace that save.
+    is_restored: bool,
+    /// The files that the current attempt has not written.
+    known: Tree,
+    /// The files that exist only here, by the array index of their writer.
+    unreturned: BTreeMap<u32, Tree>,
+    /// The [`siblings`] of the copy before the current attempt.
+    siblings: BTreeSet<String>,
+}
+
+impl Workspace {
+    /// Points the program's directories at a copy, if it needs one. Blocks during the download.
+    pub(crate) fn prepare(
+        launch: &mut Launch,
+        sandbox: &Path,
+        events: Deferred<Event>,
+    ) -> Result<Option<Workspace>, WorkerError> {
+        let Launch { job, program, nodes, node_index, .. } = launch;
+        let (Some(shipment), Output::Directory(results)) = (&job.spec.shipment, &program.output) else {
+            return Ok(None);
+        };
+        let (root, link) = (sandbox.join(Shipment::COPY), QueueLink::new(events));
+        let (original, remote) =
+            (Path::new(&program.submit_directory).join(results), Remote::new(&link, shipment.id));
+        if shipment.mode != ShipMode::Always && is_shared(shipment, &original) {
+            // Masters without disk space must not stop a job that needs none.
+            if shipment.is_uploaded
+                && let Err(error) = remote.mark(SHARED)
+            {
+                try_eprintln!("cannot record that the job runs in the submitter's directory: {error}");
+            }
+            program.output = Output::Directory(original.display().to_string());
+            return Ok(None);
+        }
+        // The masters would delete the job's results as soon as it ends.
+        if remote.has(RELEASED)? {
+            return Err(WorkerError::InputGone);
+        }
+        DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
+        let (marker, results) = (sandbox.join(Shipment::COPY_MARKER), root.join(results));
+        fs::write(&marker, job.id.to_string()).map_err(WorkerError::file("write", &marker))?;
+        // Task IDs can repeat after a restore.
+        let worker = worker_id(&format!(
+            "{:?} {:?}",
+            nodes.get(*node_index).map(|it| &it.task_id),
+            UNIX_EPOCH.elapsed()
+        ));
+        let mut workspace = Workspace {
+            limit: remote.limit()?,
+            saves: ArchiveName::latest_saves(if shipment.outputs.is_empty() {
+                Vec::new()
+            } else {
+                remote.archives()?
+            }),
+            link,
+            shipment: shipment.id,
+            root,
+            results,
+            outputs: Outputs::new(shipment.outputs.clone()),
+            result: ArchiveName { worker, node: *node_index as u32, ..ArchiveName::default() },
+            is_restored: false,
+            known: Tree::default(),
+            unreturned: BTreeMap::new(),
+            siblings: BTreeSet::new(),
+        };
+        if shipment.mode != ShipMode::OutputOnly {
+            if shipment.mode == ShipMode::Never || !wait_for_input(workspace.remote())? {
+                return Err(match shipment.is_uploaded {
+                    true => WorkerError::InputGone,
+                    false => WorkerError::NotShared(program.submit_directory.clone()),
+                });
+            }
+            workspace.download(&shipment.after)?;
+            relocate(program, &workspace.root);
+        }
+        fs::create_dir_all(&workspace.results).map_err(WorkerError::file("create", &workspace.results))?;
+        program.output = Output::Directory(workspace.results.display().to_string());
+        workspace.scan()?;
+        Ok(Some(workspace))
+    }
+
+    fn remote(&self) -> Remote<'_> {
+        Remote::new(&self.link, self.shipment)
+    }
+
+    /// Unpacks the input, and over it the outputs of the dependencies.
+    fn download(&self, dependencies: &[u64]) -> Result<(), WorkerError> {
+        self.remote().download(INPUT, &self.root)?;
+        for remote in dependencies.iter().map(|id| Remote::new(&self.link, *id)) {
+            if !remote.has(INPUT)? {
+                return Err(WorkerError::DependencyFilesGone);
+            }
+            let saves = ArchiveName::latest_saves(remote.archives()?);
+            saves.values().rev().try_for_each(|it| remote.download(&it.to_string(), &self.root))?;
+        }
+        Ok(())
+    }
+
+    /// Takes all files as known. Returns those that were not.
+    fn scan(&mut self) -> Result<Tree, ShipError> {
+        let earlier = std::mem::replace(&mut self.known, Tree::copy(&self.root, &self.outputs)?);
+        let written = self.known.changed_since(&earlier);
+        if !written.is_empty() {
+            wait_for_next_timestamp();
+        }
+        Ok(written)
+    }
+
+    /// Returns whether the current attempt has outputs to save.
+    pub(crate) fn saves_outputs(&self) -> bool {
+        self.is_restored
+    }
+
+    /// Gives the attempt the outputs of the task's earlier attempts. Blocks during the download.
+    pub(crate) fn begin_attempt(&mut self, attempt: &Attempt) -> Result<(), WorkerError> {
+        (self.result.index, self.result.restarts) = (attempt.index.unwrap_or(1), attempt.restarts);
+        self.siblings = siblings(&self.root);
+        self.is_restored = false;
+        if !self.outputs.is_empty() {
+            self.restore()?;
+            self.is_restored = true;
+        }
+        // A retry may find the files of its failed attempt, and not write them again.
+        self.unreturned
+            .get(&self.result.index)
+            .iter()
+            .flat_map(|it| it.paths())
+            .for_each(|it| self.known.remove(it));
+        Ok(())
+    }
+
+    /// Describes what the user may expect of the latest attempt, and does not get.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let paths = Vec::from_iter(siblings(&self.root).into_iter().filter(|it| !self.siblings.contains(it)));
+        let outside = paths.first().map(|first| {
+            let (what, verb) = match paths.len() {
+                1 => (format!("{first:?} was"), "stays"),
+                n => (format!("{n} files or directories, such as {first:?}, were"), "stay"),
+            };
+            let source = if paths.iter().all(|it| Path::new(it).starts_with(HOME)) { HOME } else { "PATH" };
+            format!(
+                "{what} written outside the job's directory, and {verb} in the sandbox; use `mesos cp TASK:{source} DIR`"
+            )
+        });
+        let missing = self.outputs.missing_from(&self.known).filter(|_| self.result.node == 0);
+        outside.into_iter().chain(missing.map(|it| format!("the output {it:?} does not exist"))).collect()
+    }
+
+    /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
+    pub(crate) fn return_files(&mut self, outcome: &mut Outcome) -> Result<(), WorkerError> {
+        let ArchiveName { index, sequence, .. } = self.result;
+        let uploaded = self.upload().map_err(WorkerError::Upload);
+        outcome.n_archives = self.result.sequence - sequence;
+        uploaded.inspect_err(|error| outcome.message = error.to_string())?;
+        self.unreturned.remove(&index);
+        for suffix in ["out", "err"] {
+            // Only keeps the scans of a large array short.
+            let _ = fs::remove_file(self.results.join(format!("{index}.{suffix}")));
+        }
+        Ok(())
+    }
+
+    /// If a file cannot be shipped, uploads the result without it before it fails.
+    fn upload(&mut self) -> Result<(), ShipError> {
+        self.unreturned.entry(self.result.index).or_default();
+        let written = self.scan()?;
+        // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
+        if written.is_empty() && self.result.restarts == 0 {
+            return Ok(());
+        }
+        self.unreturned.insert(self.result.index, written.clone());
+        let (declared, mut others) = written.split(&self.outputs);
+        // First, so that a submitter who finds the result finds the final save too.
+        let saved = if declared.is_empty() || !self.is_restored { Ok(()) } else { self.save(&declared) };
+        let left_out = others.remove_unshippable(&self.root, self.limit);
+        self.remote().upload(&self.result.to_string(), &self.root, &others)?;
+        self.result.sequence += 1;
+        left_out.into_iter().next().map_or(saved, Err)
+    }
+}
+
+impl Drop for Workspace {
+    /// Deletes the copy, unless it has files that exist nowhere else.
+    fn drop(&mut self) {
+        if self.unreturned.is_empty()
+            && !std::thread::panicking()
+            && let Err(error) = fs::remove_dir_all(&self.root)
+        {
+            try_eprintln!("cannot remove {}: {error}", self.root.display());
+        }
+    }
+}
+
+/// Translates a step's directory from another node of the gang, since only one of the two nodes may have a copy.
+pub(crate) struct DirectoryMap {
+    submitted: PathBuf,
+    local: PathBuf,
+}
+
+impl DirectoryMap {
+    /// Takes the launch after [`Workspace::prepare`]. Returns `None` if the job never runs in a copy.
+    pub(crate) fn of(launch: &Launch) -> Option<DirectoryMap> {
+        launch.job.spec.shipment.as_ref().filter(|it| it.mode != ShipMode::OutputOnly)?;
+        Some(DirectoryMap {
+            submitted: (&launch.job.directory).into(),
+            local: (&launch.program.directory).into(),
+        })
+    }
+
+    /// A relative path starts in the sandbox. Returns `None` for a path outside the job's directory.
+    pub(crate) fn translate(&self, path: &Path) -> Option<PathBuf> {
+        path.strip_prefix(&self.submitted)
+            .or(path.strip_prefix(Shipment::COPY))
+            .ok()
+            .map(|rest| self.local.join(rest))
+    }
+}
+
+/// Lists where a job's `../NAME` and `~/NAME` end up, without hidden files and the logs that appear in the sandbox meanwhile.
+fn siblings(root: &Path) -> BTreeSet<String> {
+    let visible = |directory: &str| {
+        let entries = fs::read_dir(root.join("..").join(directory)).into_iter().flatten().flatten();
+        entries.map(|it| it.file_name().to_string_lossy().into_owned()).filter(|it| !it.starts_with('.'))
+    };
+    let beside = visible("").filter(|it| !matches!(it.split('.').next(), Some("logs" | "stdout" | "stderr")));
+    beside.chain(visible(HOME).map(|it| format!("{HOME}/{it}"))).collect()
+}
+
+fn is_shared(shipment: &Shipment, output: &Path) -> bool {
+    // Opening a directory revalidates what an NFS client has cached of it.
+    let _ = output.parent().map(fs::read_dir);
+    fs::read_dir(output).is_ok()
+        && Shipment::copy_around(output).is_none()
+        && shipment.marker(output).exists()
+        && access(output, AccessFlags::W_OK).is_ok()
+}
+
+/// Asks the submitter for the directory if the masters lack it. Returns false if it does not arrive.
+fn wait_for_input(remote: Remote<'_>) -> Result<bool, ShipError> {
+    let deadline = now() + INPUT_TIMEOUT;
+    while !remote.has(INPUT)? {
+        if now() >= deadline || remote.has(WITHHELD)? {
+            return Ok(false);
+        }
+        if !remote.has(WANTED)? {
+            remote.mark(WANTED)?;
+        }
+        sleep(RETRY_INTERVAL);
+    }
+    Ok(true)
+}
+
+/// Moves the program to the copy, along with search paths such as `PATH`, so that an activated virtualenv stays active.
+fn relocate(program: &mut Program, root: &Path) {
+    let in_copy = |entry: &str| {
+        let path = root.join(Path::new(entry).strip_prefix(&program.submit_directory).ok()?);
+        path.exists().then(|| path.display().to_string())
+    };
+    for (_, value) in
+        program.env.iter_mut().filter(|(name, _)| name.ends_with("PATH") || *name == "VIRTUAL_ENV")
+    {
+        *value =
+            Vec::from_iter(value.split(':').map(|it| in_copy(it).unwrap_or_else(|| it.to_owned()))).join(":");
+    }
+    program.directory = root.display().to_string();
+    program.submit_directory.clone_from(&program.directory);
+}
+
+/// File times come from the coarse clock. A write in the same tick as the last scan would go unnoticed.
+fn wait_for_next_timestamp() {
+    let start = ClockId::CLOCK_REALTIME_COARSE.now();
+    while start.is_ok() && ClockId::CLOCK_REALTIME_COARSE.now() == start {
+        sleep(Duration::from_millis(1));
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the runner's thread may block")]
+fn sleep(duration: Duration) {
+    std::thread::sleep(duration);
+}
