@@ -91,6 +91,7 @@ enum QueueCommand {
     },
     /// Set how much space the files of a team's jobs may take on each master: shipped directories, and unfetched results.
     FileLimit {
+        /// A team, or * for the jobs outside teams.
         team: String,
         /// Such as 50GB. The default is 10GB. The masters' --max_shipping_size bounds all teams together.
         size: Bytes,

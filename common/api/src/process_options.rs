@@ -35,6 +35,10 @@ pub struct ProcessOptions {
     pub image_user: Option<String>,
     /// Restrictions, and permissions within the container's own namespaces.
     pub security: Security,
+    /// Whether `/tmp` of a container without an image is a directory in its sandbox, like `PrivateTmp` of systemd.exec(5). It has no
+    /// effect if the sandbox, the program or a volume is in `/tmp`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub private_tmp: bool,
     /// Set for the worker of a batch job. Out of memory then kills one process, instead of the container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<JobProfile>,

@@ -152,14 +152,16 @@ impl Permissions {
         own >= Some(level) || self.is_administrator()
     }
 
-    /// Returns true if `user` is the [personal Unix user](Directory::is_personal_user) of another account, and the client is
-    /// not a cluster admin.
+    /// Returns true if the Unix user `user` [belongs to](Directory::owner_of_user) another account, and the client is not a
+    /// cluster admin.
     pub fn is_barred_from_user(&self, user: &str) -> bool {
-        self.name() != Some(user)
-            && !self.is_administrator()
-            && self
-                .directory()
-                .is_some_and(|it| it.teams.values().any(|team| it.is_personal_user(team, user)))
+        let is_of_another = |it: Arc<Directory>| {
+            it.teams
+                .values()
+                .filter_map(|team| it.owner_of_user(team, user))
+                .any(|owner| self.name() != Some(owner))
+        };
+        !self.is_administrator() && self.directory().is_some_and(is_of_another)
     }
 
     /// Returns true if the client may perform `action` on every object.

@@ -121,7 +121,7 @@ fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
     if !real.starts_with(&root) {
         return Err(FileError::Outside(shown()));
     }
-    if is_private(&real) { Err(FileError::Forbidden) } else { Ok(real) }
+    if real.ancestors().any(is_private) { Err(FileError::Forbidden) } else { Ok(real) }
 }
 
 /// Lists a directory, sorted by path. Returns an empty list for a file. Performs blocking I/O.

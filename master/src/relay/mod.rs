@@ -319,7 +319,7 @@ impl Relay {
         let mut users = user.as_deref().into_iter().chain(record.and_then(|it| it.brief().user.as_deref()));
         if let Some(user) = users.find(|it| permissions.is_barred_from_user(it)) {
             let why = format!(
-                "The task runs as the personal user {}, so only that account may enter it",
+                "The task runs as the user {}, which belongs to one account; only that account may enter it",
                 quoted(user)
             );
             return reject_websocket(&request, Response::text(StatusCode::FORBIDDEN, why)).into();

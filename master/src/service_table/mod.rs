@@ -103,7 +103,7 @@ impl ServiceTable {
             let directory = Permissions::named(self.security.acls.clone(), None).directory();
             let teams = directory.iter().flat_map(|it| &it.teams).map(|(name, team)| {
                 let image_ids = TeamIds::nth(team.number).map(TeamIds::on_host);
-                (name.clone(), TeamUsers { users: team.users.clone(), image_ids })
+                (name.clone(), TeamUsers { users: team.all_users().cloned().collect(), image_ids })
             });
             self.distribution.set_teams(teams.collect());
             for (id, info) in &cluster.recovered {

@@ -42,7 +42,7 @@ fn a_job_does_not_run_in_another_directory_of_the_same_path() {
 fn a_retry_keeps_the_earlier_output_and_prints_its_own_once() {
     let output = run("chmod 777 .; for ship in always never; do
             mesos submit --name=$ship --ship=$ship --retries=1 -- \
-                sh -c \"if test -e $ship; then echo second; sleep 0.5; else touch $ship; echo first; false; fi\" > ../printed
+                sh -c \"if printenv SLURM_RESTART_COUNT >&2; then echo second; sleep 0.5; else echo first; false; fi\" > ../printed
             grep -c second ../printed; cat $ship.results/1.out.attempt-1 $ship.results/1.out
         done");
     assert_eq!(output, "1\nfirst\nsecond\n".repeat(2));
@@ -82,10 +82,12 @@ fn each_node_of_a_gang_returns_its_own_files() {
 
 #[test]
 fn outputs_are_saved_while_the_job_runs_and_survive_its_worker() {
-    let output = run(r#"id=$(mesos submit -d --name=a --output=ck --retries=1 -- "
-            cat ck && exit; echo saved > ck; until [ -e $PWD/../kill ]; do sleep 0.05; done; kill -9 \$PPID")
+    let output = run(
+        r#"id=$(mesos submit -d --name=a --output=ck -- "cat ck && exit; echo saved > ck; exec sleep 9$$")
         until [ -e ck ]; do mesos jobs fetch $id >&2; done
-        touch ../kill; mesos jobs wait $id >&2; cat a.results/1.out"#);
+        kill -9 $(ps -o ppid= -p $(pgrep -xf "sleep 9$$"))
+        mesos jobs wait $id >&2; cat a.results/1.out"#,
+    );
     assert_eq!(output, "saved\n");
 }
 
@@ -196,15 +198,14 @@ fn a_resubmission_keeps_the_files_of_the_earlier_job() {
 
 #[test]
 fn the_limit_of_the_team_bounds_the_input_and_the_results() {
-    let output = run("head -c 300K /dev/urandom > big; echo log > .gitignore; touch log
+    let site = Site::start();
+    site.cluster.admin().ok(&["queue", "file-limit", mesos_testkit::TEAM, "200KB"]);
+    let script = "echo log > .gitignore; touch log
         mesos submit --ship=always --dry-run -- true || echo $?; ls
-        mesos queue file-limit '*' 200KB >&2
+        head -c 300K /dev/urandom > big
         mesos submit --ship=always -- true 2>&1 | grep -o 'limit of 200 KiB at .big'
-        rm big; mesos submit --ship=always --name=a -- 'head -c 300K /dev/urandom > big; touch small' || ls a.results/1");
-    assert_eq!(
-        output,
-        "       4 B  .gitignore\n300.00 KiB  big\n8\nbig\nlog\nlimit of 200 KiB at `big\nsmall\n"
-    );
+        rm big; mesos submit --ship=always --name=a -- 'head -c 300K /dev/urandom > big; touch small' || ls a.results/1";
+    assert_eq!(run_on(&site, script), "       4 B  .gitignore\n8\nlog\nlimit of 200 KiB at `big\nsmall\n");
 }
 
 #[test]

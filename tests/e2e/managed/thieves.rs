@@ -83,6 +83,9 @@ fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
         let variable = json!({"name": "IT", "type": "SECRET", "secret": {"type": "REFERENCE", "reference": {"name": name}}});
         json!({"spec": {"is_held": true}, "program": {"command": {"argv": ["true"]}, "secret_env": [variable]}})
     };
+    for invalid in [json!({}), json!({"program": {"command": {"argv": ["true"]}}, "spec": {"retires": 1}})] {
+        assert_eq!(send(&token, "submit", invalid).0, 400);
+    }
     let (status, why) = send(&token, "submit", with_secret("eng/other"));
     assert!(status == 403 && why.contains("was not given"), "{status} {why}");
     let config = json!({"type": "REFERENCE", "reference": {"name": "eng/other"}});

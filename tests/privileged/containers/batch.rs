@@ -69,3 +69,20 @@ fn only_the_job_of_a_personal_user_is_a_login_shell() {
         assert!(output.stdout == "status 137\n" && output.stderr.contains("out of memory"), "{output:?}");
     }
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn the_jobs_of_teammates_share_neither_a_uid_nor_tmp() {
+    // An agent that works in `/tmp` cannot replace it.
+    let dir = tempfile::tempdir_in("/var/tmp").expect("a directory");
+    fs::set_permissions(&dir, std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("changed");
+    let cluster = Cluster::builder().dir(dir).start();
+    let people = [cluster.member(), cluster.add_person("bob", TEAM, "member")];
+    let [first, second] = people.map(|person| {
+        person.ok(&["slurm", "srun", "--chdir=/", "sh", "-c", "mkdir /tmp/same && ls /tmp && id -u"])
+    });
+    assert!(
+        first.starts_with("same\n19") && second.starts_with("same\n19") && first != second,
+        "{first} {second}"
+    );
+}

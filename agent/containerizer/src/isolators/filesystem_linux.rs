@@ -24,6 +24,10 @@ use crate::plan::{
 use crate::sandbox::volume_owner::admit_writer;
 use crate::sandbox::{SandboxError, make_sandbox, owner_of};
 
+const TMP: &str = "/tmp";
+/// See [`ProcessOptions::private_tmp`]. The suffix keeps the agent from serving its files.
+const PRIVATE_TMP: &str = ".tmp.mesos-private";
+
 #[derive(Clone)]
 pub(super) struct FilesystemLinux {
     pub(super) layout: Layout,
@@ -423,6 +427,12 @@ impl Isolator for FilesystemLinux {
                     container_path: volume.container_path.clone(),
                     source: Box::new(error),
                 })?);
+            }
+            let needed = [&config.sandbox, Path::new(config.command.value())];
+            let hides_any =
+                needed.into_iter().chain(mounts.iter().map(|it| &*it.target)).any(|it| it.starts_with(TMP));
+            if options.private_tmp && !hides_any && !has_image(config.container.as_ref()) {
+                mounts.push(Mount::bind(sandbox_subdirectory(config, &config.sandbox, PRIVATE_TMP)?, TMP));
             }
             Ok(())
         };

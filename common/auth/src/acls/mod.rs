@@ -44,7 +44,7 @@ enum Entity {
     /// of the same name. Files cannot express this or the next variant.
     OwnedBy {
         team: String,
-        allocated_uids: Vec<String>,
+        allocated_uids: std::sync::Arc<[u32]>,
     },
     /// The team's Unix users, unless the request names a role outside the team.
     UsersOf {
@@ -62,7 +62,7 @@ impl Entity {
             (Entity::OwnedBy { team, allocated_uids }, _) => {
                 owner() == Some(team.as_str())
                     && to.is_none_or(|user| {
-                        !is_allocated_uid(user) || allocated_uids.iter().any(|it| it == user)
+                        !is_allocated_uid(user) || user.parse().is_ok_and(|uid| allocated_uids.contains(&uid))
                     })
             }
             (Entity::UsersOf { team, users }, _) => {

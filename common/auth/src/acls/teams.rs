@@ -107,7 +107,9 @@ fn compile(directory: &Directory, principal: &str, file: &Acls) -> Acls {
                 Some(Level::Member | Level::Admin) => [VIEWER, SCHEDULING, MEMBER].concat(),
             };
             let users = users_of(principal, team, directory);
-            actions.into_iter().for_each(|action| grant(action, objects(action, name, team, &users)));
+            let uids =
+                team.all_users().filter(|it| is_allocated_uid(it)).filter_map(|it| it.parse().ok()).collect();
+            actions.into_iter().for_each(|action| grant(action, objects(action, name, &uids, &users)));
         }
     }
     acls
@@ -115,18 +117,17 @@ fn compile(directory: &Directory, principal: &str, file: &Acls) -> Acls {
 
 /// Returns the team's Unix users that `principal` may run tasks as.
 fn users_of(principal: &str, team: &Team, directory: &Directory) -> Vec<String> {
-    let is_allowed = |user: &&String| *user == principal || !directory.is_personal_user(team, user);
-    team.users.iter().filter(is_allowed).cloned().collect()
+    let is_allowed = |user: &&String| directory.owner_of_user(team, user).is_none_or(|it| it == principal);
+    team.all_users().filter(is_allowed).cloned().collect()
 }
 
 /// The objects of `action` that belong to a team.
-fn objects(action: Action, name: &str, team: &Team, users: &[String]) -> Entity {
+fn objects(action: Action, name: &str, allocated_uids: &Arc<[u32]>, users: &[String]) -> Entity {
     match action.kind() {
         _ if action == RunTask => Entity::UsersOf { team: name.to_owned(), users: users.to_vec() },
-        ObjectKind::Names => Entity::OwnedBy {
-            team: name.to_owned(),
-            allocated_uids: team.users.iter().filter(|it| is_allocated_uid(it)).cloned().collect(),
-        },
+        ObjectKind::Names => {
+            Entity::OwnedBy { team: name.to_owned(), allocated_uids: allocated_uids.clone() }
+        }
         ObjectKind::Roles => Entity::Some(vec![name.to_owned(), format!("{name}/%")]),
         ObjectKind::Groups => Entity::Some(vec![format!("/{name}")]),
         ObjectKind::Whole => Entity::Any,
@@ -196,6 +197,26 @@ mod tests {
             [false, false, true]
         );
         assert!(!of("bob").is_barred_from_user("eng-user"));
+    }
+
+    #[test]
+    fn each_member_has_a_uid_that_teammates_see_but_cannot_use() {
+        let (shared, of) = cluster("{}");
+        let mut directory = Directory::clone(&shared.get());
+        for account in ["bob", "eve"] {
+            let change = crate::directory::teams::TeamChange::SetMember {
+                account: account.to_owned(),
+                level: Level::Member,
+            };
+            directory.change_team("eng", &change).unwrap();
+        }
+        let uid = directory.teams["eng"].uid_of("bob").unwrap().clone();
+        shared.set(Arc::new(directory));
+        let rights = |name| {
+            let may = |action| of(name).allow_owned(action, Some(&uid), Some("eng"));
+            (may(ViewTask), may(RunTask), of(name).is_barred_from_user(&uid))
+        };
+        assert_eq!(["bob", "eve"].map(rights), [(true, true, false), (true, false, true)]);
     }
 
     #[test]

@@ -111,8 +111,7 @@ pub fn admit(permissions: &Permissions, role: &str, needs: &Needs) -> Result<(),
 ///
 /// Returns the first user or privilege that the team does not have.
 pub fn admit_to_team(name: &str, team: &Team, needs: &Needs) -> Result<(), Refusal> {
-    if let Some(user) = needs.users.iter().find(|user| !team.users.iter().any(|it| it == authorized_as(user)))
-    {
+    if let Some(user) = needs.users.iter().find(|user| !team.has_user(authorized_as(user))) {
         return Err(Refusal::User { team: name.to_owned(), user: user.clone(), allowed: team.users.clone() });
     }
     // A privilege that only a newer master knows grants nothing.

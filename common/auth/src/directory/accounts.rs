@@ -272,12 +272,12 @@ impl Directory {
         if let Some(missing) = teams.keys().find(|team| !self.teams.contains_key(*team)) {
             return Err(AccountError::NoTeam(missing.clone()));
         }
-        for (team_name, team) in &mut self.teams {
-            match teams.get(team_name) {
-                Some(level) => team.members.insert(name.to_owned(), (*level).into()),
-                // An account of this name may once have been in the credentials file.
-                None => team.members.remove(name),
-            };
+        // An account of this name may once have been in the credentials file.
+        self.teams.values_mut().for_each(|team| _ = team.remove_member(name));
+        for (team_name, level) in teams.iter() {
+            let mut team = self.teams[team_name].clone();
+            self.set_member(&mut team, name, *level);
+            self.teams.insert(team_name.clone(), team);
         }
         let working = teams.iter().filter(|(_, level)| **level >= Level::Member);
         let default_team =
@@ -340,7 +340,7 @@ impl Directory {
         self.removed_accounts.insert(name.to_owned(), self.version);
         self.tokens.retain(|_, token| token.account != name);
         for team in self.teams.values_mut() {
-            team.members.remove(name);
+            team.remove_member(name);
         }
         Ok(())
     }

@@ -53,6 +53,32 @@ pub struct Team {
     /// Selects the team's [`TeamIds`](mesos_api::team_ids::TeamIds).
     #[prost(uint32, tag = "4")]
     pub number: u32,
+    /// The account of each UID that is allocated to a member. Its batch jobs run as that UID, unless it has a personal user.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub member_uids: BTreeMap<String, String>,
+}
+
+impl Team {
+    /// Returns all Unix users of the team: its [`users`](Team::users), and the UIDs of its members.
+    pub fn all_users(&self) -> impl Iterator<Item = &String> {
+        self.users.iter().chain(self.member_uids.keys())
+    }
+
+    /// Returns whether `user` is among [`Team::all_users`].
+    pub fn has_user(&self, user: &str) -> bool {
+        self.member_uids.contains_key(user) || self.users.iter().any(|it| it == user)
+    }
+
+    /// Returns the UID that is allocated to a member.
+    pub fn uid_of(&self, account: &str) -> Option<&String> {
+        self.member_uids.iter().find(|(_, it)| *it == account).map(|(uid, _)| uid)
+    }
+
+    /// Returns whether the account was a member.
+    pub(super) fn remove_member(&mut self, account: &str) -> bool {
+        self.member_uids.retain(|_, it| it != account);
+        self.members.remove(account).is_some()
+    }
 }
 
 /// A team as `GET /teams` lists it.
@@ -78,6 +104,11 @@ impl Directory {
     /// Returns true if `user` is a Unix user of `team` that is named like an account, and is not the team's default user.
     pub fn is_personal_user(&self, team: &Team, user: &str) -> bool {
         team.users.iter().skip(1).any(|it| it == user) && self.accounts.contains_key(user)
+    }
+
+    /// Returns the account that alone may run as `user` in `team`, because that is its personal user or its allocated UID.
+    pub fn owner_of_user<'a>(&self, team: &'a Team, user: &'a str) -> Option<&'a str> {
+        team.member_uids.get(user).map(String::as_str).or(self.is_personal_user(team, user).then_some(user))
     }
 
     /// Returns true if `principal` is an admin account, or a master that has not been removed.

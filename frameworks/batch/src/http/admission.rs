@@ -75,8 +75,7 @@ impl Identity {
             Proof::Account
                 if self.permissions.directory().is_some_and(|it| it.team_of_role(role).is_some()) =>
             {
-                "that is your user in this team. Teammates who share it can read the job's files and environment. \
-                 An administrator can give you a personal user"
+                "your account has no user on the nodes. An administrator can give you a personal user"
             }
             Proof::Account => "you have not selected a user with `mesos submit --user`",
         };
@@ -134,13 +133,8 @@ impl Identity {
             return own.to_owned();
         };
         let is_allowed = |user: &&str| team.users.iter().any(|it| it == user) && self.may_run_as(role, user);
-        let default = team.users.first().map_or(NOBODY, String::as_str);
-        [self.name(), own]
-            .into_iter()
-            .filter(|user| *user != "root")
-            .find(is_allowed)
-            .unwrap_or(default)
-            .to_owned()
+        let default = team.uid_of(self.name()).or(team.users.first()).map_or(NOBODY, String::as_str);
+        Some(self.name()).filter(|user| *user != "root").filter(is_allowed).unwrap_or(default).to_owned()
     }
 
     /// Runs the master's admission check now, so that the client gets an error instead of a failed job.
@@ -203,6 +197,7 @@ mod tests {
         let mut directory = Directory::default();
         let team = directory.teams.entry("eng".to_owned()).or_default();
         team.users = vec!["shared".to_owned(), "alice".to_owned()];
+        team.member_uids.insert("1900000002".to_owned(), "bob".to_owned());
         for (name, level) in [("alice", Level::Member), ("bob", Level::Member), ("lead", Level::Admin)] {
             team.insert_members(name.to_owned(), level);
             directory.accounts.entry(name.to_owned()).or_default().default_team = Some("eng".to_owned());
@@ -289,7 +284,7 @@ mod tests {
         let of_bob = submit(&account("bob"), "alice", None).unwrap();
         assert_eq!(
             (&*of_bob.owner.user, of_bob.spec.access.is_login, job.spec.access.is_login),
-            ("shared", false, true)
+            ("1900000002", false, true)
         );
         assert!(submit(&account("bob"), "alice", Some("alice")).is_err());
         let rights = |name| {

@@ -48,6 +48,8 @@ pub(crate) enum ApiError {
     Role(String),
     #[error("the role `{}` is not in the masters' --roles", quoted(.0))]
     UnknownRole(String),
+    #[error("there is no team `{}`; `mesos teams` lists them", quoted(.0))]
+    UnknownTeam(String),
     #[error(
         "jobs can use {ROLES_MAX} roles at once, {TEAM_ROLES_MAX} in each team, with names of up to {ROLE_LEN_MAX} bytes"
     )]
@@ -93,8 +95,8 @@ impl From<ApiError> for Response {
             Held | RoleLimit | Queue(QueueError::Limit(..) | QueueError::Ended { .. }) => {
                 StatusCode::CONFLICT
             }
-            Body(_) | Field(_) | UnknownField(_) | Days | UnknownRole(_) | InvalidRole(_)
-            | InvalidUser(_) | Denied(_) | Queue(_) => StatusCode::BAD_REQUEST,
+            Body(_) | Field(_) | UnknownField(_) | Days | UnknownRole(_) | UnknownTeam(_)
+            | InvalidRole(_) | InvalidUser(_) | Denied(_) | Queue(_) => StatusCode::BAD_REQUEST,
             Busy => StatusCode::TOO_MANY_REQUESTS,
             NotRegistered | WorkerUnknown => StatusCode::SERVICE_UNAVAILABLE,
             Full(_) | Share(_) => StatusCode::INSUFFICIENT_STORAGE,

@@ -8,7 +8,8 @@ use mesos_api::store::Size;
 use mesos_auth::AccountToken;
 use mesos_batch_api::protocol::QueueAccess;
 use mesos_batch_api::{
-    Action, Attach, ClusterView, Control, JobRef, JobSpec, Policy, Query, Refusal, Submission, Watch,
+    Action, Attach, ClusterView, Control, JobRef, JobSpec, Policy, PolicyChange, Query, Refusal, Submission,
+    Watch,
 };
 use mesos_batch_shipping::protocol;
 use mesos_host::{Hosted, response};
@@ -218,6 +219,15 @@ impl JobScheduler {
             return Err(QueueError::NeedsAdmin("change partitions and limits").into());
         }
         let change = parse_strictly(&call.request.body)?;
+        if let PolicyChange::SetFileLimit(team, _) = &change
+            && call
+                .identity
+                .permissions
+                .directory()
+                .is_some_and(|it| team != "*" && !it.teams.contains_key(team))
+        {
+            return Err(ApiError::UnknownTeam(team.clone()));
+        }
         self.check_not_held()?;
         self.check_room(call)?;
         // The change may name nodes.

@@ -1,5 +1,7 @@
 //! Describes a worker as a Mesos task.
 
+use std::path::Path;
+
 use mesos_api::built_in::BATCH_WORKER_COMMAND;
 use mesos_api::hooks::{JOB_COMMAND_LABEL, JOB_ID_LABEL};
 use mesos_api::json;
@@ -10,8 +12,8 @@ use mesos_api::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo,
     container_info, image,
 };
-use mesos_batch_api::Program;
 use mesos_batch_api::protocol::Launch;
+use mesos_batch_api::{Program, ShipMode};
 use mesos_driver::OfferRemainder;
 
 /// An executor needs some resource to have a role. It gets no CPUs, so that the next job need not wait for it to exit.
@@ -27,7 +29,9 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
         vec![label(JOB_ID_LABEL, job.id.to_string()), label(JOB_COMMAND_LABEL, job.command.clone())];
     let mut command = command(&launch.program, &job.owner.user);
     let profile = if job.spec.access.is_login { JobProfile::Login } else { JobProfile::Confined };
-    ProcessOptions { job: Some(profile), ..ProcessOptions::default() }.store_in(&mut command);
+    let private_tmp =
+        profile == JobProfile::Confined && job.owner.principal.is_some() && !works_in_tmp(launch);
+    ProcessOptions { job: Some(profile), private_tmp, ..ProcessOptions::default() }.store_in(&mut command);
     let executor = ExecutorInfo {
         labels: Some(Labels { labels: labels.clone() }),
         executor_id: id.into(),
@@ -52,6 +56,12 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
         data: Some(json::to_vec(launch)),
         ..TaskInfo::default()
     }
+}
+
+/// A private `/tmp` would hide the working directory of such a job.
+fn works_in_tmp(launch: &Launch) -> bool {
+    Path::new(&launch.program.directory).starts_with("/tmp")
+        && launch.job.spec.shipment.as_ref().is_none_or(|it| it.mode != ShipMode::Always)
 }
 
 /// The submitter's environment is not part of the command, because every viewer of the task can read the command.

@@ -91,6 +91,8 @@ pub enum TeamError {
     Lacks { team: String, item: String },
     #[error("the user {user} belongs to team {team}; tasks of one user can read each other's files")]
     SharedUser { user: String, team: String },
+    #[error("the UID {uid} belongs to the account {account}")]
+    UidOfMember { uid: String, account: String },
     #[error("{0} is the team's default user, which owns its sandboxes and volumes, and cannot be removed")]
     DefaultUser(String),
     #[error("team {team} still has {what}; remove them first")]
@@ -140,11 +142,11 @@ impl Directory {
                 }
                 return Ok(());
             }
-            TeamChange::SetMember { account, level } => {
-                team.insert_members(account.clone(), *level);
-            }
+            TeamChange::SetMember { account, level } => self.set_member(&mut team, account, *level),
             TeamChange::RemoveMember { account } => {
-                team.members.remove(account).ok_or_else(|| lacks(account))?;
+                if !team.remove_member(account) {
+                    return Err(lacks(account));
+                }
             }
             TeamChange::Allow { privilege } => match privilege.strip_prefix("user=") {
                 Some(user) => {
@@ -172,11 +174,19 @@ impl Directory {
         Ok(())
     }
 
-    fn team_of_user(&self, user: &str) -> Option<&String> {
-        self.teams.iter().find(|(_, team)| team.users.iter().any(|it| it == user)).map(|(name, _)| name)
+    /// A new member gets a UID. The caller stores `team` before it allocates another.
+    pub(in crate::directory) fn set_member(&self, team: &mut Team, account: &str, level: Level) {
+        team.insert_members(account.to_owned(), level);
+        if team.uid_of(account).is_none() {
+            team.member_uids.insert(self.allocate_uid(), account.to_owned());
+        }
     }
 
-    /// The version only grows, so a new team does not inherit the files of a removed team.
+    fn team_of_user(&self, user: &str) -> Option<&String> {
+        self.teams.iter().find(|(_, team)| team.has_user(user)).map(|(name, _)| name)
+    }
+
+    /// The version only grows, so a new team or member does not inherit the files of a removed one.
     fn allocate_uid(&self) -> String {
         let mut uid = FIRST_UID + self.version;
         while self.team_of_user(&uid.to_string()).is_some() {
@@ -194,6 +204,9 @@ impl Directory {
         if !is_uid && !is_name {
             return Err(TeamError::InvalidUser(user.to_owned()));
         }
+        if let Some(account) = self.teams.values().find_map(|it| it.member_uids.get(user)) {
+            return Err(TeamError::UidOfMember { uid: user.to_owned(), account: account.clone() });
+        }
         // Root can read every user's files anyway.
         match self.team_of_user(user).filter(|owner| *owner != team && !is_root(user)) {
             Some(owner) => Err(TeamError::SharedUser { user: user.to_owned(), team: owner.clone() }),
@@ -202,7 +215,7 @@ impl Directory {
     }
 }
 
-/// Returns whether `user` is a UID from the range that is allocated to teams.
+/// Returns whether `user` is a UID from the range that is allocated to teams and their members.
 pub(crate) fn is_allocated_uid(user: &str) -> bool {
     user.parse().is_ok_and(|uid| (FIRST_UID..1 << 31).contains(&uid))
 }
