@@ -184,9 +184,9 @@ fn no_output_is_written_through_a_symlink() {
     let output =
         run("id=$(mesos submit -d --name=a --output=out/x -- 'mkdir out; echo job > out/x'); ln -s .. out
         mesos jobs wait $id 2>&1 | grep -o 'is a symlink'; test ! -e ../x; cat a.results/1/out/x
-        mesos submit --name=b --output=out/x -- true 2>&1 | grep -o 'leads out'
+        mesos submit --name=b --output=out/x -- true 2>&1 | grep -o 'no output is saved'
         rm out; mesos jobs wait $id >&2; cat out/x");
-    assert_eq!(output, "is a symlink\njob\nleads out\njob\n");
+    assert_eq!(output, "is a symlink\njob\nno output is saved\njob\n");
 }
 
 #[test]

@@ -50,6 +50,9 @@ pub struct Directory {
     /// The number of teams that were ever added. A new team must not get the files of a removed one.
     #[prost(uint32, tag = "11")]
     pub n_teams_added: u32,
+    /// The number of UIDs that were ever allocated to teams and members, for the same reason.
+    #[prost(uint32, tag = "12")]
+    pub n_uids_allocated: u32,
 }
 
 /// The difference between two consecutive versions of the directory.
@@ -95,6 +98,8 @@ impl Directory {
         let approved = new.approved_generation;
         put.approved_generation = if approved > self.approved_generation { approved } else { 0 };
         put.n_teams_added = if new.n_teams_added > self.n_teams_added { new.n_teams_added } else { 0 };
+        let n_uids = new.n_uids_allocated;
+        put.n_uids_allocated = if n_uids > self.n_uids_allocated { n_uids } else { 0 };
         let empty = Directory::default();
         (put != empty || remove != empty).then_some(Patch { base: self.version, put, remove })
     }
@@ -114,6 +119,7 @@ impl Directory {
             key_generation,
             approved_generation,
             n_teams_added,
+            n_uids_allocated,
             accounts,
             removed_accounts,
             tokens,
@@ -126,6 +132,7 @@ impl Directory {
         *key_generation = put.key_generation.max(*key_generation);
         *approved_generation = put.approved_generation.max(*approved_generation);
         *n_teams_added = put.n_teams_added.max(*n_teams_added);
+        *n_uids_allocated = put.n_uids_allocated.max(*n_uids_allocated);
         patch(accounts, &put.accounts, &remove.accounts);
         patch(removed_accounts, &put.removed_accounts, &remove.removed_accounts);
         patch(tokens, &put.tokens, &remove.tokens);

@@ -54,6 +54,7 @@ pub struct Team {
     #[prost(uint32, tag = "4")]
     pub number: u32,
     /// The account of each UID that is allocated to a member. Its batch jobs run as that UID, unless it has a personal user.
+    /// The account is empty for a former member, whose tasks the team can still see.
     #[prost(btree_map = "string, string", tag = "5")]
     pub member_uids: BTreeMap<String, String>,
 }
@@ -76,7 +77,7 @@ impl Team {
 
     /// Returns whether the account was a member.
     pub(super) fn remove_member(&mut self, account: &str) -> bool {
-        self.member_uids.retain(|_, it| it != account);
+        self.member_uids.values_mut().filter(|it| *it == account).for_each(String::clear);
         self.members.remove(account).is_some()
     }
 }

@@ -7,7 +7,7 @@ use std::io::{self, Cursor, Read, Write};
 
 use fastcdc::v2020::FastCDC;
 
-use crate::protocol::{Data, Hash, LIMIT_BYTES_MAX, OBJECT_BYTES_MAX, Operation, Reply, hash};
+use crate::protocol::{Data, Hash, OBJECT_BYTES_MAX, Operation, Reply, hash};
 use crate::{Progress, Remote, ShipError};
 
 const BYTES_MIN: usize = 128 << 10;
@@ -18,7 +18,8 @@ const LINK_BYTES_MIN: usize = 8 << 10;
 
 /// A list of this many hashes is continued: its last hash names a chunk with the next list.
 const LIST_LEN_MAX: usize = OBJECT_BYTES_MAX / size_of::<Hash>();
-const LISTS_MAX: usize = (LIMIT_BYTES_MAX / (BYTES_MIN * (LIST_LEN_MAX - 1)) as u64) as usize;
+/// The least that a continued list stands for.
+const LIST_BYTES_MIN: u64 = (BYTES_MIN * (LIST_LEN_MAX - 1)) as u64;
 
 /// The chunks that a record refers to.
 #[derive(Default)]
@@ -30,14 +31,16 @@ pub(crate) struct Manifest {
 }
 
 impl Manifest {
-    /// Returns `None` if the record is malformed, or if `read_chunk` finds no continuation.
+    /// Returns `None` if the record is malformed, if its archive is surely larger than `limit` bytes, or if `read_chunk` finds
+    /// no continuation.
     pub(crate) fn read<E>(
         record: &[u8],
+        limit: u64,
         mut read_chunk: impl FnMut(&Hash) -> Result<Option<Vec<u8>>, E>,
     ) -> Result<Option<Manifest>, E> {
         let (mut manifest, mut list) = (Manifest::default(), Some(record.to_vec()));
         while let Some((hashes, [])) = list.as_deref().map(<[u8]>::as_chunks)
-            && manifest.lists.len() <= LISTS_MAX
+            && manifest.lists.len() as u64 <= limit / LIST_BYTES_MIN
         {
             manifest.data.extend(hashes);
             let Some(next) = manifest.data.pop_if(|_| hashes.len() == LIST_LEN_MAX) else {

@@ -17,7 +17,7 @@ pub enum ShipError {
     Unreadable(PathBuf),
     #[error("`{}` has changed while it was read", .0.display())]
     Rewritten(PathBuf),
-    #[error("`{}` is a symlink that leads out of the directory, so no output can be copied there", .0.display())]
+    #[error("`{}` is a symlink, and no output is saved or copied through one; declare the path that it leads to, or remove it", .0.display())]
     LinkedOutput(PathBuf),
     #[error("the masters no longer have the job's files")]
     Missing,

@@ -182,7 +182,7 @@ pub enum Reply {
 pub enum StoreError {
     #[error("the masters are busy, or too few of them respond")]
     Unavailable,
-    #[error("the request has an invalid name or too much data, or is for the files of another job")]
+    #[error("the request has an invalid name or too much data, or is for the files of another job or team")]
     Invalid,
     #[error(
         "the masters have no room for more shipped files ({} in all); run `mesos jobs fetch --release` for ended jobs, or \

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use crate::chunks::{ChunkReader, ChunkWriter, Manifest};
-use crate::protocol::{ArchiveKind, ArchiveName, Data, NAMES_MAX, Operation, Reply, Request};
+use crate::protocol::{ArchiveName, Data, LIMIT_BYTES_MAX, NAMES_MAX, Operation, Reply, Request};
 use crate::unpack::Unpacker;
 use crate::{ShipError, Tree};
 
@@ -54,10 +54,19 @@ impl<'a> Remote<'a> {
     /// Stores the entries of `tree`, which are below `root`, as a record. Returns how many bytes had to be sent.
     ///
     /// # Errors
-    /// `File` if a file is unreadable, or shrinks while it is read. A save is stored only if its files are from one moment, and
-    /// otherwise fails with `Rewritten`.
+    /// `File` if a file is unreadable; `Rewritten` if it changes while it is read, and does not only grow.
     pub fn upload(self, record: &str, root: &Path, tree: &Tree) -> Result<u64, ShipError> {
-        let is_save = ArchiveName::parse(record).is_some_and(|it| it.kind == ArchiveKind::Save);
+        self.upload_snapshot(record, root, tree, &Tree::default())
+    }
+
+    /// As [`Remote::upload`], but the entries that are also in `at_rest` must not change until the end, so that they are from one moment.
+    pub fn upload_snapshot(
+        self,
+        record: &str,
+        root: &Path,
+        tree: &Tree,
+        at_rest: &Tree,
+    ) -> Result<u64, ShipError> {
         let (mut n_bytes_sent, size) = (0, tree.archive_bytes().max(1) as f64);
         for _ in 0..UPLOADS_MAX {
             let n_done = Cell::new(0);
@@ -66,11 +75,11 @@ impl<'a> Remote<'a> {
                 (self.progress)((n_done.get() as f64 / size).min(1.0));
             };
             let mut writer = ChunkWriter::new(self, &progress);
-            let packed = tree.pack(root, &mut writer);
-            if let Some(path) = is_save.then(|| tree.find_rewritten(root)).flatten() {
+            tree.pack(root, &mut writer)?;
+            if let Some(path) = at_rest.find_rewritten(root) {
                 return Err(ShipError::Rewritten(path.to_owned()));
             }
-            packed.and_then(|()| writer.drain(0))?;
+            writer.drain(0)?;
             n_bytes_sent += writer.n_bytes_sent;
             let list = Manifest::write(&writer.hashes, |it| self.write(Operation::PutChunk(Data(it))))?;
             match self.write(Operation::PutRecord(record.to_owned(), Data(list))) {
@@ -114,7 +123,7 @@ impl<'a> Remote<'a> {
     }
 
     fn manifest(self, record: &[u8]) -> Result<Manifest, ShipError> {
-        Manifest::read(record, |hash| self.read(Operation::GetChunk(*hash)).map(Some))?
+        Manifest::read(record, LIMIT_BYTES_MAX, |hash| self.read(Operation::GetChunk(*hash)).map(Some))?
             .ok_or(ShipError::Corrupt)
     }
 

@@ -264,7 +264,14 @@ fn a_team_has_one_limit_for_all_its_members() {
     // The usage is measured again.
     disk.borrow_mut().sweep(&[], Clocks { monotonic: Time::EPOCH, wall: Time::EPOCH }).unwrap();
     assert!(matches!(upload("bob", "eng", 3), Err(ShipError::Store(StoreError::TeamFull { .. }))));
-    assert!(Remote::new(&User("bob", &disk), 2).mark("team-1").is_err());
+    let bob = User("bob", &disk);
+    for (team, record) in [("lab", "team-1"), ("ops", "wanted")] {
+        let marked = Remote::new(&bob, 2).with_role(team).mark(record);
+        assert!(
+            matches!(marked, Err(ShipError::Store(StoreError::Invalid))),
+            "another team would be charged"
+        );
+    }
 }
 
 #[test]
@@ -281,7 +288,7 @@ fn a_save_takes_the_place_of_the_previous_one_unless_it_is_torn() {
     let scanned = all(root.path());
     fs::write(&file, "half").unwrap();
     assert!(matches!(
-        remote.upload(&name(10).to_string(), root.path(), &scanned),
+        remote.upload_snapshot(&name(10).to_string(), root.path(), &scanned, &scanned),
         Err(ShipError::Rewritten(_))
     ));
     disk.borrow_mut().sweep(&[], Clocks { monotonic: Time::EPOCH, wall: Time::EPOCH }).unwrap();
@@ -300,7 +307,7 @@ fn a_long_list_of_chunks_is_continued() {
             Ok::<_, Infallible>(())
         });
         assert!(lists.values().chain([&record]).all(|it| it.len() <= crate::protocol::OBJECT_BYTES_MAX));
-        let Ok(read) = Manifest::read(&record, |it| Ok::<_, Infallible>(lists.remove(it)));
+        let Ok(read) = Manifest::read(&record, 10 << 30, |it| Ok::<_, Infallible>(lists.remove(it)));
         assert!(read.unwrap().data == data && lists.is_empty());
     }
 }

@@ -229,7 +229,7 @@ impl Tree {
         self.0.values().map(Stamp::archive_bytes).fold(0, u64::saturating_add)
     }
 
-    /// Returns a file that has changed since the scan. One that has only grown, as a log does, does not count.
+    /// Returns a file that has changed since the scan, and has not only grown.
     pub(crate) fn find_rewritten(&self, root: &Path) -> Option<&Path> {
         let is_intact =
             |old: &Stamp, new: Stamp| *old == new || old.inode == new.inode && old.size < new.size;
@@ -259,7 +259,7 @@ fn portable_target(target: PathBuf, root: &Path, name: &Path) -> PathBuf {
     }
 }
 
-/// Returns whether `path` is a well-known file or directory of credentials, which is not shipped in either direction.
+/// Returns whether `path` is a well-known file or directory of credentials, which is neither shipped nor replaced.
 pub fn is_credential(path: &Path) -> bool {
     // `XDG_CONFIG_HOME` can move the directories of `mesos login`.
     let is_login = path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"login-"))
@@ -300,6 +300,8 @@ fn append(archive: &mut Builder<impl Write>, root: &Path, name: &Path) -> io::Re
     let (file, mut header) = (source.symlink_metadata()?, Header::new_gnu());
     let link = file.is_symlink().then(|| source.read_link()).transpose()?;
     let content = file.is_file().then(|| File::open(source)).transpose()?;
+    // Another file may have been renamed to this path meanwhile.
+    let file = content.as_ref().map_or(Ok(file), File::metadata)?;
     header.set_metadata(&file);
     let Some(mut content) = content.map(|it| it.take(file.len())) else {
         // The mtime of a directory changes with its ignored entries, and would change the chunk.
@@ -310,7 +312,11 @@ fn append(archive: &mut Builder<impl Write>, root: &Path, name: &Path) -> io::Re
         };
     };
     archive.append_data(&mut header, name, &mut content)?;
-    if content.limit() > 0 { Err(io::Error::other("it was truncated meanwhile")) } else { Ok(()) }
+    // A file that has only grown, as a log does, is archived as it was.
+    let after = content.get_ref().metadata()?;
+    let is_intact =
+        content.limit() == 0 && (after.modified()? == file.modified()? || after.len() > file.len());
+    if is_intact { Ok(()) } else { Err(io::Error::other(ShipError::Rewritten(name.to_owned()))) }
 }
 
 pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {

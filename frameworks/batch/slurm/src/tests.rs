@@ -108,6 +108,7 @@ fn amounts_for_each_gpu_are_multiplied_and_a_type_is_a_feature() {
         (Some(Gpus::PerNode(2)), Some(4), Some(3.0))
     );
     assert_eq!(request.features, [["x", "a100"], ["y", "a100"]]);
+    assert_eq!(srun("--gpus=2 --ntasks-per-gpu=3").unwrap().gpu_bind.unwrap().text, "single:3");
     assert_eq!(srun("-G4 --gpus-per-task=2").unwrap().spec.request.tasks, Some(2));
 }
 

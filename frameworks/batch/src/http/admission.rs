@@ -129,12 +129,15 @@ impl Identity {
             "root" if directory.is_some() || !is_verified => NOBODY,
             own => own,
         };
-        let Some((_, team)) = directory.as_ref().and_then(|it| it.team_of_role(role)) else {
+        let Some((directory, (_, team))) =
+            directory.as_ref().and_then(|it| Some((it, it.team_of_role(role)?)))
+        else {
             return own.to_owned();
         };
-        let is_allowed = |user: &&str| team.users.iter().any(|it| it == user) && self.may_run_as(role, user);
-        let default = team.uid_of(self.name()).or(team.users.first()).map_or(NOBODY, String::as_str);
-        Some(self.name()).filter(|user| *user != "root").filter(is_allowed).unwrap_or(default).to_owned()
+        match self.name() {
+            name if name != "root" && directory.is_personal_user(team, name) => name.to_owned(),
+            name => team.uid_of(name).or(team.users.first()).map_or(NOBODY, String::as_str).to_owned(),
+        }
     }
 
     /// Runs the master's admission check now, so that the client gets an error instead of a failed job.

@@ -224,7 +224,7 @@ impl Runner {
         scratch.iter().for_each(|it| it.apply(&mut variables, &launch, workspace.is_some()));
         let program = MainProgram::new(&launch, &sandbox, variables)?;
         if let Some(mask) = launch.program.umask {
-            // The submitter's umask suits the submitter's machine. Here, the other users are other teams, who share `/tmp`.
+            // The submitter's umask suits the submitter's machine. Here, the other users are other teams, who share `/var/tmp`.
             let is_private = workspace.is_some() && launch.job.owner.principal.is_some();
             umask(Mode::from_bits_truncate(mask) | if is_private { Mode::S_IRWXO } else { Mode::empty() });
         }

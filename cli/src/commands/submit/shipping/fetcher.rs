@@ -159,8 +159,8 @@ impl<'a> Fetcher<'a> {
         let Some(marker) = Marker::read(&shipment.marker(results))? else { return Ok(None) };
         let mut fetcher = Fetcher::new(queue, job, shipment, results, marker)?;
         if matches!(shipment.mode, ShipMode::Auto | ShipMode::Always) {
-            let Destination { root, results, outputs, .. } = &fetcher.to;
-            let (root, results, outputs) = (root.clone(), results.clone(), outputs.clone());
+            let (root, results) = (fetcher.to.root.clone(), fetcher.to.results.clone());
+            let outputs = fetcher.marker.shipped_outputs.clone();
             let upload =
                 Upload { shipment: shipment.id, role: job.spec.role.clone(), root, results, outputs };
             fetcher._upload = Some(upload.on_demand(queue.clone(), shipment.is_uploaded)?);
@@ -354,7 +354,8 @@ impl<'a> Fetcher<'a> {
         results.iter().try_for_each(|it| self.to.unpack(remote, it, it.restarts < restarts))?;
         save.iter().try_for_each(|it| self.to.unpack(remote, it, false))?;
         results.iter().for_each(|it| self.marker.add_result(it));
-        self.marker.saves.extend(save.filter(|_| results.is_empty()).map(|it| it.to_string()));
+        let is_alone = |save: &ArchiveName| !self.marker.has_attempt(save, save.restarts);
+        self.marker.saves.extend(save.filter(is_alone).map(|it| it.to_string()));
         Ok(())
     }
 }

@@ -14,7 +14,7 @@ use anyhow::{Context, bail};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use mesos_batch_api::{IndexSet, JobRow};
 use mesos_batch_shipping::protocol::{ArchiveName, Operation, Reply, Request, StoreError};
-use mesos_batch_shipping::{ShipError, Transport};
+use mesos_batch_shipping::{Outputs, ShipError, Transport};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::dependencies::unfetched_ancestors;
@@ -99,6 +99,8 @@ fn progress(verb: &'static str) -> impl Fn(f64) {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Marker {
+    /// The outputs of the job and of its dependencies, for an upload on demand.
+    shipped_outputs: Outputs,
     /// Whether the results were fetched after the job had ended.
     is_collected: bool,
     /// The sequence numbers of the fetched results, by worker.

@@ -145,7 +145,8 @@ pub(crate) fn prepare(
     submission: &Submission,
 ) -> anyhow::Result<Shipment> {
     let (mut shipment, upload) = plan(queue, flags, submission)?;
-    Marker::default().write(&shipment.marker(&upload.results))?;
+    Marker { shipped_outputs: upload.outputs.clone(), ..Marker::default() }
+        .write(&shipment.marker(&upload.results))?;
     let may_share = shipment.mode == ShipMode::Auto && submission.program.image.is_none();
     match shipment.mode {
         ShipMode::Never | ShipMode::OutputOnly => {}
@@ -221,11 +222,12 @@ impl Upload {
 
     fn scan(&self, limit: u64) -> Result<Tree, ShipError> {
         let tree = Tree::input(&self.root, &self.outputs, &self.results, limit)?;
-        let leads_out = |path: &Path| {
-            let link = self.root.join(path);
-            link.is_symlink() && link.canonicalize().is_ok_and(|it| !it.starts_with(&self.root))
-        };
-        let link = tree.paths().find(|it| self.outputs.leads_to(it) && leads_out(it)).map(Path::to_owned);
+        let is_output = |real: PathBuf| real.strip_prefix(&self.root).is_ok_and(|it| self.outputs.covers(it));
+        let leads_elsewhere = |link: PathBuf| link.is_symlink() && !link.canonicalize().is_ok_and(is_output);
+        let link = tree
+            .paths()
+            .find(|it| self.outputs.leads_to(it) && leads_elsewhere(self.root.join(it)))
+            .map(Path::to_owned);
         link.map_or(Ok(tree), |it| Err(ShipError::LinkedOutput(it)))
     }
 

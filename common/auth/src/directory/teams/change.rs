@@ -91,8 +91,8 @@ pub enum TeamError {
     Lacks { team: String, item: String },
     #[error("the user {user} belongs to team {team}; tasks of one user can read each other's files")]
     SharedUser { user: String, team: String },
-    #[error("the UID {uid} belongs to the account {account}")]
-    UidOfMember { uid: String, account: String },
+    #[error("the UID {0} was allocated to a member for their own jobs")]
+    UidOfMember(String),
     #[error("{0} is the team's default user, which owns its sandboxes and volumes, and cannot be removed")]
     DefaultUser(String),
     #[error("team {team} still has {what}; remove them first")]
@@ -169,13 +169,14 @@ impl Directory {
             }
         }
         check_limit(team.members.len(), MEMBERS_MAX, "members")?;
+        check_limit(team.member_uids.len(), 2 * MEMBERS_MAX, "members ever added")?;
         check_limit(team.users.len() + team.privileges.len(), GRANTS_MAX, "users and privileges")?;
         self.teams.insert(name.to_owned(), team);
         Ok(())
     }
 
-    /// A new member gets a UID. The caller stores `team` before it allocates another.
-    pub(in crate::directory) fn set_member(&self, team: &mut Team, account: &str, level: Level) {
+    /// A new member gets a UID.
+    pub(in crate::directory) fn set_member(&mut self, team: &mut Team, account: &str, level: Level) {
         team.insert_members(account.to_owned(), level);
         if team.uid_of(account).is_none() {
             team.member_uids.insert(self.allocate_uid(), account.to_owned());
@@ -186,13 +187,14 @@ impl Directory {
         self.teams.iter().find(|(_, team)| team.has_user(user)).map(|(name, _)| name)
     }
 
-    /// The version only grows, so a new team or member does not inherit the files of a removed one.
-    fn allocate_uid(&self) -> String {
-        let mut uid = FIRST_UID + self.version;
-        while self.team_of_user(&uid.to_string()).is_some() {
-            uid += 1;
+    fn allocate_uid(&mut self) -> String {
+        loop {
+            let uid = (FIRST_UID + u64::from(self.n_uids_allocated)).to_string();
+            self.n_uids_allocated += 1;
+            if self.team_of_user(&uid).is_none() {
+                return uid;
+            }
         }
-        uid.to_string()
     }
 
     fn check_user(&self, team: &str, user: &str) -> Result<(), TeamError> {
@@ -204,8 +206,8 @@ impl Directory {
         if !is_uid && !is_name {
             return Err(TeamError::InvalidUser(user.to_owned()));
         }
-        if let Some(account) = self.teams.values().find_map(|it| it.member_uids.get(user)) {
-            return Err(TeamError::UidOfMember { uid: user.to_owned(), account: account.clone() });
+        if self.teams.values().any(|it| it.member_uids.contains_key(user)) {
+            return Err(TeamError::UidOfMember(user.to_owned()));
         }
         // Root can read every user's files anyway.
         match self.team_of_user(user).filter(|owner| *owner != team && !is_root(user)) {

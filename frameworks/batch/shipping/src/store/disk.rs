@@ -24,8 +24,8 @@ use tempfile::{NamedTempFile, TempDir};
 use super::{Quota, Replicate};
 use crate::chunks::Manifest;
 use crate::protocol::{
-    ArchiveKind, ArchiveName, Data, Hash, NAMES_MAX, OBJECT_BYTES_MAX, Operation, RELEASED, Reply,
-    StoreError, hash, hex,
+    ArchiveKind, ArchiveName, Data, Hash, LIMIT_BYTES_MAX, NAMES_MAX, OBJECT_BYTES_MAX, Operation, RELEASED,
+    Reply, StoreError, hash, hex,
 };
 use crate::tree::if_present;
 
@@ -145,7 +145,7 @@ impl Disk {
                 link_durably(paths, &hash)
             }
             Operation::GetChunk(expected) => {
-                let bytes = if_present(fs::read(paths.shipment.join(hex(expected))))?;
+                let bytes = read_chunk(&paths.shipment, expected)?;
                 // Another master may have an intact copy, and the next upload must not link to this one.
                 if bytes.as_ref().is_some_and(|bytes| hash(bytes) != *expected) {
                     if_present(fs::remove_file(paths.cached(expected)))?;
@@ -159,7 +159,9 @@ impl Disk {
                     return Err(StoreError::Invalid);
                 }
                 let is_here = |chunk: &Hash| paths.shipment.join(hex(chunk)).exists();
-                if !chunks_of(&paths.shipment, bytes)?.is_some_and(|it| it.iter().all(is_here)) {
+                let limit = paths.quota.map_or(LIMIT_BYTES_MAX, |it| it.limit);
+                let manifest = Manifest::read(bytes, limit, |list| read_chunk(&paths.shipment, list))?;
+                if !manifest.is_some_and(|it| it.into_set().iter().all(is_here)) {
                     return Ok(Reply::Missing);
                 }
                 // A release has to work when the quota is exhausted.
@@ -212,7 +214,7 @@ impl Disk {
         let mut unused = Vec::new();
         for owner in entries(root)? {
             for shipment in entries(&owner)?.into_iter().filter(|it| !it.ends_with(CACHE)) {
-                delete_superseded(&shipment, now.wall)?;
+                delete_superseded(&shipment)?;
                 if active.contains(&shipment) {
                     File::open(shipment)?.set_modified(UNIX_EPOCH + (now.wall - Time::EPOCH))?;
                 } else if record_path(&shipment, RELEASED)?.exists() {
@@ -276,7 +278,7 @@ impl Disk {
                 self.usage = None;
                 self.charge(&root, paths.quota, n_bytes)?;
             }
-            Err(StoreError::TeamFull { .. }) if delete_superseded(&paths.shipment, Time::EPOCH)? => {
+            Err(StoreError::TeamFull { .. }) if delete_superseded(&paths.shipment)? => {
                 self.usage = None;
                 self.charge(&root, paths.quota, n_bytes)?;
             }
@@ -286,6 +288,9 @@ impl Disk {
             && let path = record_path(&paths.shipment, &format!("{TEAM_PREFIX}{team:032x}"))?
             && !path.exists()
         {
+            if entries(&paths.shipment)?.iter().any(|it| team_of(it).is_some()) {
+                return Err(StoreError::Invalid);
+            }
             // The write that follows fsyncs the directory.
             create_durably(&paths.shipment)?;
             File::create(path)?;
@@ -339,31 +344,42 @@ fn records(shipment: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
         .partition(|name| save(name).is_none_or(|it| latest.get(&(it.index, it.node)) == Some(&it))))
 }
 
-/// Returns `None` if the record is malformed or incomplete.
-fn chunks_of(shipment: &Path, record: &[u8]) -> io::Result<Option<BTreeSet<Hash>>> {
-    Ok(Manifest::read(record, |list| if_present(fs::read(shipment.join(hex(list)))))?.map(Manifest::into_set))
+fn read_chunk(shipment: &Path, hash: &Hash) -> io::Result<Option<Vec<u8>>> {
+    if_present(fs::read(shipment.join(hex(hash))))
+}
+
+/// Returns the file names of the chunks that these records list.
+fn chunks_of(shipment: &Path, records: &[String]) -> Result<BTreeSet<String>, StoreError> {
+    let (mut chunks, mut lists) = (BTreeSet::new(), BTreeSet::new());
+    for name in records {
+        // Records can share a continuation, and reading it once bounds the work by what is stored.
+        let once =
+            |list: &Hash| if lists.insert(*list) { read_chunk(shipment, list) } else { Ok(Some(Vec::new())) };
+        let manifest = Manifest::read(&fs::read(record_path(shipment, name)?)?, LIMIT_BYTES_MAX, once)?;
+        chunks.extend(manifest.into_iter().flat_map(Manifest::into_set));
+    }
+    Ok(chunks.iter().map(|it| hex(it)).collect())
+}
+
+fn team_of(path: &Path) -> Option<u128> {
+    u128::from_str_radix(record_name(path)?.strip_prefix(TEAM_PREFIX)?, 16).ok()
 }
 
 /// Deletes the superseded saves with the chunks that only they need, and what is left of failed uploads. Returns whether
 /// there were any such saves.
-fn delete_superseded(shipment: &Path, now: Time) -> Result<bool, StoreError> {
+fn delete_superseded(shipment: &Path) -> Result<bool, StoreError> {
     let (current, superseded) = records(shipment)?;
     if superseded.is_empty() {
         return Ok(false);
     }
-    let listed_by = |names: &[String]| -> Result<BTreeSet<PathBuf>, StoreError> {
-        let mut paths = BTreeSet::new();
-        for name in names {
-            let chunks = chunks_of(shipment, &fs::read(record_path(shipment, name)?)?)?;
-            paths.extend(chunks.iter().flatten().map(|it| shipment.join(hex(it))));
-        }
-        Ok(paths)
-    };
-    let (needed, obsolete) = (listed_by(&current)?, listed_by(&superseded)?);
+    let (needed, obsolete) = (chunks_of(shipment, &current)?, chunks_of(shipment, &superseded)?);
     superseded.iter().try_for_each(|it| Ok::<_, StoreError>(fs::remove_file(record_path(shipment, it)?)?))?;
-    for chunk in entries(shipment)?.iter().filter(|it| record_name(it).is_none() && !needed.contains(*it)) {
-        // link(2) sets the ctime.
-        if obsolete.contains(chunk) || chunk.metadata()?.ctime() + UPLOAD_SECS_MAX < now.as_secs_f64() as i64
+    // The removal has set the ctime of the directory, as link(2) has set the ctime of each chunk.
+    let started_before = shipment.metadata()?.ctime() - UPLOAD_SECS_MAX;
+    for chunk in entries(shipment)?.iter().filter(|it| record_name(it).is_none()) {
+        let name = chunk.file_name().unwrap_or_default().to_string_lossy();
+        if !needed.contains(&*name)
+            && (obsolete.contains(&*name) || chunk.metadata()?.ctime() < started_before)
         {
             fs::remove_file(chunk)?;
         }
@@ -412,9 +428,7 @@ fn measure(root: &Path) -> io::Result<Usage> {
     for owner in entries(root)? {
         for directory in entries(&owner)? {
             let files = entries(&directory)?;
-            let team =
-                |path: &PathBuf| u128::from_str_radix(record_name(path)?.strip_prefix(TEAM_PREFIX)?, 16).ok();
-            let teams = Vec::from_iter(files.iter().filter_map(team));
+            let teams = Vec::from_iter(files.iter().filter_map(|it| team_of(it)));
             for path in &files {
                 let file = path.symlink_metadata()?;
                 let mut size_for =

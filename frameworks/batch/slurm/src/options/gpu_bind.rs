@@ -23,6 +23,11 @@ enum Binding {
 }
 
 impl GpuBind {
+    /// What `--ntasks-per-gpu` implies.
+    pub(super) fn single(n_tasks: u32) -> GpuBind {
+        GpuBind { text: format!("single:{n_tasks}"), binding: Binding::Single(n_tasks) }
+    }
+
     pub(super) fn parse(text: &str) -> Result<GpuBind, ValueError> {
         let value = text.strip_prefix("verbose,").unwrap_or(text);
         let binding = match value.split_once(':').unwrap_or((value, "")) {

@@ -168,6 +168,7 @@ impl Options {
         self.spec.origin = origin;
         self.spec.no_requeue |= origin == Origin::Interactive;
         self.per_gpu.apply(&mut self.spec.request)?;
+        self.gpu_bind = self.gpu_bind.take().or(self.per_gpu.tasks.map(GpuBind::single));
         self.resolve_deferred()?;
         Ok(self)
     }

@@ -186,8 +186,10 @@ fn a_signal_reaches_each_node_once_despite_losses() {
 #[test]
 fn a_pending_interactive_job_ends_with_its_client() {
     let mut cluster = Cluster::new(0);
-    let id = cluster
-        .submit(Submission { program: Program::default(), ..with(job(0, 0), |spec| spec.is_held = true) });
+    let id = cluster.submit(Submission {
+        program: Program::default(),
+        ..with(job(0, 0), |spec| (spec.is_held, spec.origin) = (true, mesos_batch_api::Origin::Interactive))
+    });
     for _ in 0..3 {
         cluster.run(20);
         assert_eq!(cluster.queue.attach(&id.into(), None, &ANYONE, cluster.now).unwrap(), None);

@@ -45,8 +45,8 @@ pub(crate) struct Workspace {
     is_restored: bool,
     /// The files that the current attempt has not written.
     known: Tree,
-    /// The files that exist only here, by the array index of their writer.
-    unreturned: BTreeMap<u32, Tree>,
+    /// The files that exist only here, by the array index of their writer, with the number of restarts before its attempt.
+    unreturned: BTreeMap<u32, (u32, Tree)>,
     /// The [`siblings`] of the copy before the current attempt.
     siblings: BTreeSet<String>,
 }
@@ -167,7 +167,7 @@ impl Workspace {
         self.unreturned
             .get(&self.result.index)
             .iter()
-            .flat_map(|it| it.paths())
+            .flat_map(|(_, files)| files.paths())
             .for_each(|it| self.known.remove(it));
         Ok(())
     }
@@ -211,10 +211,14 @@ impl Workspace {
         if written.is_empty() && self.result.restarts == 0 {
             return Ok(());
         }
-        self.unreturned.insert(self.result.index, written.clone());
+        self.unreturned.insert(self.result.index, (self.result.restarts, written.clone()));
         let (declared, mut others) = written.split(&self.outputs);
         // First, so that a submitter who finds the result finds the final save too.
-        let saved = if declared.is_empty() || !self.is_restored { Ok(()) } else { self.save(&declared) };
+        let saved = if declared.is_empty() || !self.is_restored {
+            Ok(())
+        } else {
+            self.save(&declared, &Tree::default())
+        };
         let left_out = others.remove_unshippable(&self.root, self.limit);
         self.remote().upload(&self.result.to_string(), &self.root, &others)?;
         self.result.sequence += 1;
