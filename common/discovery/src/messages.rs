@@ -16,10 +16,20 @@ pub struct TableStatus {
     pub confirmed: Option<Revision>,
     /// By service ID, where and why its addresses do not work. For display.
     pub failures: BTreeMap<String, String>,
-    /// A machine whose ingress gets traffic, although its agent lacks the `confirmed` revision.
-    pub stale_ingress: Option<String>,
+    /// Set unless the ingress is known to have the `confirmed` revision, or there is no ingress.
+    pub stale_ingress: Option<StaleIngress>,
     /// Set if the master ignores the scheduler's table.
     pub refusal: Option<Refusal>,
+}
+
+/// Why the ingress may serve other routes than the table has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum StaleIngress {
+    #[error("the ingress keeps its old routes, because the agent {0} does not answer")]
+    Agent(String),
+    #[error("the ingress has no instance on a reachable agent")]
+    NoInstance,
 }
 
 /// Why a master ignores a scheduler's table.

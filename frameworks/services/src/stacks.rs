@@ -207,7 +207,7 @@ pub struct StackStatus {
     pub outcome: Option<Outcome>,
     /// The services of the latest revision, and those that are still being removed, by ID.
     pub services: BTreeMap<String, ServiceStatus>,
-    /// The kept revisions, oldest first. Never empty.
+    /// The kept revisions, oldest first. Empty only for a removed stack, while the ingress may still have its routes.
     pub history: Vec<RevisionSummary>,
     /// The last revision that became good.
     pub last_good: Option<u64>,
@@ -249,7 +249,7 @@ pub enum Outcome {
     Superseded,
     /// It is stored, but nothing is deployed until the restore of a backup is accepted.
     AwaitingRestore,
-    /// It is applied, but the ingress on this host still has the stack's earlier routes, because its agent does not answer.
+    /// It is applied, but the ingress may still have the stack's earlier routes, for this reason.
     StaleIngress(String),
 }
 

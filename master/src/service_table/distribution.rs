@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use libprocess::{Message, Time, Upid};
 use mesos_api::v1::AgentId;
-use mesos_discovery::{Revision, RouterStatus, Service, TableStatus, TableUpdate, VersionedTable};
+use mesos_discovery::{
+    Revision, RouterStatus, Service, StaleIngress, TableStatus, TableUpdate, VersionedTable,
+};
 
 /// How long an agent may delay a confirmation. It covers a restart of the agent, whose kernel keeps routing meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -196,16 +198,24 @@ impl Distribution {
         }
     }
 
-    /// Returns a machine whose ingress gets traffic, but has missed a change of the table.
-    fn stale_ingress(&self, agents: &BTreeMap<&AgentId, AgentView<'_>>) -> Option<String> {
-        let services = self.routed.table().services.values();
-        let ingresses = services.filter(|it| it.stack.as_ref().is_some_and(|it| it.is_ingress));
-        ingresses.flat_map(Service::published_instances).filter_map(|it| it.agent_ip).find_map(|ip| {
-            match agents.iter().find(|(_, it)| it.pid.is_some_and(|pid| pid.address().ip() == ip)) {
-                Some((id, agent)) => self.routers.get(*id)?.is_skipped.then(|| agent.hostname.to_owned()),
-                // It is unreachable, unless it is among those that have not reregistered yet.
-                None => agents.values().all(|it| it.pid.is_some()).then(|| ip.to_string()),
+    /// Returns why an ingress may lack the confirmed table. While some of its instances are published, the others get no traffic,
+    /// and do not count.
+    fn stale_ingress(&self, agents: &BTreeMap<&AgentId, AgentView<'_>>) -> Option<StaleIngress> {
+        let services = self.all.table().services.values();
+        services.filter(|it| it.stack.as_ref().is_some_and(|it| it.is_ingress)).find_map(|ingress| {
+            // An instance on a lost agent leaves the table, but may still serve.
+            if ingress.instances.is_empty() {
+                return Some(StaleIngress::NoInstance);
             }
+            let has_published = ingress.published_instances().next().is_some();
+            ingress.instances.values().filter(|it| it.is_published || !has_published).find_map(|it| {
+                let id = AgentId::from(it.agent_id.as_str());
+                let host = agents.get(&id).map_or(id.as_str(), |it| it.hostname);
+                self.routers
+                    .get(&id)
+                    .is_none_or(|it| it.is_skipped)
+                    .then(|| StaleIngress::Agent(host.to_owned()))
+            })
         })
     }
 
@@ -338,7 +348,7 @@ mod tests {
         let mut it = Fixture::new();
         let service = |value| serde_json::from_value::<Service>(value).unwrap();
         let stack = |is_ingress| serde_json::json!({"stack": "/s", "names": [], "networks": {}, "virtual_ip": "198.19.0.1", "is_ingress": is_ingress});
-        let instances = serde_json::json!({"i": {"agent_ip": "10.0.0.1", "is_published": true}});
+        let instances = serde_json::json!({"i": {"agent_id": "a", "is_published": false}});
         it.scheduler.set_service(
             "/ingress",
             Some(&service(serde_json::json!({"stack": stack(true), "instances": instances}))),
@@ -351,9 +361,11 @@ mod tests {
         it.scheduler.set_service("/web", Some(&web));
         assert_eq!(it.exchange(0).stale_ingress, None);
         it.now += TIMEOUT;
-        assert_eq!(it.exchange(0).stale_ingress.as_deref(), Some("a"));
+        assert_eq!(it.exchange(0).stale_ingress, Some(StaleIngress::Agent("a".to_owned())));
         it.now += TIMEOUT;
         assert_eq!(it.exchange(2).stale_ingress, None);
+        let (_, without_agents) = it.master.advance(&BTreeMap::new(), it.now);
+        assert!(without_agents.stale_ingress.is_some(), "an unreachable agent");
     }
 
     #[test]

@@ -34,9 +34,9 @@ pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatu
                 lines.collect::<Vec<_>>().join("\n")
             );
         }
-        Some(Outcome::StaleIngress(host)) => anyhow::bail!(
-            "revision {revision} of {id} is applied, but the ingress on {host} keeps the stack's old routes until its agent answers"
-        ),
+        Some(Outcome::StaleIngress(why)) => {
+            anyhow::bail!("revision {revision} of {id} is applied, but {why}")
+        }
         Some(Outcome::AwaitingRestore) => {
             let why = format!(
                 "{id}: stored, but not deployed until the restore is accepted; see `mesos masters diff`. With --no-wait, this is no error"

@@ -33,8 +33,7 @@ pub(crate) struct Publication {
 pub(crate) enum RouteState {
     Applied,
     Pending,
-    /// The ingress on this host has missed it.
-    Stale(String),
+    Stale(table::StaleIngress),
 }
 
 impl Publication {
@@ -106,7 +105,7 @@ impl Publication {
         match &self.status.stale_ingress {
             _ if changes.peek().is_none() => RouteState::Applied,
             _ if changes.any(|(_, revision)| !self.is_settled(*revision)) => RouteState::Pending,
-            Some(host) => RouteState::Stale(host.clone()),
+            Some(why) => RouteState::Stale(why.clone()),
             None => RouteState::Applied,
         }
     }
@@ -134,9 +133,8 @@ impl Publication {
     pub(crate) fn addresses_of(&self, id: &PathId) -> Option<ServiceAddresses> {
         let (revision, entry) = (self.routed.get(id)?, self.versioned.table().services.get(id.as_str())?);
         let refusal = self.status.refusal.map(|it| it.to_string());
-        let stale = self.status.stale_ingress.as_ref().filter(|_| entry.routes.is_some()).map(|host| {
-            format!("on {host}: the ingress keeps its old routes, because its agent does not answer")
-        });
+        let stale =
+            self.status.stale_ingress.as_ref().filter(|_| entry.routes.is_some()).map(ToString::to_string);
         Some(ServiceAddresses {
             id: id.to_string(),
             ports: entry.published.clone(),

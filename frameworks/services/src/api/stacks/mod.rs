@@ -132,7 +132,10 @@ impl Call<'_, '_> {
     fn stack_status(&mut self, asked: &PathId) -> ApiResult {
         // A client asks right after its change, whose addresses must not appear confirmed.
         self.scheduler.directory.publish(&self.scheduler.services);
-        let ((id, stack), services) = (self.stack(asked)?, &self.scheduler.services);
+        let ((id, stack), services) = match self.stack(asked) {
+            Ok(found) => (found, &self.scheduler.services),
+            Err(missing) => return self.removal_status(asked).ok_or(missing).and_then(|it| ok(&it)),
+        };
         let number = self.revision_number(stack);
         if number > stack.latest().number {
             return Err(no_revision(id, number));
@@ -159,11 +162,7 @@ impl Call<'_, '_> {
             status.services.insert(member.to_string(), service);
         }
         if status.outcome == Some(Outcome::Good) {
-            status.outcome = match self.scheduler.directory.table.routes_of(id) {
-                RouteState::Applied => Some(Outcome::Good),
-                RouteState::Pending => None,
-                RouteState::Stale(host) => Some(Outcome::StaleIngress(host)),
-            };
+            status.outcome = self.outcome_of_routes(id);
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
         let down: BTreeSet<_> = status
@@ -178,6 +177,28 @@ impl Call<'_, '_> {
             status.outcome = Some(Outcome::Degraded(down));
         }
         ok(&status)
+    }
+
+    /// A revision that is otherwise good has not ended before the ingress has its routes.
+    fn outcome_of_routes(&self, stack: &PathId) -> Option<Outcome> {
+        match self.scheduler.directory.table.routes_of(stack) {
+            RouteState::Applied => Some(Outcome::Good),
+            RouteState::Pending => None,
+            RouteState::Stale(why) => Some(Outcome::StaleIngress(why.to_string())),
+        }
+    }
+
+    /// Answers a client that follows the removal of a whole stack, while the ingress may still have its routes.
+    fn removal_status(&self, id: &PathId) -> Option<StackStatus> {
+        let outcome = self.outcome_of_routes(id);
+        let is_followed = self.request.query.contains_key("revision") && self.check_change(id).is_ok();
+        (is_followed && outcome != Some(Outcome::Good)).then(|| StackStatus {
+            id: id.to_string(),
+            outcome,
+            services: Default::default(),
+            history: Vec::new(),
+            last_good: None,
+        })
     }
 
     fn summary(&self, revision: &Revision) -> RevisionSummary {

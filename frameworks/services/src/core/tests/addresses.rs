@@ -1,4 +1,4 @@
-use mesos_discovery::{ServiceTable, TableStatus};
+use mesos_discovery::{ServiceTable, StaleIngress, TableStatus};
 
 use super::*;
 use crate::endpoints::{Publication, RouteState};
@@ -89,8 +89,8 @@ fn a_removed_route_counts_until_the_ingress_has_the_change() {
     world.update(json!([web])).unwrap();
     world.settle();
     let mut publication = publication(&world);
-    let confirm = |publication: &mut Publication, stale: Option<&str>| {
-        let (confirmed, stale_ingress) = (publication.versioned.revision(), stale.map(str::to_owned));
+    let confirm = |publication: &mut Publication, stale_ingress| {
+        let confirmed = publication.versioned.revision();
         publication.set_status(TableStatus { confirmed, stale_ingress, ..TableStatus::default() });
         publication.routes_of(&id("/shop"))
     };
@@ -99,7 +99,10 @@ fn a_removed_route_counts_until_the_ingress_has_the_change() {
     world.settle();
     publication.update(&world.services, &[id("/shop/web")].into());
     assert_eq!(publication.routes_of(&id("/shop")), RouteState::Pending);
-    assert_eq!(confirm(&mut publication, Some("a")), RouteState::Stale("a".to_owned()));
+    assert_eq!(
+        confirm(&mut publication, Some(StaleIngress::NoInstance)),
+        RouteState::Stale(StaleIngress::NoInstance)
+    );
     assert_eq!(publication.routes_of(&id("/blog")), RouteState::Applied);
     assert_eq!(confirm(&mut publication, None), RouteState::Applied);
 }
