@@ -184,7 +184,7 @@ fn no_output_is_written_through_a_symlink() {
     let output =
         run("id=$(mesos submit -d --name=a --output=out/x -- 'mkdir out; echo job > out/x'); ln -s .. out
         mesos jobs wait $id 2>&1 | grep -o 'is a symlink'; test ! -e ../x; cat a.results/1/out/x
-        mesos submit --name=b --output=out/x -- true 2>&1 | grep -o 'no output is saved'
+        mesos submit --name=b --output=out/y -- true 2>&1 | grep -o 'no output is saved'
         rm out; mesos jobs wait $id >&2; cat out/x");
     assert_eq!(output, "is a symlink\njob\nno output is saved\njob\n");
 }
@@ -349,4 +349,30 @@ fn the_search_path_follows_the_copy_and_a_large_directory_needs_sharing() {
         mesos jobs wait small large 2>&1 | grep -o 'only on agents that share'
         cat small.results/1.out");
     assert_eq!(output, "only on agents that share\ntool\n");
+}
+
+#[test]
+fn an_output_that_is_a_symlink_has_its_content() {
+    let output = run("echo old > best
+        mesos submit --output=best --output=ck -- 'echo new > ep3; ln -sf ep3 best; mkdir ck; touch ck/1; ln -s 1 ck/last; ln -s / ck/root'
+        cat best; ls -F ck");
+    assert_eq!(output, "new\n1\nlast@\n");
+}
+
+#[test]
+fn a_job_starts_with_the_unfetched_output_of_an_earlier_job() {
+    let output = run("id=$(mesos submit -d --name=a --output=ck -- 'echo a >> ck')
+        until sacct -nXj $id -o State | grep -q COMPLETED; do sleep 0.05; done
+        mesos submit --name=b --output=ck -- 'echo b >> ck'; mesos jobs wait a >&2; cat ck");
+    assert_eq!(output, "a\nb\n");
+}
+
+#[test]
+fn array_tasks_cannot_overwrite_an_output_unnoticed() {
+    let output = run("mesos submit --name=same --array=1-2 --output=config -- 'echo 1 > config' >&2
+        mesos submit -d --hold --name=a --array=1-2 --output=all -- 'echo {} > all' >&2
+        id=$(mesos submit -d --name=b --after=a -- true); mesos jobs release a >&2
+        until mesos jobs show $id | grep -q 'different versions'; do sleep 0.05; done
+        mesos jobs wait a >&2 || echo $?");
+    assert_eq!(output, "9\n");
 }

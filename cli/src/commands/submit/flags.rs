@@ -154,7 +154,12 @@ impl SubmitFlags {
         let env = program.sweep.env.iter().map(|(name, value)| format!("--env={name}={value}"));
         let mounts =
             program.volumes.iter().map(|it| format!("--volume={}:{}", it.host_path(), it.container_path));
-        let flags = env.chain(mounts).chain(self.image.iter().map(|it| format!("--image={it}"))).collect();
+        let outputs = self.shipping.outputs.iter().map(|it| format!("--output={it}"));
+        let flags = env
+            .chain(mounts)
+            .chain(outputs)
+            .chain(self.image.iter().map(|it| format!("--image={it}")))
+            .collect();
         let inputs = Inputs {
             command,
             chdir: self.chdir.clone(),

@@ -1,18 +1,20 @@
 //! Follows a job until it ends, records its results, and reports the outcome.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
 use mesos_batch_api::{IndexSet, Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
+use mesos_batch_shipping::is_results_directory;
 use mesos_driver::run::{ProgressCounters, ProgressObserver};
 
 use super::output::LiveOutput;
-use super::results::{Journal, Results, local_directory};
+use super::results::{Journal, Receipt, Results, local_directory, results_directory};
 use super::shipping::{
-    Fetcher, LostFiles, mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors,
+    Fetcher, Incomplete, mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors,
 };
-use super::{array_tasks, interrupt};
+use super::{array_tasks, interrupt, job_of};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
 use crate::error::CommandError;
@@ -44,7 +46,10 @@ pub(crate) fn wait(queue: &QueueSession, job: &Job) -> anyhow::Result<u8> {
 fn lock_results(job: &Job) -> anyhow::Result<Option<Results>> {
     let mut report_at = Some(now() + QUIET_SECS);
     // The files are not here until another follower has finished, and that follower may be killed.
-    while let Some(directory) = local_directory(job) {
+    // Others see no ID of the shipment, and must not write to the submitter's directory.
+    while let Some(directory) =
+        local_directory(job).filter(|_| job.spec.shipment.as_ref().is_none_or(|it| it.id != 0))
+    {
         if let Some(results) = Results::lock(&directory)? {
             return Ok(local_directory(job).and(Some(results)));
         }
@@ -67,6 +72,22 @@ pub(super) fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Res
     Ok(())
 }
 
+/// Fetches the jobs from this directory that have ended unnoticed and have one of these outputs, oldest first. A new job then starts
+/// with their versions, and a later fetch cannot undo its own.
+pub(super) fn fetch_predecessors(queue: &QueueSession, name: &str, outputs: &[String]) -> anyhow::Result<()> {
+    let entries = std::fs::read_dir(".")?.flatten().map(|it| PathBuf::from(it.file_name()));
+    let others = entries.filter(|it| is_results_directory(it) && *it != results_directory(name));
+    let mut receipts = Vec::from_iter(others.filter_map(|it| Receipt::read(&it).ok()?));
+    receipts.retain(|it| !it.is_collected && it.outputs.iter().any(|it| outputs.contains(it)));
+    receipts.sort_by_key(|it| it.id);
+    for receipt in receipts {
+        if let Some(view) = job_of(queue, &receipt)?.filter(|it| overall_state(it).is_terminal()) {
+            Follower::new(queue, &view.job, lock_results(&view.job)?.as_mut()).collect()?;
+        }
+    }
+    Ok(())
+}
+
 pub(super) struct Follower<'a> {
     queue: QueueSession,
     job: &'a Job,
@@ -76,14 +97,22 @@ pub(super) struct Follower<'a> {
     failures: BTreeMap<u32, String>,
     /// The latest end of a task, in Unix milliseconds.
     ended_ms: u64,
-    lost: Option<LostFiles>,
+    incomplete: Option<Incomplete>,
 }
 
 impl<'a> Follower<'a> {
     pub(super) fn new(queue: &QueueSession, job: &'a Job, results: Option<&'a mut Results>) -> Follower<'a> {
         // The job is durable, so no outage is a reason to give up.
         let queue = queue.with_timeout(Duration::MAX);
-        Follower { queue, job, results, output: None, failures: BTreeMap::new(), ended_ms: 0, lost: None }
+        Follower {
+            queue,
+            job,
+            results,
+            output: None,
+            failures: BTreeMap::new(),
+            ended_ms: 0,
+            incomplete: None,
+        }
     }
 
     /// Follows the job in the foreground: prints a single job's output, and cancels on Ctrl-C. Returns the exit code.
@@ -108,8 +137,8 @@ impl<'a> Follower<'a> {
 
     /// Returns the exit code for the job's state. Fails if the files of a success are not here.
     fn outcome(&self, view: &JobView) -> anyhow::Result<u8> {
-        match &self.lost {
-            Some(lost) => Err(CommandError::OutputIncomplete(lost.to_string()).into()),
+        match &self.incomplete {
+            Some(why) => Err(CommandError::OutputIncomplete(why.to_string()).into()),
             None => Ok(exit_code(view)),
         }
     }
@@ -151,7 +180,7 @@ impl<'a> Follower<'a> {
             mention_unfetched(&queue, self.job);
         }
         mention_foreign(self.job);
-        self.lost = fetcher.map(|it| it.finish(&view)).transpose()?.flatten();
+        self.incomplete = fetcher.map(|it| it.finish(&view)).transpose()?.flatten();
         Ok(view)
     }
 

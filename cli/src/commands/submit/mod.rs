@@ -258,6 +258,7 @@ fn submit(
     {
         eprintln!("warning: `{path}` is at $MESOS_SANDBOX/{path}, not in the job's working directory");
     }
+    follow::fetch_predecessors(queue, &submission.spec.name, &flags.shipping.outputs)?;
     submission.program.output = Output::Directory(results.directory.display().to_string());
     submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission)?);
     submission.spec.array.iter().try_for_each(|it| results.clear_failed(&it.indices))?;

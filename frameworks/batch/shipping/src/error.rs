@@ -17,6 +17,11 @@ pub enum ShipError {
     Unreadable(PathBuf),
     #[error("`{}` has changed while it was read", .0.display())]
     Rewritten(PathBuf),
+    #[error(
+        "several array tasks have written different versions of the output `{}`; give each task its own file, such as `out-{{}}.csv`",
+        .0.display()
+    )]
+    Collision(PathBuf),
     #[error("`{}` is a symlink, and no output is saved or copied through one; declare the path that it leads to, or remove it", .0.display())]
     LinkedOutput(PathBuf),
     #[error("the masters no longer have the job's files")]

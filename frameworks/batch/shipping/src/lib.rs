@@ -16,6 +16,7 @@ mod gitignore;
 mod outputs;
 pub mod protocol;
 mod remote;
+mod snapshot;
 pub mod store;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ mod unpack;
 
 pub use error::ShipError;
 pub use gitignore::is_git_directory;
-pub use outputs::{InvalidOutput, Outputs};
+pub use outputs::{InvalidOutput, Outputs, Writers};
 pub use remote::{Progress, Remote, Transport};
+pub use snapshot::Snapshot;
 pub use tree::{Tree, is_credential, is_results_directory};

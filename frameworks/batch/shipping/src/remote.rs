@@ -56,17 +56,6 @@ impl<'a> Remote<'a> {
     /// # Errors
     /// `File` if a file is unreadable; `Rewritten` if it changes while it is read, and does not only grow.
     pub fn upload(self, record: &str, root: &Path, tree: &Tree) -> Result<u64, ShipError> {
-        self.upload_snapshot(record, root, tree, &Tree::default())
-    }
-
-    /// As [`Remote::upload`], but the entries that are also in `at_rest` must not change until the end, so that they are from one moment.
-    pub fn upload_snapshot(
-        self,
-        record: &str,
-        root: &Path,
-        tree: &Tree,
-        at_rest: &Tree,
-    ) -> Result<u64, ShipError> {
         let (mut n_bytes_sent, size) = (0, tree.archive_bytes().max(1) as f64);
         for _ in 0..UPLOADS_MAX {
             let n_done = Cell::new(0);
@@ -76,9 +65,6 @@ impl<'a> Remote<'a> {
             };
             let mut writer = ChunkWriter::new(self, &progress);
             tree.pack(root, &mut writer)?;
-            if let Some(path) = at_rest.find_rewritten(root) {
-                return Err(ShipError::Rewritten(path.to_owned()));
-            }
             writer.drain(0)?;
             n_bytes_sent += writer.n_bytes_sent;
             let list = Manifest::write(&writer.hashes, |it| self.write(Operation::PutChunk(Data(it))))?;

@@ -275,7 +275,7 @@ fn a_team_has_one_limit_for_all_its_members() {
 }
 
 #[test]
-fn a_save_takes_the_place_of_the_previous_one_unless_it_is_torn() {
+fn a_save_takes_the_place_of_the_previous_one() {
     let (disk, root, copy) =
         (RefCell::new(Disk::new(None, 1 << 30, |_| None)), tempdir().unwrap(), tempdir().unwrap());
     let alice = User("alice", &disk);
@@ -285,12 +285,11 @@ fn a_save_takes_the_place_of_the_previous_one_unless_it_is_torn() {
         fs::write(&file, noise(n, 100 << 10)).unwrap();
         remote.upload(&name(n).to_string(), root.path(), &all(root.path())).unwrap();
     }
-    let scanned = all(root.path());
-    fs::write(&file, "half").unwrap();
-    assert!(matches!(
-        remote.upload_snapshot(&name(10).to_string(), root.path(), &scanned, &scanned),
-        Err(ShipError::Rewritten(_))
-    ));
+    fs::write(&file, noise(10, 900 << 10)).unwrap();
+    assert!(remote.upload(&name(10).to_string(), root.path(), &all(root.path())).is_err());
+    let small = directory(&[("a", &noise(11, 120 << 10))]);
+    let other = Remote::new(&alice, 2).with_role("eng");
+    other.upload(INPUT, small.path(), &all(small.path())).expect("the failed upload takes no space");
     disk.borrow_mut().sweep(&[], Clocks { monotonic: Time::EPOCH, wall: Time::EPOCH }).unwrap();
     assert_eq!(remote.archives().unwrap(), [name(9)]);
     remote.download(&name(9).to_string(), copy.path()).unwrap();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::LazyLock;
 
 use rustix::fs::{Access, access};
@@ -49,17 +49,60 @@ pub fn is_results_directory(path: &Path) -> bool {
 
 /// Identifies a version of a file without reading it. Readable directories have the default stamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Stamp {
+pub(crate) struct Stamp {
     inode: u64,
-    size: u64,
+    pub(crate) size: u64,
     /// Seconds and nanoseconds. Unlike the mtime, a program cannot set it.
     ctime: (i64, i64),
+    pub(crate) link: Link,
+}
+
+/// What a symlink among a job's outputs stands for. Only the outputs reach the next attempt and the submitter, so a link to anything else would dangle.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Link {
+    /// Itself. Also for all other entries.
+    #[default]
+    Kept,
+    /// The regular file that it leads to.
+    Followed,
+    /// Nothing, so it is not an output.
+    Stray,
 }
 
 impl Stamp {
     /// Takes the result of lstat(2).
     fn of(file: &Metadata) -> Stamp {
-        Stamp { inode: file.ino(), size: file.len(), ctime: (file.ctime(), file.ctime_nsec()) }
+        Stamp {
+            inode: file.ino(),
+            size: file.len(),
+            ctime: (file.ctime(), file.ctime_nsec()),
+            link: Link::Kept,
+        }
+    }
+
+    /// Returns whether both are the same file, in any version.
+    pub(crate) fn is_of(&self, file: &Metadata) -> bool {
+        self.inode == file.ino()
+    }
+
+    /// Takes a symlink among the outputs, by its path below `root`.
+    fn of_output_link(root: &Path, path: &Path, link: &Metadata, outputs: &Outputs) -> Stamp {
+        let target =
+            root.join(path).read_link().map(|it| portable_target(it, root, path)).unwrap_or_default();
+        let mut resolved = path.parent().map(Path::to_owned).unwrap_or_default();
+        let is_inside = target.components().all(|part| match part {
+            Component::Normal(name) => {
+                resolved.push(name);
+                true
+            }
+            Component::ParentDir => resolved.pop(),
+            part => part == Component::CurDir,
+        });
+        match root.join(path).metadata() {
+            _ if is_inside && outputs.covers(&resolved) => Stamp::of(link),
+            Ok(file) if file.is_file() => Stamp { link: Link::Followed, ..Stamp::of(&file) },
+            _ => Stamp { link: Link::Stray, ..Stamp::of(link) },
+        }
     }
 
     fn archive_bytes(&self) -> u64 {
@@ -105,7 +148,8 @@ impl Tree {
     /// # Errors
     /// `File` if `root` is unreadable.
     pub fn copy(root: &Path, outputs: &Outputs) -> Result<Tree, ShipError> {
-        Tree::scan(root, Selection::AllButCaches, outputs, &|_| false, u64::MAX)
+        Ok(Tree::scan(root, Selection::AllButCaches, outputs, &|_| false, u64::MAX)?
+            .resolve_links(root, outputs))
     }
 
     /// Lists the outputs.
@@ -113,7 +157,19 @@ impl Tree {
     /// # Errors
     /// `File` if `root` is unreadable.
     pub fn outputs(root: &Path, outputs: &Outputs) -> Result<Tree, ShipError> {
-        Ok(Tree::scan(root, Selection::Nothing, outputs, &|_| false, u64::MAX)?.split(outputs).0)
+        Ok(Tree::scan(root, Selection::Nothing, outputs, &|_| false, u64::MAX)?
+            .resolve_links(root, outputs)
+            .split(outputs)
+            .0)
+    }
+
+    fn resolve_links(mut self, root: &Path, outputs: &Outputs) -> Tree {
+        for (path, stamp) in self.0.iter_mut().filter(|(path, _)| outputs.covers(path)) {
+            if let Some(link) = root.join(path).symlink_metadata().ok().filter(Metadata::is_symlink) {
+                *stamp = Stamp::of_output_link(root, path, &link, outputs);
+            }
+        }
+        self
     }
 
     fn scan(
@@ -165,7 +221,8 @@ impl Tree {
 
     /// Returns the outputs, and the other entries.
     pub fn split(self, outputs: &Outputs) -> (Tree, Tree) {
-        let (declared, others) = self.0.into_iter().partition(|(path, _)| outputs.covers(path));
+        let (declared, others) =
+            self.0.into_iter().partition(|(path, it)| outputs.covers(path) && it.link != Link::Stray);
         (Tree(declared), Tree(others))
     }
 
@@ -229,28 +286,26 @@ impl Tree {
         self.0.values().map(Stamp::archive_bytes).fold(0, u64::saturating_add)
     }
 
-    /// Returns a file that has changed since the scan, and has not only grown.
-    pub(crate) fn find_rewritten(&self, root: &Path) -> Option<&Path> {
-        let is_intact =
-            |old: &Stamp, new: Stamp| *old == new || old.inode == new.inode && old.size < new.size;
-        let mut files = self.0.iter().filter(|(_, stamp)| **stamp != Stamp::default());
-        let found = files.find(|(path, old)| {
-            !root.join(path).symlink_metadata().is_ok_and(|it| is_intact(old, Stamp::of(&it)))
-        });
-        found.map(|(path, _)| path.as_path())
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&Path, Stamp)> {
+        self.0.iter().map(|(path, stamp)| (path.as_path(), *stamp))
+    }
+
+    pub(crate) fn stamp(&self, path: &Path) -> Option<Stamp> {
+        self.0.get(path).copied()
     }
 
     pub(crate) fn pack(&self, root: &Path, to: impl Write) -> Result<(), ShipError> {
         let mut archive = Builder::new(to);
-        for path in self.paths() {
-            if_present(append(&mut archive, root, path)).map_err(ShipError::file("read", path))?;
+        for (path, stamp) in self.entries() {
+            if_present(append(&mut archive, root, path, stamp.link))
+                .map_err(ShipError::file("read", path))?;
         }
         archive.finish().map_err(ShipError::archive)
     }
 }
 
 /// Makes the target of the symlink `name` relative if it is below `root`, which has another path on the receiver.
-fn portable_target(target: PathBuf, root: &Path, name: &Path) -> PathBuf {
+pub(crate) fn portable_target(target: PathBuf, root: &Path, name: &Path) -> PathBuf {
     match target.strip_prefix(root) {
         Ok(rest) => {
             std::iter::once(".").chain(name.iter().skip(1).map(|_| "..")).collect::<PathBuf>().join(rest)
@@ -295,9 +350,10 @@ fn is_unreadable(path: &Path) -> bool {
 }
 
 /// Writes nothing if the source has disappeared.
-fn append(archive: &mut Builder<impl Write>, root: &Path, name: &Path) -> io::Result<()> {
+fn append(archive: &mut Builder<impl Write>, root: &Path, name: &Path, link: Link) -> io::Result<()> {
     let source = &root.join(name);
-    let (file, mut header) = (source.symlink_metadata()?, Header::new_gnu());
+    let file = if link == Link::Followed { source.metadata() } else { source.symlink_metadata() };
+    let (file, mut header) = (file?, Header::new_gnu());
     let link = file.is_symlink().then(|| source.read_link()).transpose()?;
     let content = file.is_file().then(|| File::open(source)).transpose()?;
     // Another file may have been renamed to this path meanwhile.

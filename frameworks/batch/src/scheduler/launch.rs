@@ -58,10 +58,15 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
     }
 }
 
-/// A private `/tmp` would hide the working directory of such a job.
+/// A private `/tmp` would hide the working directory of such a job, which cannot run in a copy.
 fn works_in_tmp(launch: &Launch) -> bool {
     Path::new(&launch.program.directory).starts_with("/tmp")
-        && launch.job.spec.shipment.as_ref().is_none_or(|it| it.mode != ShipMode::Always)
+        && launch
+            .job
+            .spec
+            .shipment
+            .as_ref()
+            .is_none_or(|it| matches!(it.mode, ShipMode::Never | ShipMode::OutputOnly))
 }
 
 /// The submitter's environment is not part of the command, because every viewer of the task can read the command.

@@ -13,7 +13,7 @@ use mesos_batch_api::{
     IndexSet, Job, JobId, JobRef, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
 };
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
-use mesos_batch_shipping::{Outputs, Remote, ShipError, is_credential, is_git_directory};
+use mesos_batch_shipping::{Outputs, Remote, ShipError, Writers, is_credential, is_git_directory};
 
 use super::download::{LOST, release};
 use super::upload::{OnDemand, Upload};
@@ -31,12 +31,13 @@ const TASKS_PER_QUERY: usize = 100;
 /// Maximum number of task IDs in a warning.
 const SANDBOXES_SHOWN_MAX: usize = 20;
 
-/// Tasks have succeeded, but their files cannot be fetched.
+/// Tasks have succeeded, but their files are not all where they should be.
 #[derive(Debug, thiserror::Error)]
-#[error("job {job}, task {tasks}: {LOST}. The same `mesos submit` runs it again")]
-pub(crate) struct LostFiles {
-    job: JobId,
-    tasks: IndexSet,
+pub(crate) enum Incomplete {
+    #[error("job {job}, task {tasks}: {LOST}. The same `mesos submit` runs it again")]
+    Lost { job: JobId, tasks: IndexSet },
+    #[error("{cause}. Each version is in {}", results.display())]
+    Overwritten { cause: ShipError, results: PathBuf },
 }
 
 /// The unfetched archives of one task on one node.
@@ -57,6 +58,8 @@ struct Destination {
     dirty: BTreeSet<PathBuf>,
     /// The number of fetched files, apart from stdout and stderr.
     n_files: usize,
+    writers: Writers,
+    collision: Option<ShipError>,
 }
 
 impl Destination {
@@ -104,15 +107,20 @@ impl Destination {
                 targets.push(named(path));
             } else if !path.iter().any(|it| it.eq_ignore_ascii_case(".git")) {
                 targets.push(named(&paths[0]).join(path));
-                targets.extend(
-                    (archive.kind == ArchiveKind::Save && self.may_replace(path)).then(|| path.to_owned()),
-                );
+                if archive.kind == ArchiveKind::Save && self.may_replace(path) {
+                    targets.push(path.to_owned());
+                    if is_file {
+                        self.writers.add(root.join(path), archive.index);
+                    }
+                }
                 self.n_files += usize::from(is_file);
             }
             self.dirty.extend(targets.iter().flat_map(|it| it.ancestors()).map(Path::to_owned));
             targets
         };
-        remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place)
+        remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place)?;
+        self.collision = self.writers.check(&root).err().or(self.collision.take());
+        Ok(())
     }
 
     fn may_replace(&self, path: &Path) -> bool {
@@ -190,6 +198,8 @@ impl<'a> Fetcher<'a> {
                 outputs,
                 dirty: BTreeSet::new(),
                 n_files: 0,
+                writers: Writers::default(),
+                collision: None,
             },
             marker,
             n_records: 0,
@@ -243,8 +253,11 @@ impl<'a> Fetcher<'a> {
         Ok(())
     }
 
-    fn lost_files(&self) -> Option<LostFiles> {
-        (!self.lost.is_empty()).then(|| LostFiles { job: self.job.id, tasks: self.lost.clone() })
+    fn take_failure(&mut self) -> Option<Incomplete> {
+        let lost =
+            (!self.lost.is_empty()).then(|| Incomplete::Lost { job: self.job.id, tasks: self.lost.clone() });
+        let results = self.to.results.clone();
+        lost.or(self.to.collision.take().map(|cause| Incomplete::Overwritten { cause, results }))
     }
 
     /// Fetches all that the job has so far, and returns the number of files. Fails if those of a success are lost.
@@ -256,14 +269,14 @@ impl<'a> Fetcher<'a> {
             self.update(&progress)?;
             watch.cursor = progress.cursor;
             if progress.is_done || progress.results.is_empty() {
-                return self.lost_files().map_or(Ok(self.to.n_files), |it| Err(it.into()));
+                return self.take_failure().map_or(Ok(self.to.n_files), |it| Err(it.into()));
             }
         }
     }
 
     /// Releases the shipment of a job that has succeeded. Any other job may be retried.
-    pub(crate) fn finish(self, view: &JobView) -> anyhow::Result<Option<LostFiles>> {
-        let (marker, lost) = (self.marker_path(), self.lost_files());
+    pub(crate) fn finish(mut self, view: &JobView) -> anyhow::Result<Option<Incomplete>> {
+        let (marker, failure) = (self.marker_path(), self.take_failure());
         if self.to.n_files > 0 && self.job.spec.array.is_none() {
             let results = self.to.root.join(&self.to.results);
             let results = results.strip_prefix(std::env::current_dir()?).unwrap_or(&results);
@@ -273,14 +286,14 @@ impl<'a> Fetcher<'a> {
                 results.join("1").display()
             );
         }
-        if overall_state(view) != State::Completed || lost.is_some() {
-            return Marker { is_collected: true, ..self.marker }.write(&marker).map(|()| lost);
+        if overall_state(view) != State::Completed || !self.lost.is_empty() {
+            return Marker { is_collected: true, ..self.marker }.write(&marker).map(|()| failure);
         }
         // The job itself has returned nothing.
         if self.awaits_dependencies {
             fetch_dependencies(self.queue, self.job)?;
         }
-        release(self.queue, self.shipment.id, &marker).map(|()| None)
+        release(self.queue, self.shipment.id, &marker).map(|()| failure)
     }
 
     fn marker_path(&self) -> PathBuf {

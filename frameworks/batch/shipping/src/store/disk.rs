@@ -214,7 +214,9 @@ impl Disk {
         let mut unused = Vec::new();
         for owner in entries(root)? {
             for shipment in entries(&owner)?.into_iter().filter(|it| !it.ends_with(CACHE)) {
-                delete_superseded(&shipment)?;
+                if !records(&shipment)?.1.is_empty() {
+                    collect_garbage(&shipment, UPLOAD_SECS_MAX)?;
+                }
                 if active.contains(&shipment) {
                     File::open(shipment)?.set_modified(UNIX_EPOCH + (now.wall - Time::EPOCH))?;
                 } else if record_path(&shipment, RELEASED)?.exists() {
@@ -272,17 +274,17 @@ impl Disk {
     /// Charges the team. If there is no room, first deletes what nobody needs.
     fn reserve(&mut self, paths: &Paths, n_bytes: u64) -> Result<(), StoreError> {
         let root = self.root()?;
-        match self.charge(&root, paths.quota, n_bytes) {
-            Err(StoreError::Full { .. } | StoreError::Disk(_)) => {
+        if let Err(error) = self.charge(&root, paths.quota, n_bytes) {
+            collect_garbage(&paths.shipment, UPLOAD_SECS_MAX)?;
+            if !matches!(error, StoreError::TeamFull { .. }) {
                 entries(&root)?.iter().try_for_each(|owner| evict(owner, |_| true))?;
-                self.usage = None;
-                self.charge(&root, paths.quota, n_bytes)?;
             }
-            Err(StoreError::TeamFull { .. }) if delete_superseded(&paths.shipment)? => {
+            self.usage = None;
+            if let Err(error) = self.charge(&root, paths.quota, n_bytes) {
+                // This upload has failed, and must not keep the room from others.
                 self.usage = None;
-                self.charge(&root, paths.quota, n_bytes)?;
+                return collect_garbage(&paths.shipment, 0).and(Err(error));
             }
-            charged => charged?,
         }
         if let Some(Quota { team, .. }) = paths.quota
             && let path = record_path(&paths.shipment, &format!("{TEAM_PREFIX}{team:032x}"))?
@@ -365,26 +367,21 @@ fn team_of(path: &Path) -> Option<u128> {
     u128::from_str_radix(record_name(path)?.strip_prefix(TEAM_PREFIX)?, 16).ok()
 }
 
-/// Deletes the superseded saves with the chunks that only they need, and what is left of failed uploads. Returns whether
-/// there were any such saves.
-fn delete_superseded(shipment: &Path) -> Result<bool, StoreError> {
+/// Deletes the superseded saves with the chunks that only they need, and the chunks that no record has listed for `age_secs`.
+fn collect_garbage(shipment: &Path, age_secs: i64) -> Result<(), StoreError> {
     let (current, superseded) = records(shipment)?;
-    if superseded.is_empty() {
-        return Ok(false);
-    }
     let (needed, obsolete) = (chunks_of(shipment, &current)?, chunks_of(shipment, &superseded)?);
     superseded.iter().try_for_each(|it| Ok::<_, StoreError>(fs::remove_file(record_path(shipment, it)?)?))?;
-    // The removal has set the ctime of the directory, as link(2) has set the ctime of each chunk.
-    let started_before = shipment.metadata()?.ctime() - UPLOAD_SECS_MAX;
+    // link(2) sets the ctime of the chunk and of the directory, so the latter is the time of the latest write.
+    let latest = if_present(shipment.metadata())?.map_or(0, |it| it.ctime());
     for chunk in entries(shipment)?.iter().filter(|it| record_name(it).is_none()) {
         let name = chunk.file_name().unwrap_or_default().to_string_lossy();
-        if !needed.contains(&*name)
-            && (obsolete.contains(&*name) || chunk.metadata()?.ctime() < started_before)
-        {
+        let is_old = age_secs == 0 || chunk.metadata()?.ctime() + age_secs < latest;
+        if !needed.contains(&*name) && (is_old || obsolete.contains(&*name)) {
             fs::remove_file(chunk)?;
         }
     }
-    Ok(true)
+    Ok(())
 }
 
 fn link_durably(paths: &Paths, hash: &Hash) -> Result<Reply, StoreError> {

@@ -13,8 +13,10 @@ use libprocess::Deferred;
 use mesos_api::try_eprintln;
 use mesos_batch_api::protocol::{Attempt, Launch, Outcome};
 use mesos_batch_api::{Output, Program, ShipMode, Shipment};
-use mesos_batch_shipping::protocol::{ArchiveName, INPUT, RELEASED, SHARED, WANTED, WITHHELD, worker_id};
-use mesos_batch_shipping::{Outputs, Remote, ShipError, Tree};
+use mesos_batch_shipping::protocol::{
+    ArchiveName, INPUT, RELEASED, SHARED, StoreError, WANTED, WITHHELD, worker_id,
+};
+use mesos_batch_shipping::{Outputs, Remote, ShipError, Snapshot, Tree, Writers};
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
@@ -25,6 +27,8 @@ use crate::scratch::HOME;
 
 /// How long a worker waits for a submitter who has expected the directory to be shared.
 const INPUT_TIMEOUT: Duration = Duration::from_secs(60);
+/// What is tried of a result for which the masters have no room, so that the job's errors come back.
+const SMALL_RESULT_BYTES: u64 = 1 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A copy of the submitter's directory in the sandbox. The tasks of an array use it one after another.
@@ -43,6 +47,10 @@ pub(crate) struct Workspace {
     saves: BTreeMap<(u32, u32), ArchiveName>,
     /// Whether the current attempt has all of the latest save. Otherwise it must not replace that save.
     is_restored: bool,
+    /// Present from the start of an attempt with outputs until its saves begin.
+    snapshot: Option<Snapshot>,
+    /// The outputs of which the latest attempt has returned nothing.
+    missing: Vec<String>,
     /// The files that the current attempt has not written.
     known: Tree,
     /// The files that exist only here, by the array index of their writer, with the number of restarts before its attempt.
@@ -102,6 +110,8 @@ impl Workspace {
             outputs: Outputs::new(shipment.outputs.clone()),
             result: ArchiveName { worker, node: *node_index as u32, ..ArchiveName::default() },
             is_restored: false,
+            snapshot: None,
+            missing: Vec::new(),
             known: Tree::default(),
             unreturned: BTreeMap::new(),
             siblings: BTreeSet::new(),
@@ -133,8 +143,16 @@ impl Workspace {
             if !remote.has(INPUT)? {
                 return Err(WorkerError::DependencyFilesGone);
             }
-            let saves = ArchiveName::latest_saves(remote.archives()?);
-            saves.values().rev().try_for_each(|it| remote.download(&it.to_string(), &self.root))?;
+            let mut writers = Writers::default();
+            for save in ArchiveName::latest_saves(remote.archives()?).values().rev() {
+                remote.download_to(&save.to_string(), &self.root, |path, is_file| {
+                    if is_file {
+                        writers.add(self.root.join(path), save.index);
+                    }
+                    vec![path.to_owned()]
+                })?;
+                writers.check(&self.root)?;
+            }
         }
         Ok(())
     }
@@ -161,14 +179,14 @@ impl Workspace {
         self.is_restored = false;
         if !self.outputs.is_empty() {
             self.restore()?;
-            self.is_restored = true;
         }
         // A retry may find the files of its failed attempt, and not write them again.
-        self.unreturned
-            .get(&self.result.index)
-            .iter()
-            .flat_map(|(_, files)| files.paths())
-            .for_each(|it| self.known.remove(it));
+        let unreturned =
+            self.unreturned.get(&self.result.index).into_iter().flat_map(|(_, files)| files.paths());
+        unreturned.for_each(|it| self.known.remove(it));
+        if !self.outputs.is_empty() {
+            (self.snapshot, self.is_restored) = (Some(self.first_snapshot()?), true);
+        }
         Ok(())
     }
 
@@ -185,8 +203,11 @@ impl Workspace {
                 "{what} written outside the job's directory, and {verb} in the sandbox; use `mesos cp TASK:{source} DIR`"
             )
         });
-        let missing = self.outputs.missing_from(&self.known).filter(|_| self.result.node == 0);
-        outside.into_iter().chain(missing.map(|it| format!("the output {it:?} does not exist"))).collect()
+        let missing = self.missing.iter().filter(|_| self.result.node == 0);
+        outside
+            .into_iter()
+            .chain(missing.map(|it| format!("the job has not written its output {it:?}")))
+            .collect()
     }
 
     /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
@@ -207,20 +228,25 @@ impl Workspace {
     fn upload(&mut self) -> Result<(), ShipError> {
         self.unreturned.entry(self.result.index).or_default();
         let written = self.scan()?;
+        let (declared, mut others) = written.clone().split(&self.outputs);
+        self.missing = self.outputs.missing_from(&declared).map(str::to_owned).collect();
         // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
         if written.is_empty() && self.result.restarts == 0 {
             return Ok(());
         }
-        self.unreturned.insert(self.result.index, (self.result.restarts, written.clone()));
-        let (declared, mut others) = written.split(&self.outputs);
+        self.unreturned.insert(self.result.index, (self.result.restarts, written));
         // First, so that a submitter who finds the result finds the final save too.
-        let saved = if declared.is_empty() || !self.is_restored {
-            Ok(())
-        } else {
-            self.save(&declared, &Tree::default())
+        let saved = if self.is_restored { self.save(&self.root.clone(), &declared) } else { Ok(()) };
+        let mut left_out = others.remove_unshippable(&self.root, self.limit);
+        let upload = |files: &Tree| self.remote().upload(&self.result.to_string(), &self.root, files);
+        match upload(&others) {
+            Err(full @ ShipError::Store(StoreError::TeamFull { .. } | StoreError::Full { .. })) => {
+                others.remove_unshippable(&self.root, SMALL_RESULT_BYTES);
+                left_out.insert(0, full);
+                upload(&others)?
+            }
+            uploaded => uploaded?,
         };
-        let left_out = others.remove_unshippable(&self.root, self.limit);
-        self.remote().upload(&self.result.to_string(), &self.root, &others)?;
         self.result.sequence += 1;
         left_out.into_iter().next().map_or(saved, Err)
     }

@@ -1,47 +1,25 @@
 //! Saves the declared outputs of a task on the masters, and gives them to its next attempt.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName};
-use mesos_batch_shipping::{ShipError, Tree};
+use mesos_batch_shipping::{ShipError, Snapshot, Tree};
 
 use super::Workspace;
 use crate::runner::now;
 
+/// The name of the [`Snapshot`] in the sandbox.
+const SNAPSHOT: &str = ".outputs";
+/// How long the size of a file must not change before it counts as complete.
+const REST: Duration = Duration::from_millis(500);
 /// The pause between two looks at the outputs grows with the attempt's age, between these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const AGE_PER_PAUSE: u32 = 20;
 /// The pause is also at least this many times as long as the previous save.
-const PAUSE_PER_SAVE: u32 = 4;
-/// A file that has changed at this many looks in a row is taken for a log, which never comes to rest.
-const BUSY_LOOKS_MAX: u32 = 5;
-
-/// Finds the moments at which no output is half written.
-#[derive(Default)]
-struct Activity {
-    seen: Tree,
-    /// The files that changed at the latest look, each with the number of such looks in a row.
-    busy: BTreeMap<PathBuf, u32>,
-    /// The number of looks in a row that have found a new busy file.
-    n_delays: u32,
-}
-
-impl Activity {
-    /// Returns the files that are at rest, unless the save should wait for another file.
-    fn look(&mut self, files: &Tree) -> Option<Tree> {
-        let changed = files.changed_since(&std::mem::replace(&mut self.seen, files.clone()));
-        let count = |path: &Path| (path.to_owned(), self.busy.get(path).map_or(1, |n| n + 1));
-        self.busy = changed.paths().map(count).collect();
-        let waits = self.busy.values().any(|n| *n < BUSY_LOOKS_MAX);
-        // A job that keeps creating files would otherwise never be saved.
-        self.n_delays = if waits { (self.n_delays + 1) % (2 * BUSY_LOOKS_MAX) } else { 0 };
-        (self.n_delays == 0).then(|| files.changed_since(&changed))
-    }
-}
+const PAUSE_PER_SAVE: u32 = 2;
 
 impl Workspace {
     /// Unpacks the latest saves of the current task. Those of its own node count as written by this attempt.
@@ -67,58 +45,52 @@ impl Workspace {
         self.remote().download_to(&save.to_string(), &self.root, place)
     }
 
-    /// Saves the outputs whenever they have changed and come to rest, until the sender of `stop` is dropped.
+    /// Returns the outputs that the task has written, and does not fail if a directory vanishes during the scan.
+    fn written_outputs(&self) -> Option<Tree> {
+        Some(Tree::outputs(&self.root, &self.outputs).ok()?.changed_since(&self.known))
+    }
+
+    /// Copies the restored outputs, before the job can rewrite them.
+    pub(super) fn first_snapshot(&self) -> Result<Snapshot, ShipError> {
+        let mut snapshot = Snapshot::new(self.root.clone(), self.root.with_file_name(SNAPSHOT));
+        let restored = self.written_outputs().unwrap_or_default();
+        snapshot.update(&restored, &restored, &self.known).map(|_| snapshot)
+    }
+
+    /// Saves the outputs whenever they have changed, until the sender of `stop` is dropped.
     pub(crate) fn save_until(&mut self, stop: &Receiver<()>, mut on_error: impl FnMut(ShipError)) {
-        let (started, mut pause) = (now(), PAUSE_MIN);
-        let (mut activity, mut saved, mut n_failures) = (Activity::default(), Tree::default(), 0);
-        while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+        let Some(mut snapshot) = self.snapshot.take() else { return };
+        let (started, mut pause, mut is_saved) = (now(), PAUSE_MIN, true);
+        let sleep = |duration| stop.recv_timeout(duration) == Err(RecvTimeoutError::Timeout);
+        while sleep(pause) {
+            pause = ((now() - started) / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX);
+            let before =
+                self.written_outputs().filter(|it| !(is_saved && snapshot.is_current(it)) && sleep(REST));
+            let Some((before, files)) = before.and_then(|it| Some((it, self.written_outputs()?))) else {
+                continue;
+            };
             let looked_at = now();
-            // A directory may vanish during the scan.
-            let Ok(outputs) = Tree::outputs(&self.root, &self.outputs) else { continue };
-            let written = outputs.changed_since(&self.known);
-            if let Some(at_rest) = activity.look(&written).filter(|_| written != saved && !written.is_empty())
-            {
-                match self.save(&written, &at_rest) {
-                    Ok(()) => (saved, n_failures) = (written, 0),
-                    Err(ShipError::Rewritten(_)) if n_failures < BUSY_LOOKS_MAX => n_failures += 1,
-                    Err(error) => on_error(error),
-                }
+            is_saved &= snapshot.update(&before, &files, &self.known).map_err(&mut on_error) == Ok(false);
+            if !is_saved {
+                let root = snapshot.directory();
+                let saved = Tree::outputs(root, &self.outputs).and_then(|it| self.save(root, &it));
+                is_saved = saved.map_err(&mut on_error).is_ok();
             }
-            let by_age = ((now() - started) / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX);
-            pause = by_age.max((now() - looked_at) * PAUSE_PER_SAVE);
+            pause = pause.max((now() - looked_at) * PAUSE_PER_SAVE);
         }
     }
 
-    /// Stores all of `written` or nothing, because a save replaces the previous one.
-    pub(super) fn save(&mut self, written: &Tree, at_rest: &Tree) -> Result<(), ShipError> {
+    /// Stores all of `files` or nothing, because a save replaces the previous one.
+    pub(super) fn save(&mut self, root: &Path, files: &Tree) -> Result<(), ShipError> {
+        if files.is_empty() {
+            return Ok(());
+        }
         let key = (self.result.index, self.result.node);
         let sequence = self.saves.get(&key).map_or(0, |it| it.sequence.saturating_add(1));
         let name = ArchiveName { kind: ArchiveKind::Save, sequence, ..self.result };
-        written.check_size(self.limit)?;
+        files.check_size(self.limit)?;
         // Also after a failure, which may have left the record on some masters.
         self.saves.insert(key, name);
-        self.remote().upload_snapshot(&name.to_string(), &self.root, written, at_rest).map(drop)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use mesos_batch_shipping::Outputs;
-
-    use super::*;
-
-    #[test]
-    fn a_save_waits_for_a_checkpoint_but_not_for_a_log() {
-        let (root, mut activity, mut size) = (tempfile::tempdir().unwrap(), Activity::default(), 0);
-        let mut look = |written: &[&str]| {
-            size += 1;
-            written.iter().for_each(|it| std::fs::write(root.path().join(it), vec![0; size]).unwrap());
-            let at_rest = activity.look(&Tree::copy(root.path(), &Outputs::default()).unwrap());
-            at_rest.map(|it| it.paths().len())
-        };
-        assert_eq!([(); 6].map(|()| look(&["log"])), [None, None, None, None, Some(0), Some(0)]);
-        assert_eq!([(); 3].map(|()| look(&["log", "checkpoint"])), [None; 3]);
-        assert_eq!(look(&["log"]), Some(1));
-        assert!((0..10).any(|n| look(&[&format!("frame-{n}")]).is_some()));
+        self.remote().upload(&name.to_string(), root, files).map(drop)
     }
 }
