@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_discovery as table;
 use mesos_discovery::{Protocol, PublishedPort, Revision, StackMember, TableStatus, Target, VersionedTable};
 
-use crate::core::{Instance, ManagedService, Services, assigned_ports, has_overlay};
+use crate::core::{Instance, ManagedService, Services, Stack, assigned_ports, has_overlay};
 use crate::responses::ServiceAddresses;
 use crate::spec::PathId;
 
@@ -47,6 +47,10 @@ impl Publication {
     /// Rebuilds the entries of the `changed` services, and returns the IDs of the entries that differ.
     pub(crate) fn update(&mut self, services: &Services, changed: &BTreeSet<PathId>) -> Vec<String> {
         let mut differing = Vec::new();
+        // After a failover, the ingress may still have routes that an earlier revision has removed.
+        let first = self.versioned.table().services.is_empty().then_some(&services.stacks);
+        let routed = first.into_iter().flatten().filter(|(_, it)| has_had_routes(it));
+        self.route_changes.extend(routed.map(|(id, _)| (id.clone(), self.versioned.revision())));
         changed.iter().for_each(|id| differing.extend(self.update_one(id, services)));
         for id in std::mem::take(&mut self.waiting_for_ports) {
             differing.extend(self.update_one(&id, services));
@@ -143,6 +147,10 @@ impl Publication {
             failure: refusal.or(stale).or_else(|| self.status.failures.get(id.as_str()).cloned()),
         })
     }
+}
+
+fn has_had_routes(stack: &Stack) -> bool {
+    stack.revisions().iter().flat_map(|it| stack.specs_of(it)).any(|(_, it)| it.written.has_ingress_routes())
 }
 
 fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<PublishedPort>) -> table::Service {

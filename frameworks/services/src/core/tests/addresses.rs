@@ -105,6 +105,7 @@ fn a_removed_route_counts_until_the_ingress_has_the_change() {
     );
     assert_eq!(publication.routes_of(&id("/blog")), RouteState::Applied);
     assert_eq!(confirm(&mut publication, None), RouteState::Applied);
+    assert_eq!(self::publication(&world).routes_of(&id("/shop")), RouteState::Pending, "after a failover");
 }
 
 #[test]
