@@ -368,6 +368,16 @@ fn a_job_starts_with_the_unfetched_output_of_an_earlier_job() {
 }
 
 #[test]
+fn a_job_waits_for_the_output_of_a_cancelled_job() {
+    let output = run(
+        r#"id=$(mesos submit -d --name=a --output=ck -- 'trap "sleep 2; echo last > ck; exit" TERM; echo up; sleep 100 & wait')
+        until mesos jobs logs $id | grep -q up; do sleep 0.05; done; mesos jobs cancel --yes $id >&2
+        mesos submit --name=b --output=ck -- cat ck"#,
+    );
+    assert_eq!(output, "last\n");
+}
+
+#[test]
 fn array_tasks_cannot_overwrite_an_output_unnoticed() {
     let output = run("mesos submit --name=same --array=1-2 --output=config -- 'echo 1 > config' >&2
         mesos submit -d --hold --name=a --array=1-2 --output=all -- 'echo {} > all' >&2

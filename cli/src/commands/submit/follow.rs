@@ -72,7 +72,7 @@ pub(super) fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Res
     Ok(())
 }
 
-/// Fetches the jobs from this directory that have ended unnoticed and have one of these outputs, oldest first. A new job then starts
+/// Fetches the jobs from this directory that are stopping or have ended unnoticed, and have one of these outputs, oldest first. A new job then starts
 /// with their versions, and a later fetch cannot undo its own.
 pub(super) fn fetch_predecessors(queue: &QueueSession, name: &str, outputs: &[String]) -> anyhow::Result<()> {
     let entries = std::fs::read_dir(".")?.flatten().map(|it| PathBuf::from(it.file_name()));
@@ -81,7 +81,10 @@ pub(super) fn fetch_predecessors(queue: &QueueSession, name: &str, outputs: &[St
     receipts.retain(|it| !it.is_collected && it.outputs.iter().any(|it| outputs.contains(it)));
     receipts.sort_by_key(|it| it.id);
     for receipt in receipts {
-        if let Some(view) = job_of(queue, &receipt)?.filter(|it| overall_state(it).is_terminal()) {
+        if let Some(view) = job_of(queue, &receipt)?
+            .filter(|it| !matches!(overall_state(it), State::Pending | State::Running))
+        {
+            eprintln!("fetching the outputs of job {} first", view.job.id);
             Follower::new(queue, &view.job, lock_results(&view.job)?.as_mut()).collect()?;
         }
     }
