@@ -53,7 +53,7 @@ pub struct Team {
     /// Selects the team's [`TeamIds`](mesos_api::team_ids::TeamIds).
     #[prost(uint32, tag = "4")]
     pub number: u32,
-    /// The account of each UID that is allocated to a member. Its batch jobs run as that UID, unless it has a personal user.
+    /// The account of each UID that is allocated to a member. See [`Team::job_user`].
     /// The account is empty for a former member, whose tasks the team can still see.
     #[prost(btree_map = "string, string", tag = "5")]
     pub member_uids: BTreeMap<String, String>,
@@ -71,8 +71,15 @@ impl Team {
     }
 
     /// Returns the UID that is allocated to a member.
-    pub fn uid_of(&self, account: &str) -> Option<&String> {
+    pub(crate) fn uid_of(&self, account: &str) -> Option<&String> {
         self.member_uids.iter().find(|(_, it)| *it == account).map(|(uid, _)| uid)
+    }
+
+    /// Returns who runs the batch jobs of an account without a personal user: its own UID, unless the team was created with an
+    /// existing user. Such a team depends on that user, for its files on NFS or because the agents are not root.
+    pub fn job_user(&self, account: &str) -> Option<&String> {
+        let default = self.users.first()?;
+        self.uid_of(account).filter(|_| is_allocated_uid(default)).or(Some(default))
     }
 
     /// Returns whether the account was a member.

@@ -136,7 +136,7 @@ impl Identity {
         };
         match self.name() {
             name if name != "root" && directory.is_personal_user(team, name) => name.to_owned(),
-            name => team.uid_of(name).or(team.users.first()).map_or(NOBODY, String::as_str).to_owned(),
+            name => team.job_user(name).map_or(NOBODY, String::as_str).to_owned(),
         }
     }
 
@@ -195,11 +195,11 @@ mod tests {
     use super::*;
     use crate::http::identity::{Socket, share_machine};
 
-    /// A client of a cluster whose team `eng` has the Unix users `shared` and `alice`.
+    /// A client of a cluster whose team `eng` has an allocated UID and the Unix user `alice`.
     fn account(name: &str) -> Identity {
         let mut directory = Directory::default();
         let team = directory.teams.entry("eng".to_owned()).or_default();
-        team.users = vec!["shared".to_owned(), "alice".to_owned()];
+        team.users = vec!["1900000001".to_owned(), "alice".to_owned()];
         team.member_uids.insert("1900000002".to_owned(), "bob".to_owned());
         for (name, level) in [("alice", Level::Member), ("bob", Level::Member), ("lead", Level::Admin)] {
             team.insert_members(name.to_owned(), level);
