@@ -56,7 +56,7 @@ pub struct ArchiveName {
     pub restarts: u32,
     /// See [`worker_id`].
     pub worker: u64,
-    /// A result's number among those of its worker, or a save's number among those of its task and node.
+    /// Results are numbered per worker, and saves per task and node.
     pub sequence: u32,
     /// The array index, or 1.
     pub index: u32,

@@ -260,7 +260,7 @@ impl<'a> Fetcher<'a> {
         lost.or(self.to.collision.take().map(|cause| Incomplete::Overwritten { cause, results }))
     }
 
-    /// Fetches all that the job has so far, and returns the number of files. Fails if those of a success are lost.
+    /// Fetches all that the job has so far, and returns the number of files. Fails if a successful task's files are lost.
     pub(super) fn fetch_all(&mut self) -> anyhow::Result<usize> {
         self.fetch(true)?;
         let mut watch = Watch { id: self.job.id, ..Watch::default() };

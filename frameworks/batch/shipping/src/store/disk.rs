@@ -334,7 +334,7 @@ fn record_name(path: &Path) -> Option<&str> {
     path.file_name()?.to_str()?.strip_suffix(RECORD_SUFFIX)
 }
 
-/// Returns the sorted names of the current records, and those of the superseded saves.
+/// Returns the sorted names of the current records and of the superseded saves.
 fn records(shipment: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
     let mut names =
         Vec::from_iter(entries(shipment)?.iter().filter_map(|it| record_name(it).map(str::to_owned)));

@@ -22,7 +22,7 @@ const AGE_PER_PAUSE: u32 = 20;
 const PAUSE_PER_SAVE: u32 = 2;
 
 impl Workspace {
-    /// Unpacks the latest saves of the current task. Those of its own node count as written by this attempt.
+    /// Unpacks the latest saves of the current task. Files from this node's save count as written by this attempt.
     pub(super) fn restore(&mut self) -> Result<(), ShipError> {
         let ArchiveName { index, node, restarts, .. } = self.result;
         if restarts > 0 {
