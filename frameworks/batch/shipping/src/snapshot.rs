@@ -1,12 +1,13 @@
-//! A copy of the outputs of a running job, which has a complete version of each file and does not change during an upload.
+//! A copy of the outputs of a running job, which does not change during an upload.
 //!
-//! A file whose size has just changed is being written. It keeps its earlier version, unless it only extends that version or
-//! has none, as a log does.
+//! A file that has shrunk and is still open for writing is being rewritten, and keeps its earlier version. Logs and databases
+//! stay open too, but do not shrink.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, BufReader, Read};
-use std::os::unix::fs::symlink;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use crate::tree::{Link, Stamp, if_present, portable_target};
@@ -31,31 +32,31 @@ impl Snapshot {
         &self.directory
     }
 
-    /// Returns whether it has exactly these entries of the source.
-    pub fn is_current(&self, files: &Tree) -> bool {
-        files.entries().eq(self.copied.iter().map(|(path, stamp)| (path.as_path(), *stamp)))
-    }
-
-    /// Takes two listings of the source from a moment apart, and the `input`, whose files are earlier versions too. Returns
-    /// whether anything has changed.
+    /// Takes the current `files` of the source, its `input`, whose files are earlier versions too, and a function that lists the
+    /// job's processes. Returns whether anything has changed.
     ///
     /// # Errors
     /// `File` if a file is unreadable or the disk is full, after copying the others.
-    pub fn update(&mut self, before: &Tree, files: &Tree, input: &Tree) -> Result<bool, ShipError> {
+    pub fn update(
+        &mut self,
+        files: &Tree,
+        input: &Tree,
+        processes: impl Fn() -> Vec<u32>,
+    ) -> Result<bool, ShipError> {
+        let open = LazyCell::new(|| open_for_writing(&processes()));
         let (old, mut result) = (self.copied.clone(), Ok(()));
         for path in old.keys().rev().filter(|it| !files.contains(it)) {
             self.copied.remove(path);
             result = result.and(remove(&self.directory.join(path)).map_err(ShipError::file("remove", path)));
         }
         for (path, stamp) in files.entries().filter(|(path, stamp)| old.get(*path) != Some(stamp)) {
-            let is_wanted = match before.stamp(path) {
-                None => stamp == Stamp::default(),
-                Some(earlier) if earlier.size == stamp.size => true,
-                Some(_) if old.contains_key(path) => self.is_extended(path).unwrap_or(false),
-                Some(_) => !input.contains(path),
-            };
-            match is_wanted.then(|| if_present(self.copy(path, stamp))).transpose() {
-                Ok(Some(Some(true))) => _ = self.copied.insert(path.to_owned(), stamp),
+            let earlier = old.get(path).copied().or(input.stamp(path));
+            let has_shrunk = earlier.is_some_and(|it| stamp.size < it.size);
+            if has_shrunk && self.source.join(path).metadata().is_ok_and(|it| open.contains(&identity(&it))) {
+                continue;
+            }
+            match if_present(self.copy(path, stamp, has_shrunk)) {
+                Ok(Some(true)) => _ = self.copied.insert(path.to_owned(), stamp),
                 Ok(_) => {}
                 Err(error) => result = result.and(Err(ShipError::file("copy", path)(error))),
             }
@@ -63,15 +64,8 @@ impl Snapshot {
         result.map(|()| self.copied != old)
     }
 
-    fn is_extended(&self, path: &Path) -> io::Result<bool> {
-        let bytes =
-            |root: &Path| File::open(root.join(path)).map(|it| BufReader::new(it).bytes().map(Result::ok));
-        let mut new = bytes(&self.source)?;
-        Ok(bytes(&self.directory)?.all(|byte| byte.is_some() && new.next() == Some(byte)))
-    }
-
-    /// Returns false if the file has been rewritten since it had this stamp.
-    fn copy(&self, path: &Path, stamp: Stamp) -> io::Result<bool> {
+    /// Returns false if the file has been rewritten since it had this stamp, or has grown again after it `has_shrunk`.
+    fn copy(&self, path: &Path, stamp: Stamp, has_shrunk: bool) -> io::Result<bool> {
         let (from, to) = (self.source.join(path), self.directory.join(path));
         let parent = to.parent().unwrap_or(&self.directory);
         fs::create_dir_all(parent)?;
@@ -86,7 +80,8 @@ impl Snapshot {
         let n_bytes = io::copy(&mut (&file).take(stamp.size), copy.as_file_mut())?;
         let after = file.metadata()?;
         let is_same = opened.len() == stamp.size && after.modified()? == opened.modified()?;
-        if n_bytes != stamp.size || !(is_same || after.len() > stamp.size && stamp.is_of(&after)) {
+        let is_appended = !has_shrunk && after.len() > stamp.size && stamp.is_of(&after);
+        if n_bytes != stamp.size || !(is_same || is_appended) {
             return Ok(false);
         }
         copy.as_file().set_permissions(opened.permissions())?;
@@ -96,6 +91,18 @@ impl Snapshot {
         }
         Ok(copy.persist(to).map(|_| true)?)
     }
+}
+
+/// The device and the inode.
+fn identity(file: &Metadata) -> (u64, u64) {
+    (file.dev(), file.ino())
+}
+
+/// The permissions of a link in `/proc/PID/fd` are the descriptor's access mode; see proc_pid_fd(5).
+fn open_for_writing(processes: &[u32]) -> BTreeSet<(u64, u64)> {
+    let descriptors = processes.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd"))).flatten().flatten();
+    let writable = descriptors.filter(|link| link.metadata().is_ok_and(|it| !it.permissions().readonly()));
+    writable.flat_map(|link| link.path().metadata()).map(|file| identity(&file)).collect()
 }
 
 fn remove(path: &Path) -> io::Result<()> {
@@ -116,26 +123,36 @@ impl Drop for Snapshot {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
     use crate::Outputs;
 
     #[test]
-    fn a_file_that_is_being_written_keeps_its_earlier_version() {
+    fn a_file_that_is_being_rewritten_keeps_its_earlier_version() {
         let (root, sandbox) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let list = || Tree::outputs(root.path(), &Outputs::new(["*".to_owned()])).unwrap();
+        let write = |name: &str, text: &str| {
+            let mut file = File::create(root.path().join(name)).unwrap();
+            file.write_all(text.as_bytes()).map(|()| file).unwrap()
+        };
+        write("shipped", "input");
+        let input = list();
         let mut snapshot = Snapshot::new(root.path().to_owned(), sandbox.path().join("copy"));
-        let write = |contents: [&str; 2]| {
-            ["checkpoint", "log"]
-                .iter()
-                .zip(contents)
-                .for_each(|(name, it)| fs::write(root.path().join(name), it).unwrap());
-            Tree::outputs(root.path(), &Outputs::new(["*".to_owned()])).unwrap()
+        let mut look = || {
+            snapshot.update(&list().changed_since(&input), &input, || vec![std::process::id()]).unwrap();
+            ["checkpoint", "shipped", "log"].map(|it| fs::read_to_string(snapshot.directory().join(it)).unwrap_or_default())
         };
-        let mut look = |before, after| {
-            snapshot.update(&write(before), &write(after), &Tree::default()).unwrap();
-            ["checkpoint", "log"].map(|it| fs::read_to_string(snapshot.directory().join(it)).unwrap())
-        };
-        assert_eq!(look(["one", "a"], ["one", "ab"]), ["one", "ab"]);
-        assert_eq!(look(["t", "abc"], ["tw", "abcd"]), ["one", "abcd"]);
-        assert_eq!(look(["two", "abcd"], ["six", "abcd"]), ["six", "abcd"]);
+        let mut log = write("log", "a");
+        write("checkpoint", "first");
+        assert_eq!(look(), ["first", "", "a"]);
+
+        let paused = [write("checkpoint", "ne"), write("shipped", "ne")];
+        log.write_all(b"b").unwrap();
+        assert_eq!(look(), ["first", "", "ab"]);
+
+        paused.into_iter().for_each(|mut file| file.write_all(b"w").unwrap());
+        let _reader = File::open(root.path().join("checkpoint")).unwrap();
+        assert_eq!(look(), ["new", "new", "ab"], "a shorter version counts once it is closed");
     }
 }

@@ -12,10 +12,8 @@ use crate::runner::now;
 
 /// The name of the [`Snapshot`] in the sandbox.
 const SNAPSHOT: &str = ".outputs";
-/// How long the size of a file must not change before it counts as complete.
-const REST: Duration = Duration::from_millis(500);
 /// The pause between two looks at the outputs grows with the attempt's age, between these bounds.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const AGE_PER_PAUSE: u32 = 20;
 /// The pause is also at least this many times as long as the previous save.
@@ -54,23 +52,19 @@ impl Workspace {
     pub(super) fn first_snapshot(&self) -> Result<Snapshot, ShipError> {
         let mut snapshot = Snapshot::new(self.root.clone(), self.root.with_file_name(SNAPSHOT));
         let restored = self.written_outputs().unwrap_or_default();
-        snapshot.update(&restored, &restored, &self.known).map(|_| snapshot)
+        snapshot.update(&restored, &self.known, Vec::new).map(|_| snapshot)
     }
 
     /// Saves the outputs whenever they have changed, until the sender of `stop` is dropped.
     pub(crate) fn save_until(&mut self, stop: &Receiver<()>, mut on_error: impl FnMut(ShipError)) {
         let Some(mut snapshot) = self.snapshot.take() else { return };
         let (started, mut pause, mut is_saved) = (now(), PAUSE_MIN, true);
-        let sleep = |duration| stop.recv_timeout(duration) == Err(RecvTimeoutError::Timeout);
-        while sleep(pause) {
+        while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             pause = ((now() - started) / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX);
-            let before =
-                self.written_outputs().filter(|it| !(is_saved && snapshot.is_current(it)) && sleep(REST));
-            let Some((before, files)) = before.and_then(|it| Some((it, self.written_outputs()?))) else {
-                continue;
-            };
+            let Some(files) = self.written_outputs() else { continue };
             let looked_at = now();
-            is_saved &= snapshot.update(&before, &files, &self.known).map_err(&mut on_error) == Ok(false);
+            let processes = || mesos_process_tree::descendants(std::process::id());
+            is_saved &= snapshot.update(&files, &self.known, processes).map_err(&mut on_error) == Ok(false);
             if !is_saved {
                 let root = snapshot.directory();
                 let saved = Tree::outputs(root, &self.outputs).and_then(|it| self.save(root, &it));
