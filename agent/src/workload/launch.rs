@@ -172,7 +172,7 @@ impl Workload {
 
     /// Tells the master that a rejected task's executor was not launched, so that it releases the executor's
     /// resources.
-    fn executor_not_launched(&mut self, framework_id: &FrameworkId, executor_id: &ExecutorId) {
+    pub(super) fn executor_not_launched(&mut self, framework_id: &FrameworkId, executor_id: &ExecutorId) {
         let known = self.frameworks.get(framework_id).and_then(|f| f.executors.get(executor_id));
         if known.is_none_or(|executor| executor.state == ExecutorState::Terminated) {
             let (framework_id, executor_id) = (framework_id.clone(), executor_id.clone());

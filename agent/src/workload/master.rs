@@ -78,6 +78,7 @@ impl Workload {
             let update =
                 self.agent_update(framework_id, &status.task_id, executor_id, state, reason, message);
             self.effects.push(Effect::Store { update: Box::new(update), checkpoint: None, then: None });
+            status.executor_id.iter().for_each(|id| self.executor_not_launched(framework_id, id));
         }
     }
 

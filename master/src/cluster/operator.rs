@@ -135,7 +135,7 @@ pub enum OperatorError {
     Unconfirmed(String),
     /// The request would kill tasks that nothing replaces until a restore is accepted.
     #[error(
-        "a restore is pending; review it with `mesos masters diff`, and run `mesos masters accept` first"
+        "a restore is pending; review it with `mesos admin masters diff`, and run `mesos admin masters accept` first"
     )]
     RestorePending,
     /// The allocator would ignore a priority.

@@ -285,7 +285,7 @@ fn tasks_that_only_the_master_knows_are_reported_as_lost() {
     let status = |id: &str| TaskStatus { task_id: id.into(), ..Default::default() };
     let reconciliation = ReconcileTasksMessage {
         framework_id: fw(),
-        statuses: vec![status("t"), status("lost")],
+        statuses: vec![status("t"), TaskStatus { executor_id: Some("e".into()), ..status("lost") }],
         framework: Some(scenario.framework()),
     };
     scenario.step("reconcile", |workload| workload.reconcile(&reconciliation));
@@ -295,6 +295,7 @@ fn tasks_that_only_the_master_knows_are_reported_as_lost() {
             after 60s Registration
         reconcile
             store lost TASK_LOST REASON_RECONCILIATION "the task is not running: the agent never received it, or no longer remembers its end"
+            exited e -1
     "#]]);
     let message = scenario.workload.reregistration();
     assert_eq!(message.tasks.len(), 1);

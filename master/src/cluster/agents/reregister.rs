@@ -326,6 +326,9 @@ impl Cluster {
         self.allocator(AllocatorCall::UpdateAgent { id: id.clone(), info, total, capabilities });
 
         let reconciliations = self.missing_tasks(&id, &task_ids);
+        // Apache's agents do not report the executor of a task that they have never received.
+        let in_doubt = if pid.claimed_from().is_none() { &reconciliations[..] } else { &[] };
+        self.remove_missing_executors(&id, &message.executor_infos, in_doubt);
         let connection = Some(self.connection());
         self.send(
             &pid,
@@ -339,7 +342,6 @@ impl Cluster {
             self.send_checkpointed(&id);
         }
         self.kill_lost_tasks(&id, &pid, &tasks, &message.executor_infos);
-        self.remove_missing_executors(&id, &message.executor_infos);
         self.resend_kills(&id, &pid);
         self.push(Effect::ObserveConnection { agent_id: id.clone(), pid: Some(pid.clone()) });
         self.update_conditions(&id, &message.conditions, &[]);
@@ -409,12 +411,21 @@ impl Cluster {
         missing.into_values().collect()
     }
 
-    pub(crate) fn remove_missing_executors(&mut self, id: &AgentId, reported: &[ExecutorInfo]) {
+    /// Keeps the executors of the tasks that are `in_doubt`. A retried reregistration may be older than their launch, so only the
+    /// agent's answer says whether they are missing.
+    fn remove_missing_executors(
+        &mut self,
+        id: &AgentId,
+        reported: &[ExecutorInfo],
+        in_doubt: &[ReconcileTasksMessage],
+    ) {
         for (framework_id, executor_id) in self.agents.executors_on(id) {
             let same = |it: &ExecutorInfo| {
                 it.executor_id == executor_id && it.framework_id.as_ref() == Some(&framework_id)
             };
-            if !reported.iter().any(same) {
+            let mut tasks =
+                in_doubt.iter().filter(|it| it.framework_id == framework_id).flat_map(|it| &it.statuses);
+            if !reported.iter().any(same) && !tasks.any(|it| it.executor_id.as_ref() == Some(&executor_id)) {
                 tracing::warn!(agent = %id, executor = %executor_id, "removing an executor that its agent did not list");
                 self.remove_executor(&framework_id, id, &executor_id);
             }

@@ -387,6 +387,22 @@ fn tasks_reported_lost_are_killed() {
 }
 
 #[test]
+fn a_retried_reregistration_keeps_an_executor_that_was_launched_after_it() {
+    let mut world = ClusterFixture::running(framework());
+    let mut launched = command("t2", "cpus:1;mem:64");
+    launched.executor = Some(mesos_api::v1::ExecutorInfo {
+        executor_id: "e".into(),
+        command: launched.command.take(),
+        ..Default::default()
+    });
+    world.offer("S0", "cpus:1;mem:64").accept(&["O1"], vec![launch(vec![launched])]);
+    world.reregister(1, vec![reported(TaskState::TaskRunning)]);
+    assert!(
+        world.cluster.agents.get(&id("S0").into()).unwrap().has_executor(&id("0000").into(), &"e".into())
+    );
+}
+
+#[test]
 fn old_unreachable_agents_are_forgotten_with_their_tasks() {
     let mut world = ClusterFixture::running(framework());
     world.cluster.mark_unreachable(&id("S0").into(), "test");
