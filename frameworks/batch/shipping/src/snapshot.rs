@@ -1,7 +1,7 @@
 //! A copy of the outputs of a running job, which does not change during an upload.
 //!
-//! A file that has shrunk and is still open for writing is being rewritten, and keeps its earlier version. Logs and databases
-//! stay open too, but do not shrink.
+//! No file is held back: a snapshot is what a shared filesystem would have after a power cut at that moment. The worker only
+//! chooses a good moment, when no file is being rewritten.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,30 +32,43 @@ impl Snapshot {
         &self.directory
     }
 
-    /// Takes the current `files` of the source, its `input`, whose files are earlier versions too, and a function that lists the
-    /// job's processes. Returns whether anything has changed.
+    /// Returns whether one of the job's `processes` has one of the current `files` open for writing, and that file is shorter
+    /// than its copy or than its version in the `input`.
+    pub fn is_being_rewritten(
+        &self,
+        files: &Tree,
+        input: &Tree,
+        processes: impl FnOnce() -> Vec<u32>,
+    ) -> bool {
+        let open = LazyCell::new(|| open_for_writing(&processes()));
+        let mut shrunk = files.entries().filter(|(path, now)| {
+            self.copied
+                .get(*path)
+                .copied()
+                .or(input.stamp(path))
+                .is_some_and(|earlier| now.size < earlier.size)
+        });
+        shrunk
+            .any(|(path, _)| self.source.join(path).metadata().is_ok_and(|it| open.contains(&identity(&it))))
+    }
+
+    /// Returns whether it has exactly these versions. It lacks those that were replaced while it copied.
+    pub fn has(&self, files: &Tree) -> bool {
+        files.entries().eq(self.copied.iter().map(|(path, stamp)| (path.as_path(), *stamp)))
+    }
+
+    /// Copies the `files` of a listing of the source. Returns whether anything has changed.
     ///
     /// # Errors
     /// `File` if a file is unreadable or the disk is full, after copying the others.
-    pub fn update(
-        &mut self,
-        files: &Tree,
-        input: &Tree,
-        processes: impl Fn() -> Vec<u32>,
-    ) -> Result<bool, ShipError> {
-        let open = LazyCell::new(|| open_for_writing(&processes()));
+    pub fn update(&mut self, files: &Tree) -> Result<bool, ShipError> {
         let (old, mut result) = (self.copied.clone(), Ok(()));
         for path in old.keys().rev().filter(|it| !files.contains(it)) {
             self.copied.remove(path);
             result = result.and(remove(&self.directory.join(path)).map_err(ShipError::file("remove", path)));
         }
         for (path, stamp) in files.entries().filter(|(path, stamp)| old.get(*path) != Some(stamp)) {
-            let earlier = old.get(path).copied().or(input.stamp(path));
-            let has_shrunk = earlier.is_some_and(|it| stamp.size < it.size);
-            if has_shrunk && self.source.join(path).metadata().is_ok_and(|it| open.contains(&identity(&it))) {
-                continue;
-            }
-            match if_present(self.copy(path, stamp, has_shrunk)) {
+            match if_present(self.copy(path, stamp)) {
                 Ok(Some(true)) => _ = self.copied.insert(path.to_owned(), stamp),
                 Ok(_) => {}
                 Err(error) => result = result.and(Err(ShipError::file("copy", path)(error))),
@@ -64,8 +77,8 @@ impl Snapshot {
         result.map(|()| self.copied != old)
     }
 
-    /// Returns false if the file has been rewritten since it had this stamp, or has grown again after it `has_shrunk`.
-    fn copy(&self, path: &Path, stamp: Stamp, has_shrunk: bool) -> io::Result<bool> {
+    /// Returns false if the file has been rewritten since it had this stamp.
+    fn copy(&self, path: &Path, stamp: Stamp) -> io::Result<bool> {
         let (from, to) = (self.source.join(path), self.directory.join(path));
         let parent = to.parent().unwrap_or(&self.directory);
         fs::create_dir_all(parent)?;
@@ -79,9 +92,8 @@ impl Snapshot {
         let opened = file.metadata()?;
         let n_bytes = io::copy(&mut (&file).take(stamp.size), copy.as_file_mut())?;
         let after = file.metadata()?;
-        let is_same = opened.len() == stamp.size && after.modified()? == opened.modified()?;
-        let is_appended = !has_shrunk && after.len() > stamp.size && stamp.is_of(&after);
-        if n_bytes != stamp.size || !(is_same || is_appended) {
+        let is_appended = after.len() > stamp.size && stamp.is_of(&after);
+        if n_bytes != stamp.size || !(stamp.is_version_of(&after) || is_appended) {
             return Ok(false);
         }
         copy.as_file().set_permissions(opened.permissions())?;
@@ -100,7 +112,8 @@ fn identity(file: &Metadata) -> (u64, u64) {
 
 /// The permissions of a link in `/proc/PID/fd` are the descriptor's access mode; see proc_pid_fd(5).
 fn open_for_writing(processes: &[u32]) -> BTreeSet<(u64, u64)> {
-    let descriptors = processes.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd"))).flatten().flatten();
+    let descriptors =
+        processes.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd"))).flatten().flatten();
     let writable = descriptors.filter(|link| link.metadata().is_ok_and(|it| !it.permissions().readonly()));
     writable.flat_map(|link| link.path().metadata()).map(|file| identity(&file)).collect()
 }
@@ -129,7 +142,7 @@ mod tests {
     use crate::Outputs;
 
     #[test]
-    fn a_file_that_is_being_rewritten_keeps_its_earlier_version() {
+    fn a_file_is_being_rewritten_while_it_is_open_and_has_shrunk() {
         let (root, sandbox) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let list = || Tree::outputs(root.path(), &Outputs::new(["*".to_owned()])).unwrap();
         let write = |name: &str, text: &str| {
@@ -139,20 +152,27 @@ mod tests {
         write("shipped", "input");
         let input = list();
         let mut snapshot = Snapshot::new(root.path().to_owned(), sandbox.path().join("copy"));
-        let mut look = || {
-            snapshot.update(&list().changed_since(&input), &input, || vec![std::process::id()]).unwrap();
-            ["checkpoint", "shipped", "log"].map(|it| fs::read_to_string(snapshot.directory().join(it)).unwrap_or_default())
-        };
         let mut log = write("log", "a");
         write("checkpoint", "first");
-        assert_eq!(look(), ["first", "", "a"]);
-
-        let paused = [write("checkpoint", "ne"), write("shipped", "ne")];
+        snapshot.update(&list().changed_since(&input)).unwrap();
+        let is_being_rewritten = || snapshot.is_being_rewritten(&list(), &input, || vec![std::process::id()]);
         log.write_all(b"b").unwrap();
-        assert_eq!(look(), ["first", "", "ab"]);
+        assert!(!is_being_rewritten());
+        for name in ["checkpoint", "shipped"] {
+            let (writer, _reader) = (write(name, "new"), File::open(root.path().join(name)).unwrap());
+            assert!(is_being_rewritten(), "{name}");
+            drop(writer);
+            assert!(!is_being_rewritten(), "{name}");
+        }
 
-        paused.into_iter().for_each(|mut file| file.write_all(b"w").unwrap());
-        let _reader = File::open(root.path().join("checkpoint")).unwrap();
-        assert_eq!(look(), ["new", "new", "ab"], "a shorter version counts once it is closed");
+        // A log may grow during the copy, but a version that has been replaced cannot be copied.
+        let listed = list();
+        log.write_all(b"c").unwrap();
+        write("checkpoint", "x");
+        assert!(snapshot.update(&listed).unwrap() && !snapshot.has(&listed));
+        let _still_open = write("checkpoint", "y");
+        assert!(snapshot.update(&list()).unwrap() && snapshot.has(&list()));
+        let copy = |name| fs::read_to_string(snapshot.directory().join(name)).unwrap();
+        assert_eq!(["checkpoint", "log"].map(copy), ["y", "abc"]);
     }
 }

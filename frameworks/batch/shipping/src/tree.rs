@@ -85,6 +85,11 @@ impl Stamp {
         self.inode == file.ino()
     }
 
+    /// Returns whether the file has not changed since it had this stamp.
+    pub(crate) fn is_version_of(&self, file: &Metadata) -> bool {
+        *self == Stamp { link: self.link, ..Stamp::of(file) }
+    }
+
     /// Takes a symlink among the outputs, by its path below `root`.
     fn of_output_link(root: &Path, path: &Path, link: &Metadata, outputs: &Outputs) -> Stamp {
         let target =

@@ -1,4 +1,4 @@
-//! Bounded copies of the attempts' output in the sandbox, where the agent serves them to the web UI and to `mesos jobs logs`.
+//! Bounded copies of the attempts' output in the sandbox, where the agent serves them to the web UI and to `mesos logs`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, OpenOptions};

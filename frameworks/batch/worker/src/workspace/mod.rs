@@ -49,7 +49,7 @@ pub(crate) struct Workspace {
     is_restored: bool,
     /// Present from the start of an attempt with outputs until its saves begin.
     snapshot: Option<Snapshot>,
-    /// The outputs of which the latest attempt has returned nothing.
+    /// Describes the outputs that the latest attempt has not returned.
     missing: Vec<String>,
     /// The files that the current attempt has not written.
     known: Tree,
@@ -200,14 +200,10 @@ impl Workspace {
             };
             let source = if paths.iter().all(|it| Path::new(it).starts_with(HOME)) { HOME } else { "PATH" };
             format!(
-                "{what} written outside the job's directory, and {verb} in the sandbox; use `mesos cp TASK:{source} DIR`"
+                "{what} written outside the job's directory, and {verb} in the sandbox; use `mesos cp JOB:{source} DIR`"
             )
         });
-        let missing = self.missing.iter().filter(|_| self.result.node == 0);
-        outside
-            .into_iter()
-            .chain(missing.map(|it| format!("the job has not written its output {it:?}")))
-            .collect()
+        outside.into_iter().chain(self.missing.iter().filter(|_| self.result.node == 0).cloned()).collect()
     }
 
     /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
@@ -229,7 +225,15 @@ impl Workspace {
         self.unreturned.entry(self.result.index).or_default();
         let written = self.scan()?;
         let (declared, mut others) = written.clone().split(&self.outputs);
-        self.missing = self.outputs.missing_from(&declared).map(str::to_owned).collect();
+        let missing = self
+            .outputs
+            .missing_from(&declared)
+            .map(|it| format!("the job has not written its output {it:?}"));
+        let stray = others.paths().find(|it| self.outputs.covers(it));
+        let stray = stray.map(|it| {
+            format!("{it:?} is a symlink to no output and no file, so what it leads to does not come back")
+        });
+        self.missing = missing.chain(stray).collect();
         // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
         if written.is_empty() && self.result.restarts == 0 {
             return Ok(());

@@ -16,6 +16,8 @@ const SNAPSHOT: &str = ".outputs";
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const AGE_PER_PAUSE: u32 = 20;
+/// How long a save waits for a moment at which no output is being rewritten.
+const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause is also at least this many times as long as the previous save.
 const PAUSE_PER_SAVE: u32 = 2;
 
@@ -52,23 +54,31 @@ impl Workspace {
     pub(super) fn first_snapshot(&self) -> Result<Snapshot, ShipError> {
         let mut snapshot = Snapshot::new(self.root.clone(), self.root.with_file_name(SNAPSHOT));
         let restored = self.written_outputs().unwrap_or_default();
-        snapshot.update(&restored, &self.known, Vec::new).map(|_| snapshot)
+        snapshot.update(&restored).map(|_| snapshot)
     }
 
     /// Saves the outputs whenever they have changed, until the sender of `stop` is dropped.
     pub(crate) fn save_until(&mut self, stop: &Receiver<()>, mut on_error: impl FnMut(ShipError)) {
         let Some(mut snapshot) = self.snapshot.take() else { return };
         let (started, mut pause, mut is_saved) = (now(), PAUSE_MIN, true);
+        let mut waits_since = None;
         while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-            pause = ((now() - started) / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX);
-            let Some(files) = self.written_outputs() else { continue };
             let looked_at = now();
+            let may_wait = looked_at - *waits_since.get_or_insert(looked_at) < PATIENCE;
             let processes = || mesos_process_tree::descendants(std::process::id());
-            is_saved &= snapshot.update(&files, &self.known, processes).map_err(&mut on_error) == Ok(false);
-            if !is_saved {
-                let root = snapshot.directory();
-                let saved = Tree::outputs(root, &self.outputs).and_then(|it| self.save(root, &it));
-                is_saved = saved.map_err(&mut on_error).is_ok();
+            let is_quiet =
+                |files: &Tree| !(may_wait && snapshot.is_being_rewritten(files, &self.known, processes));
+            pause = PAUSE_MIN;
+            if let Some(files) = self.written_outputs().filter(is_quiet) {
+                let updated = snapshot.update(&files).map_err(&mut on_error);
+                is_saved &= updated == Ok(false);
+                if snapshot.has(&files) || updated.is_err() || !may_wait {
+                    let root = snapshot.directory();
+                    let mut save = || Tree::outputs(root, &self.outputs).and_then(|it| self.save(root, &it));
+                    is_saved = is_saved || save().map_err(&mut on_error).is_ok();
+                    (waits_since, pause) =
+                        (None, ((now() - started) / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX));
+                }
             }
             pause = pause.max((now() - looked_at) * PAUSE_PER_SAVE);
         }
