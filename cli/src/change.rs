@@ -1,4 +1,4 @@
-//! Shared code for mutating commands: `--yes`, `--dry_run` and the confirmation prompt.
+//! Shared code for mutating commands: `--yes`, `--dry-run` and the confirmation prompt.
 //!
 //! Each command reports what it changed. It asks for confirmation before it kills tasks, deletes data or changes
 //! several objects.
@@ -73,10 +73,10 @@ pub(crate) fn may_hide_tasks(client: &Client) -> anyhow::Result<bool> {
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ChangeFlags {
     /// Do not ask for confirmation.
-    #[arg(short = 'y', long = "yes", default_value_t = false, action = ArgAction::Set)]
+    #[arg(short = 'y', long = "yes")]
     yes: bool,
     /// Print what would change without applying it. Exits with 8 if there are changes.
-    #[arg(long = "dry_run", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "dry-run")]
     pub(crate) dry_run: bool,
     #[command(flatten)]
     cluster: ClusterFlags,
@@ -100,7 +100,7 @@ impl ChangeFlags {
         Ok((client, agents))
     }
 
-    /// Decides whether to apply `plan`. With `--dry_run`, prints it and fails. If `asks` is set, requires
+    /// Decides whether to apply `plan`. With `--dry-run`, prints it and fails. If `asks` is set, requires
     /// confirmation; scripts must pass `--yes`.
     pub(crate) fn confirm(&self, plan: &str, asks: bool) -> anyhow::Result<()> {
         if self.dry_run {
@@ -211,8 +211,8 @@ pub(crate) fn reservation(role: &str) -> ReservationInfo {
 /// Flags for operations that an agent must checkpoint.
 #[derive(Args, Debug, Clone, Copy)]
 pub(crate) struct WaitFlags {
-    /// Wait until the agent has checkpointed the change. --no-wait returns once the master accepts it.
-    #[arg(long = "wait", default_value_t = true, action = ArgAction::Set)]
+    /// Return once the master accepts the change, before the agent has checkpointed it.
+    #[arg(long = "no-wait", action = ArgAction::SetFalse)]
     pub(crate) wait: bool,
 }
 

@@ -2,14 +2,12 @@
 
 use clap::Subcommand;
 
-use crate::commands::accounts::AccountsFlags;
 use crate::commands::actors::ActorsFlags;
+use crate::commands::admin::{AdminCommand, AdminFlags};
 use crate::commands::agent::AgentFlags;
 use crate::commands::agents::AgentsFlags;
 use crate::commands::api::ApiFlags;
-use crate::commands::apps::AppsFlags;
 use crate::commands::attach::AttachFlags;
-use crate::commands::audit::AuditFlags;
 use crate::commands::contexts::ContextsFlags;
 use crate::commands::cp::CpFlags;
 use crate::commands::debug::DebugFlags;
@@ -20,31 +18,28 @@ use crate::commands::execute::ExecuteFlags;
 use crate::commands::files::FilesFlags;
 use crate::commands::frameworks::FrameworksFlags;
 use crate::commands::init::InitFlags;
-use crate::commands::jobs::JobsFlags;
 use crate::commands::join::JoinFlags;
+use crate::commands::lifecycle::{RetryFlags, RollbackFlags, ScaleFlags, Selection, StopFlags};
 use crate::commands::local::LocalFlags;
 use crate::commands::login::{LoginFlags, LogoutFlags};
 use crate::commands::logs::LogsFlags;
-use crate::commands::maintenance::MaintenanceFlags;
 use crate::commands::master::MasterFlags;
-use crate::commands::masters::MastersFlags;
-use crate::commands::nodes::NodesFlags;
 use crate::commands::particles::ParticlesFlags;
 use crate::commands::pi::PiFlags;
-use crate::commands::queue::QueueFlags;
-use crate::commands::quota::QuotaFlags;
+use crate::commands::ps::PsFlags;
 use crate::commands::reservations::ReservationsFlags;
 use crate::commands::roles::RolesFlags;
 use crate::commands::run::RunFlags;
 use crate::commands::secrets::SecretsFlags;
+use crate::commands::show::ShowFlags;
 use crate::commands::simulate::SimulateFlags;
 use crate::commands::slurm::SlurmFlags;
 use crate::commands::status::StatusFlags;
 use crate::commands::submit::SubmitFlags;
-use crate::commands::teams::TeamsFlags;
 use crate::commands::top::TopFlags;
 use crate::commands::ui::UiFlags;
 use crate::commands::volumes::VolumesFlags;
+use crate::commands::wait::WaitFlags;
 use crate::commands::why::WhyFlags;
 use crate::lists::ListFlags;
 
@@ -78,8 +73,6 @@ subcommands! {
     Init(InitFlags),
     /// Add this machine to a cluster.
     Join(JoinFlags),
-    /// List and remove machines, and create join tokens.
-    Nodes(Box<NodesFlags>),
     /// Run a master.
     #[command(version)]
     Master(Box<MasterFlags>),
@@ -90,12 +83,37 @@ subcommands! {
     Local(LocalFlags),
     /// Simulate a cluster in virtual time and report allocations.
     Simulate(SimulateFlags),
-    /// Start a long-running app, or an app that runs on a schedule.
+    /// Start or change one service, which may have a schedule.
     Run(Box<RunFlags>),
-    /// List, scale, update and remove apps.
-    #[command(alias = "app")]
-    Apps(Box<AppsFlags>),
-    /// Create or update apps from files.
+    /// List services and jobs.
+    Ps(PsFlags),
+    /// Describe a stack, a service or a job.
+    Show(ShowFlags),
+    /// Wait for a job and fetch its results, or wait for a deploy.
+    Wait(WaitFlags),
+    /// Cancel a job, or scale a service or stack to 0.
+    #[command(after_help = "A service keeps its spec and its volumes. `mesos scale`, `mesos deploy` and `mesos rollback` start it again.")]
+    Stop(StopFlags),
+    /// Replace the instances of a service or stack, or requeue a job.
+    #[command(after_help = "Instances are replaced as in an upgrade. A one-off service runs again only if you name it.")]
+    Restart(Selection),
+    /// Set the number of instances of a service.
+    Scale(ScaleFlags),
+    /// Apply an earlier revision of a stack again.
+    #[command(after_help = "One-off services that have completed do not run again.")]
+    Rollback(RollbackFlags),
+    /// Continue an upgrade past its canaries, or release a held job.
+    #[command(after_help = "--force promotes canaries that are not stable yet.")]
+    Promote(Selection),
+    /// Run the failed tasks of a job again.
+    Retry(RetryFlags),
+    /// Remove a service or stack.
+    #[command(after_help = "Deletes its persistent volumes, and keeps its named volumes. A path with a trailing slash, such as /eng/,
+stands for all services below it. `mesos stop` cancels a job.")]
+    Rm(Selection),
+    /// Manage machines, teams, accounts, quota, backups and the audit log.
+    Admin(AdminFlags),
+    /// Create or update a stack from a Compose file.
     Deploy(Box<DeployFlags>),
     /// Estimate π on a cluster by Monte Carlo sampling.
     Pi(PiFlags),
@@ -107,37 +125,31 @@ subcommands! {
     ParticlesExecutor,
     /// Run a command as a task and stream its output.
     Execute(Box<ExecuteFlags>),
-    /// Queue a command or a sweep, and collect the results.
+    /// Queue a job or a sweep, and collect the results.
     Submit(Box<SubmitFlags>),
-    /// List and manage batch jobs.
-    Jobs(Box<JobsFlags>),
     /// Run Slurm's commands, such as sbatch, or install links to them.
     Slurm(SlurmFlags),
     /// List, set and remove the secrets of teams.
     Secrets(Box<SecretsFlags>),
-    /// List, add and remove masters.
-    Masters(Box<MastersFlags>),
     /// Show cluster health and problems.
     Status(StatusFlags),
     /// Show a live, full-screen view of the cluster.
     Top(TopFlags),
-    /// Explain why an app, job, task or framework waits or fails.
+    /// Explain why something waits or has failed.
     Why(WhyFlags),
     /// Show past and new cluster events.
     Events(EventsFlags),
-    /// Show who changed what, who signed in, and who was refused.
-    Audit(AuditFlags),
     /// Print the URL of the web UI.
     Ui(UiFlags),
-    /// Run a command or shell in a task's container.
+    /// Run a command or shell in the container of a service or job.
     Exec(ExecFlags),
     /// Attach to a task's terminal.
     Attach(AttachFlags),
-    /// Show the stdout and stderr of tasks.
+    /// Show the output of a stack, a service or a job.
     Logs(LogsFlags),
     /// List and print files in a task's sandbox.
     Files(FilesFlags),
-    /// Copy files from a task's sandbox.
+    /// Fetch a job's results, or copy files from a sandbox.
     Cp(CpFlags),
     /// List, drain and reactivate agents.
     Agents(Box<AgentsFlags>),
@@ -155,18 +167,10 @@ subcommands! {
     Tasks(ListFlags),
     /// List roles, and set their weights and priorities.
     Roles(Box<RolesFlags>),
-    /// Manage teams, their members and their privileges.
-    Teams(Box<TeamsFlags>),
-    /// Set the partitions and limits of batch jobs, and show their usage.
-    Queue(Box<QueueFlags>),
-    /// Show and set quota guarantees and limits.
-    Quota(QuotaFlags),
     /// List, add and remove resource reservations.
     Reservations(ReservationsFlags),
     /// Create, resize and destroy persistent volumes.
     Volumes(VolumesFlags),
-    /// Show and schedule maintenance windows.
-    Maintenance(MaintenanceFlags),
     /// Send a raw operator API call.
     Api(ApiFlags),
     /// List outstanding offers.
@@ -174,8 +178,6 @@ subcommands! {
   mesos offers framework:spark               current offers to spark
   mesos offers agent:a71                     current offers of one agent")]
     Offers(ListFlags),
-    /// Manage accounts, passwords and tokens.
-    Accounts(AccountsFlags),
     /// List, add and switch between named clusters.
     Contexts(ContextsFlags),
     /// Sign in to a cluster.
@@ -196,46 +198,43 @@ subcommands! {
     Completion { shell: clap_complete::Shell },
 }
 
-/// The command groups shown by `--help`.
-const GROUPS: [(&str, &[&str]); 7] = [
-    (
-        "Inspect",
-        &[
-            "status",
-            "top",
-            "why",
-            "events",
-            "audit",
-            "ui",
-            "agents",
-            "frameworks",
-            "tasks",
-            "roles",
-            "offers",
-            "masters",
-        ],
-    ),
-    ("Tasks", &["execute", "submit", "slurm", "logs", "exec", "attach", "files", "cp"]),
-    ("Services", &["run", "apps", "deploy", "jobs", "secrets"]),
-    ("Manage", &["queue", "quota", "reservations", "volumes", "maintenance", "accounts", "teams", "api"]),
-    ("Set up", &["init", "join", "nodes", "master", "agent", "local"]),
-    ("Demos", &["pi", "particles", "simulate"]),
-    ("Other", &["login", "logout", "contexts", "actors", "debug", "completion", "help"]),
+/// The commands that `--help` describes, by group.
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Start work", &["deploy", "run", "submit"]),
+    ("Look at it", &["ps", "show", "logs", "why", "exec", "cp", "wait"]),
+    ("Change it", &["stop", "restart", "scale", "rollback", "promote", "retry", "rm"]),
+    ("The cluster", &["status", "top", "ui", "login", "secrets", "volumes"]),
+    ("Set up", &["local", "init", "join", "admin"]),
+];
+
+/// The commands that `--help` only names.
+const OTHERS: [(&str, &[&str]); 4] = [
+    ("Mesos's objects", &["agents", "frameworks", "tasks", "offers", "roles", "reservations", "events"]),
+    ("Daemons, tasks", &["master", "agent", "execute", "attach", "files", "api", "actors", "debug"]),
+    ("Slurm, demos", &["slurm", "pi", "particles", "simulate"]),
+    ("This client", &["logout", "contexts", "completion", "help"]),
 ];
 
 const EXAMPLES: &str = "
 Examples:
+  mesos local                                run a cluster on this machine until Ctrl-C
+  mesos deploy compose.yaml                  start a stack
+  mesos submit --name=fit -- python fit.py   run a job
+  mesos logs -f web                          follow a service's output
   mesos pi                                   estimate π on a temporary cluster
-  mesos local --agents 3                     run a single-process cluster until Ctrl-C
-  mesos status                               health of the cluster at 127.0.0.1:5050
-  mesos tasks state:failed since:1h          tasks that failed in the last hour
-  mesos run web --image=nginx --port=80      start a long-running app
-  mesos logs -f web                          follow a task's output
-  mesos why spark                            why a framework gets no offers
-  sudo mesos init                            create a secure cluster that other machines can join
 
-Flag names match Apache Mesos. --work_dir can also be written --work-dir, or set in the environment as
-MESOS_WORK_DIR. A value of the form file:///path is read from that file. `mesos COMMAND --help` describes the flags.";
+A NAME is an ID such as /eng/shop/web or 12, a job's name, or the end of a path, such as web or shop/web. If it is ambiguous, a
+prefix chooses: stack:, service:, job: or task:. `mesos COMMAND --help` describes the flags, which can also be set in the
+environment, as MESOS_MASTER is. Every master serves the book at /docs.";
+
+/// Returns the words that run the list or the command `name`.
+pub(crate) fn path_of(name: &str) -> String {
+    match name {
+        "apps" | "jobs" | "ls" | "services" | "services or jobs" | "stacks" => "ps".to_owned(),
+        _ if AdminCommand::has_subcommand(name) => format!("admin {name}"),
+        _ => name.to_owned(),
+    }
+}
 
 /// The clap command without its subcommands.
 fn root() -> clap::Command {
@@ -271,10 +270,12 @@ pub(crate) fn command() -> clap::Command {
         help.push_str(&format!("\n{group}:\n"));
         for name in names {
             let about = command.find_subcommand(name).and_then(clap::Command::get_about);
-            let about = about.map_or("Show help for a command".to_owned(), ToString::to_string);
-            help.push_str(&format!("  {name:13} {about}\n"));
+            let about = about.map(ToString::to_string).unwrap_or_default();
+            help.push_str(&format!("  {name:9} {about}\n"));
         }
     }
+    help.push_str("\nMore commands:\n");
+    help.extend(OTHERS.map(|(group, names)| format!("  {group:16} {}\n", names.join(", "))));
     command.after_help(help.trim_start().to_owned() + EXAMPLES)
 }
 
@@ -287,16 +288,19 @@ mod tests {
         command().debug_assert();
     }
 
-    /// `args` lets every switch take `=true` or `=false`, which clap rejects for other actions.
     #[test]
-    fn no_switch_has_the_action_set_true() {
+    fn only_the_daemons_have_underscores_in_their_flags() {
         let mut commands = vec![command()];
         while let Some(command) = commands.pop() {
-            for argument in command.get_arguments() {
-                let is_set_true = matches!(argument.get_action(), clap::ArgAction::SetTrue);
-                assert!(!is_set_true, "{} --{}", command.get_name(), argument.get_id());
-            }
-            commands.extend(command.get_subcommands().cloned());
+            let names = command.get_arguments().filter_map(clap::Arg::get_long);
+            let wrong = Vec::from_iter(names.filter(|it| it.contains('_')));
+            assert!(wrong.is_empty(), "{}: {wrong:?}", command.get_name());
+            commands.extend(
+                command
+                    .get_subcommands()
+                    .filter(|it| !matches!(it.get_name(), "master" | "agent" | "local"))
+                    .cloned(),
+            );
         }
     }
 
@@ -314,7 +318,7 @@ mod tests {
     fn every_command_is_in_a_group() {
         for command in command().get_subcommands().filter(|it| !it.is_hide_set()) {
             let name = command.get_name();
-            assert!(GROUPS.iter().any(|(_, names)| names.contains(&name)), "{name}");
+            assert!(GROUPS.iter().chain(&OTHERS).any(|(_, names)| names.contains(&name)), "{name}");
         }
     }
 }

@@ -115,7 +115,9 @@ impl Client {
 
     /// Returns a client with other credentials than the user's.
     pub(crate) fn with_http(masters: &Masters, http: mesos_client::HttpClient) -> anyhow::Result<Client> {
-        mesos_client::Client::new(masters, http).map(Client).map_err(classify)
+        let client = mesos_client::Client::new(masters, http).map_err(classify)?;
+        client.masters().first().into_iter().for_each(crate::book::served_by);
+        Ok(Client(client))
     }
 
     pub(crate) fn queue(&self) -> Queue {
@@ -274,8 +276,8 @@ const NO_KEYS: &str = "this cluster requires TLS: run `mesos login`, pass --keys
 pub(crate) fn forbidden(message: String) -> CommandError {
     CommandError::NotAllowed(match http::principal().filter(|_| crate::tenancy::is_signed_in()) {
         Some(account) => format!(
-            "{}\n  You are signed in as {account}. `mesos teams` shows your teams, an admin grants rights with \
-             `mesos teams set-member`, and `mesos login --account NAME` switches accounts.",
+            "{}\n  You are signed in as {account}. `mesos admin teams` shows your teams, an admin grants rights with \
+             `mesos admin teams set-member`, and `mesos login --account NAME` switches accounts.",
             message.trim_end()
         ),
         None => message,

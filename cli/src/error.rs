@@ -34,7 +34,7 @@ pub(crate) enum CommandError {
     AlreadyExists(String),
     #[error("{0}")]
     TimedOut(String),
-    #[error("nothing was changed, because of --dry_run")]
+    #[error("nothing was changed, because of --dry-run")]
     DryRun,
     #[error("the tasks finished, but their output is incomplete: {0}")]
     OutputIncomplete(String),

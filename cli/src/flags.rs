@@ -87,7 +87,7 @@ impl LogFlags {
 
 /// Parses `15secs`, `90s` or `1.5mins`.
 pub(crate) fn duration(text: &str) -> Result<Duration, DurationError> {
-    mesos_api::duration::parse(text)
+    mesos_api::duration::parse_abbreviated(text)
 }
 
 /// Parses the address of a master. The default port is 5050.

@@ -42,7 +42,7 @@ pub(crate) struct FrameworkFlags {
     #[command(flatten)]
     pub(crate) tenancy: TenancyFlags,
     /// Minimum level logged to stderr.
-    #[arg(long = "logging_level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
+    #[arg(long = "logging-level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
     pub(crate) logging_level: String,
 }
 

@@ -8,6 +8,7 @@ mod stderr;
 
 mod advertise;
 mod args;
+mod book;
 mod change;
 mod cli;
 mod client;
@@ -24,6 +25,7 @@ mod lists;
 mod local_cluster;
 mod logging;
 mod name_services;
+mod names;
 mod notify;
 mod output;
 mod output_file;

@@ -74,7 +74,10 @@ fn entry(problem: &Problem, stderr: &[String], with_command: bool) -> String {
     let mut lines = vec![format!("{mark} {}{}", facts(problem), when.unwrap_or_default())];
     lines.extend(stderr.iter().map(|line| format!("stderr: {line}")));
     lines.extend(with_command.then(|| problem.command.to_string()));
-    lines.extend((!problem.runbook.is_empty()).then(|| format!("see docs/{}", problem.runbook)));
+    lines.extend(
+        (!problem.runbook.is_empty())
+            .then(|| crate::book::with_links(&format!("see docs/{}", problem.runbook))),
+    );
     lines.join("\n    ") + "\n"
 }
 
@@ -102,11 +105,16 @@ pub(crate) fn stderr_tail(client: &Client, task: &TaskRow<'_>) -> anyhow::Result
         return Ok(Vec::new());
     }
     let (_, end) = read_tail(&Sandbox::of_row(client, &fields(task))?, "stderr")?.unwrap_or_default();
+    Ok(last_lines(&end))
+}
+
+/// Returns what a report shows of a stderr that ends with `end`.
+pub(crate) fn last_lines(end: &[u8]) -> Vec<String> {
     let shortened = |line: &str| line.chars().take(LINE_MAX).collect();
     let mut lines: Vec<String> =
-        String::from_utf8_lossy(&end).lines().rev().take(STDERR_LINES).map(shortened).collect();
+        String::from_utf8_lossy(end).lines().rev().take(STDERR_LINES).map(shortened).collect();
     lines.reverse();
-    Ok(lines)
+    lines
 }
 
 #[cfg(test)]
@@ -119,14 +127,15 @@ mod tests {
             what: "App /mail failed".into(),
             detail: Some("on a17".into()),
             since: Some(now() - 360.0),
-            command: "mesos why app:/mail".into(),
+            command: "mesos why /mail".into(),
             runbook: "runbooks.md#an-app-crashes".into(),
             ..Problem::default()
         };
-        assert_eq!(
-            entry(&problem, &["no route".to_owned()], true),
-            "! App /mail failed  on a17  for 6 min\n    stderr: no route\n    mesos why app:/mail\n    see docs/runbooks.md#an-app-crashes\n"
-        );
+        let text = entry(&problem, &["no route".to_owned()], true);
+        assert!(text.starts_with(
+            "! App /mail failed  on a17  for 6 min\n    stderr: no route\n    mesos why /mail\n    see "
+        ));
+        assert!(text.ends_with("docs/runbooks.md#an-app-crashes\n"), "{text}");
         let past = Problem { state: Problem::PAST.into(), happened: Some(1), runbook: "".into(), ..problem };
         assert_eq!(entry(&past, &[], false), "- App /mail failed  on a17  6 min ago\n");
     }

@@ -1,9 +1,11 @@
 //! The commands' connection to the batch queue.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use mesos_api::error::{ErrorCode, with_causes};
+use mesos_api::names::Candidate;
 use mesos_batch_api::protocol::QueueAccess;
 use mesos_batch_api::{
     AccountedUsage, Attach, ClusterView, Control, Controlled, JobRef, JobSpec, Listing, Policy, PolicyChange,
@@ -103,6 +105,15 @@ impl Queue {
         let key = steps::PrivateKey::generate()?;
         let allocation = self.0.attach(&Attach { job, key: key.public().clone() }).map_err(classify)?;
         Ok(allocation.map(|it| steps::Client::new(it, key)))
+    }
+
+    pub(crate) fn candidates(&self, name: &str, directory: &str) -> anyhow::Result<Vec<Candidate>> {
+        self.0.candidates(name, directory).map_err(classify)
+    }
+
+    /// See [`QueueClient::values`].
+    pub(crate) fn values(&self, tasks: &JobRef) -> anyhow::Result<BTreeMap<u32, BTreeMap<String, String>>> {
+        self.0.values(tasks).map_err(classify)
     }
 
     pub(crate) fn cluster(&self) -> anyhow::Result<ClusterView> {

@@ -73,7 +73,12 @@ fn parse() -> Result<cli::Command, Failure> {
         && matches!(&**daemon, "agent" | "master")
         && matches!(&**verb, "list" | "show")
     {
-        let text = format!("`mesos {daemon}` runs one; `mesos {daemon}s` lists them");
+        let text =
+            format!("`mesos {daemon}` runs one; `mesos {}` lists them", cli::path_of(&format!("{daemon}s")));
+        return Err(Failure::Usage(command.error(clap::error::ErrorKind::InvalidSubcommand, text)));
+    }
+    if let Some(name) = given.get(1).filter(|it| cli::path_of(it) != **it) {
+        let text = format!("there is no command `{name}`; did you mean `mesos {}`?", cli::path_of(name));
         return Err(Failure::Usage(command.error(clap::error::ErrorKind::InvalidSubcommand, text)));
     }
     // No Mesos variable has a non-UTF-8 value, so skip those.
@@ -96,8 +101,9 @@ fn parse() -> Result<cli::Command, Failure> {
         None => given,
     };
     let matches = command.try_get_matches_from_mut(given).map_err(Failure::Usage)?;
-    let is_in_environment =
-        |flag: &str| variables().any(|(name, _)| name.eq_ignore_ascii_case(&format!("mesos_{flag}")));
+    let is_in_environment = |flag: &str| {
+        variables().any(|(name, _)| name.eq_ignore_ascii_case(&format!("mesos_{}", flag.replace('-', "_"))))
+    };
     let ineffective = args::check(&command, &matches, &is_in_environment).map_err(|error| {
         Failure::Usage(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, format!("{error}\n")))
     })?;
@@ -113,12 +119,21 @@ fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
     let outcome = match command {
         Command::Init(flags) => commands::init::run(flags),
         Command::Join(flags) => commands::join::run(flags),
-        Command::Nodes(flags) => commands::nodes::run(*flags),
         Command::Master(flags) => commands::master::run(flags, mesos),
         Command::Agent(flags) => commands::agent::run(flags, mesos),
         Command::Local(flags) => commands::local::run(flags, mesos),
         Command::Run(flags) => commands::run::run(*flags),
-        Command::Apps(flags) => commands::apps::run(*flags),
+        Command::Ps(flags) => commands::ps::run(flags),
+        Command::Show(flags) => commands::show::run(flags),
+        Command::Wait(flags) => commands::wait::run(flags),
+        Command::Stop(flags) => commands::lifecycle::stop(flags),
+        Command::Restart(flags) => commands::lifecycle::restart(flags),
+        Command::Scale(flags) => commands::lifecycle::scale(flags),
+        Command::Rollback(flags) => commands::lifecycle::rollback(flags),
+        Command::Promote(flags) => commands::lifecycle::promote(flags),
+        Command::Retry(flags) => commands::lifecycle::retry(flags),
+        Command::Rm(flags) => commands::lifecycle::remove(flags),
+        Command::Admin(flags) => commands::admin::run(flags),
         Command::Deploy(flags) => commands::deploy::run(*flags),
         Command::Simulate(flags) => commands::simulate::run(flags),
         Command::Pi(flags) => commands::pi::run(flags),
@@ -127,9 +142,7 @@ fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::ParticlesExecutor => commands::internal::particles_executor(),
         Command::Execute(flags) => commands::execute::run(*flags),
         Command::Submit(flags) => commands::submit::run(*flags),
-        Command::Jobs(flags) => commands::jobs::run(*flags),
         Command::Slurm(flags) => commands::slurm::run(flags),
-        Command::Masters(flags) => commands::masters::run(*flags),
         Command::Status(flags) => commands::status::run(flags),
         Command::Top(flags) => commands::top::run(flags),
         Command::Why(flags) => commands::why::run(flags),
@@ -142,25 +155,19 @@ fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Actors(flags) => commands::actors::run(flags),
         Command::Debug(flags) => commands::debug::run(flags),
         Command::Man { dir } => man(&dir),
-        Command::Audit(flags) => commands::audit::run(flags),
         Command::Events(flags) => commands::events::run(flags),
         Command::Agents(flags) => commands::agents::run(*flags),
         Command::Frameworks(flags) => commands::frameworks::run(*flags),
         Command::Tasks(flags) => lists::run(&lists::TASKS, flags),
         Command::Roles(flags) => commands::roles::run(*flags),
         Command::Offers(flags) => lists::run(&lists::OFFERS, flags),
-        Command::Teams(flags) => commands::teams::run(*flags),
-        Command::Queue(flags) => commands::queue::run(*flags),
-        Command::Quota(flags) => commands::quota::run(flags),
         Command::Reservations(flags) => commands::reservations::run(flags),
         Command::Secrets(flags) => commands::secrets::run(*flags),
         Command::Volumes(flags) => commands::volumes::run(flags),
-        Command::Maintenance(flags) => commands::maintenance::run(flags),
         Command::Api(flags) => commands::api::run(flags),
         Command::Login(flags) => commands::login::login(flags),
         Command::Logout(flags) => commands::login::logout(flags),
         Command::Contexts(flags) => commands::contexts::run(flags),
-        Command::Accounts(flags) => commands::accounts::run(flags),
         Command::Completion { shell } => {
             // Generate into a buffer, because clap_complete panics on write errors.
             let mut text = Vec::new();
@@ -189,7 +196,7 @@ const NO_MASTER: u8 = 5;
 fn report(error: &anyhow::Error) -> ExitCode {
     let mut text = format!("mesos: {error}\n");
     text.extend(error.chain().skip(1).map(|cause| format!("  because: {cause}\n")));
-    logging::finish(&text);
+    logging::finish(&crate::book::with_links(&text));
     if error.chain().any(|cause| cause.is::<NoMaster>()) {
         return ExitCode::from(NO_MASTER);
     }

@@ -1,4 +1,4 @@
-//! Runs the service scheduler and the batch queue inside a master.
+//! Runs the service scheduler and the batch queue inside a master, with the resolver of their names and the book.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use libprocess::{Future, Node, Tls, Upid};
 use mesos_api::flag::Bytes;
 use mesos_batch_shipping::store::{self, ShipmentStore};
 use mesos_discovery::Subnet;
-use mesos_host::{Options, Port};
+use mesos_host::{Options, Port, Resolver};
 use mesos_services as services;
 use mesos_services::{NameReplica, NameServer};
 use serde::Serialize;
@@ -37,7 +37,7 @@ pub(crate) struct ServicesFlags {
     /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT", requires = "services")]
     pub(crate) dns_port: Option<u16>,
-    /// Disk space for the directories that `mesos submit` ships, and for their results. See also `mesos queue file-limit`.
+    /// Disk space for the directories that `mesos submit` ships, and for their results. See also `mesos admin queue file-limit`.
     #[arg(long = "max_shipping_size", value_name = "SIZE", default_value_t = SHIPPING_SIZE)]
     pub(crate) max_shipping_size: Bytes,
 }
@@ -142,8 +142,12 @@ pub(crate) fn start(
         ..queue
     };
     let jobs = mesos_batch::Host::new(Options { url: String::new(), ..options(mesos_batch::ID) }, settings);
-    node.spawn(mesos_batch::ID, jobs.with_user(user.clone()))?;
-    let Some(ServicesConfig { port, dns_address, role, subnet }) = config else { return Ok(()) };
+    let mut resolver = Resolver::default();
+    resolver.add(node.spawn(mesos_batch::ID, jobs.with_user(user.clone()))?, "/queue", &["names"]);
+    node.spawn(mesos_book::ID, mesos_book::Book)?;
+    let Some(ServicesConfig { port, dns_address, role, subnet }) = config else {
+        return Ok(node.spawn(Resolver::ID, resolver).map(drop)?);
+    };
     let names = dns_address.map(name_server).transpose()?;
     if let Some(server) = names.clone() {
         let file = master.work_dir.as_ref().map(|dir| dir.join("service-table.json"));
@@ -158,6 +162,8 @@ pub(crate) fn start(
             .with_subnet(subnet)
             .with_user(user),
     )?;
+    resolver.add(services.clone(), "/v2", &["views", "names"]);
+    node.spawn(Resolver::ID, resolver)?;
     if let Some(ApiPort { node: port, .. }) = port {
         master.protect(&port);
         port.spawn(services::ID, Port(services.clone()))?;

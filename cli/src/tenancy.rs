@@ -17,7 +17,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct TenancyFlags {
-    /// Role to allocate the resources to. Defaults to your team (`mesos teams use`), and otherwise to `*`.
+    /// Role to allocate the resources to. Defaults to your team (`mesos admin teams use`), and otherwise to `*`.
     #[arg(long = "role")]
     role: Option<String>,
     /// Unix user to run as. Defaults to the team's user, outside teams to the image's user or `nobody`, and to your own

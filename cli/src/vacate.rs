@@ -113,7 +113,7 @@ fn names(apps: &BTreeSet<String>) -> Option<String> {
 /// Tells the operator why the command waits, and how to stop waiting.
 pub(crate) fn announce(agents: &[Agent], n_tasks: usize) {
     eprintln!(
-        "{}: moving {} of services first. They wait for a replacement and for their scheduler (`mesos apps`, `mesos frameworks`); repeat with --grace=0secs to stop waiting",
+        "{}: moving {} of services first. They wait for a replacement and for their scheduler (`mesos ps`, `mesos frameworks`); repeat with --grace=0secs to stop waiting",
         hosts(agents),
         counted(n_tasks as f64, "task")
     );

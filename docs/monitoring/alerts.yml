@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No master is the leader. Tasks keep running, but no new task starts, and frameworks get no offers.
-          description: A quorum of masters must be running and connected. `mesos masters` shows their states.
+          description: A quorum of masters must be running and connected. `mesos admin masters` shows their states.
 
       - alert: MesosHasAProblem
         expr: master_problems > 0
@@ -32,7 +32,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The master {{ $labels.instance }} does not answer.
-          description: The cluster stays available while it has a quorum. Run `mesos masters`, and `systemctl status mesos-master` on that host.
+          description: The cluster stays available while it has a quorum. Run `mesos admin masters`, and `systemctl status mesos-master` on that host.
 
       - alert: MesosMasterIsBusy
         expr: master_event_queue_messages + master_event_queue_dispatches > 10000
@@ -87,4 +87,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} batch tasks wait for resources, and none has run for 30 minutes."
-          description: "`mesos jobs` lists the jobs, and `mesos why ID` explains why one waits."
+          description: "`mesos ps` lists the jobs, and `mesos why ID` explains why one waits."

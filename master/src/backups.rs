@@ -23,7 +23,7 @@ const RETRY: Duration = Duration::from_secs(5);
 const SLOW: Duration = Duration::from_secs(10);
 
 const NOT_A_CLUSTER_ADMIN: &str =
-    "Backups and restores need a cluster admin (`mesos accounts add NAME --admin`)";
+    "Backups and restores need a cluster admin (`mesos admin accounts add NAME --admin`)";
 const NOT_AN_ADMINISTRATOR: &str = "Backups and restores need unrestricted `view_tasks`, `deploy_services`, \
                                     `destroy_volumes` and `mark_agents_gone` in --acls";
 

@@ -168,7 +168,7 @@ pub(crate) const TRANSFER_LEAD: Endpoint =
     at("/masters/transfer", WRITE, POST, "Transfers leadership: ?master=HOST:PORT.");
 pub(crate) const BACKUP: Endpoint = at("/masters/backup", WRITE, GET, "A backup of the registry.");
 pub(crate) const ACCEPT_RESTORE: Endpoint =
-    at("/masters/accept", WRITE, POST, "Accepts a restore. Use `mesos masters accept`.");
+    at("/masters/accept", WRITE, POST, "Accepts a restore. Use `mesos admin masters accept`.");
 
 // Lists. Browsers do not expose why a WebSocket handshake failed, so `/live` tells an unauthenticated client over the socket.
 pub(crate) const VIEWS: Endpoint = at(

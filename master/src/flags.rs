@@ -74,7 +74,7 @@ pub struct Flags {
     ///
     /// A master identifies itself in the list by its port and by --hostname, --ip, --advertise_ip, or a name
     /// that resolves to a local address. The list only bootstraps the group; change membership later with
-    /// `mesos masters`.
+    /// `mesos admin masters`.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', action = ArgAction::Set, value_parser = master)]
     #[serde(serialize_with = "texts")]
     pub masters: Vec<HostPort>,

@@ -184,7 +184,7 @@ pub fn prepare(address: libprocess::Address, id: Uuid, flags: Flags) -> Result<P
             if path.join("replicated_log").is_dir() && !registry.exists() {
                 tracing::warn!(
                     "--work_dir has the registry of a master of Apache Mesos, which this one does not use; \
-                     `mesos masters import` would take it over"
+                     `mesos admin masters import` would take it over"
                 );
             }
             Storage::Directory(registry)

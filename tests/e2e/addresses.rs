@@ -27,20 +27,20 @@ fn addresses_follow_an_upgrade_and_outlive_the_masters() {
     let run = |words: &[&str]| {
         capture(mesos().args(words).env("MESOS_MASTER", &all).env_remove("MESOS_USER")).into_trimmed()
     };
-    eventually(SOON, "the scheduler serves", || run(&["apps"]).0 == 0);
+    eventually(SOON, "the scheduler serves", || run(&["ps"]).0 == 0);
 
     let port = free_port();
     let page = || get(port, "/index.html").map(|(_, text)| text);
     let squatter = TcpListener::bind(("127.0.0.1", port)).expect("the port is free");
     let publish = format!("--publish={port}");
     let flags =
-        ["run", "web", "--cpus=0.1", "--mem=32", &publish, "--min_healthy=0secs", "--shutdown_delay=0secs"];
+        ["run", "web", "--cpus=0.1", "--mem=32", &publish, "--min-healthy=0secs", "--shutdown-delay=0secs"];
     let (code, text) = run(&[&flags[..], &["--", &serves("one")]].concat());
     assert!(code == 1 && text.contains(&format!("port {port}/tcp is in use")), "{code}: {text}");
     wait_for_problem(&all, "has an address that does not work");
     drop(squatter);
 
-    let (code, text) = run(&["apps", "update", "web", "--", &serves("two")]);
+    let (code, text) = run(&["run", "--update", "web", "--", &serves("two")]);
     assert!(code == 0 && text.contains(&format!("published at {port}/tcp")), "{code}: {text}");
     eventually(SOON, "the new version answers", || page().as_deref() == Some("two\n"));
     let resolves = |n: usize| resolved(dns_ports[n], "web.marathon.mesos", "A") == "127.0.0.1";

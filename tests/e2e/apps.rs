@@ -29,7 +29,7 @@ impl AppsFixture {
     /// Runs `mesos WORDS`. Returns the exit code and the combined stdout and stderr.
     fn run(&self, words: &[&str]) -> (i32, String) {
         let mut command = self.cluster.command();
-        // `apps update` would take it as a change. Apps get their user from the scheduler.
+        // `run --update` would take it as a change. Apps get their user from the scheduler.
         command.env_remove("MESOS_USER");
         capture(command.args(words).stdin(Stdio::null())).into_trimmed()
     }
@@ -87,39 +87,39 @@ pub(super) fn serves(text: &str) -> String {
 #[test]
 fn app_is_run_upgraded_rolled_back_and_removed() {
     let world = AppsFixture::start("29000-29099");
-    world.check(&["apps"], 0, "no apps");
+    world.check(&["ps"], 0, "no services or jobs");
     let (one, two) = (serves("one"), serves("two"));
     world.check(&["run", "web"], 2, "pass a command after `--`");
-    let run = ["run", "web", SMALL[0], SMALL[1], "--instances=2", "--check=/index.html", "--", &one];
+    let run = ["run", "web", SMALL[0], SMALL[1], "--replicas=2", "--check=/index.html", "--", &one];
     world.check(
         &[&run[..2], &["--dry-run"], &run[2..]].concat(),
         8,
         "+ /dev/web  2 instances, each with cpus 0.1",
     );
     world.check(&run, 0, "/dev/web: 2 running at ");
-    world.check(&run, 6, "`mesos apps update /dev/web` changes it");
-    world.check(&["apps"], 0, "/dev/web  running      2/2        2   0.1  32 MB");
-    world.check(&["apps", "-o", "name", "state:running"], 0, "/dev/web");
+    world.check(&run, 6, "pass --update to change it");
+    world.check(&["ps"], 0, "/dev/web  running      2/2        2   0.1  32 MB");
+    world.check(&["ps", "-o", "name", "state:running"], 0, "/dev/web");
     assert_eq!(world.served("dev/web"), ["one", "one"]);
 
     let upgrade =
-        world.check(&["apps", "update", "web", "--env=A=1", "--", &two], 0, "/dev/web: 2 running at");
+        world.check(&["run", "--update", "web", "--env=A=1", "--", &two], 0, "/dev/web: 2 running at");
     assert!(upgrade.contains("~ /dev/web  replaces 2 instances"), "{upgrade}");
     assert!(upgrade.contains("env.A"), "{upgrade}");
     assert_eq!(world.served("dev/web"), ["two", "two"]);
-    world.check(&["apps", "rollback", "web"], 0, "env.A");
+    world.check(&["rollback", "web"], 0, "env.A");
     assert_eq!(world.served("dev/web"), ["one", "one"]);
-    world.check(&["apps", "scale", "web", "1"], 0, "instances: 2 → 1");
-    world.check(&["apps", "scale", "web", "1"], 0, "unchanged");
-    world.check(&["apps", "restart", "web"], 0, "/dev/web: 1 running");
-    let shown = world.check(&["apps", "show", "web"], 0, "1 of 1");
+    world.check(&["scale", "web", "1"], 0, "instances: 2 → 1");
+    world.check(&["scale", "web", "1"], 0, "unchanged");
+    world.check(&["restart", "web"], 0, "/dev/web: 1 running");
+    let shown = world.check(&["show", "web"], 0, "1 of 1");
     assert_eq!(shown.matches(".instance-").count(), 1, "{shown}");
-    world.check(&["apps", "show", "wob"], 3, "no app `wob`; there are /dev/web");
+    world.check(&["show", "wob"], 3, "no stack, service or job is named `wob`");
     world.check(&["logs", "app:/dev/web"], 0, "GET /index.html");
 
-    world.check(&["apps", "remove", "web"], 2, "1 app to remove; pass --yes to confirm");
-    world.check(&["apps", "remove", "web", "--yes"], 0, "/dev/web: removed");
-    world.check(&["apps"], 0, "no apps");
+    world.check(&["rm", "web"], 2, "1 service to remove; pass --yes to confirm");
+    world.check(&["rm", "web", "--yes"], 0, "/dev/web: removed");
+    world.check(&["ps"], 0, "no services or jobs");
 }
 
 #[test]
@@ -128,22 +128,22 @@ fn a_bad_version_is_rolled_back_and_a_good_canary_is_promoted() {
     world.check(&["run", "web", SMALL[0], SMALL[1], "--canaries=1", "--", "sleep 1000"], 0, "1 running");
     let old = world.ports("dev/web");
     let text = world.check(
-        &["apps", "update", "web", "--min_healthy=1mins", "--", "echo no table >&2; exit 3"],
+        &["run", "--update", "web", "--min-healthy=1mins", "--", "echo no table >&2; exit 3"],
         1,
         "rolled back to revision 1",
     );
     assert!(text.contains("stderr: no table"), "{text}");
-    world.check(&["apps", "rollback", "web"], 0, "unchanged");
+    world.check(&["rollback", "web"], 0, "unchanged");
     assert_eq!(world.ports("dev/web"), old);
 
-    world.check(&["apps", "promote", "web"], 6, "has no canaries");
+    world.check(&["promote", "web"], 6, "has no canaries");
     world.check(
-        &["apps", "update", "web", "--min_healthy=0secs", "--", "sleep 2000"],
+        &["run", "--update", "web", "--min-healthy=0secs", "--", "sleep 2000"],
         0,
         "1 of 1 canaries running, 1 old left",
     );
-    world.check(&["apps"], 0, "/web  canary");
-    world.check(&["apps", "promote", "web"], 0, "/web: 1 running");
+    world.check(&["ps"], 0, "/web  canary");
+    world.check(&["promote", "web"], 0, "/web: 1 running");
     assert_ne!(world.ports("dev/web"), old);
 }
 
@@ -219,20 +219,20 @@ fn deploy_applies_definition_files() {
     write("cron.json", &json!([app("/cron"), app("/shop/db")]));
     let folder = dir.path().display().to_string();
     world.check(&["deploy", &folder], 0, "/cron     unchanged");
-    world.check(&["deploy", &folder, "--prune=/shop"], 2, "1 app to remove; pass --yes");
+    world.check(&["deploy", &folder, "--prune=/shop"], 2, "1 service to remove; pass --yes");
     world.check(&["deploy", &folder, "--prune=/shop", "--yes"], 0, "/shop/web: removed");
-    world.check(&["apps", "-o", "name"], 0, "/cron\n/pair\n/shop/db");
+    world.check(&["ps", "-o", "name"], 0, "/cron\n/pair\n/shop/db");
 
     world.check(
-        &["apps", "update", "pair", "--min_healthy=0secs", "--shutdown_delay=0secs"],
+        &["run", "--update", "pair", "--min-healthy=0secs", "--shutdown-delay=0secs"],
         0,
         "/pair  changes",
     );
-    world.check(&["apps", "restart", "pair"], 0, "/pair: 1 running");
-    world.check(&["apps", "scale", "pair", "0"], 0, "/pair: ");
-    world.check(&["apps", "rollback", "pair"], 0, "instances: 0 → 1");
-    world.check(&["apps", "show", "pair"], 0, "pair.instance-");
-    world.check(&["apps", "remove", "pair", "--yes"], 0, "/pair: removed");
+    world.check(&["restart", "pair"], 0, "/pair: 1 running");
+    world.check(&["scale", "pair", "0"], 0, "/pair: ");
+    world.check(&["rollback", "pair"], 0, "instances: 0 → 1");
+    world.check(&["show", "pair"], 0, "pair.instance-");
+    world.check(&["rm", "pair", "--yes"], 0, "/pair: removed");
 }
 
 #[test]
@@ -247,8 +247,8 @@ fn an_app_that_waits_says_why() {
     let text = world.check(&["why", "app:greedy"], 0, "/dev/greedy has waited");
     assert!(text.contains("1  too little cpus  it needs 1,000"), "{text}");
     assert!(text.contains("marathon"), "{text}");
-    world.check(&["apps", "state:waiting"], 0, "/dev/greedy  waiting");
-    world.check(&["apps", "scale", "greedy", "0"], 0, "instances: 1 → 0");
+    world.check(&["ps", "state:waiting"], 0, "/dev/greedy  waiting");
+    world.check(&["scale", "greedy", "0"], 0, "instances: 1 → 0");
 
     let fails = ["run", "fails", SMALL[0], SMALL[1], "--", "exit 17"];
     let text = world.check(&fails, 1, "the last failure, on ");
@@ -296,7 +296,7 @@ fn dns_resolves_an_app_wherever_it_runs() {
     assert_eq!(found("_cluster-50._tcp.marathon.mesos", "SRV"), first);
     let mut events = endpoints(port);
     assert_eq!(at(events()), first);
-    world.check(&["apps", "restart", "cluster"], 0, "1 running");
+    world.check(&["restart", "cluster"], 0, "1 running");
     let second = format!("127.0.0.1:{}", world.ports("50/cluster")[0]);
     assert_ne!(first, second);
     let is_moved = || found("_cluster-50._tcp.marathon.mesos", "SRV") == second;
@@ -333,8 +333,8 @@ fn data_loss_is_announced_and_no_ops_fail() {
     let file = file.display().to_string();
     world.check(&["deploy", &file], 0, "/dev/db");
     let deleted = "the data in its persistent volumes will be deleted: files (10 MB)";
-    world.check(&["apps", "remove", "db", "--dry-run"], 8, deleted);
-    world.check(&["apps", "remove", "db"], 2, deleted);
+    world.check(&["rm", "db", "--dry-run"], 8, deleted);
+    world.check(&["rm", "db"], 2, deleted);
     let volume: Value =
         serde_json::from_str(&world.check(&["volumes", "-o", "jsonl"], 0, "db#")).expect("JSON");
     let [host, id] = ["host", "id"].map(|it| volume[it].as_str().expect("a string"));
@@ -347,13 +347,13 @@ fn data_loss_is_announced_and_no_ops_fail() {
         8,
         "persistent volumes is lost: dev_db",
     );
-    world.check(&["apps", "stop", "db"], 2, "mesos apps scale APP 0");
-    world.check(&["apps", "sacle", "db", "2"], 2, "has no command `sacle`");
+    world.check(&["ps", "stop", "db"], 2, "has no command `stop`");
+    world.check(&["ps", "sacle", "db", "2"], 2, "has no command `sacle`");
     world.check(&["tasks", "frobnicate", "db"], 2, "has no command `frobnicate`");
-    world.check(&["apps", "update", "db"], 2, "nothing to update");
+    world.check(&["run", "--update", "db"], 2, "nothing to update");
     world.check(&["deploy", &file, "--prune=/dev/none"], 3, "has no apps");
-    world.check(&["apps", "show", "db", "-o", "json"], 0, r#""id":"/dev/db""#);
-    world.check(&["apps", "remove", "db", "--yes"], 0, deleted);
+    world.check(&["show", "db", "-o", "json"], 0, r#""id":"/dev/db""#);
+    world.check(&["rm", "db", "--yes"], 0, deleted);
 }
 
 #[test]
@@ -369,15 +369,15 @@ fn a_compose_project_is_deployed_run_and_pruned() {
     );
     write(".env", "WORD=set");
     apps.check(&["deploy", path, "--strict"], 2, "services.old.dns: ignored");
-    apps.check(&["deploy", path, "--dry_run"], 8, "+ /dev/my-shop/job");
+    apps.check(&["deploy", path, "--dry-run"], 8, "+ /dev/my-shop/job");
     apps.check(&["deploy", path], 0, "/dev/my-shop/job: scheduled");
-    apps.check(&["jobs", "run", "/dev/my-shop/job"], 0, "run started");
-    eventually(SOON, "the run finishes", || apps.run(&["jobs"]).1.contains("finished"));
+    apps.check(&["run", "/dev/my-shop/job"], 0, "run started");
+    eventually(SOON, "the run finishes", || apps.run(&["ps"]).1.contains("finished"));
 
     write("compose.override.yaml", "");
-    apps.check(&["deploy", path, "--dry_run"], 0, "--prune removes it");
+    apps.check(&["deploy", path, "--dry-run"], 0, "--prune removes it");
     apps.check(&["deploy", path, "--prune", "--yes"], 0, "/dev/my-shop/old: removed");
-    apps.check(&["apps", "remove", "/dev/my-shop/", "--yes"], 0, "/dev/my-shop/job: removed");
+    apps.check(&["rm", "/dev/my-shop/", "--yes"], 0, "/dev/my-shop/job: removed");
 }
 
 #[test]
@@ -396,26 +396,25 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     deploy("true", "exec sleep 1001", 0, "/s/server: 1 running");
     deploy("exit 1", "exec sleep 1002", 1, "may have changed data");
     let before = tasks();
-    apps.check(&["apps"], 0, "blocked");
-    eventually(SOON, "status says how to go back", || {
-        apps.run(&["status"]).1.contains("mesos apps rollback /s")
-    });
-    apps.check(&["apps", "remove", "/s/migrate", "--yes"], 2, "/s/server waits for /s/migrate");
-    apps.check(&["apps", "rollback", "/s", "--dry_run"], 8, "does not run, because it has completed");
-    apps.check(&["apps", "restart", "/s/migrate", "--dry_run"], 8, "runs once");
-    apps.check(&["apps", "rollback", "/s", "--yes"], 0, "/s/server: 1 running");
+    apps.check(&["ps"], 0, "blocked");
+    eventually(SOON, "status says how to go back", || apps.run(&["status"]).1.contains("mesos rollback /s"));
+    apps.check(&["rm", "/s/migrate", "--yes"], 2, "/s/server waits for /s/migrate");
+    apps.check(&["rollback", "/s", "--dry-run"], 8, "does not run, because it has completed");
+    apps.check(&["restart", "/s/migrate", "--dry-run"], 8, "runs once");
+    apps.check(&["rollback", "/s", "--yes"], 0, "/s/server: 1 running");
     assert_eq!(tasks(), before, "neither the migration nor the server has started again");
-    let history = apps.check(&["apps", "history", "/s"], 0, "rollback");
+    let history = apps.check(&["show", "/s"], 0, "rollback");
     assert_eq!((history.matches("good").count(), history.matches("failed").count()), (2, 1), "{history}");
-    let history = apps.check(&["apps", "history", "/s", "-o", "json"], 0, "");
-    assert_eq!(serde_json::from_str::<Vec<serde_json::Value>>(&history).unwrap()[2]["cause"], "rollback");
+    let history = apps.check(&["show", "/s", "-o", "json"], 0, "");
+    assert_eq!(serde_json::from_str::<Value>(&history).unwrap()["history"][2]["cause"], "rollback");
 
-    apps.check(&["apps", "run", "/s/server", "--", "echo", "hello"], 0, "hello");
+    apps.check(&["run", "--one-off", "/s/server", "--", "echo", "hello"], 0, "hello");
     let input = std::fs::File::open(directory.path().join("compose.yaml")).unwrap();
-    let piped = capture(apps.cluster.command().args(["apps", "run", "/s/server", "--", "cat"]).stdin(input));
+    let piped =
+        capture(apps.cluster.command().args(["run", "--one-off", "/s/server", "--", "cat"]).stdin(input));
     assert!(piped.code == Some(2) && piped.stderr.contains("would not get this input"), "{piped:?}");
-    apps.check(&["apps", "run", "/s/server", "--", "sh", "-c", "exit 9"], 9, "");
-    assert_eq!(apps.check(&["apps", "-o", "name"], 0, ""), "/s/migrate\n/s/server");
+    apps.check(&["run", "--one-off", "/s/server", "--", "sh", "-c", "exit 9"], 9, "");
+    assert_eq!(apps.check(&["ps", "-o", "name"], 0, ""), "/s/migrate\n/s/server");
 }
 
 #[test]
@@ -489,7 +488,7 @@ fn commands_do_not_take_hidden_tasks_for_absent_ones() {
     assert!(code == 6 && said.contains("you may not view it"), "{code}: {said}");
 
     let mut teardown = mesos_testkit::mesos();
-    teardown.args(["frameworks", "teardown", "marathon", "--dry_run", &format!("--master=127.0.0.1:{port}")]);
+    teardown.args(["frameworks", "teardown", "marathon", "--dry-run", &format!("--master=127.0.0.1:{port}")]);
     eventually(SOON, "the plan admits hidden tasks", || {
         capture(&mut teardown)
             .into_trimmed()
@@ -503,19 +502,22 @@ fn a_change_is_repeated_only_while_it_has_had_no_effect() {
     let scheduler = TcpListener::bind("127.0.0.1:0").unwrap();
     let at = scheduler.local_addr().unwrap();
     let responder = std::thread::spawn(move || {
-        for code in ["Unavailable", "Interrupted"] {
+        // The client looks for the leader before each attempt.
+        for (status, code) in [(200, "{}"), (503, "Unavailable"), (200, "{}"), (503, "Interrupted")] {
             let mut stream = scheduler.accept().unwrap().0;
             let n_lines =
                 BufReader::new(&stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).count();
             assert!(n_lines > 0);
             let headers =
                 format!("Mesos-Error-Code: {code}\r\nConnection: close\r\nContent-Length: {}", code.len());
-            write!(stream, "HTTP/1.1 503 Service Unavailable\r\n{headers}\r\n\r\n{code}").unwrap();
+            write!(stream, "HTTP/1.1 {status} Status\r\n{headers}\r\n\r\n{code}").unwrap();
             // Closing with an unread body would reset the connection.
-            let _ = std::io::copy(&mut stream, &mut std::io::sink());
+            if status != 200 {
+                let _ = std::io::copy(&mut stream, &mut std::io::sink());
+            }
         }
     });
-    let flags = [format!("--master={at}"), format!("--service={at}")];
+    let flags = [format!("--master={at}")];
     let mut run = mesos_testkit::mesos();
     let (code, said) = capture(run.args(["run", "/web"]).args(flags).args(["--", "true"])).into_trimmed();
     assert!(code == 5 && said.ends_with("Interrupted"), "{code}: {said}");
@@ -565,5 +567,5 @@ fn a_compose_command_runs_on_an_agent_without_isolation() {
     };
     deploy("/data", 2, "use a relative target");
     deploy("a/data", 0, "limit is not enforced");
-    eventually(SOON, "the command succeeds", || apps.run(&["apps"]).1.contains("finished"));
+    eventually(SOON, "the command succeeds", || apps.run(&["ps"]).1.contains("finished"));
 }

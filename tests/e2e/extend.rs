@@ -60,7 +60,7 @@ fn custom_policies_replace_the_built_in_ones() {
 #[test]
 fn a_custom_authenticator_cannot_name_the_principals_of_the_cluster_itself() {
     let cluster = Cluster::builder().program(example("own_rules")).start();
-    for args in [&["accounts", "add", "eve"][..], &["accounts", "remove", "eve", "--yes"]] {
+    for args in [&["admin", "accounts", "add", "eve"][..], &["admin", "accounts", "remove", "eve", "--yes"]] {
         cluster.admin().ok(args);
     }
     let is_signed_in = |role: Role, name: &str| {

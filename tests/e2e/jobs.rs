@@ -22,16 +22,15 @@ fn a_scheduled_app_runs_on_demand_but_never_twice_at_once() {
     let (path, cluster) = (directory.path(), Cluster::start());
     let waits = format!("until rm {}/go; do sleep 0.1; done", path.display());
     for (words, code, said) in [
-        (&["jobs"][..], 0, "no jobs"),
+        (&["ps"][..], 0, "no services or jobs"),
         (&["run", "report", "--cron=* *", "--", "true"], 2, "must have 5 fields"),
-        (&["run", "report", "--time_zone=UTC", "--", "true"], 2, "--cron"),
-        (&["run", "report", "--cron=@yearly", "--time_zone=Asia/Tokyo", "--", &waits], 0, "/report"),
-        (&["apps", "update", "report", "--cron=0 0 29 2 *"], 0, "0 0 29 2 *"),
-        (&["jobs", "list", "rep"], 0, "/report"),
-        (&["jobs", "add", "other"], 2, "`mesos run NAME --cron="),
-        (&["jobs", "run", "report", "none"], 3, "no app `none`"),
-        (&["jobs", "run", "report"], 0, "/report: run started"),
-        (&["jobs", "run", "report"], 6, "has not finished its previous run"),
+        (&["run", "report", "--time-zone=UTC", "--", "true"], 2, "--cron"),
+        (&["run", "report", "--cron=@yearly", "--time-zone=Asia/Tokyo", "--", &waits], 0, "/report"),
+        (&["run", "--update", "report", "--cron=0 0 29 2 *"], 0, "0 0 29 2 *"),
+        (&["ps", "list", "rep"], 0, "/report"),
+        (&["run", "none"], 2, "no stack, service or job is named `none`"),
+        (&["run", "report"], 0, "/report: run started"),
+        (&["run", "report"], 6, "has not finished its previous run"),
     ] {
         let (is, text) = mesos(&cluster, path, words);
         assert!(is == code && text.contains(said), "{words:?}: {is}, {text}");
@@ -60,13 +59,13 @@ fn all_commands_take_the_same_task_flags() {
         let (code, text) = mesos(&cluster, path, &[words, &flags].concat());
         assert_eq!(code, 0, "{words:?}: {text}");
     }
-    assert_eq!(mesos(&cluster, path, &["jobs", "run", "nightly"]).0, 0);
+    assert_eq!(mesos(&cluster, path, &["run", "nightly"]).0, 0);
     for (words, _) in commands {
         eventually(SOON, words[0], || {
             std::fs::read_to_string(path.join(words.join("-"))).is_ok_and(|it| it == "b=c d\n")
         });
     }
-    let shown = mesos(&cluster, path, &["apps", "show", "nightly"]).1;
+    let shown = mesos(&cluster, path, &["show", "nightly"]).1;
     assert!(shown.contains("cpus 0.5, 1,536 MB"), "{shown}");
     for (words, expected) in [
         (&["execute", "--", "sh", "-c", "exit 42"][..], 42),
@@ -91,7 +90,7 @@ fn runs_go_on_after_a_launch_is_lost_with_the_master_and_the_agent() {
         &format!("echo >> {}", ticks.display()),
     ]);
     cluster.agents[0].signal("-STOP");
-    cluster.ok(&["jobs", "run", "tick"]);
+    cluster.ok(&["run", "tick"]);
     eventually(SOON, "the launch is on its way", || {
         cluster.get("/state")["frameworks"][0]["tasks"][0]["state"] == "TASK_STAGING"
     });
@@ -101,7 +100,7 @@ fn runs_go_on_after_a_launch_is_lost_with_the_master_and_the_agent() {
     cluster.start_agent(0);
     eventually(SOON, "two more runs have ended", || {
         // Refused while the previous run is active.
-        cluster.run(&["jobs", "run", "tick"]);
+        cluster.run(&["run", "tick"]);
         std::fs::read(&ticks).is_ok_and(|ticks| ticks.len() >= 2)
     });
 }

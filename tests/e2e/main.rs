@@ -23,4 +23,5 @@ mod secure;
 mod services;
 mod stalls;
 mod task_io;
+mod verbs;
 mod volumes;

@@ -1,4 +1,4 @@
-//! Groups of real masters: failover, and membership changes with `mesos masters`.
+//! Groups of real masters: failover, and membership changes with `mesos admin masters`.
 
 use std::process::Stdio;
 
@@ -20,9 +20,9 @@ fn with_an_agent() -> Cluster {
     cluster
 }
 
-/// Runs `mesos masters` with these arguments. Returns the exit code, stdout and stderr.
+/// Runs `mesos admin masters` with these arguments. Returns the exit code, stdout and stderr.
 fn change(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String, String) {
-    capture(cluster.command().arg("masters").args(words)).into_parts()
+    capture(cluster.command().args(["admin", "masters"]).args(words)).into_parts()
 }
 
 /// Transfers leadership and returns the command's listing. Retries, because a master that is still catching up refuses.
@@ -162,7 +162,7 @@ fn masters_are_added_removed_and_replaced() {
     eventually(SOON, "it waits to be added", || {
         get_json(cluster.machines[3].port, "/masters")["waits"]
             .as_str()
-            .is_some_and(|it| it.contains("mesos masters add"))
+            .is_some_and(|it| it.contains("mesos admin masters add"))
     });
     let (code, listed, error) = change(&cluster, &["add", &cluster.machines[3].master()]);
     assert_eq!(code, Some(0), "{error}");
@@ -257,8 +257,10 @@ fn tasks_survive_import_from_a_running_master() {
     // Apache Mesos masters respond in the same format.
     let from = format!("--from={}", cluster.address());
     let work_dir = format!("--work_dir={}", dir.join("master").display());
-    let done =
-        mesos().args(["masters", "import", &cluster.address(), &from, &work_dir]).output().expect("it runs");
+    let done = mesos()
+        .args(["admin", "masters", "import", &cluster.address(), &from, &work_dir])
+        .output()
+        .expect("it runs");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     assert!(String::from_utf8_lossy(&done.stdout).contains("begins with 1 agents"));
     cluster.masters[0].signal("-KILL");
@@ -313,10 +315,10 @@ fn a_single_master_adds_one_that_knows_it_by_host_name() {
         "--logging_level=WARNING",
     ]));
     eventually(SOON, "it waits to be added", || {
-        get_json(other, "/masters")["waits"].as_str().is_some_and(|it| it.contains("mesos masters add"))
+        get_json(other, "/masters")["waits"].as_str().is_some_and(|it| it.contains("mesos admin masters add"))
     });
     let (to, at) = (format!("127.0.0.1:{other}"), format!("--master=127.0.0.1:{lone}"));
-    let added = mesos().args(["masters", "add", &to, &at]).output().expect("it runs");
+    let added = mesos().args(["admin", "masters", "add", &to, &at]).output().expect("it runs");
     assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
 }
 
@@ -377,8 +379,10 @@ fn master_missing_from_its_own_list_exits_with_an_error() {
 #[test]
 fn masters_list_without_a_master_fails_with_an_error() {
     let port = free_port();
-    let asked =
-        mesos().args(["masters", "list", &format!("--master=127.0.0.1:{port}")]).output().expect("it runs");
+    let asked = mesos()
+        .args(["admin", "masters", "list", &format!("--master=127.0.0.1:{port}")])
+        .output()
+        .expect("it runs");
     assert_eq!(asked.status.code(), Some(5));
     let text = String::from_utf8_lossy(&asked.stderr);
     assert!(asked.stdout.is_empty(), "{text}");

@@ -29,26 +29,26 @@ fn operator_changes_weights_quotas_reservations_and_volumes() {
         ("roles weight eng=2", 0, "eng: weight 1 → 2"),
         ("roles weight eng=2", 0, "eng: weight 2, unchanged"),
         (
-            "quota set eng --guarantee=cpus:1;mem:100 --limit=cpus:3",
+            "admin quota set eng --guarantee=cpus:1;mem:100 --limit=cpus:3",
             0,
-            "eng: guarantee cpus – → 1, mem – → 100; limit cpus – → 3. In use: –\nTo undo: mesos quota remove eng",
+            "eng: guarantee cpus – → 1, mem – → 100; limit cpus – → 3. In use: –\nTo undo: mesos admin quota remove eng",
         ),
-        ("quota set eng --limit=cpus:2", 0, "eng: limit cpus 3 → 2"),
-        ("quota set eng --guarantee=mem:99999999", 6, "Add --force"),
-        ("quota", 0, "eng   cpus:1; mem:100  cpus:2"),
-        ("quota -o jsonl", 0, r#""limits":{"cpus":2.0}"#),
+        ("admin quota set eng --limit=cpus:2", 0, "eng: limit cpus 3 → 2"),
+        ("admin quota set eng --guarantee=mem:99999999", 6, "Add --force"),
+        ("admin quota", 0, "eng   cpus:1; mem:100  cpus:2"),
+        ("admin quota -o jsonl", 0, r#""limits":{"cpus":2.0}"#),
         (
-            "quota set eng --limit=gpus:0",
+            "admin quota set eng --limit=gpus:0",
             0,
-            "To undo: mesos quota remove eng && mesos quota set eng --guarantee 'cpus:1;mem:100' --limit cpus:2",
+            "To undo: mesos admin quota remove eng && mesos admin quota set eng --guarantee 'cpus:1;mem:100' --limit cpus:2",
         ),
         (
-            "quota set eng --limit=gpus:1",
+            "admin quota set eng --limit=gpus:1",
             0,
-            "To undo: mesos quota set eng --guarantee 'cpus:1;mem:100' --limit 'cpus:2;gpus:0'",
+            "To undo: mesos admin quota set eng --guarantee 'cpus:1;mem:100' --limit 'cpus:2;gpus:0'",
         ),
-        ("quota remove eng", 0, "eng: no quota\nTo undo: mesos quota set eng --guarantee"),
-        ("quota remove eng", 6, "Role 'eng' has no quota set"),
+        ("admin quota remove eng", 0, "eng: no quota\nTo undo: mesos admin quota set eng --guarantee"),
+        ("admin quota remove eng", 6, "Role 'eng' has no quota set"),
         (
             "reservations add HOST disk:100;cpus:1 --role=eng --dry-run",
             8,
@@ -102,28 +102,28 @@ fn operator_tears_down_a_framework_and_starts_maintenance() {
     let completed = || get_json(cluster.port, "/frameworks")["completed_frameworks"][0]["id"] == *id;
     eventually(SOON, "it has ended", completed);
 
-    let (code, said) = mesos(&cluster, "maintenance schedule S0 --from now --for=1hrs");
+    let (code, said) = mesos(&cluster, "admin maintenance schedule S0 --from now --for=1hrs");
     assert_eq!(code, 0, "{said}");
-    let output = mesos(&cluster, "maintenance").1;
+    let output = mesos(&cluster, "admin maintenance").1;
     assert!(output.contains("planned"), "{output:?}");
-    for command in ["agents drain S0 --dry_run", "agents drain S0 --yes"] {
+    for command in ["agents drain S0 --dry-run", "agents drain S0 --yes"] {
         let (code, said) = mesos(&cluster, command);
         assert_eq!(code, 6, "{said}");
         assert!(
-            said.contains("mesos maintenance cancel") && said.contains("mesos maintenance start"),
+            said.contains("mesos admin maintenance cancel") && said.contains("mesos admin maintenance start"),
             "{said}"
         );
     }
-    let (code, said) = mesos(&cluster, "maintenance start S0 --yes");
+    let (code, said) = mesos(&cluster, "admin maintenance start S0 --yes");
     assert_eq!(code, 0, "{said}");
-    let output = mesos(&cluster, "maintenance").1;
+    let output = mesos(&cluster, "admin maintenance").1;
     assert!(output.contains("down"), "{output:?}");
     let agents = || get_json(cluster.port, "/slaves")["slaves"].as_array().map(Vec::len);
     eventually(SOON, "its agent is shut down", || agents() == Some(0));
     let host = get_json(cluster.port, "/maintenance/status")["down_machines"][0]["hostname"].clone();
-    let (code, said) = mesos(&cluster, &format!("maintenance stop {}", host.as_str().expect("a name")));
+    let (code, said) = mesos(&cluster, &format!("admin maintenance stop {}", host.as_str().expect("a name")));
     assert_eq!(code, 0, "{said}");
-    let output = mesos(&cluster, "maintenance").1;
+    let output = mesos(&cluster, "admin maintenance").1;
     assert!(!output.contains("down"), "{output:?}");
 }
 
@@ -146,6 +146,7 @@ fn several_machines_are_changed_at_once() {
         (&["agents", "reactivate", "state:drained", "--yes"], 0, "127.0.0.2: active"),
         (
             &[
+                "admin",
                 "maintenance",
                 "schedule",
                 "127.0.0.2",
@@ -157,14 +158,14 @@ fn several_machines_are_changed_at_once() {
             0,
             "sat 19 Dec 02:00–06:00 UTC: 127.0.0.2, 127.0.0.3 (0 tasks there now)",
         ),
-        (&["maintenance", "--no-header"], 0, "planned  127.0.0.2, 127.0.0.3"),
+        (&["admin", "maintenance", "--no-header"], 0, "planned  127.0.0.2, 127.0.0.3"),
         (
-            &["maintenance", "start", "127.0.0.2"],
+            &["admin", "maintenance", "start", "127.0.0.2"],
             0,
-            "127.0.0.2: down. To undo: mesos maintenance stop 127.0.0.2",
+            "127.0.0.2: down. To undo: mesos admin maintenance stop 127.0.0.2",
         ),
-        (&["maintenance", "--no-header"], 0, "planned  127.0.0.3"),
-        (&["maintenance", "cancel", "127.0.0.3"], 0, "127.0.0.3: no maintenance"),
+        (&["admin", "maintenance", "--no-header"], 0, "planned  127.0.0.3"),
+        (&["admin", "maintenance", "cancel", "127.0.0.3"], 0, "127.0.0.3: no maintenance"),
     ] {
         let (exit, text) = run(words);
         assert_eq!(exit, code, "mesos {words:?}: exit code {exit}\n{text}");
@@ -174,14 +175,14 @@ fn several_machines_are_changed_at_once() {
 
     // A machine can go down without a window, and may be drained first.
     assert_eq!(run(&["agents", "drain", "127.0.0.3"]).0, 0);
-    let (code, said) = run(&["maintenance", "start", "127.0.0.3"]);
+    let (code, said) = run(&["admin", "maintenance", "start", "127.0.0.3"]);
     assert_eq!(code, 0, "{said}");
     assert!(said.contains("127.0.0.3: down"), "{said}");
-    assert!(run(&["maintenance"]).1.contains("sat 19 Dec 02:00–06:00"), "other windows stay");
+    assert!(run(&["admin", "maintenance"]).1.contains("sat 19 Dec 02:00–06:00"), "other windows stay");
     let down = "! 2 machines are down for maintenance  127.0.0.2 and 127.0.0.3";
     eventually(SOON, "the status names them", || run(&["status"]).1.contains(down));
     assert_eq!(run(&["status", "not:maintenance"]).0, 0);
-    assert_eq!(run(&["maintenance", "stop", "127.0.0.2", "127.0.0.3"]).0, 0);
+    assert_eq!(run(&["admin", "maintenance", "stop", "127.0.0.2", "127.0.0.3"]).0, 0);
     eventually(SOON, "there is no problem", || run(&["status"]).0 == 0);
 }
 

@@ -88,7 +88,7 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
     let (code, said) = cluster.run(&["pi", "--tasks=2", "--points=1000"]);
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("pi = 3."), "{said}");
-    let (code, said) = cluster.run(&["masters", "backup", "/dev/null"]);
+    let (code, said) = cluster.run(&["admin", "masters", "backup", "/dev/null"]);
     assert_eq!(code, Some(0), "{said}");
     let (_, said) = cluster.run(&["logs", "command"]);
     assert!(said.contains("hello"), "{said}");
@@ -120,8 +120,8 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
 fn wrong_or_missing_keys_are_reported_immediately() {
     let cluster = Secure::start(&[]);
     let master = format!("--master={}", cluster.masters);
-    for command in ["agents", "masters"] {
-        let (code, said) = run(&[command, &master]);
+    for command in [&["agents"][..], &["admin", "masters"]] {
+        let (code, said) = run(&[command, &[&master]].concat());
         assert_eq!(code, Some(4), "{said}");
         assert!(said.contains("--keys"), "{said}");
     }
@@ -177,15 +177,18 @@ fn a_secure_local_cluster_has_accounts_and_restarts_with_them() {
         (format!("{here}/master-keys/authority.crt"), format!("{here}/master-keys/admin.token"));
     for round in 0..2 {
         let mut local = start();
-        let login = ["login", &format!("127.0.0.1:{port}"), "--ca", &ca, "--token_file", &token];
+        let login = ["login", &format!("127.0.0.1:{port}"), "--ca", &ca, "--token-file", &token];
         eventually(SOON, "the admin signs in", || as_admin(&login).0 == Some(0));
         eventually(SOON, "both agents are registered", || {
             as_admin(&["agents"]).1.matches("active").count() == 2
         });
         if round == 0 {
-            assert_eq!(as_admin(&["accounts", "add", "alice", "--admin", "--tokens-only"]).0, Some(0));
+            assert_eq!(
+                as_admin(&["admin", "accounts", "add", "alice", "--admin", "--tokens-only"]).0,
+                Some(0)
+            );
         }
-        assert!(as_admin(&["accounts"]).1.contains("alice"));
+        assert!(as_admin(&["admin", "accounts"]).1.contains("alice"));
         let actual = curl(&["--cacert", &ca, &format!("https://127.0.0.1:{port}/state")]);
         assert!(actual.contains("401"), "{actual:?}");
         let (code, said) = as_admin(&["execute", "--command=true"]);

@@ -478,11 +478,11 @@ fn execute_streams_task_output() {
         |name: &str, value: f64| json!({ "name": name, "type": "SCALAR", "scalar": { "value": value } });
     let task = |command: &str| json!({ "command": { "value": command }, "resources": [resource("cpus", 0.1), resource("mem", 32.0)] });
     let group = json!({ "tasks": [task("echo a"), task("echo b")] });
-    let (code, out, error) = run(&cluster, &["execute", "--name=pair", &format!("--task_group={group}")]);
+    let (code, out, error) = run(&cluster, &["execute", "--name=pair", &format!("--task-group={group}")]);
     let mut lines: Vec<_> = out.lines().collect();
     lines.sort_unstable();
     assert_eq!((code, lines), (Some(0), vec!["pair.1 | a", "pair.2 | b"]), "{error}");
-    let (code, _, error) = run(&cluster, &["execute", "--command=sleep 1000", "--kill_after=50ms"]);
+    let (code, _, error) = run(&cluster, &["execute", "--command=sleep 1000", "--kill-after=50ms"]);
     assert_eq!(code, Some(1), "{error}");
     assert!(error.contains("TASK_KILLED"), "{error}");
 

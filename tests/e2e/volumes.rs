@@ -222,7 +222,8 @@ fn an_agent_takes_over_the_volumes_of_apache_mesos_and_leaves_them_for_a_rollbac
     assert_eq!(get_json(cluster.port, "/slaves")["slaves"][0]["id"], "apache-S7");
 
     let from = format!("--from={}", cluster.address());
-    let (code, report) = capture(mesos().args(["masters", "import", "--check", &from])).into_combined();
+    let (code, report) =
+        capture(mesos().args(["admin", "masters", "import", "--check", &from])).into_combined();
     assert_eq!(code, Some(0), "{report}");
     assert!(report.contains("Persistent volumes stay in the agent's work directory: v\n"), "{report}");
 

@@ -5,6 +5,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 
 use super::verbs::filter_of;
+use crate::commands::run::RunFlags;
 
 /// The condition under which a flag has an effect.
 #[derive(Clone, Copy, Debug)]
@@ -22,32 +23,23 @@ enum Requirement {
 }
 use Requirement::{Isolator, List, Never, With, Without};
 
-const LISTS: &[&str] = &["agents", "frameworks", "masters", "offers", "roles", "tasks"];
-const APP_UPDATE_COMMANDS: &[&str] = &[
-    "run",
-    "deploy",
-    "apps scale",
-    "apps update",
-    "apps restart",
-    "apps promote",
-    "apps rollback",
-    "apps remove",
-];
+const LISTS: &[&str] = &["agents", "frameworks", "admin masters", "offers", "roles", "tasks"];
+const REVISION_COMMANDS: &[&str] =
+    &["run", "deploy", "stop", "scale", "restart", "promote", "rollback", "rm"];
 const AGENT: &[&str] = &["agent"];
 
 /// The commands a rule applies to, the argument IDs, and the arguments' requirement.
-type Rule = (&'static [&'static str], &'static [&'static str], Requirement);
+type Rule<'a> = (&'a [&'a str], &'a [&'a str], Requirement);
 
 /// Violations are errors, because the command would not do what the flag requests.
 #[rustfmt::skip]
 const REFUSED: &[Rule] = &[
     (LISTS, &["sort", "watch", "until"], List),
-    (&["apps"], &["watch"], List),
     (&["events"], &["until"], Never("events never change; use it with the list of tasks or agents")),
-    (APP_UPDATE_COMMANDS, &["timeout"], With(&["wait"])),
-    (&["secrets set"], &["timeout", "wait", "force"], With(&["roll"])),
+    (REVISION_COMMANDS, &["timeout"], With(&["wait"])),
+    (&["secrets set"], &["timeout", "force"], With(&["roll"])),
     (&["secrets set"], &["timeout"], With(&["wait"])),
-    (&["run", "apps update"], &["time_zone"], With(&["cron"])),
+    (&["run"], &["time_zone"], With(&["cron"])),
     (&["execute"], &["secret_env", "secret_mount", "cpus", "mem", "disk", "gpus"], Without(&["task", "task_group"])),
     (&["execute"], &["argv", "env", "uris", "resources", "image", "containerizer", "volumes", "shell"], Without(&["task", "task_group"])),
     (&["execute"], &["instances", "tty"], Without(&["task_group"])),
@@ -110,7 +102,7 @@ impl IneffectiveFlag {
 
 /// A parsed command line.
 pub(super) struct Invocation<'a> {
-    /// The command and subcommand, e.g. `apps scale`.
+    /// The command and subcommand, e.g. `secrets set`.
     pub(super) path: &'a str,
     pub(super) command: &'a clap::Command,
     pub(super) matches: &'a ArgMatches,
@@ -121,7 +113,13 @@ pub(super) struct Invocation<'a> {
 impl Invocation<'_> {
     /// Returns the flags to warn about, or the first rejected flag as an error.
     pub(super) fn check(&self) -> Result<Vec<IneffectiveFlag>, IneffectiveFlag> {
-        match self.violations(REFUSED).into_iter().next() {
+        let spec_flags = if self.path == "run" { RunFlags::spec_flags() } else { Vec::new() };
+        let ids = Vec::from_iter(spec_flags.iter().map(String::as_str));
+        let of_run: [Rule; 2] = [
+            (&["run"], &ids, Without(&["one_off"])),
+            (&["run"], &ids, With(&["arguments", "image", "update"])),
+        ];
+        match self.violations(&[REFUSED, &of_run].concat()).into_iter().next() {
             Some(refused) => Err(refused),
             None => Ok(self.violations(WARNED)),
         }
@@ -194,9 +192,14 @@ impl Invocation<'_> {
     /// Returns the user-facing name of an argument ID: `--uri` for `uris`, `SCENARIO` for a positional
     /// argument.
     fn name(&self, id: &str) -> String {
-        self.arg(id)
-            .and_then(clap::Arg::get_long)
-            .map_or_else(|| id.to_uppercase(), |long| format!("--{long}"))
+        self.arg(id).and_then(clap::Arg::get_long).map_or_else(
+            || {
+                self.arg(id)
+                    .and_then(|it| it.get_value_names()?.first())
+                    .map_or(id.to_uppercase(), ToString::to_string)
+            },
+            |long| format!("--{}", long.trim_start_matches("no-")),
+        )
     }
 }
 
@@ -260,8 +263,10 @@ mod tests {
             ("master --services --services_port=1", ""),
             ("execute --task={} --uri=x", "--uri has no effect with --task"),
             ("execute --task={} --shell=false", "--shell has no effect with --task"),
-            ("apps scale web 1 --wait=false --timeout=1s", "--timeout has no effect without --wait"),
-            ("apps scale web 1 --timeout=1s", ""),
+            ("scale web 1 --no-wait --timeout=1s", "--timeout has no effect without --wait"),
+            ("scale web 1 --timeout=1s", ""),
+            ("run web --cpus=2", "--cpus has no effect without COMMAND or --image or --update"),
+            ("run --one-off web --cpus=2 -- true", "--cpus has no effect with --one-off"),
             ("tasks show web -w", "--watch has no effect with `show`"),
             ("simulate --plot=x", "--plot has no effect without SCENARIO"),
             (
@@ -278,6 +283,7 @@ mod tests {
         ] {
             assert_eq!(outcome(line, ""), expected, "{line}");
         }
+        assert_eq!(outcome("run web --user=ada", "user"), "");
         assert_eq!(outcome("pi --keys=/k", "keys"), "", "a default of the shell");
     }
 }

@@ -52,14 +52,18 @@ pub(crate) fn check(
         (command, matches) = (subcommand, inner);
         path.push(name);
     }
-    verbs::check(command, matches)?;
-    Ok(Invocation { path: &path.join(" "), command, matches, is_in_environment }.check()?)
+    let path = path.join(" ");
+    verbs::check(&path, command, matches)?;
+    Ok(Invocation { path: &path, command, matches, is_in_environment }.check()?)
 }
 
 #[derive(Clone)]
 struct Flag {
+    /// Without the `no-` of a switch that turns something off.
     name: String,
     boolean: bool,
+    /// For a flag that takes no value, what its presence means.
+    switch: Option<bool>,
     /// Whether the next argument is its value, unless it has one after `=`.
     takes_next: bool,
     repeatable: bool,
@@ -157,7 +161,7 @@ pub(crate) fn normalize(
         if !seen.insert(&flag.name) && !flag.repeatable {
             return Err(FlagError::Duplicate(flag.name.clone()));
         }
-        out.push(flag.argument(value)?);
+        out.extend(flag.argument(value)?);
     }
     // `--context` on the command line overrides MESOS_MASTER, and `--master` overrides MESOS_CONTEXT.
     let names_cluster = |name: &str| matches!(name, "master" | "context");
@@ -176,7 +180,7 @@ pub(crate) fn normalize(
     }
     for (flag, value) in variables.into_values() {
         // At the front, because `--` ends the flags.
-        out.insert(0, flag.argument(Some(value))?);
+        out.splice(..0, flag.argument(Some(value))?);
     }
     if command.get_name() == "agent" {
         out.retain(|it| !EMPTY_DEFAULTS.contains(&it.as_str()));
@@ -250,7 +254,7 @@ pub(crate) fn move_context_after_command(mut given: Vec<String>) -> Vec<String> 
     given
 }
 
-/// Allows boolean flags without a value: `--quiet` means `--quiet=true`.
+/// Allows the boolean flags that have a value, as the daemons' do, without it: `--quiet` means `--quiet=true`.
 pub(crate) fn with_switches(command: Command) -> Command {
     let switch = |arg: Arg| match has_type::<bool>(&arg) && matches!(arg.get_action(), ArgAction::Set) {
         true => arg.num_args(0..=1).require_equals(true).default_missing_value("true").value_name("BOOL"),
@@ -272,8 +276,15 @@ fn flags(command: &Command) -> BTreeMap<String, Flag> {
     let mut flags = BTreeMap::new();
     for arg in command.get_arguments() {
         let Some(name) = arg.get_long() else { continue };
+        let switch = match arg.get_action() {
+            ArgAction::SetTrue => Some(true),
+            ArgAction::SetFalse => Some(false),
+            _ => None,
+        };
+        let name = name.strip_prefix("no-").filter(|_| switch == Some(false)).unwrap_or(name);
         let flag = Flag {
-            name: underscored(name),
+            name: name.to_owned(),
+            switch,
             boolean: has_type::<bool>(arg),
             takes_next: !has_type::<bool>(arg) && !arg.is_require_equals_set(),
             repeatable: matches!(arg.get_action(), ArgAction::Append),
@@ -292,11 +303,11 @@ fn flags(command: &Command) -> BTreeMap<String, Flag> {
 }
 
 impl Flag {
-    /// Formats the flag and its value as one argument for clap.
-    fn argument(&self, value: Option<String>) -> Result<String, FlagError> {
+    /// Formats the flag and its value as one argument for clap. A switch with its default value needs none.
+    fn argument(&self, value: Option<String>) -> Result<Option<String>, FlagError> {
         let name = &self.name;
-        let Some(value) = value else {
-            return Ok(if self.boolean { format!("--{name}=true") } else { format!("--{name}") });
+        let Some(value) = value.or(self.boolean.then(String::new)) else {
+            return Ok(Some(format!("--{name}")));
         };
         let value = match (value.strip_prefix("file://"), self.file_url) {
             (None, _) | (_, FileUrl::Keep) => value,
@@ -311,13 +322,17 @@ impl Flag {
             },
         };
         if !self.boolean {
-            return Ok(format!("--{name}={value}"));
+            return Ok(Some(format!("--{name}={value}")));
         }
-        match value.to_ascii_lowercase().as_str() {
-            "" | "true" | "1" => Ok(format!("--{name}=true")),
-            "false" | "0" => Ok(format!("--{name}=false")),
-            _ => Err(FlagError::NotTrueOrFalse { flag: name.clone(), value }),
-        }
+        let is_on = match value.to_ascii_lowercase().as_str() {
+            "" | "true" | "1" => true,
+            "false" | "0" => false,
+            _ => return Err(FlagError::NotTrueOrFalse { flag: name.clone(), value }),
+        };
+        Ok(match self.switch {
+            None => Some(format!("--{name}={is_on}")),
+            Some(sets) => (sets == is_on).then(|| format!("--{}{name}", if is_on { "" } else { "no-" })),
+        })
     }
 }
 
@@ -408,6 +423,18 @@ mod tests {
         let check = |given: &str| normalize(&command, &[given.to_owned()], env.iter().cloned()).unwrap();
         assert_eq!(check("--context=a"), ["--context=a"]);
         assert_eq!(check("--port=1"), ["--master=m1", "--port=1"]);
+    }
+
+    #[test]
+    fn a_switch_takes_apaches_spellings() {
+        let mesos = crate::cli::command();
+        let check = |given: &str| {
+            let given: Vec<_> = given.split(' ').map(str::to_owned).collect();
+            let env = [("MESOS_YES".to_owned(), "1".to_owned())];
+            normalize(mesos.find_subcommand("rm").unwrap(), &given, env.into_iter()).unwrap().join(" ")
+        };
+        assert_eq!(check("--dry_run=true --wait=false web"), "--yes --dry-run --no-wait web");
+        assert_eq!(check("--no-dry-run --wait --yes=false web"), "web");
     }
 
     #[test]

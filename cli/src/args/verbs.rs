@@ -1,4 +1,4 @@
-//! Rejects verbs in filters: `mesos apps stop web` must not print "no apps" and succeed.
+//! Rejects verbs in filters: `mesos tasks stop web` must not print "no tasks" and succeed.
 
 use clap::{ArgMatches, Command};
 
@@ -17,23 +17,12 @@ const REMOVES: &[&str] = &["del", "delete", "destroy", "drop", "purge", "remove"
 const STOPS: &[&str] =
     &["abort", "cancel", "end", "evict", "kill", "pause", "shutdown", "stop", "suspend", "terminate"];
 const CREATES: &[&str] = &["add", "create", "launch", "new", "reserve", "run", "submit"];
-const NO_KILL: &str = "only its framework can kill a task: see `mesos apps restart`, `mesos apps scale`, `mesos jobs cancel` and \
-                       `mesos frameworks teardown`";
+const NO_KILL: &str =
+    "only its framework can kill a task: see `mesos stop`, `mesos restart` and `mesos frameworks teardown`";
 
 /// Hints, as (command or `None` for any, verbs, text).
 const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
-    (Some("apps"), REMOVES, "use `mesos apps remove APP`"),
-    (
-        Some("apps"),
-        STOPS,
-        "`mesos apps scale APP 0` stops its instances, and `mesos apps remove APP` deletes it",
-    ),
-    (Some("apps"), CREATES, "use `mesos run NAME` or `mesos deploy FILE`"),
-    (
-        Some("apps"),
-        &["start", "resume"],
-        "use `mesos apps scale APP INSTANCES`, or `mesos run NAME` for a new app",
-    ),
+    (Some("ps"), VERBS, "`mesos --help` lists the commands"),
     (Some("tasks"), REMOVES, NO_KILL),
     (Some("tasks"), STOPS, NO_KILL),
     (Some("tasks"), CREATES, "use `mesos execute`"),
@@ -41,17 +30,6 @@ const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
     (Some("agents"), STOPS, "use `mesos agents drain AGENT`"),
     (Some("frameworks"), REMOVES, "use `mesos frameworks teardown FRAMEWORK`"),
     (Some("frameworks"), STOPS, "use `mesos frameworks teardown FRAMEWORK`"),
-    (Some("jobs"), REMOVES, "use `mesos jobs cancel ID`, or `mesos apps remove APP` for a scheduled app"),
-    (
-        Some("jobs"),
-        STOPS,
-        "use `mesos jobs cancel ID`, or `mesos apps restart APP` for the run of a scheduled app",
-    ),
-    (
-        Some("jobs"),
-        &["add", "create", "new", "submit"],
-        "use `mesos submit`, or `mesos run NAME --cron=…` for a schedule",
-    ),
     (Some("secrets"), &["get", "inspect", "show"], "only tasks receive the value of a secret"),
     (Some("volumes"), REMOVES, "use `mesos volumes destroy AGENT VOLUME`"),
     (None, &["log", "logs"], "use `mesos logs`"),
@@ -59,20 +37,19 @@ const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
 
 /// Commands that accept `list FILTER`. `SHOWS` has the commands that accept `show NAME`.
 const LISTS: &[&str] = &[
+    "admin masters",
     "agents",
-    "apps",
     "events",
     "frameworks",
-    "jobs",
-    "masters",
     "offers",
+    "ps",
     "reservations",
     "roles",
     "secrets",
     "tasks",
     "volumes",
 ];
-const SHOWS: &[&str] = &["agents", "apps", "events", "frameworks", "masters", "offers", "roles", "tasks"];
+const SHOWS: &[&str] = &["admin masters", "agents", "events", "frameworks", "offers", "roles", "tasks"];
 
 /// A filter contains a word that looks like a subcommand.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -107,9 +84,9 @@ pub(super) fn filter_of(matches: &ArgMatches) -> Vec<&str> {
     words.into_iter().flatten().map(String::as_str).collect()
 }
 
-/// Rejects a verb in the filter of `command`.
-pub(super) fn check(command: &Command, matches: &ArgMatches) -> Result<(), VerbError> {
-    let (name, words) = (command.get_name(), filter_of(matches));
+/// Rejects a verb in the filter of `command`, which the words in `name` run.
+pub(super) fn check(name: &str, command: &Command, matches: &ArgMatches) -> Result<(), VerbError> {
+    let words = filter_of(matches);
     let is_show = |word: &str| matches!(word, "show" | "inspect") && SHOWS.contains(&name);
     let is_list = LISTS.contains(&name) && without_list(&words).len() < words.len();
     if is_list || matches!(words[..], [first, _, ..] if is_show(first)) {
@@ -122,12 +99,11 @@ pub(super) fn check(command: &Command, matches: &ArgMatches) -> Result<(), VerbE
         return Err(VerbError::Misplaced { command: name.to_owned(), verb: (*verb).to_owned() });
     }
     let advice = ADVICE.iter().find(|(of, verbs, _)| of.is_none_or(|of| of == name) && verbs.contains(verb));
-    let advice = advice.map_or_else(|| overview(command), |(.., advice)| (*advice).to_owned());
+    let advice = advice.map_or_else(|| overview(name, command), |(.., advice)| (*advice).to_owned());
     Err(VerbError::Unknown { command: name.to_owned(), verb: (*verb).to_owned(), advice })
 }
 
-fn overview(command: &Command) -> String {
-    let name = command.get_name();
+fn overview(name: &str, command: &Command) -> String {
     let own = command.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name);
     let all: Vec<_> = SHOWS.contains(&name).then_some("show").into_iter().chain(own).collect();
     if all.is_empty() { format!("see `mesos {name} --help`") } else { format!("it has {}", all.join(", ")) }
@@ -141,16 +117,20 @@ mod tests {
         let mesos = crate::args::with_switches(crate::cli::command());
         let matches =
             mesos.clone().try_get_matches_from(["mesos"].into_iter().chain(line.split(' '))).unwrap();
-        let (name, matches) = matches.subcommand().unwrap();
-        check(mesos.find_subcommand(name).unwrap(), matches)
+        match crate::args::check(&mesos, &matches, &|_| false) {
+            Err(crate::args::FlagError::Verb(error)) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     #[test]
     fn no_command_takes_a_verb_for_a_filter() {
         let mesos = crate::cli::command();
         let mut n_checked = 0;
-        for command in mesos.get_subcommands() {
-            let name = command.get_name();
+        for command in
+            mesos.get_subcommands().chain(mesos.find_subcommand("admin").unwrap().get_subcommands())
+        {
+            let name = crate::cli::path_of(command.get_name());
             // An optional variadic argument accepts any word, so nothing else would catch a mistake.
             let is_open = |arg: &&clap::Arg| {
                 matches!(arg.get_action(), clap::ArgAction::Append) && !arg.is_required_set()
@@ -176,15 +156,13 @@ mod tests {
     #[test]
     fn the_error_names_the_right_command_and_the_way_to_filter() {
         assert_eq!(
-            checked("apps rm web").unwrap_err().to_string(),
-            "`mesos apps` has no command `rm`; use `mesos apps remove APP`. To filter by this word: `mesos apps list rm`"
+            checked("agents rm a1").unwrap_err().to_string(),
+            "`mesos agents` has no command `rm`; use `mesos agents gone AGENT`. To filter by this word: `mesos agents list rm`"
         );
-        for line in ["apps web restart", "apps -o json remove web", "tasks show"] {
+        for line in ["agents a1 drain", "agents -o json drain a1", "tasks show"] {
             assert!(matches!(checked(line), Err(VerbError::Misplaced { .. })), "{line}");
         }
-        for line in
-            ["apps list rm", "jobs ls", "tasks show kill", "tasks name:kill", "tasks web state:failed"]
-        {
+        for line in ["ps list rm", "ps ls", "tasks show kill", "tasks name:kill", "tasks web state:failed"] {
             assert_eq!(checked(line), Ok(()), "{line}");
         }
     }

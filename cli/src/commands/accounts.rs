@@ -1,10 +1,10 @@
-//! `mesos accounts`: manages the accounts and tokens of people and programs.
+//! `mesos admin accounts`: manages the accounts and tokens of people and programs.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use clap::{ArgAction, Args, Subcommand};
+use clap::{Args, Subcommand};
 use libprocess::Time;
 use mesos_api::flag;
 use mesos_auth::AccountToken;
@@ -59,14 +59,14 @@ static TOKENS: List<TokenRow> = List {
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
-  mesos accounts add alice --team eng        prints her password and her login command
-  mesos accounts password                    change your own password
-  mesos accounts add ci --team eng --tokens-only
-  mesos accounts token ci --for 90days > ci.token
-  mesos accounts remove alice                also closes her open streams
+  mesos admin accounts add alice --team eng        prints her password and her login command
+  mesos admin accounts password                    change your own password
+  mesos admin accounts add ci --team eng --tokens-only
+  mesos admin accounts token ci --for 90days > ci.token
+  mesos admin accounts remove alice                also closes her open streams
 
 On a cluster that was not created by `mesos init`, sign a token with the file of --jwt_secret_key:
-  mesos accounts token alice --key key --for 12hrs > alice.token")]
+  mesos admin accounts token alice --key key --for 12hrs > alice.token")]
 pub(crate) struct AccountsFlags {
     #[command(subcommand)]
     command: Option<AccountsCommand>,
@@ -99,10 +99,10 @@ enum AccountsCommand {
         /// Defaults to your own account.
         name: Option<String>,
         /// File that contains the new password, or - for stdin. By default, asks for the password.
-        #[arg(long = "password_file", value_name = "FILE")]
+        #[arg(long = "password-file", value_name = "FILE")]
         password_file: Option<PathBuf>,
         /// File that contains the current password. Cluster admins do not need it.
-        #[arg(long = "current_password_file", value_name = "FILE")]
+        #[arg(long = "current-password-file", value_name = "FILE")]
         current_password_file: Option<PathBuf>,
         #[command(flatten)]
         cluster: ClusterFlags,
@@ -131,7 +131,7 @@ enum AccountsCommand {
     },
     /// Revoke a token or a login session, and disconnect its clients.
     Revoke {
-        /// The ID from `mesos accounts tokens`, or the token itself.
+        /// The ID from `mesos admin accounts tokens`, or the token itself.
         id: String,
         #[command(flatten)]
         flags: ChangeFlags,
@@ -144,10 +144,10 @@ enum AccountsCommand {
 struct AddFlags {
     name: String,
     /// Make the account a cluster admin.
-    #[arg(long = "admin", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "admin")]
     admin: bool,
     /// Let the account read all metrics, and nothing else, as Prometheus needs.
-    #[arg(long = "monitor", default_value_t = false, action = ArgAction::Set, conflicts_with = "admin")]
+    #[arg(long = "monitor", conflicts_with = "admin")]
     monitor: bool,
     /// Add the account to this team. May be repeated.
     #[arg(long = "team", value_name = "TEAM")]
@@ -156,13 +156,13 @@ struct AddFlags {
     #[arg(long = "level", value_name = "LEVEL", requires = "teams")]
     level: Option<Level>,
     /// File that contains the password, or - for stdin.
-    #[arg(long = "password_file", value_name = "FILE")]
+    #[arg(long = "password-file", value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Set no password, for a program that uses `mesos accounts token`.
-    #[arg(long = "tokens_only", default_value_t = false, action = ArgAction::Set, conflicts_with = "password_file")]
+    /// Set no password, for a program that uses `mesos admin accounts token`.
+    #[arg(long = "tokens-only", conflicts_with = "password_file")]
     tokens_only: bool,
     /// Allow the name of a removed account. The new account then owns its stored state, jobs and files.
-    #[arg(long = "reuse_name", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "reuse-name")]
     reuse_name: bool,
     #[command(flatten)]
     change: ChangeFlags,

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use clap::{ArgAction, Args};
+use clap::Args;
 use libprocess::inspect::{Activity, FlowActivity};
 use mesos_client::HttpClient;
 use mesos_detector::HostPort;
@@ -45,13 +45,13 @@ pub(crate) struct ActorsFlags {
     #[arg(long = "for", value_name = "DURATION", default_value = "1s", value_parser = duration)]
     duration: Duration,
     /// List each kind of message with its sender, instead of each actor.
-    #[arg(long = "messages", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "messages")]
     messages: bool,
     /// Print the whole recording as JSON.
-    #[arg(long = "json", conflicts_with = "messages", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "json", conflicts_with = "messages")]
     json: bool,
     /// Print the node's metrics in the text format of Prometheus, instead of a recording.
-    #[arg(long = "metrics", conflicts_with_all = ["messages", "json", "duration"], default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "metrics", conflicts_with_all = ["messages", "json", "duration"])]
     metrics: bool,
     #[command(flatten)]
     cluster: ClusterFlags,

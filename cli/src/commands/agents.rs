@@ -52,10 +52,10 @@ enum AgentsCommand {
         #[arg(long = "grace", value_name = "DURATION", value_parser = flags::duration)]
         grace: Option<Duration>,
         /// Mark the agents as gone once they are drained.
-        #[arg(long = "gone", default_value_t = false, action = ArgAction::Set)]
+        #[arg(long = "gone")]
         gone: bool,
-        /// Wait until the agents are drained. --no-wait returns immediately.
-        #[arg(long = "wait", default_value_t = true, action = ArgAction::Set)]
+        /// Return at once, without waiting until the agents are drained.
+        #[arg(long = "no-wait", action = ArgAction::SetFalse)]
         wait: bool,
     },
     /// Stop offering the agents' resources. Running tasks are not affected.

@@ -21,8 +21,8 @@ pub(crate) struct AttachFlags {
     /// Name or ID of a running task, or app:NAME.
     #[arg(value_name = "TASK")]
     task: String,
-    /// Forward stdin to the task. Use --no-stdin to attach read-only.
-    #[arg(long = "stdin", default_value_t = true, action = ArgAction::Set)]
+    /// Attach read-only.
+    #[arg(long = "no-stdin", action = ArgAction::SetFalse)]
     input: bool,
     #[command(flatten)]
     cluster: ClusterFlags,

@@ -1,4 +1,4 @@
-//! `mesos audit`: merges the audit logs of all masters.
+//! `mesos admin audit`: merges the audit logs of all masters.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::{flags, http};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos audit                                the latest 100 entries
-  mesos audit /eng/web                       who changed an app
-  mesos audit exec --account=alice           the shells that one person opened
-  mesos audit --outcome=denied --since=1h -o jsonl
+  mesos admin audit                                the latest 100 entries
+  mesos admin audit /eng/web                       who changed an app
+  mesos admin audit exec --account=alice           the shells that one person opened
+  mesos admin audit --outcome=denied --since=1h -o jsonl
 
 Each master records the requests that it served. If one does not respond, the command prints the rest and fails.")]
 pub(crate) struct AuditFlags {

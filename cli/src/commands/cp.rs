@@ -1,4 +1,4 @@
-//! `mesos cp`: copies files from a task's sandbox.
+//! `mesos cp`: fetches the results of a job, or copies files from a sandbox.
 
 use std::collections::BTreeSet;
 use std::fs::DirBuilder;
@@ -8,17 +8,22 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use clap::{ArgAction, Args};
+use clap::Args;
 
+use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
+use super::submit;
 use crate::change::confirm;
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
+use crate::names::sandbox_task;
 use crate::output_file::{OutputFile, is_descriptor};
-use crate::task_io::sandbox::{Sandbox, one, split_path};
+use crate::task_io::sandbox::{Sandbox, split_path};
 use crate::terminal::TaskOutput;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
+  mesos cp train                   what the job has written so far, to the directory that it was submitted from
+  mesos cp train .                 only its train.results, as on another machine
   mesos cp web:core.1234 .         one file, to this directory
   mesos cp web:logs /tmp/logs      a directory, recursively
   mesos cp web:out - | grep error  to stdout
@@ -28,14 +33,17 @@ dangling symlinks and names that are not UTF-8, are listed on stderr; the rest i
 
 To copy into a sandbox: mesos exec web -- sh -c 'cat > file' < file")]
 pub(crate) struct CpFlags {
-    /// Task name, ID or app:NAME, and a path in its sandbox.
-    #[arg(value_name = "TASK:PATH")]
+    /// A job; or a service, a job or a task, with a path in its sandbox.
+    #[arg(value_name = "NAME[:PATH]")]
     from: String,
     /// Local destination file or directory. Use `-` for stdout.
     #[arg(value_name = "FILE", allow_hyphen_values = true)]
-    to: PathBuf,
+    to: Option<PathBuf>,
+    /// After fetching a job, delete the masters' copy. The job must have ended, and cannot be retried in a copy of its directory.
+    #[arg(long = "release")]
+    release: bool,
     /// Overwrite files without asking.
-    #[arg(short = 'y', long = "yes", default_value_t = false, action = ArgAction::Set)]
+    #[arg(short = 'y', long = "yes")]
     yes: bool,
     #[command(flatten)]
     cluster: ClusterFlags,
@@ -43,11 +51,29 @@ pub(crate) struct CpFlags {
 
 pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
-    let Some((task, path)) = split_path(&client, &flags.from)? else {
-        let why = format!("`{}` names no file; write TASK:PATH, such as web:stdout", flags.from);
-        return Err(CommandError::Usage(why).into());
+    let Some((task, path)) = split_path(&flags.from) else {
+        submit::fetch(
+            &QueueSession::of(&client).with_timeout(MASTER_TIMEOUT),
+            &flags.from,
+            flags.to,
+            flags.release,
+        )
+        .map_err(|error| match error.downcast_ref() {
+            Some(CommandError::Usage(why)) => {
+                CommandError::Usage(format!("{why}. For one file, write NAME:PATH, such as web:stdout"))
+                    .into()
+            }
+            _ => error,
+        })?;
+        return Ok(ExitCode::SUCCESS);
     };
-    let task = one(&client, task)?;
+    let Some(to) = flags.to.filter(|_| !flags.release) else {
+        return Err(CommandError::Usage(
+            "NAME:PATH needs a destination, such as `.`, and takes no --release".to_owned(),
+        )
+        .into());
+    };
+    let task = sandbox_task(&client, task)?;
     let sandbox = task.sandbox(&client)?;
     let missing = || {
         CommandError::NotFound(format!(
@@ -55,13 +81,13 @@ pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
             task.id
         ))
     };
-    if flags.to == Path::new("-") {
+    if to == Path::new("-") {
         copy_file(&sandbox, path, &mut TaskOutput::Stdout)?.ok_or_else(missing)?;
         return Ok(ExitCode::SUCCESS);
     }
     // Same rule as cp(1).
     let name = path.trim_end_matches('/').rsplit('/').next().filter(|name| is_name(name)).unwrap_or(&task.id);
-    let to = if flags.to.is_dir() { flags.to.join(name) } else { flags.to };
+    let to = if to.is_dir() { to.join(name) } else { to };
     let mut copier = Copier { sandbox: &sandbox, overwrites: flags.yes, n_skipped: 0 };
     copier.copy(path, &to, listed_permissions(&sandbox, path)?)?.ok_or_else(missing)?;
     ensure!(

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::client::{Client, ClusterFlags};
 use crate::error::CommandError;
+use crate::names;
 use crate::task_io::sandbox::{Task, is_workload, only, tasks};
 use crate::task_io::session::{SessionOptions, exec_session, size};
 
@@ -16,7 +17,7 @@ const SESSION_FAILED: u8 = 125;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos exec web                       open a shell in the sandbox of task web
+  mesos exec web                       open a shell in an instance of web
   mesos exec web -- ls -l              one command
   mesos exec web -- tar c . > web.tar  output is binary-safe
   mesos exec -i=false web -- cat       without stdin
@@ -26,8 +27,8 @@ cannot be executed. Exits with 125 if the session cannot be opened, its connecti
 141 if stdout is closed. Each of these kills the command. If the agent crashes, a command outside Docker sees the end of its input
 and runs until the agent is back, so have it verify an upload before it uses the upload.")]
 pub(crate) struct ExecFlags {
-    /// Name or ID of a running task, or app:NAME.
-    #[arg(value_name = "TASK")]
+    /// A service, a running job or a task.
+    #[arg(value_name = "NAME")]
     task: String,
     /// Command and arguments. Defaults to a shell. Flags of `mesos` must come before it.
     #[arg(value_name = "COMMAND", trailing_var_arg = true)]
@@ -76,15 +77,16 @@ fn exec(flags: ExecFlags) -> anyhow::Result<ExitCode> {
 }
 
 /// Finds the only running task that matches.
-pub(crate) fn running(client: &Client, wanted: &str) -> anyhow::Result<Task> {
+pub(crate) fn running(client: &Client, word: &str) -> anyhow::Result<Task> {
+    let wanted = &names::containers(client, word)?;
     let mut found = tasks(client, wanted)?;
     if let [last] = &found[..]
         && last.has_ended()
-        && is_workload(wanted)
+        && (wanted != word || is_workload(wanted))
     {
-        let why = format!("{wanted} has no running task; `mesos logs {wanted}` shows its last output");
+        let why = format!("{word} has no running task; `mesos logs {word}` shows its last output");
         return Err(CommandError::NotFound(why).into());
     }
     found.retain(|task| !task.has_ended());
-    only(found, wanted, "running task")
+    only(found, wanted, "running task").map_err(|error| names::or_unknown(error, wanted))
 }

@@ -8,8 +8,9 @@ use clap::Args;
 
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
+use crate::names::sandbox_task;
 use crate::output::{Rows, now, number, print, span};
-use crate::task_io::sandbox::{one, split_path};
+use crate::task_io::sandbox::split_path;
 use crate::terminal::TaskOutput;
 
 #[derive(Args, Debug, Clone)]
@@ -20,7 +21,7 @@ use crate::terminal::TaskOutput;
 
 Exits with 3 if there is no such task or file.")]
 pub(crate) struct FilesFlags {
-    /// Task name, ID or app:NAME, and optionally a path in its sandbox.
+    /// A service, a job or a task, and optionally a path in its sandbox.
     #[arg(value_name = "TASK[:PATH]")]
     file: String,
     #[command(flatten)]
@@ -29,8 +30,8 @@ pub(crate) struct FilesFlags {
 
 pub(crate) fn run(flags: FilesFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
-    let (task, path) = split_path(&client, &flags.file)?.unwrap_or((&flags.file, ""));
-    let task = one(&client, task)?;
+    let (task, path) = split_path(&flags.file).unwrap_or((&flags.file, ""));
+    let task = sandbox_task(&client, task)?;
     let sandbox = task.sandbox(&client)?;
     let files = sandbox.list(path)?.filter(|files| !files.is_empty());
     if let Some(files) = files {

@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use clap::{ArgAction, Args};
+use clap::Args;
 use mesos_auth::directory::nodes::NodeRole::{Agent, Master};
 use mesos_detector::Masters;
 use nix::unistd::{User, geteuid};
@@ -23,14 +23,14 @@ use crate::setup::token::JoinToken;
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   sudo mesos init
-  sudo mesos init --hostname=m1.example.org --master_flag cluster=prod
-  mesos init --dir=/tmp/trial --ip=127.0.0.1   a trial; `mesos nodes stop --dir=/tmp/trial` stops it
+  sudo mesos init --hostname=m1.example.org --master-flag cluster=prod
+  mesos init --dir=/tmp/trial --ip=127.0.0.1   a trial; `mesos admin nodes stop --dir=/tmp/trial` stops it
 
 Creates the cluster's CA and the account `admin`, starts a master and an agent, signs you in, and prints the command
 that adds other machines. If it fails, correct the cause and run it again.")]
 pub(crate) struct InitFlags {
     /// Use a restored registry although its keys are lost. Its secrets, tokens and certificates become unusable.
-    #[arg(long = "keys_lost", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "keys-lost")]
     keys_lost: bool,
     #[command(flatten)]
     setup: SetupFlags,
@@ -69,7 +69,7 @@ pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
     if let Err(error) = sign_in_sudo_user(&listed, &for_agents.fingerprint) {
         eprintln!("mesos: warning: only root is signed in, so run other commands with sudo: {error:#}");
     }
-    outln!("signed in as admin; `mesos accounts password admin` sets a password for the web UI");
+    outln!("signed in as admin; `mesos admin accounts password admin` sets a password for the web UI");
     outln!("CA fingerprint: {}", for_agents.fingerprint);
     outln!("\nTo add an agent, run this on its machine within an hour:\n  {}", for_agents.command(Agent));
     outln!("To add a master, which gets the cluster's keys:\n  {}", for_masters.command(Master));
@@ -88,7 +88,7 @@ fn check_restored_keys(keys: &NodeKeys, registry: &Path) -> anyhow::Result<()> {
         return Ok(());
     };
     let why = format!(
-        "`{}` belongs to a cluster {problem} `{}`. Restore the keys, move the registry away, or pass --keys_lost; see \
+        "`{}` belongs to a cluster {problem} `{}`. Restore the keys, move the registry away, or pass --keys-lost; see \
          docs/secure.md#keep-the-keys",
         registry.display(),
         keys.dir().display()
@@ -107,11 +107,11 @@ fn sign_in_sudo_user(masters: &Masters, fingerprint: &str) -> anyhow::Result<()>
     let user = User::from_name(&name)?.with_context(|| format!("there is no user `{name}`{hint}"))?;
     let mesos = std::env::current_exe()?;
     let mut issue = Command::new(&mesos);
-    issue.args(["accounts", "token", "admin"]).env_clear();
+    issue.args(["admin", "accounts", "token", "admin"]).env_clear();
     issue.envs(std::env::vars_os().filter(|(name, _)| name == "HOME" || name == "XDG_CONFIG_HOME"));
     let mut issue = issue.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let login = Command::new(&mesos)
-        .args(["login", &masters.to_string(), "--token_file=-", "--fingerprint", fingerprint])
+        .args(["login", &masters.to_string(), "--token-file=-", "--fingerprint", fingerprint])
         .env_clear()
         .env("HOME", &user.dir)
         .uid(user.uid.as_raw())

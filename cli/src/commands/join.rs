@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{ArgAction, Args};
+use clap::Args;
 use mesos_auth::directory::nodes::NodeCredential;
 use mesos_auth::directory::nodes::NodeRole::{Agent, Master};
 use mesos_detector::HostPort;
@@ -24,13 +24,13 @@ use crate::setup::token::JoinToken;
   sudo mesos join TOKEN --master             run a master and an agent
   sudo mesos join - < token                  keep the token out of the process list and the shell's history
 
-`mesos init` and `mesos nodes token` print tokens. The cluster is verified by the fingerprint in the token, and this
+`mesos init` and `mesos admin nodes token` print tokens. The cluster is verified by the fingerprint in the token, and this
 machine's private key never leaves it. If the command fails, correct the cause and run it again.")]
 pub(crate) struct JoinFlags {
     /// The join token, or `-` to read it from stdin.
     token: String,
-    /// Also run a master. Needs a token for masters. It inherits no flags, so repeat each --master_flag of `mesos init`.
-    #[arg(long = "master", default_value_t = false, action = ArgAction::Set)]
+    /// Also run a master. Needs a token for masters. It inherits no flags, so repeat each --master-flag of `mesos init`.
+    #[arg(long = "master")]
     master: bool,
     #[command(flatten)]
     setup: SetupFlags,

@@ -27,7 +27,7 @@ const ADMIN_TOKEN_SECS: u64 = 365 * 86_400;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos login m1:5050 --account alice --fingerprint 9f2c…    as printed by `mesos accounts add`
+  mesos login m1:5050 --account alice --fingerprint 9f2c…    as printed by `mesos admin accounts add`
   mesos login                                                sign in again
   mesos login m1:5050 --ca authority.crt --token-file ci.token
 
@@ -41,10 +41,10 @@ pub(crate) struct LoginFlags {
     #[arg(long = "account", alias = "principal", value_name = "NAME")]
     account: Option<String>,
     /// File that contains the password, or - for stdin. By default, asks for the password.
-    #[arg(long = "password_file", value_name = "FILE")]
+    #[arg(long = "password-file", value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// File that contains a token from `mesos accounts token`, instead of an account and password.
-    #[arg(long = "token_file", value_name = "FILE", conflicts_with_all = ["account", "password_file"])]
+    /// File that contains a token from `mesos admin accounts token`, instead of an account and password.
+    #[arg(long = "token-file", value_name = "FILE", conflicts_with_all = ["account", "password_file"])]
     token_file: Option<PathBuf>,
     /// SHA-256 fingerprint of the cluster's CA certificate. Needed only for the first login.
     #[arg(long = "fingerprint", value_name = "HEX")]
@@ -142,7 +142,7 @@ fn trusted_ca(flags: &LoginFlags, masters: &Masters, known: Option<&Cluster>) ->
     let pem = keys::fetch_authority(Client::of(masters)?.masters(), flags.fingerprint.as_deref())?;
     if flags.fingerprint.is_none() {
         let question = format!(
-            "the CA of {masters} has the fingerprint {}. Compare it with the one from your admin (`mesos accounts fingerprint`)",
+            "the CA of {masters} has the fingerprint {}. Compare it with the one from your admin (`mesos admin accounts fingerprint`)",
             fingerprint(&pem)?
         );
         if !std::io::stdin().is_terminal() {
@@ -162,7 +162,7 @@ fn checked_token(file: &Path, masters: &Masters, http: HttpClient) -> anyhow::Re
     let token = prompt::secret_file(file)?.trim().to_owned();
     if AccountToken::parse(&token).is_none() {
         return Err(CommandError::Usage(format!(
-            "`{}` does not contain a token from `mesos accounts token`",
+            "`{}` does not contain a token from `mesos admin accounts token`",
             file.display()
         ))
         .into());

@@ -1,17 +1,22 @@
-//! `mesos logs`: prints task output and daemon logs.
+//! `mesos logs`: prints the output of stacks, services, jobs and tasks, and the logs of daemons.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use clap::{ArgAction, Args};
+use anyhow::bail;
+use clap::Args;
 use mesos_api::duration::parse_abbreviated;
+use mesos_api::names::{Kind, Object};
 
+use super::jobs::session::QueueSession;
+use super::submit::print_output;
 use crate::client::{Client, ClusterFlags};
 use crate::error::CommandError;
-use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES};
+use crate::names;
+use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES, merge};
 use crate::task_io::retry_during_outage;
-use crate::task_io::sandbox::{Sandbox, Task, tasks};
+use crate::task_io::sandbox::{Sandbox, Task, crashed, is_workload, tasks};
 
 /// Polling interval while there is no new output.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -20,24 +25,21 @@ const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos logs web                   output of the tasks named web
-  mesos logs -f --tail=20 web      print the last 20 lines, then follow
+  mesos logs shop                  all services of a stack, merged by time
+  mesos logs -f --tail=20 web      print the last 20 lines of a service, then follow
   mesos logs -t --since=10m web    the last ten minutes, with the time of each line
+  mesos logs -f train              follow a job; train_3 for one task of a sweep
   mesos logs -f role:eng           all tasks of a role, as in `mesos tasks`
-  mesos logs -f app:/shop/web      all instances of an app
-  mesos logs web > out 2> err      separate stdout and stderr
   mesos logs --agent=a71 --tail=50 an agent's own log
 
-An exact name or ID selects only those tasks. Otherwise a word matches the beginning or end of an ID, or a dot-separated part of a name.
-
-With several tasks, each line begins with the name of its task. `!` marks stderr. Daemon logs are available if daemons run with
---log_dir or --external_log_file. Exits with 3 if there is no such task, sandbox or log.")]
+Includes the last five instances that crashed. With several instances, each line begins with a short name, and `!` marks stderr.
+Daemon logs are available if daemons run with --log_dir or --external_log_file. Exits with 3 if there is no such name or log.")]
 pub(crate) struct LogsFlags {
-    /// Task names, IDs, or any `mesos tasks` filter.
-    #[arg(value_name = "TASK", required_unless_present_any = ["agent", "leader"])]
+    /// A stack, a service, a job, a task, or a filter of `mesos tasks`.
+    #[arg(value_name = "NAME", required_unless_present_any = ["agent", "leader"])]
     tasks: Vec<String>,
     /// Follow the output until the tasks exit. Waits for tasks that do not exist yet, and picks up new ones.
-    #[arg(short = 'f', long = "follow", default_value_t = false, action = ArgAction::Set)]
+    #[arg(short = 'f', long = "follow")]
     follow: bool,
     /// Show only this many lines from the end of each stream.
     #[arg(long = "tail", value_name = "LINES")]
@@ -46,19 +48,19 @@ pub(crate) struct LogsFlags {
     #[arg(long = "since", value_name = "WHEN", conflicts_with = "tail", value_parser = unix_time)]
     since: Option<f64>,
     /// Begin each line with the time at which it was written, by the agent's clock, or with `-` if that is unknown.
-    #[arg(short = 't', long = "timestamps", default_value_t = false, action = ArgAction::Set, conflicts_with_all = ["agent", "leader"])]
+    #[arg(short = 't', long = "timestamps", conflicts_with_all = ["agent", "leader"])]
     timestamps: bool,
     /// Show only stdout.
-    #[arg(long = "stdout", default_value_t = false, action = ArgAction::Set, conflicts_with = "stderr")]
+    #[arg(long = "stdout", conflicts_with = "stderr")]
     stdout: bool,
     /// Show only stderr.
-    #[arg(long = "stderr", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "stderr")]
     stderr: bool,
     /// Show this agent's log instead of task output.
     #[arg(long = "agent", value_name = "HOST", conflicts_with_all = ["tasks", "leader"])]
     agent: Option<String>,
     /// Show the leading master's log.
-    #[arg(long = "leader", default_value_t = false, action = ArgAction::Set, conflicts_with = "tasks")]
+    #[arg(long = "leader", conflicts_with = "tasks")]
     leader: bool,
     #[command(flatten)]
     cluster: ClusterFlags,
@@ -90,6 +92,8 @@ struct FollowedTask {
     begin: StartAt,
     /// Whether the task had terminated before its files were last read.
     ended: bool,
+    /// Whether it crashed before the command started, and is shown only if its output is still there.
+    is_earlier: bool,
     /// Whether the next read is the final one.
     is_last: bool,
     /// Since when reads have been denied.
@@ -102,25 +106,45 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     if flags.agent.is_some() || flags.leader {
         return daemon(&client, &flags);
     }
-    let filter = flags.tasks.join(" ");
-    let mut found = tasks(&client, &filter)?;
-    if found.is_empty() && flags.follow {
-        eprintln!("no task matches yet; waiting");
-        while found.is_empty() {
-            std::thread::sleep(POLL_INTERVAL);
-            found = retry_during_outage(|| tasks(&client, &filter))?;
+    let (word, mut has_waited) = (flags.tasks.join(" "), false);
+    let (filter, found) = loop {
+        let look = || {
+            let object = names::find(&client, &word, Kind::ALL)?;
+            let filter = object
+                .as_ref()
+                .map_or_else(|| word.strip_prefix("task:").unwrap_or(&word).to_owned(), names::task_filter);
+            let is_job = object.as_ref().is_some_and(|it| it.kind == Kind::Job);
+            Ok((object, if is_job { Vec::new() } else { tasks(&client, &filter)? }, filter))
+        };
+        match if has_waited { retry_during_outage(look) } else { look() }? {
+            (Some(Object { kind: Kind::Job, id }), ..) => return job(&client, &id, &flags),
+            (_, found, filter) if !found.is_empty() => break (filter, found),
+            (Some(object), ..) if !flags.follow => {
+                bail!(CommandError::NotFound(format!(
+                    "{object} has no instance yet; see `mesos why {}`",
+                    object.id
+                )))
+            }
+            _ if !flags.follow => {
+                return Err(names::or_unknown(
+                    CommandError::NotFound(format!("no task matches `{word}`")).into(),
+                    &word,
+                ));
+            }
+            _ if !std::mem::replace(&mut has_waited, true) => eprintln!("no task matches yet; waiting"),
+            _ => std::thread::sleep(POLL_INTERVAL),
         }
-    }
-    if found.is_empty() {
-        return Err(
-            CommandError::NotFound(format!("no task matches `{filter}`; `mesos tasks` lists them")).into()
-        );
-    }
+    };
     let left_out = if flags.stdout { "stderr" } else { "stdout" };
     let is_one = flags.stdout || flags.stderr;
     let files: Vec<_> = TASK_OUTPUT_FILES.into_iter().filter(|name| !is_one || *name != left_out).collect();
     let mut known: BTreeSet<_> = found.iter().map(Task::key).collect();
-    let mut all: Vec<_> = found.into_iter().map(|task| FollowedTask::new(task, flags.begin())).collect();
+    let earlier = if is_workload(&filter) { crashed(&client, &filter)? } else { Vec::new() };
+    let earlier = earlier.into_iter().filter(|task| known.insert(task.key()));
+    let mut all = Vec::from_iter(
+        earlier.map(|task| FollowedTask { is_earlier: true, ..FollowedTask::new(task, flags.begin()) }),
+    );
+    all.extend(found.into_iter().map(|task| FollowedTask::new(task, flags.begin())));
     let (mut is_first, mut gone) = (true, Vec::new());
     while !all.is_empty() {
         if flags.follow && !is_first {
@@ -134,7 +158,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         let has_labels = known.len() > 1;
         let mut is_quiet = true;
         for it in &mut all {
-            if flags.follow && !it.ended {
+            if flags.follow && !it.ended && !it.is_earlier {
                 // Check the state before reading, so that output written before termination is never missed.
                 if let Some(now) = retry_during_outage(|| it.task.now(&client))? {
                     it.ended = now.has_ended();
@@ -153,6 +177,10 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             let is_revoked = it.denied_since.is_some_and(|since| since.elapsed() > DENIAL_TIMEOUT);
             match read {
                 Ok(has_read) => is_quiet &= !has_read,
+                Err(error) if it.is_earlier => {
+                    eprintln!("warning: no output of the crashed task {}: {error:#}", it.task.id);
+                    it.is_last = true;
+                }
                 Err(error) if flags.follow && !it.ended && !is_revoked => {
                     // The agent may be restarting.
                     tracing::debug!(%error, "cannot read the output of a task");
@@ -160,14 +188,16 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 Err(error) => return Err(error),
             }
         }
+        merge(&mut Vec::from_iter(all.iter_mut().filter_map(|it| it.output.as_mut())));
+        all.retain(|it| !(it.is_earlier && it.is_last));
         if is_quiet {
             let done = all.extract_if(.., |it| {
                 // Read once more: a custom executor may report the end before the last output is in the files.
-                !flags.follow || std::mem::replace(&mut it.is_last, it.ended)
+                !flags.follow || it.is_earlier || std::mem::replace(&mut it.is_last, it.ended)
             });
             for mut it in done {
-                it.finish(flags.follow);
-                if it.output.as_ref().map_or(Ok(false), Output::is_gone)? {
+                it.finish(flags.follow && !it.is_earlier);
+                if !it.is_earlier && it.output.as_ref().map_or(Ok(false), Output::is_gone)? {
                     gone.push(it.task.id);
                 }
             }
@@ -184,6 +214,15 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         return Err(CommandError::NotFound(why).into());
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn job(client: &Client, id: &str, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
+    if flags.tail.is_some() || flags.since.is_some() || flags.timestamps || flags.stdout || flags.stderr {
+        let why =
+            format!("job {id} has plain output files; of the flags for its output, only --follow applies");
+        bail!(CommandError::Usage(why));
+    }
+    print_output(&QueueSession::of(client), &id.parse()?, flags.follow).map(|()| ExitCode::SUCCESS)
 }
 
 /// Prints the output of the tasks that match `filter`, until they have exited.
@@ -228,7 +267,15 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
 
 impl FollowedTask {
     fn new(task: Task, begin: StartAt) -> FollowedTask {
-        FollowedTask { task, output: None, begin, ended: false, is_last: false, denied_since: None }
+        FollowedTask {
+            task,
+            output: None,
+            begin,
+            ended: false,
+            is_earlier: false,
+            is_last: false,
+            denied_since: None,
+        }
     }
 
     /// Prints the task's new output. Returns false if there is none.
@@ -244,7 +291,7 @@ impl FollowedTask {
             None if self.task.is_starting() => return Ok(false),
             none => none.insert(Output::new(self.task.sandbox(client)?, files)),
         };
-        output.label = has_label.then(|| self.task.id.clone());
+        (output.label, output.is_merged) = (has_label.then(|| self.task.label()), has_label);
         output.has_timestamps = has_timestamps;
         output.read(self.begin)
     }

@@ -1,4 +1,4 @@
-//! `mesos nodes`: manages the masters and agents of a managed cluster, and its join tokens.
+//! `mesos admin nodes`: manages the masters and agents of a managed cluster, and its join tokens.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -60,13 +60,13 @@ fn time_left(expires_at: u64) -> String {
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
-  mesos nodes                                the masters and agents that have joined
-  mesos nodes token                          a token for `mesos join`
-  mesos nodes token --role=master --for=10mins
-  mesos nodes remove a71                     lock a machine out
-  mesos nodes rotate-keys                    after the theft of a master, or of a copy of its keys
-  sudo mesos nodes start                     start this machine's daemons, also without systemd
-  sudo mesos nodes leave                     drain this machine, and undo `mesos join`")]
+  mesos admin nodes                                the masters and agents that have joined
+  mesos admin nodes token                          a token for `mesos join`
+  mesos admin nodes token --role=master --for=10mins
+  mesos admin nodes remove a71                     lock a machine out
+  mesos admin nodes rotate-keys                    after the theft of a master, or of a copy of its keys
+  sudo mesos admin nodes start                     start this machine's daemons, also without systemd
+  sudo mesos admin nodes leave                     drain this machine, and undo `mesos join`")]
 pub(crate) struct NodesFlags {
     #[command(subcommand)]
     command: Option<NodesCommand>,
@@ -104,7 +104,7 @@ enum NodesCommand {
     Tokens(NodeListFlags),
     /// Revoke a join token. Machines that have joined are not affected.
     Revoke {
-        /// The token, or its ID from `mesos nodes tokens`.
+        /// The token, or its ID from `mesos admin nodes tokens`.
         id: String,
         #[command(flatten)]
         change: ChangeFlags,
@@ -118,7 +118,7 @@ enum NodesCommand {
     },
     /// Replace the CA and the cluster key. Tasks keep running, and secrets and the tokens of accounts stay valid.
     ///
-    /// Remove a stolen master first, with `mesos masters remove` and `mesos nodes remove`. Join tokens are revoked. The
+    /// Remove a stolen master first, with `mesos admin masters remove` and `mesos admin nodes remove`. Join tokens are revoked. The
     /// cluster has no leader for some seconds. See docs/secure.md#rotate-the-keys.
     RotateKeys {
         /// How long to wait for every node to take over the new keys. The rotation continues without this command.
@@ -214,7 +214,7 @@ fn rotate_keys(change: &ChangeFlags, timeout: Duration) -> anyhow::Result<()> {
         if started.elapsed() > timeout {
             return Err(CommandError::TimedOut(format!(
                 "the keys are rotated, but {left} did not take them over. An agent that is down does so when it starts; \
-                 `mesos nodes remove` locks it out instead"
+                 `mesos admin nodes remove` locks it out instead"
             ))
             .into());
         }
@@ -254,7 +254,8 @@ fn find(mut rows: Vec<NodeRow>, word: &str) -> Result<NodeRow, CommandError> {
             names.join(", ")
         )));
     }
-    rows.pop().ok_or_else(|| CommandError::NotFound(format!("no node `{word}`; `mesos nodes` lists them")))
+    rows.pop()
+        .ok_or_else(|| CommandError::NotFound(format!("no node `{word}`; `mesos admin nodes` lists them")))
 }
 
 fn post(client: &Client, path: &str) -> anyhow::Result<()> {

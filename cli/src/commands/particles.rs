@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{ArgAction, Args, Subcommand};
+use clap::{Args, Subcommand};
 use mesos_particles as particles;
 use mesos_particles::generate::generate;
 use mesos_particles::{ParticlesError, plot};
@@ -45,7 +45,7 @@ pub(crate) struct ParticlesFlags {
     #[arg(long = "plot", value_name = "OUT.svg", value_parser = output_file::svg_path)]
     plot: Option<PathBuf>,
     /// Fail on the first malformed line instead of counting it.
-    #[arg(long = "strict", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "strict")]
     strict: bool,
     #[command(flatten)]
     framework: FrameworkFlags,

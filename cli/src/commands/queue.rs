@@ -1,9 +1,9 @@
-//! `mesos queue`: the partitions and limits of the batch queue, and its accounting.
+//! `mesos admin queue`: the partitions and limits of the batch queue, and its accounting.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use clap::{ArgAction, Args, Subcommand};
+use clap::{Args, Subcommand};
 use jiff::civil::{Date, date};
 use mesos_api::flag::Bytes;
 use mesos_batch_api::{
@@ -46,10 +46,10 @@ static USAGE: List<AccountedUsage> = List {
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
-  mesos queue                                list the partitions and limits
-  mesos queue partition gpu --nodes='g[1-4]' --default_time=1hrs --max_time=2days
-  mesos queue limit '*' --gpus=4             for each user; `mesos quota` limits a team
-  mesos queue usage --from=2026-01-01 --to=2026-03-31")]
+  mesos admin queue                                list the partitions and limits
+  mesos admin queue partition gpu --nodes='g[1-4]' --default-time=1hrs --max-time=2days
+  mesos admin queue limit '*' --gpus=4             for each user; `mesos admin quota` limits a team
+  mesos admin queue usage --from=2026-01-01 --to=2026-03-31")]
 pub(crate) struct QueueFlags {
     #[command(subcommand)]
     command: Option<QueueCommand>,
@@ -120,13 +120,13 @@ struct PartitionFlags {
     #[arg(long, value_name = "HOSTS", value_parser = nodes)]
     nodes: Option<BTreeSet<String>>,
     /// Use it for the jobs that name no partition.
-    #[arg(long = "default", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "default")]
     is_default: bool,
     /// Time limit of a job that has none, such as 1hrs, or `none`. Without it, such a job gets the maximum.
-    #[arg(long = "default_time", value_name = "DURATION", value_parser = secs)]
+    #[arg(long = "default-time", value_name = "DURATION", value_parser = secs)]
     default_time: Option<u64>,
     /// Highest time limit of a job, such as 2days, or `none`.
-    #[arg(long = "max_time", value_name = "DURATION", value_parser = secs)]
+    #[arg(long = "max-time", value_name = "DURATION", value_parser = secs)]
     max_time: Option<u64>,
     #[command(flatten)]
     flags: ChangeFlags,

@@ -1,9 +1,9 @@
-//! `mesos quota`: shows and sets the guarantees and limits of roles.
+//! `mesos admin quota`: shows and sets the guarantees and limits of roles.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use clap::{ArgAction, Args, Subcommand};
+use clap::{Args, Subcommand};
 use mesos_api::error::ErrorCode;
 use mesos_api::v1::master::call;
 use mesos_api::v1::quota::QuotaConfig;
@@ -33,9 +33,9 @@ static QUOTAS: List = List {
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
-  mesos quota set eng --guarantee 'cpus:100;mem:200000' --limit cpus:200
-  mesos quota set eng --limit cpus:300       other resources keep their values
-  mesos quota remove eng")]
+  mesos admin quota set eng --guarantee 'cpus:100;mem:200000' --limit cpus:200
+  mesos admin quota set eng --limit cpus:300       other resources keep their values
+  mesos admin quota remove eng")]
 pub(crate) struct QuotaFlags {
     #[command(subcommand)]
     change: Option<QuotaCommand>,
@@ -57,7 +57,7 @@ enum QuotaCommand {
         #[arg(long = "limit", value_name = "RESOURCES")]
         limit: Option<String>,
         /// Apply even if the guarantee exceeds cluster capacity, or the role already exceeds the limit.
-        #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
+        #[arg(long = "force")]
         force: bool,
         #[command(flatten)]
         flags: ChangeFlags,
@@ -174,10 +174,10 @@ fn undo(before: &QuotaConfig, now: &QuotaConfig) -> String {
         }
     }
     match (flags.is_empty(), has_new_names) {
-        (true, _) => format!("mesos quota remove {role}"),
+        (true, _) => format!("mesos admin quota remove {role}"),
         // `set` cannot drop a resource, so remove the quota first.
-        (false, true) => format!("mesos quota remove {role} && mesos quota set {role}{flags}"),
-        (false, false) => format!("mesos quota set {role}{flags}"),
+        (false, true) => format!("mesos admin quota remove {role} && mesos admin quota set {role}{flags}"),
+        (false, false) => format!("mesos admin quota set {role}{flags}"),
     }
 }
 

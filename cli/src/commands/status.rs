@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{ArgAction, Args};
+use clap::Args;
 use mesos_api::views::{FrameworkRow, Page, ResourceUsage, Summary};
 
 use crate::client::{Client, ClusterFlags, with_query};
-use crate::commands::apps::{Services, id};
 use crate::commands::masters::explain_no_leader;
+use crate::commands::services::{Services, id};
 use crate::error::CommandError;
 use crate::lists::{joined, or_empty};
 use crate::output::{WatchFrame, counted, now, number, print, span, watch, wrapped};
@@ -39,7 +39,7 @@ pub(crate) struct StatusFlags {
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_parser = ["json", "jsonl"])]
     output: Option<String>,
     /// Keep running. In a pipe, print a line when a problem appears and when it is resolved.
-    #[arg(short = 'w', long = "watch", default_value_t = false, action = ArgAction::Set)]
+    #[arg(short = 'w', long = "watch")]
     watch: bool,
     #[command(flatten)]
     cluster: ClusterFlags,

@@ -1,4 +1,4 @@
-//! `mesos teams`: manages teams, their members and their privileges.
+//! `mesos admin teams`: manages teams, their members and their privileges.
 
 use std::process::ExitCode;
 
@@ -28,12 +28,12 @@ static TEAMS: List<TeamRow> = List {
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
-  mesos teams add eng                        owns the role eng, the apps /eng/… and the jobs eng.…
-  mesos teams set-member eng alice
-  mesos teams use eng                        as alice: my apps and jobs go to eng
-  mesos teams set-member eng bob --level=viewer
-  mesos teams allow eng host-path=/data      let the team's tasks mount /data
-  mesos teams allow eng user=postgres        let the team's tasks run as postgres")]
+  mesos admin teams add eng                        owns the role eng, the apps /eng/… and the jobs eng.…
+  mesos admin teams set-member eng alice
+  mesos admin teams use eng                        as alice: my apps and jobs go to eng
+  mesos admin teams set-member eng bob --level=viewer
+  mesos admin teams allow eng host-path=/data      let the team's tasks mount /data
+  mesos admin teams allow eng user=postgres        let the team's tasks run as postgres")]
 pub(crate) struct TeamsFlags {
     #[command(subcommand)]
     command: Option<TeamsCommand>,
@@ -65,7 +65,7 @@ enum TeamsCommand {
         #[arg(required_unless_present = "none")]
         team: Option<String>,
         /// Choose no team. A cluster admin then works outside teams.
-        #[arg(long = "none", conflicts_with = "team", default_value_t = false, action = clap::ArgAction::Set)]
+        #[arg(long = "none", conflicts_with = "team")]
         none: bool,
         #[command(flatten)]
         cluster: ClusterFlags,

@@ -70,7 +70,11 @@ fn find_fields<R>(list: &List<R>, client: &Client, name: &str, filter: &str) -> 
         .find(|window| window.matching > 0);
     let near: Vec<_> = near.iter().flat_map(|window| &window.rows).map(|row| text(row, list.name)).collect();
     let there_are = if near.is_empty() { String::new() } else { format!("; there are {}", near.join(", ")) };
-    Err(CommandError::NotFound(format!("no {one} `{name}`{there_are} (`mesos {}`)", list.view)).into())
+    Err(CommandError::NotFound(format!(
+        "no {one} `{name}`{there_are} (`mesos {}`)",
+        crate::cli::path_of(list.view)
+    ))
+    .into())
 }
 
 /// Resolves names to rows, or applies the words as a filter such as `rack:r7` if any contains a colon. Fails

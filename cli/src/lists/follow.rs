@@ -85,7 +85,7 @@ pub(crate) fn watch<R: ViewRow>(
     flags: &ListFlags,
 ) -> anyhow::Result<ExitCode> {
     let redraws = std::io::stdout().is_terminal()
-        && matches!(flags.form.output.as_deref(), None | Some("wide"))
+        && matches!(flags.form.output(), None | Some("wide"))
         && list.view != "events";
     let n_rows = if redraws { Screen::height() } else { PAGE_SIZE };
     let sort = flags.sort.as_deref().unwrap_or_default();
@@ -102,8 +102,7 @@ pub(crate) fn watch<R: ViewRow>(
         Printer::new(list, &flags.form).table(&shown.0.values().cloned().collect::<Vec<_>>())
     };
     // Events never change. A bare name would look like a row that matches.
-    let shows_leaving =
-        !filter.is_empty() && list.view != "events" && flags.form.output.as_deref() != Some("name");
+    let shows_leaving = !filter.is_empty() && list.view != "events" && flags.form.output() != Some("name");
     let (mut has_begun, mut is_connected, mut is_cut) = (false, false, false);
     loop {
         let ended = client.follow(&followed, |line| {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{ArgAction, Args};
+use clap::Args;
 pub(crate) use columns::{
     AGENTS, EVENTS, FRAMEWORKS, List, MASTERS, OFFERS, Object, ROLES, TASKS, age, amount, column, fields,
     float, or_empty, percent, text,
@@ -19,7 +19,7 @@ use follow::{wait_until, watch};
 use mesos_api::views::Page;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use show::show;
+pub(crate) use show::show;
 
 use crate::args::without_list;
 use crate::client::{ClusterFlags, with_query};
@@ -41,7 +41,7 @@ pub(crate) struct ListFlags {
     #[arg(long = "sort", value_name = "COLUMN", allow_hyphen_values = true)]
     pub(crate) sort: Option<String>,
     /// Keep running and print changes.
-    #[arg(short = 'w', long = "watch", default_value_t = false, action = ArgAction::Set)]
+    #[arg(short = 'w', long = "watch")]
     pub(crate) watch: bool,
     /// Wait until all rows also match this filter, e.g. --until=state:running.
     #[arg(long = "until", value_name = "FILTER", conflicts_with = "watch")]
@@ -56,21 +56,28 @@ pub(crate) struct ListFlags {
 }
 
 /// Output format flags for lists.
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default)]
 pub(crate) struct OutputFlags {
     /// Output format: wide (more columns), json (one array), jsonl (one object per line) or name (names
     /// only).
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_parser = ["wide", "json", "jsonl", "name"])]
     output: Option<String>,
+    /// The same as --output=json.
+    #[arg(long = "json", conflicts_with = "output")]
+    json: bool,
     /// Omit the column headers.
-    #[arg(long = "no_header", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "no-header")]
     no_header: bool,
 }
 
 impl OutputFlags {
     /// The value of `--output`.
     pub(crate) fn output(&self) -> Option<&str> {
-        self.output.as_deref()
+        self.output.as_deref().or(self.json.then_some("json"))
+    }
+
+    pub(crate) fn is_table(&self) -> bool {
+        matches!(self.output(), None | Some("wide"))
     }
 }
 
@@ -78,7 +85,7 @@ impl ListFlags {
     /// Returns whether no filter, sort, watch or format flag is given.
     pub(crate) fn is_plain(&self) -> bool {
         let selects = !self.filter.is_empty() || self.sort.is_some() || self.until.is_some();
-        !selects && self.form.output.is_none() && !self.watch && !self.form.no_header
+        !selects && self.form.output().is_none() && !self.watch && !self.form.no_header
     }
 }
 
@@ -127,7 +134,7 @@ pub(crate) fn run<R: ViewRow>(list: &'static List<R>, flags: ListFlags) -> anyho
         }
     }
     printer.finish();
-    if matching == 0 && flags.form.output.is_none() {
+    if matching == 0 && flags.form.output().is_none() {
         let which = if filter.is_empty() { "" } else { " match this filter" };
         eprintln!("no {}{which}", list.view);
     }
@@ -135,13 +142,13 @@ pub(crate) fn run<R: ViewRow>(list: &'static List<R>, flags: ListFlags) -> anyho
 }
 
 /// Called when a filter matched nothing. Two plain words are more likely an unknown or misspelled subcommand
-/// than two parts of a name: `mesos apps sacle web 3`.
+/// than two parts of a name: `mesos agents drian a1`.
 fn refuse_unknown_verb<R>(list: &List<R>, filter: &[String]) -> Result<(), CommandError> {
     match without_list(filter) {
         [first, second, ..] if *first == filter[0] && !first.contains(':') && !second.contains(':') => {
-            let view = list.view;
+            let (view, command) = (list.view, crate::cli::path_of(list.view));
             Err(CommandError::Usage(format!(
-                "`mesos {view}` has no command `{first}`, and no {view} match these words; see `mesos {view} --help`"
+                "`mesos {command}` has no command `{first}`, and no {view} match these words; see `mesos {command} --help`"
             )))
         }
         _ => Ok(()),
@@ -157,7 +164,7 @@ pub(crate) fn print_filtered<R: Serialize>(
 ) -> Result<(), CommandError> {
     if rows.is_empty() && !without_list(filter).is_empty() {
         refuse_unknown_verb(list, filter)?;
-        if form.output.is_none() {
+        if form.output().is_none() {
             eprintln!("no {} match this filter", list.view);
             return Ok(());
         }
@@ -180,7 +187,7 @@ pub(crate) fn print_all<R: Serialize>(list: &'static List<R>, rows: &[R], form: 
     let mut printer = Printer::new(list, form);
     printer.print(rows);
     printer.finish();
-    if rows.is_empty() && form.output.is_none() {
+    if rows.is_empty() && form.output().is_none() {
         eprintln!("no {}", list.view);
     }
 }
@@ -201,10 +208,10 @@ struct Printer<R: 'static> {
 
 impl<R: Serialize> Printer<R> {
     fn new(list: &'static List<R>, flags: &OutputFlags) -> Self {
-        let is_wide = flags.output.as_deref() == Some("wide");
+        let is_wide = flags.output() == Some("wide");
         let columns = list.columns.iter().filter(|column| is_wide || !column.wide);
         let rows = Rows::new(columns.map(|column| column.head).collect(), !flags.no_header);
-        Printer { list, form: flags.output.clone(), rows, n_printed: 0 }
+        Printer { list, form: flags.output().map(str::to_owned), rows, n_printed: 0 }
     }
 
     fn table(&mut self, rows: &[R]) -> String {
@@ -275,7 +282,7 @@ mod tests {
             columns: &[column("ID", |row| text(row, "id").split_off(2))],
         };
         let rows = ["a-S0", "a-S1", "b-S0"].map(|id| Object::from_iter([("id".to_owned(), id.into())]));
-        let shown = lines_of(&IDS, &rows, &OutputFlags { output: None, no_header: true });
+        let shown = lines_of(&IDS, &rows, &OutputFlags { no_header: true, ..OutputFlags::default() });
         assert_eq!(shown.split_whitespace().collect::<Vec<_>>(), ["a-S0", "S1", "b-S0"]);
     }
 }

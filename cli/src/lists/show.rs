@@ -26,7 +26,7 @@ pub(crate) fn show<R>(
     } else {
         find(list, client, name, "")?
     };
-    if let Some(form @ ("json" | "jsonl" | "name")) = form.output.as_deref() {
+    if let Some(form @ ("json" | "jsonl" | "name")) = form.output() {
         let line = if form == "name" { text(row, list.name) } else { serde_json::to_string(row)? };
         print(&(line + "\n"));
         return Ok(ExitCode::SUCCESS);

@@ -168,7 +168,7 @@ impl Daemon {
             let tasks =
                 if self.role == NodeRole::Agent { ", and its tasks may still be running" } else { "" };
             let why = format!(
-                "this {} was removed from the cluster{tasks}; to join again, run `mesos nodes leave` first",
+                "this {} was removed from the cluster{tasks}; to join again, run `mesos admin nodes leave` first",
                 self.role
             );
             return Err(CommandError::NotAllowed(why).into());

@@ -64,7 +64,7 @@ pub(crate) fn watch_for_missing_keys(agent: mesos_agent::Handle, masters: Master
             if masters.hosts().unwrap_or_default().iter().any(requires_tls) {
                 tracing::error!(
                     "the masters require TLS, and this agent has no keys. Stop it, and run `mesos join TOKEN` with a \
-                     token from `mesos nodes token`. If this machine already has keys, pass them with --keys"
+                     token from `mesos admin nodes token`. If this machine already has keys, pass them with --keys"
                 );
             }
         }

@@ -24,7 +24,7 @@ pub(crate) struct SetupFlags {
     #[arg(long = "ip", value_name = "IP")]
     pub(super) ip: Option<IpAddr>,
     /// IP address at which the other machines reach this machine. Detected by default.
-    #[arg(long = "advertise_ip", value_name = "IP")]
+    #[arg(long = "advertise-ip", value_name = "IP")]
     pub(super) advertise_ip: Option<IpAddr>,
     /// DNS name of this machine. The other machines then find its master by this name instead of its IP address.
     #[arg(long = "hostname", value_name = "NAME")]
@@ -33,16 +33,16 @@ pub(crate) struct SetupFlags {
     #[arg(long = "port", default_value_t = 5050, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) port: u16,
     /// Port of the agent.
-    #[arg(long = "agent_port", value_name = "PORT", default_value_t = 5051, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long = "agent-port", value_name = "PORT", default_value_t = 5051, value_parser = clap::value_parser!(u16).range(1..))]
     agent_port: u16,
     /// Port of the master's services API. Defaults to 5080. An existing master keeps its port.
-    #[arg(long = "services_port", value_name = "PORT")]
+    #[arg(long = "services-port", value_name = "PORT")]
     services_port: Option<u16>,
     /// Another flag for the master, such as cluster=prod. Repeatable.
-    #[arg(long = "master_flag", value_name = "NAME=VALUE", action = ArgAction::Append)]
+    #[arg(long = "master-flag", value_name = "NAME=VALUE", action = ArgAction::Append)]
     master_flag: Vec<String>,
     /// Another flag for the agent, such as attributes=rack:r1. Repeatable.
-    #[arg(long = "agent_flag", value_name = "NAME=VALUE", action = ArgAction::Append)]
+    #[arg(long = "agent-flag", value_name = "NAME=VALUE", action = ArgAction::Append)]
     agent_flag: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! `mesos nodes leave`: undoes `mesos join`.
+//! `mesos admin nodes leave`: undoes `mesos join`.
 //!
 //! 1. The agent is drained, stopped and cleaned up, and only then revoked, so that no task overlaps with its replacement.
 //! 2. The master leaves the Raft group, and is revoked and stopped.
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use clap::{ArgAction, Args};
+use clap::Args;
 use mesos_auth::directory::nodes::NodeRole::{self, Agent, Master};
 use mesos_auth::directory::nodes::{LeaveRequest, LeaveStep};
 use mesos_detector::{HostPort, Masters};
@@ -30,10 +30,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Args, Debug, Clone)]
 pub(crate) struct LeaveFlags {
     /// Do not ask for confirmation.
-    #[arg(short = 'y', long = "yes", default_value_t = false, action = ArgAction::Set)]
+    #[arg(short = 'y', long = "yes")]
     yes: bool,
     /// Kill the tasks, and do not tell the cluster: for the last master, or if no master answers.
-    #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "force")]
     force: bool,
     #[command(flatten)]
     layout: LayoutFlags,
@@ -68,7 +68,7 @@ pub(crate) fn run(flags: LeaveFlags) -> anyhow::Result<()> {
         .try_for_each(|it| remove(it))?;
     if flags.force {
         eprintln!(
-            "if the cluster still exists, run `mesos nodes remove` there, after `mesos masters remove` for a master"
+            "if the cluster still exists, run `mesos admin nodes remove` there, after `mesos admin masters remove` for a master"
         );
     }
     Ok(())
@@ -105,7 +105,7 @@ fn own_entry<'a>(layout: &Layout, masters: &'a [HostPort]) -> anyhow::Result<Opt
     };
     match Vec::from_iter(masters.iter().filter(is_own))[..] {
         [one, other, ..] => bail!(
-            "{one} and {other} may both be this master; run `mesos masters remove`, and then pass --force"
+            "{one} and {other} may both be this master; run `mesos admin masters remove`, and then pass --force"
         ),
         [one] => Ok(Some(one)),
         [] => Ok(None),
@@ -125,7 +125,8 @@ fn remove_agent(layout: &Layout, masters: Option<&[HostPort]>) -> anyhow::Result
         Ok(send_to_any(&http, masters, "POST", "/master/nodes/leave", &body)?.parse()?)
     };
     if let Some(masters) = masters.filter(|_| daemon.is_listening()) {
-        let (mut shown, mut hint) = (0, ". To kill them now, run `mesos nodes stop` and repeat this command");
+        let (mut shown, mut hint) =
+            (0, ". To kill them now, run `mesos admin nodes stop` and repeat this command");
         while let n_tasks @ 1.. = take(LeaveStep::Drain, masters).context("could not drain the agent")? {
             if std::mem::replace(&mut shown, n_tasks) != n_tasks {
                 eprintln!("draining: {} left{}", counted(n_tasks as f64, "task"), std::mem::take(&mut hint));

@@ -65,8 +65,8 @@ impl Setup {
         let layout = flags.layout.layout()?;
         if roles.iter().all(|role| layout.keys(*role).has_joined()) {
             return Err(CommandError::AlreadyExists(format!(
-                "this machine already belongs to a cluster, with its keys in `{}`. `mesos nodes start` starts its daemons, and \
-                 `mesos nodes token` lets other machines join. To start over, run `mesos nodes leave`",
+                "this machine already belongs to a cluster, with its keys in `{}`. `mesos admin nodes start` starts its daemons, and \
+                 `mesos admin nodes token` lets other machines join. To start over, run `mesos admin nodes leave`",
                 dir.display()
             ))
             .into());
@@ -104,7 +104,7 @@ impl Setup {
         for keys in [NodeRole::Master, NodeRole::Agent].map(|role| self.layout.keys(role)) {
             if keys.has_cluster() && Some(keys.read("authority.crt")?.as_str()) != authority {
                 let why = format!(
-                    "`{}` has the keys of another cluster; to leave it, run `mesos nodes leave`",
+                    "`{}` has the keys of another cluster; to leave it, run `mesos admin nodes leave`",
                     keys.dir().display()
                 );
                 return Err(CommandError::Conflict(why).into());
@@ -201,7 +201,7 @@ impl Setup {
                 Layout::Directory(dir) => format!(" --dir={}", shell_word(&dir.to_string_lossy())),
             };
             eprintln!(
-                "mesos: systemd does not manage the daemons; after a reboot, run `mesos nodes start{dir}`"
+                "mesos: systemd does not manage the daemons; after a reboot, run `mesos admin nodes start{dir}`"
             );
         }
     }

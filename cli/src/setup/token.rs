@@ -58,7 +58,7 @@ impl fmt::Display for JoinToken {
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the join token is incomplete; expected MASTERS/FINGERPRINT/SECRET, as `mesos nodes token` prints it"
+    "the join token is incomplete; expected MASTERS/FINGERPRINT/SECRET, as `mesos admin nodes token` prints it"
 )]
 pub(crate) struct InvalidJoinToken;
 

@@ -32,7 +32,7 @@ pub(crate) struct TaskFlags {
     #[arg(long = "gpus", value_name = "N")]
     gpus: Option<u32>,
     /// Set an environment variable. Repeatable. Also accepts a JSON object of strings.
-    #[arg(long = "env", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = variables)]
+    #[arg(short = 'e', long = "env", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = variables)]
     env: Vec<BTreeMap<String, String>>,
     /// Mount a directory of the agent: /srv/data:/data, or /srv/data:/data:ro for read-only. Repeatable. An app can also
     /// have a persistent volume: data:/data, or data:/data:size=10G.

@@ -11,7 +11,7 @@ use crate::framework::exit_after_teardown;
 use crate::terminal::TaskOutput;
 
 /// How many bytes at the end of a file [`read_tail`] returns, and how many `--tail` searches at a time.
-const TAIL_BYTES: u64 = 1 << 20;
+pub(crate) const TAIL_BYTES: u64 = 1 << 20;
 
 /// The most reads of one task in a row, so that a busy task does not starve the others.
 const READS_MAX: usize = 64;
@@ -72,6 +72,23 @@ pub(crate) struct Output {
     pub(crate) label: Option<String>,
     /// Whether each line begins with the time at which it was written.
     pub(crate) has_timestamps: bool,
+    /// Whether labelled lines wait for [`merge`].
+    pub(crate) is_merged: bool,
+    held: VecDeque<Piece>,
+    /// Whether the latest read has reached the end of all files.
+    is_caught_up: bool,
+}
+
+/// Prints the held lines by time, until one task has to be read again, because its next line may be the oldest.
+pub(crate) fn merge(outputs: &mut [&mut Output]) {
+    while let Some(output) =
+        outputs.iter_mut().filter(|it| !it.held.is_empty()).min_by_key(|it| it.held[0].time)
+    {
+        output.held.pop_front().into_iter().for_each(|it| output.streams[0].write("stdout", &it.data));
+        if output.held.is_empty() && !output.is_caught_up {
+            return;
+        }
+    }
 }
 
 impl Output {
@@ -91,7 +108,15 @@ impl Output {
             rest_time: None,
             closed_pipe_code: 0,
         };
-        Output { sandbox, streams: files.iter().map(stream).collect(), label: None, has_timestamps: false }
+        Output {
+            sandbox,
+            streams: files.iter().map(stream).collect(),
+            label: None,
+            has_timestamps: false,
+            is_merged: false,
+            held: VecDeque::new(),
+            is_caught_up: false,
+        }
     }
 
     /// Makes a closed pipe a failure, for a command whose exit kills the task. By default it is not, as in
@@ -105,6 +130,9 @@ impl Output {
 
     /// Prints new output, starting at `begin` on the first call. Returns false if there is none.
     pub(crate) fn read(&mut self, begin: StartAt) -> anyhow::Result<bool> {
+        if !self.held.is_empty() {
+            return Ok(true);
+        }
         // One listing saves four requests for each stream that is still empty.
         let is_first =
             matches!(begin, StartAt::Start) && self.streams.iter().all(|it| it.begins && it.reports_gaps);
@@ -120,7 +148,7 @@ impl Output {
             stream.begins = false;
             open.push(!is_empty);
         }
-        let needs_times = self.has_timestamps || open.iter().filter(|it| **it).count() > 1;
+        let needs_times = self.has_timestamps || self.is_merged || open.iter().filter(|it| **it).count() > 1;
         let mut has_read = false;
         for round in 0..READS_MAX {
             for (stream, is_open) in self.streams.iter_mut().zip(&mut open) {
@@ -137,6 +165,7 @@ impl Output {
                 break;
             }
         }
+        self.is_caught_up = !open.contains(&true);
         Ok(has_read)
     }
 
@@ -155,11 +184,17 @@ impl Output {
         let age = |(n, it): (usize, &Stream)| Some((it.pieces.front()?.time, (n + round) % 2, n));
         let Some((.., n)) = self.streams.iter().enumerate().filter_map(age).min() else { return false };
         let stream = &mut self.streams[n];
-        stream
-            .pieces
-            .pop_front()
-            .into_iter()
-            .for_each(|it| stream.print(it, self.label.as_deref(), self.has_timestamps));
+        match stream.pieces.pop_front() {
+            Some(piece) if self.is_merged => {
+                let time = piece.time;
+                self.held.push_back(Piece {
+                    time,
+                    data: stream.format(piece, self.label.as_deref(), self.has_timestamps),
+                });
+            }
+            Some(piece) => stream.print(piece, self.label.as_deref(), self.has_timestamps),
+            None => {}
+        }
         true
     }
 
@@ -433,10 +468,15 @@ impl Stream {
     }
 
     /// Writes bytes through unchanged. With a label or timestamps, buffers and prints complete lines.
-    fn print(&mut self, Piece { time, data }: Piece, label: Option<&str>, has_timestamps: bool) {
+    fn print(&mut self, piece: Piece, label: Option<&str>, has_timestamps: bool) {
+        let text = self.format(piece, label, has_timestamps);
+        // With a label, the mark tells the streams apart.
+        self.write(if label.is_some() { "stdout" } else { self.name }, &text);
+    }
+
+    fn format(&mut self, Piece { time, data }: Piece, label: Option<&str>, has_timestamps: bool) -> Vec<u8> {
         if label.is_none() && !has_timestamps {
-            let rest = std::mem::take(&mut self.rest);
-            return self.write(self.name, &[rest, data].concat());
+            return [std::mem::take(&mut self.rest), data].concat();
         }
         let mark = if self.name == "stderr" { '!' } else { '|' };
         let mut out = Vec::new();
@@ -451,8 +491,7 @@ impl Stream {
                 out.append(&mut self.rest);
             }
         }
-        // The mark tells the streams apart.
-        self.write(if label.is_some() { "stdout" } else { self.name }, &out);
+        out
     }
 
     fn write(&self, to: &str, data: &[u8]) {

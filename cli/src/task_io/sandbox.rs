@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context;
+use mesos_api::names::Kind;
 use mesos_api::v1::{agent, master};
 use mesos_client::{Body, Error};
 use mesos_detector::HostPort;
@@ -18,6 +19,7 @@ use crate::task_io::session::Endpoint;
 
 /// Maximum number of tasks that one command handles.
 const ROWS: usize = 100;
+const CRASHES_MAX: usize = 5;
 const TERMINAL_STATES: &str = "finished,failed,killed,error,lost,dropped,gone,unknown";
 const NOT_A_FILE: &str = "invalid READ_FILE response";
 
@@ -27,6 +29,9 @@ pub(crate) struct Task {
     pub(crate) id: String,
     #[serde(default)]
     pub(crate) name: String,
+    /// The ID of its service.
+    #[serde(default)]
+    pub(crate) app: Option<String>,
     pub(crate) state: String,
     #[serde(default)]
     pub(crate) reason: String,
@@ -65,17 +70,12 @@ pub(crate) fn is_workload(word: &str) -> bool {
     word.starts_with("app:")
 }
 
-/// Splits `TASK:PATH`, where the task may be `app:web`. Returns `None` without a path.
-pub(crate) fn split_path<'a>(client: &Client, text: &'a str) -> anyhow::Result<Option<(&'a str, &'a str)>> {
-    let Some((first, rest)) = text.split_once(':') else { return Ok(None) };
-    if !is_workload(text) || rest.is_empty() {
-        return Ok(Some((first, rest)));
-    }
-    let split = rest.split_once(':').map(|(name, path)| (&text[..first.len() + 1 + name.len()], path));
-    // A task may itself be called `app`.
-    let is_task = tasks(client, first)?.iter().any(|task| task.is_named(first))
-        && tasks(client, split.map_or(text, |(owner, _)| owner))?.is_empty();
-    Ok(if is_task { Some((first, rest)) } else { split })
+/// Splits `NAME:PATH`, where the name may have a prefix such as `job:`. Returns `None` without a path.
+pub(crate) fn split_path(text: &str) -> Option<(&str, &str)> {
+    let prefix =
+        text.split_once(':').map(|(it, _)| it).filter(|it| *it == "task" || Kind::parse(it).is_some());
+    let skipped = prefix.map_or(0, |it| it.len() + 1);
+    text[skipped..].find(':').map(|at| (&text[..skipped + at], &text[skipped + at + 1..]))
 }
 
 /// Returns the matching active tasks, or else the most recent terminated one. For an app whose tasks
@@ -131,6 +131,16 @@ pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> 
     Ok(tasks)
 }
 
+/// Returns the latest failed tasks that match, oldest first.
+pub(crate) fn crashed(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> {
+    let query = [
+        ("filter", &*format!("{filter} state:failed")),
+        ("sort", "-since"),
+        ("rows", &CRASHES_MAX.to_string()),
+    ];
+    Ok(client.get_json::<Rows<Task>>(&with_query("/views/tasks", &query))?.rows.into_iter().rev().collect())
+}
+
 /// Narrows the master's substring matches for the bare words of `filter`. An exact name or ID wins over partial matches.
 fn retain_best_matches(tasks: &mut Vec<Task>, filter: &str) {
     let unquoted = filter.split('"').step_by(2).flat_map(str::split_whitespace);
@@ -178,7 +188,12 @@ pub(crate) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Re
                 && several.iter().all(|task| task.name == several[0].name) =>
         {
             let chosen = several.iter().position(|task| task.state == "running").unwrap_or(0);
-            eprintln!("mesos: {wanted} has {} tasks; using {}", several.len(), several[chosen].id);
+            eprintln!(
+                "mesos: {} has {} tasks; using {}",
+                wanted.trim_start_matches("app:"),
+                several.len(),
+                several[chosen].id
+            );
             Ok(found.remove(chosen))
         }
         several => {
@@ -193,7 +208,17 @@ impl Task {
     /// Describes a task that this process launched.
     pub(crate) fn running(id: String, framework_id: String, agent_id: String, executor_id: String) -> Task {
         let (name, state, reason) = (id.clone(), "running".to_owned(), String::new());
-        Task { id, name, state, reason, framework_id, agent: None, agent_id, executor_id }
+        Task { id, name, app: None, state, reason, framework_id, agent: None, agent_id, executor_id }
+    }
+
+    /// Returns the prefix of its lines in a merged log: `web-1f3c9a.2` for `shop_web.instance-1f3c9ab2-…._app.2`.
+    pub(crate) fn label(&self) -> String {
+        let short = || {
+            let (name, (_, instance)) =
+                (self.app.as_ref()?.rsplit('/').next()?, self.id.split_once(".instance-")?);
+            Some(format!("{name}-{}.{}", instance.get(..6)?, instance.rsplit('.').next()?))
+        };
+        short().unwrap_or_else(|| self.id.clone())
     }
 
     fn is_named(&self, name: &str) -> bool {

@@ -7,7 +7,7 @@ use crate::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, Label, Task, TaskInfo};
 
 /// The label on the tasks and executors of a batch job that holds the job's ID. Trust it only if the framework's principal is `jobs`.
 pub const JOB_ID_LABEL: &str = "mesos.job.id";
-/// Likewise for the job's command as `mesos jobs` shows it, which the submitter may word freely. `mesos::batch_job` has the exact one.
+/// Likewise for the job's command as `mesos ps` shows it, which the submitter may word freely. `mesos::batch_job` has the exact one.
 pub const JOB_COMMAND_LABEL: &str = "mesos.job.command";
 
 /// Callbacks that masters and agents invoke at fixed points. Every method defaults to a no-op.

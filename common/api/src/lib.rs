@@ -35,6 +35,7 @@ pub mod json;
 pub mod lease;
 pub mod lost_output;
 mod message;
+pub mod names;
 pub mod parts;
 #[cfg(feature = "pattern")]
 pub mod pattern;
@@ -46,6 +47,7 @@ pub mod recordio;
 pub mod release;
 pub mod resources;
 pub mod roles;
+pub mod row_filter;
 pub mod schema;
 pub mod secrets;
 pub mod shipping;

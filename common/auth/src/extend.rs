@@ -13,7 +13,7 @@ use crate::Action;
 pub trait Authenticator: Send + Sync + 'static {
     /// Returns the client's principal. `None` defers to the next authenticator, and finally to the built-in
     /// accounts and tokens. The names `services` and `jobs` are ignored. So is, in a cluster from `mesos init`, any name that
-    /// `mesos accounts add` would refuse as invalid or as that of a removed account.
+    /// `mesos admin accounts add` would refuse as invalid or as that of a removed account.
     fn identify(&self, client: &RequestInfo<'_>) -> Option<String>;
 }
 

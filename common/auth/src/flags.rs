@@ -56,7 +56,7 @@ pub struct HttpFlags {
     /// HTTP authentication schemes to accept. Defaults to every scheme whose credentials or key file is set.
     #[arg(long, value_name = "LIST", value_delimiter = ',', action = ArgAction::Set)]
     pub http_authenticators: Vec<Authenticator>,
-    /// File with the key that signs tokens (at least 16 random bytes). Issue user tokens with `mesos accounts
+    /// File with the key that signs tokens (at least 16 random bytes). Issue user tokens with `mesos admin accounts
     /// token`.
     #[arg(long, alias = "executor_secret_key", value_name = "FILE")]
     pub jwt_secret_key: Option<PathBuf>,

@@ -331,7 +331,7 @@ impl AuthPolicy {
         let mut text = why.map_or("401 Unauthorized.".to_owned(), |why| format!("401 Unauthorized: {why}."));
         // Agents accept no accounts, and must not be sent their tokens.
         if self.managed.as_ref().is_some_and(|own| crate::peers::is_master(Some(&own.name))) {
-            text += " Sign in with `mesos login`, or send a bearer token from `mesos accounts token`.";
+            text += " Sign in with `mesos login`, or send a bearer token from `mesos admin accounts token`.";
         } else if self.managed.is_some() {
             text += " An agent accepts no accounts. The master relays requests: /relay/agents/AGENT/… and /relay/custom/AGENT/….";
         }

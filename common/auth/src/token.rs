@@ -84,7 +84,7 @@ pub enum InvalidToken {
     #[error("this master has not received the token from the leader yet")]
     NotReplicated,
     #[error(
-        "the secret must be a token of this account, from `mesos accounts token`; a password works only with `mesos login`"
+        "the secret must be a token of this account, from `mesos admin accounts token`; a password works only with `mesos login`"
     )]
     Password,
 }

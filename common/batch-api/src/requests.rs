@@ -11,6 +11,8 @@
 //! | `POST /files` | `mesos_batch_shipping::protocol::Request` | its `Reply` |
 //! | `POST /policy` | [`PolicyChange`](crate::PolicyChange) | the new [`Policy`](crate::Policy) |
 //! | `GET /accounting?from=DAY&to=DAY`, in days since 1970, inclusive | | a list of [`AccountedUsage`](crate::AccountedUsage) |
+//! | `POST /values` | [`JobRef`] | the [values](crate::Sweep::values) of its first ten tasks, by index |
+//! | `GET /names?name=NAME&directory=PATH` | | a list of [`Candidate`](mesos_api::names::Candidate) |
 //! | `GET /ping` | | `null`, if this master leads |
 //! | `GET /cluster` | | [`ClusterView`](crate::ClusterView) |
 //! | `GET /usage` | | a list of [`UserUsage`](crate::UserUsage) |

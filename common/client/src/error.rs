@@ -46,7 +46,7 @@ pub enum Error {
     #[error("no master answered: {}", .0.iter().map(|error| with_causes(error)).collect::<Vec<_>>().join("; "))]
     Unreachable(Vec<Error>),
     /// Masters respond, but none has accepted the request, so it is safe to retry.
-    #[error("no leading master answers: {0}; `mesos masters` shows the state of each master")]
+    #[error("no leading master answers: {0}; `mesos admin masters` shows the state of each master")]
     NoLeader(NoLeader),
     /// The `Location` of a redirect is not `//host:port/path`.
     #[error("{address} redirects to `{location}`, which is not the URL of a master")]

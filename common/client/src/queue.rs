@@ -1,8 +1,10 @@
 //! The client of the batch queue.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
+use mesos_api::names::Candidate;
 use mesos_batch_api::protocol::Allocation;
 use mesos_batch_api::{
     AccountedUsage, Action, Attach, ClusterView, Control, Controlled, JobRef, Listing, NESTED_PATH, Policy,
@@ -12,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::RETRY_INTERVAL;
-use crate::{Client, Error, Response};
+use crate::{Client, Error, Response, with_query};
 
 /// Sends requests to the queue on the leading master, and repeats them through a failover where that is safe.
 ///
@@ -143,6 +145,17 @@ impl QueueClient {
     /// Returns what the users that the client may see have held on these days, which count from 1970 in UTC.
     pub fn accounting(&self, days: RangeInclusive<u64>) -> Result<Vec<AccountedUsage>, Error> {
         self.send("GET", &format!("accounting?from={}&to={}", days.start(), days.end()), "", true)
+    }
+
+    /// Lists the jobs that `name` could mean for a user in `directory`. See [`mesos_api::names`].
+    pub fn candidates(&self, name: &str, directory: &str) -> Result<Vec<Candidate>, Error> {
+        self.send("GET", &with_query("names", &[("name", name), ("directory", directory)]), "", true)
+    }
+
+    /// Returns the values of a sweep's first ten selected tasks, by index and name. They are empty once the job has succeeded
+    /// or can no longer be retried, and for a client that may not change it.
+    pub fn values(&self, tasks: &JobRef) -> Result<BTreeMap<u32, BTreeMap<String, String>>, Error> {
+        self.post("values", tasks)
     }
 
     /// Changes partitions or limits, as a cluster admin. Returns the result.

@@ -18,7 +18,9 @@ static SCHEDULER_USER: LazyLock<String> = LazyLock::new(mesos_driver::user);
 pub enum Denied {
     #[error("not authorized to view this framework")]
     Framework,
-    #[error("not authorized: this needs the level `{0}` in a team; see `mesos teams set-member --help`")]
+    #[error(
+        "not authorized: this needs the level `{0}` in a team; see `mesos admin teams set-member --help`"
+    )]
     NoTeam(Level),
     #[error("not authorized outside your teams; the ID must start with `{}`", .prefixes.join("` or `"))]
     OtherTeam { prefixes: Vec<String> },

@@ -7,6 +7,7 @@
 //! | `deferred` | effects that wait for pending writes |
 //! | `body`, `query` | request size limits and query parameters |
 //! | `requests`, `proxy`, `responses` | routes requests to the active scheduler, on this node or another |
+//! | `resolver` | turns a name into a stack, a service or a job |
 //! | `restore` | holds a scheduler after a restore, and plans what it will do when it resumes |
 //! | `roles` | subscribes to the roles of the workloads |
 //! | `access`, `constraints` | who may see and run a workload, and where it may run |
@@ -22,6 +23,7 @@ mod persistence;
 mod proxy;
 mod query;
 mod requests;
+mod resolver;
 mod responses;
 mod restore;
 mod roles;
@@ -51,6 +53,7 @@ use self::proxy::LeaderAddress;
 pub use self::query::{Parameter, check_query, has_flag};
 use self::requests::add_routes;
 pub use self::requests::{Exchange, Port};
+pub use self::resolver::Resolver;
 pub use self::responses::{EXTENSIONS_HEADER, response};
 pub use self::restore::{Consequence, Difference, Inventory, RestorePlan};
 pub use self::roles::subscribe_roles;
@@ -359,7 +362,10 @@ impl<S: Hosted> Host<S> {
         }
         let is_held = hosted.pending_writes().is_held();
         if is_held {
-            tracing::warn!("the {} scheduler is paused after a restore; see `mesos masters diff`", S::ID);
+            tracing::warn!(
+                "the {} scheduler is paused after a restore; see `mesos admin masters diff`",
+                S::ID
+            );
             self.restart_when_accepted(ctx);
         }
         let framework = self.framework(id, hosted.roles());

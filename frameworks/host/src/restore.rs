@@ -2,7 +2,7 @@
 //!
 //! Restored entries are older than the tasks. A scheduler that acted on them would kill the newer tasks, and launch
 //! old definitions on newer data. So a held scheduler serves its API, but does not register with the master.
-//! `mesos masters diff` shows its [`RestorePlan`], and `mesos masters accept` commits the plan's writes and ends the
+//! `mesos admin masters diff` shows its [`RestorePlan`], and `mesos admin masters accept` commits the plan's writes and ends the
 //! hold.
 
 use std::collections::BTreeMap;

@@ -72,13 +72,8 @@ pub enum Change {
         #[serde(default)]
         pull: bool,
     },
-    /// Sets the number of instances of one service.
-    Scale {
-        /// The service.
-        service: String,
-        /// The new number.
-        instances: usize,
-    },
+    /// Sets the number of instances, by service.
+    Scale(BTreeMap<String, usize>),
     /// Replaces all instances of these services. A one-off service runs again.
     Restart(Vec<String>),
     /// Removes services, or all services of a stack or group. Named volumes are kept.

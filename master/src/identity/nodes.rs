@@ -111,7 +111,8 @@ impl Identity {
         });
         let response = ctx.and_then(authenticated, move |this, authenticated, ctx| {
             let Some((is_revoked, name, step)) = authenticated else {
-                let why = "only an agent that `mesos nodes` lists can leave, with `mesos nodes leave`";
+                let why =
+                    "only an agent that `mesos admin nodes` lists can leave, with `mesos admin nodes leave`";
                 return Future::ready(Response::text(StatusCode::FORBIDDEN, why));
             };
             let answer = |n_tasks: usize| Response::json(n_tasks.to_string()).header(ACCOUNT_HEADER, &name);
@@ -152,7 +153,7 @@ impl Identity {
             let members = if is_master { this.members(ctx) } else { Future::ready(Vec::new()) };
             let response = ctx.and_then(members, move |this, members, ctx| {
                 if may_be_member(&name, &directory, &members) {
-                    let why = "revoking a member of the Raft group could break the quorum; run `mesos masters remove` first";
+                    let why = "revoking a member of the Raft group could break the quorum; run `mesos admin masters remove` first";
                     return Future::ready(Response::text(StatusCode::CONFLICT, why));
                 }
                 this.edit_nodes(Response::ok(), ctx, move |directory| revoke(directory, &name))

@@ -74,7 +74,7 @@ impl Identity {
                 Some(name) => json(&keys.files()).header(ACCOUNT_HEADER, &name),
                 None => Response::text(
                     StatusCode::FORBIDDEN,
-                    "only a master that `mesos nodes` lists gets the keys, during a rotation",
+                    "only a master that `mesos admin nodes` lists gets the keys, during a rotation",
                 ),
             }
         };

@@ -19,7 +19,7 @@ enum Refusal {
     NotClusterAdmin,
     #[error("only an admin of the team or of the cluster may change a team's members")]
     NotTeamAdmin,
-    #[error("there is no account `{}`; a cluster admin can create it with `mesos accounts add`", quoted(.0))]
+    #[error("there is no account `{}`; a cluster admin can create it with `mesos admin accounts add`", quoted(.0))]
     UnknownAccount(String),
     #[error("the role `{}` is not in the master's --roles", quoted(.0))]
     RoleNotAllowed(String),

@@ -544,10 +544,15 @@ fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     let snapshot = &seen.snapshot;
     let pending = snapshot.policy.pending_restore().map(|_| {
         let detail = "no app or job is started or stopped until you accept it";
-        problem(Kind::RestorePending, "A restore awaits your review", detail, "mesos masters diff")
+        problem(Kind::RestorePending, "A restore awaits your review", detail, "mesos admin masters diff")
     });
     let failure = snapshot.faults.own.get(&Fault::Backups).map(|why| {
-        problem(Kind::BackupFailing, "Scheduled backups are failing", why, "mesos masters backup --help")
+        problem(
+            Kind::BackupFailing,
+            "Scheduled backups are failing",
+            why,
+            "mesos admin masters backup --help",
+        )
     });
     let conflicts = snapshot.lineage_conflicts.iter().map(move |conflict| match conflict {
         LineageConflict::OldMaster { master, is_fenced } => {
@@ -559,7 +564,7 @@ fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
                 Kind::OldLineage,
                 &format!("Master {master} has an older lineage"),
                 detail,
-                &format!("mesos masters --master={master}"),
+                &format!("mesos admin masters --master={master}"),
             )
         }
         LineageConflict::Refused(newer) => {
@@ -568,7 +573,7 @@ fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
                 Kind::LineageRefused,
                 "Agents refuse these masters",
                 &detail,
-                "mesos masters restore --help",
+                "mesos admin masters restore --help",
             )
         }
     });
@@ -582,7 +587,7 @@ fn failing_audit_log(seen: &ViewSnapshot) -> Option<Problem> {
         what: "The audit log is failing".to_owned(),
         link: "#/masters".to_owned(),
         see: "Masters",
-        command: "mesos audit".to_owned(),
+        command: "mesos admin audit".to_owned(),
         ..Problem::new(Kind::AuditFailing)
     })
 }
@@ -610,7 +615,7 @@ fn unannounced_leader(seen: &ViewSnapshot) -> Option<Problem> {
         what: "The leader is not announced in ZooKeeper".to_owned(),
         link: "#/masters".to_owned(),
         see: "Masters",
-        command: "mesos masters".to_owned(),
+        command: "mesos admin masters".to_owned(),
         ..Problem::new(Kind::LeaderUnannounced)
     })
 }
@@ -630,7 +635,7 @@ fn machines_down(seen: &ViewSnapshot) -> Option<Problem> {
         detail,
         link: "#/maintenance".to_owned(),
         see: "Maintenance",
-        command: "mesos maintenance".to_owned(),
+        command: "mesos admin maintenance".to_owned(),
         ..Problem::new(Kind::MachineDown)
     })
 }
@@ -656,7 +661,7 @@ fn clock_skew(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
             detail: format!("clock skew against {reference}; check NTP"),
             link: format!("#/{list}"),
             see,
-            command: format!("mesos {list}"),
+            command: format!("mesos {}", list.replace("masters", "admin masters")),
             ..Problem::new(Kind::ClockSkew)
         })
     })
@@ -679,7 +684,7 @@ fn masters_behind(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
             (None, None) => return None,
         };
         let since = silent.map(|ms| seen.now - ms as f64 / 1000.0);
-        let (link, command) = ("#/masters".to_owned(), "mesos masters".to_owned());
+        let (link, command) = ("#/masters".to_owned(), "mesos admin masters".to_owned());
         Some(Problem {
             key: format!("master {host}"),
             what,

@@ -42,7 +42,7 @@ export function Problems({ rows, isOwnPage }) {
   return rows.length > 0 && html`<ol class="rows problems">${rows.map(row => html`
     <li>
       <${State} of=${row.state}>${isOwnPage ? row.what : html`<a href=${row.link}>${row.what}</a>`}<//>
-      <span class="muted">${row.detail}</span>
+      <span class="muted">${row.detail} ${row.runbook && html`<a href="/docs/${row.runbook}" aria-label="Runbook: ${row.what}">Runbook</a>`}</span>
       <span class="muted n">${row.state === 'notice' ? 'notice' : html`${row.happened ? '' : 'for '}<${Age} at=${row.since} />${row.happened ? ' ago' : ''}`}</span>
       ${isOwnPage ? html`<span></span>` : html`<a href=${row.link} aria-label="${row.see}: ${row.what}">${row.see}</a>`}
       ${withStderr.includes(row) && html`<${Stderr} key=${row.link} of=${row} />`}

@@ -46,7 +46,7 @@ fn a_job_submits_with_its_token_until_it_ends() {
 fn a_job_reaches_the_queue_of_a_tls_cluster_without_the_login_of_its_owner() {
     let (cluster, dir) = (Cluster::start(), shared_dir());
     let script = format!(
-        "{0} slurm squeue -h -o %j && ({0} submit --detach --hold -- true && {0} jobs) > inner 2>&1",
+        "{0} slurm squeue -h -o %j && ({0} submit --detach --hold -- true && {0} ps && {0} show outer) > inner 2>&1",
         binary().display()
     );
     let args = ["slurm", "sbatch", "-W", "-J", "outer", "--export=NONE", "--wrap", &script];

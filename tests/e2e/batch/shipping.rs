@@ -33,7 +33,7 @@ fn a_job_does_not_run_in_another_directory_of_the_same_path() {
         gate=$(mesos submit -d --name=gate --chdir=$top -- sh -c 'until [ -e open ]; do sleep 0.05; done')
         id=$(mesos submit -d --after=$gate --array=1-2 -- cp input output-{})
         mv ../project ../moved; mkdir -p $top/project/cp.results; touch $top/open
-        mesos jobs wait $id >&2
+        mesos wait $id >&2
         cat cp.results/1/output-1 cp.results/2/output-2; ls $top/project");
     assert_eq!(output, "original\noriginal\ncp.results\n");
 }
@@ -60,8 +60,8 @@ fn output_does_not_overwrite_what_a_job_wrote_to_its_output_file() {
 fn logs_show_the_latest_attempt_before_it_is_fetched() {
     let output =
         run("mesos submit --name=x --ship=always -- sh -c 'echo try${SLURM_RESTART_COUNT:-0}; false' || true
-        mesos jobs retry x --yes >&2
-        mesos jobs logs -f x");
+        mesos retry x --yes >&2
+        mesos logs -f x");
     assert_eq!(output, "try0\ntry1\n");
 }
 
@@ -84,9 +84,9 @@ fn each_node_of_a_gang_returns_its_own_files() {
 fn outputs_are_saved_while_the_job_runs_and_survive_its_worker() {
     let output = run(
         r#"id=$(mesos submit -d --name=a --output=ck -- "cat ck && exit; echo saved > ck; exec sleep 9$$")
-        until [ -e ck ]; do mesos jobs fetch $id >&2; done
+        until [ -e ck ]; do mesos cp $id >&2; done
         kill -9 $(ps -o ppid= -p $(pgrep -xf "sleep 9$$"))
-        mesos jobs wait $id >&2; cat a.results/1.out"#,
+        mesos wait $id >&2; cat a.results/1.out"#,
     );
     assert_eq!(output, "saved\n");
 }
@@ -102,8 +102,8 @@ fn outputs_come_back_after_a_time_limit() {
 #[test]
 fn a_retry_sets_aside_the_files_of_the_failed_attempt() {
     let output = run("mesos submit --output='o{}' --array=1-2 --name=a -- 'echo ${SLURM_RESTART_COUNT-0} > o{}; grep -q 1 o{}' >&2 || cat o1
-        mesos jobs retry a >&2
-        mesos jobs wait a >&2
+        mesos retry a >&2
+        mesos wait a >&2
         cat o1 o2 a.results/2/o2 a.results/2.attempt-1/o2");
     assert_eq!(output, "0\n1\n1\n1\n0\n");
 }
@@ -114,13 +114,13 @@ fn the_last_attempt_wins_when_only_one_attempt_runs_in_a_copy() {
     let output = run("umask 0; chmod 777 .; echo 1 > b1
         submit() { mesos submit -d --hold --array=1-1 --name=$1 -- 'echo ${SLURM_RESTART_COUNT-0} > '$1'{}; cat '$1'{}; test -n \"$SLURM_RESTART_COUNT\"'; }
         a=$(submit a); b=$(submit b)
-        mesos jobs release $a >&2; mesos jobs wait $a >&2 || cat a1
+        mesos promote $a >&2; mesos wait $a >&2 || cat a1
         cd ..; mv project moved
-        mesos jobs retry $a >&2; mesos jobs release $b >&2
-        mesos jobs wait $a >&2; mesos jobs wait $b >&2 || mv moved project
-        mesos jobs retry $b >&2
+        mesos retry $a >&2; mesos promote $b >&2
+        mesos wait $a >&2; mesos wait $b >&2 || mv moved project
+        mesos retry $b >&2
         timeout 60 sh -c 'until [ -s project/b.results/1.out ]; do sleep 0.05; done'
-        cd project; mesos jobs wait $a $b >&2
+        cd project; mesos wait $a $b >&2
         cat a.results/1/a1 a.results/1.out b1 b.results/1.out b.results/1.attempt-1/b1");
     assert_eq!(output, "0\n1\n1\n1\n1\n0\n");
 }
@@ -129,9 +129,9 @@ fn the_last_attempt_wins_when_only_one_attempt_runs_in_a_copy() {
 fn a_pipeline_ends_with_its_last_version_and_never_misses_a_file() {
     let output = run("mesos submit -d --hold --name=a --output=f -- 'echo a > f' >&2
         mesos submit -d --name=b --output=f --after=a -- 'echo b >> f' >&2
-        mesos jobs release a >&2
+        mesos promote a >&2
         mesos submit --after=b -- cat f
-        mesos jobs wait a b >&2
+        mesos wait a b >&2
         cat f*");
     assert_eq!(output, "a\nb\na\nb\n");
 }
@@ -183,9 +183,9 @@ fn a_results_directory_that_the_user_has_filled_is_refused() {
 fn no_output_is_written_through_a_symlink() {
     let output =
         run("id=$(mesos submit -d --name=a --output=out/x -- 'mkdir out; echo job > out/x'); ln -s .. out
-        mesos jobs wait $id 2>&1 | grep -o 'is a symlink'; test ! -e ../x; cat a.results/1/out/x
+        mesos wait $id 2>&1 | grep -o 'is a symlink'; test ! -e ../x; cat a.results/1/out/x
         mesos submit --name=b --output=out/y -- true 2>&1 | grep -o 'no output is saved'
-        rm out; mesos jobs wait $id >&2; cat out/x");
+        rm out; mesos wait $id >&2; cat out/x");
     assert_eq!(output, "is a symlink\njob\nno output is saved\njob\n");
 }
 
@@ -199,7 +199,7 @@ fn a_resubmission_keeps_the_files_of_the_earlier_job() {
 #[test]
 fn the_limit_of_the_team_bounds_the_input_and_the_results() {
     let site = Site::start();
-    site.cluster.admin().ok(&["queue", "file-limit", mesos_testkit::TEAM, "200KB"]);
+    site.cluster.admin().ok(&["admin", "queue", "file-limit", mesos_testkit::TEAM, "200KB"]);
     let script = "echo log > .gitignore; touch log
         mesos submit --ship=always --dry-run -- true || echo $?; ls
         head -c 300K /dev/urandom > big
@@ -216,7 +216,7 @@ fn a_job_that_is_submitted_from_a_copy_outlives_that_copy() {
         mesos submit --ship=always --name=outer --time=2mins -- \"
             {} submit -d --name=inner --time=2mins -- '$inner' || exit
             until [ -e $gate.started ]; do sleep 0.05; done\" >&2
-        touch $gate; mesos jobs wait 2 >&2; mesos jobs fetch 2 --to=. >&2; cat inner.results/1/out",
+        touch $gate; mesos wait 2 >&2; mesos cp 2 . >&2; cat inner.results/1/out",
         binary().display()
     ));
     assert_eq!(output, "begin\nend\n");
@@ -228,11 +228,11 @@ fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
         "echo 0 > checkpoint
         mesos submit --output=checkpoint --name=first -- '{} submit -d --name=next \\
             --after=$SLURM_JOB_ID -- cp checkpoint seen && echo 1 > checkpoint' >&2
-        mesos jobs wait 2 >&2; mesos jobs fetch 2 --to=. >&2; cat next.results/1/seen
+        mesos wait 2 >&2; mesos cp 2 . >&2; cat next.results/1/seen
         mkdir sub; id=$(cd sub; mesos submit -d --output=data -- 'echo new > data')
         mesos submit --after=$id -- cat sub/data > ../refusal 2>&1 || cat ../refusal >&2
         grep -o 'submit both jobs' ../refusal
-        mesos jobs wait $id >&2; mesos submit --ship=always -- cat sub/data",
+        mesos wait $id >&2; mesos submit --ship=always -- cat sub/data",
         binary().display()
     ));
     assert_eq!(output, "1\nsubmit both jobs\nnew\n");
@@ -262,8 +262,8 @@ fn a_retried_pipeline_is_fetched_in_order() {
     let output = run("echo 0 > f
         mesos submit -d --hold --output=ck --output=f --output=n --name=a -- '[ -e ck ] || { touch ck; exit 3; }; sleep 0.3; echo 1 | tee f n' >&2
         mesos submit -d --output=f --name=b --after=a -- 'echo 0 > f' >&2
-        mesos jobs release a >&2; mesos jobs wait b >&2 || echo cancelled
-        mesos jobs retry a >&2; mesos jobs retry b >&2; mesos jobs wait b >&2; cat f n");
+        mesos promote a >&2; mesos wait b >&2 || echo cancelled
+        mesos retry a >&2; mesos retry b >&2; mesos wait b >&2; cat f n");
     assert_eq!(output, "cancelled\n0\n1\n");
 }
 
@@ -279,8 +279,8 @@ fn a_dependent_job_gets_the_ignored_outputs_of_a_resumed_array() {
 #[test]
 fn files_can_be_fetched_elsewhere_and_released() {
     let output = run("id=$(mesos submit -d --ship=always -- 'echo 1 > made'); mv ../project ../hidden; mkdir ../other; cd ../other
-        mesos jobs wait $id 2>&1 | grep -o 'not fetched'
-        mesos jobs fetch $id --to=. --release >&2; cat echo.results/1/made");
+        mesos wait $id 2>&1 | grep -o 'not fetched'
+        mesos cp $id . --release >&2; cat echo.results/1/made");
     assert_eq!(output, "not fetched\n1\n");
 }
 
@@ -288,9 +288,9 @@ fn files_can_be_fetched_elsewhere_and_released() {
 fn a_job_whose_files_were_released_is_not_retried() {
     let output =
         run("for name in a a b; do mesos submit --ship=always --name=$name -- false >&2 || true; done
-        mesos jobs retry 1 2>&1 | grep -o 'taken over'
-        mesos jobs fetch 3 --release >&2; mesos jobs retry 3 2>&1 | grep -o 'no longer have'
-        mesos jobs retry 2");
+        mesos retry 1 2>&1 | grep -o 'taken over'
+        mesos cp 3 --release >&2; mesos retry 3 2>&1 | grep -o 'no longer have'
+        mesos retry 2");
     assert_eq!(output, "taken over\nno longer have\n2: requeued\n");
 }
 
@@ -305,7 +305,7 @@ fn all_nodes_of_a_shipped_job_have_a_home_and_a_private_tmpdir() {
 #[test]
 fn the_warning_about_home_counts_files_and_tasks() {
     let output = run("HOME=/no/such/home mesos submit --ship=always --array=1-3 -- 'touch ~/a{} ~/b{}' 2>&1");
-    for part in ["2 files or directories", "`mesos cp TASK:home DIR`", "3 array tasks had such warnings"] {
+    for part in ["2 files or directories", "`mesos cp JOB:home DIR`", "3 array tasks had such warnings"] {
         assert!(output.contains(part), "{output}");
     }
 }
@@ -320,7 +320,7 @@ fn output_is_complete_and_a_refusal_leaves_nothing() {
     let output = run("mesos submit --cpus=99 -- true || ls
         mesos submit --ship=always -- 'seq 500000; sleep 0.5' | wc -l
         id=$(mesos submit -d --ship=always -- 'echo back | tee file'); rm -r echo.results
-        mesos jobs wait $id >&2
+        mesos wait $id >&2
         cat echo.results/1/file echo.results/1.out");
     assert_eq!(output, "500000\nback\nback\n");
 }
@@ -332,10 +332,10 @@ fn lost_input_is_shipped_again_and_tasks_with_lost_results_run_again() {
         .unwrap();
     let script = "mesos submit -d --hold --name=held --output=input -- 'echo again > input' >&2
         sweep() { mesos submit $1 --name=sweep --output='out-{}' --array=1-2 -- 'echo {} > out-{}'; }
-        id=$(sweep -d); (cd ..; mv project hidden; mesos jobs wait $id >&2; mv hidden project)
+        id=$(sweep -d); (cd ..; mv project hidden; mesos wait $id >&2; mv hidden project)
         mv $(find ../cluster/ -maxdepth 3 -name shipping) ../lost
-        mesos jobs wait $id > report 2>&1 || echo $?; grep -c '^2 succeeded\\|no longer have its files' report
-        mesos jobs release held >&2; mesos jobs wait held >&2; sweep >&2
+        mesos wait $id > report 2>&1 || echo $?; grep -c '^2 succeeded\\|no longer have its files' report
+        mesos promote held >&2; mesos wait held >&2; sweep >&2
         cat input out-1 out-2";
     assert_eq!(run_on(&site, script), "9\n2\nagain\n1\n2\n");
 }
@@ -345,8 +345,8 @@ fn the_search_path_follows_the_copy_and_a_large_directory_needs_sharing() {
     let output = run("mkdir bin; echo echo tool > bin/tool; chmod +x bin/tool; PATH=$PWD/bin:$PATH
         mesos submit -d --hold --name=small -- tool >&2
         truncate -s 11G large; mesos submit -d --hold --name=large -- tool >&2
-        mv ../project ../moved; mesos jobs release small large >&2
-        mesos jobs wait small large 2>&1 | grep -o 'only on agents that share'
+        mv ../project ../moved; mesos promote small large >&2
+        mesos wait small large 2>&1 | grep -o 'only on agents that share'
         cat small.results/1.out");
     assert_eq!(output, "only on agents that share\ntool\n");
 }
@@ -363,7 +363,7 @@ fn an_output_that_is_a_symlink_has_its_content() {
 fn a_job_starts_with_the_unfetched_output_of_an_earlier_job() {
     let output = run("id=$(mesos submit -d --name=a --output=ck -- 'echo a >> ck')
         until sacct -nXj $id -o State | grep -q COMPLETED; do sleep 0.05; done
-        mesos submit --name=b --output=ck -- 'echo b >> ck'; mesos jobs wait a >&2; cat ck");
+        mesos submit --name=b --output=ck -- 'echo b >> ck'; mesos wait a >&2; cat ck");
     assert_eq!(output, "a\nb\n");
 }
 
@@ -371,7 +371,7 @@ fn a_job_starts_with_the_unfetched_output_of_an_earlier_job() {
 fn a_job_waits_for_the_output_of_a_cancelled_job() {
     let output = run(
         r#"id=$(mesos submit -d --name=a --output=ck -- 'trap "sleep 2; echo last > ck; exit" TERM; echo up; sleep 100 & wait')
-        until mesos jobs logs $id | grep -q up; do sleep 0.05; done; mesos jobs cancel --yes $id >&2
+        until mesos logs $id | grep -q up; do sleep 0.05; done; mesos stop --yes $id >&2
         mesos submit --name=b --output=ck -- cat ck"#,
     );
     assert_eq!(output, "last\n");
@@ -381,8 +381,8 @@ fn a_job_waits_for_the_output_of_a_cancelled_job() {
 fn array_tasks_cannot_overwrite_an_output_unnoticed() {
     let output = run("mesos submit --name=same --array=1-2 --output=config -- 'echo 1 > config' >&2
         mesos submit -d --hold --name=a --array=1-2 --output=all -- 'echo {} > all' >&2
-        id=$(mesos submit -d --name=b --after=a -- true); mesos jobs release a >&2
-        until mesos jobs show $id | grep -q 'different versions'; do sleep 0.05; done
-        mesos jobs wait a >&2 || echo $?");
+        id=$(mesos submit -d --name=b --after=a -- true); mesos promote a >&2
+        until mesos show $id | grep -q 'different versions'; do sleep 0.05; done
+        mesos wait a >&2 || echo $?");
     assert_eq!(output, "9\n");
 }

@@ -1,4 +1,4 @@
-//! `mesos submit`, and `mesos jobs` on the jobs of the queue.
+//! `mesos submit`, and `mesos ps` on the jobs of the queue.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
@@ -90,12 +90,12 @@ fn submit_says_what_a_job_will_not_get() {
     let shell = Shell::new();
     shell.write("job.sh", "#!/bin/sh\n#SBATCH --array=1-3\n");
     shell.expect("submit -- sh job.sh", 0, "the #SBATCH lines of job.sh are ignored");
-    shell.expect("submit --array=1-3%2 -- true", 2, "--array=1-3 --at_once=2");
+    shell.expect("submit --array=1-3%2 -- true", 2, "--array=1-3 --at-once=2");
     shell.expect("submit --detach --hold --name=s --grid=rate=1,2 -- echo {rate}", 0, "2");
     shell.expect("submit --detach --after=s -- true", 0, "s.results is not complete yet");
     shell.expect("submit --detach --name=half --array=0-1 -- exit {}", 0, "4");
     eventually(SOON, "the array has ended", || {
-        let (_, text) = capture(&mut shell.command("jobs show half")).into_trimmed();
+        let (_, text) = capture(&mut shell.command("show half")).into_trimmed();
         text.contains("1 succeeded") && text.contains("1 failed")
     });
     shell.expect("submit --name=merge --after=half -- true", 6, "only 1 of 2 array tasks");
@@ -111,24 +111,24 @@ fn a_detached_job_is_managed_by_its_id_or_name() {
     );
     shell.expect("submit --detach --after=train -- touch wrong", 0, "2");
     shell.expect("submit --detach --after=train -- touch wrong", 6, "choose another --name");
-    shell.expect("jobs", 0, "waiting for its dependencies");
+    shell.expect("ps", 0, "waiting for its dependencies");
     shell.expect("why 1", 0, "Job 1 (train) is held");
     shell.expect("why train", 0, "Job 1 (train) is held");
-    shell.expect("jobs release train", 0, "1: released");
-    shell.expect("jobs wait 1 2", 42, "job 2 was cancelled");
+    shell.expect("promote train", 0, "1: released");
+    shell.expect("wait 1 2", 42, "job 2 was cancelled");
     shell.expect("why 2", 0, "job 1 did not end as required");
     eventually(SOON, "the worker's task fails with its job", || {
         capture(&mut shell.command("tasks")).into_trimmed().1.contains("the job exited with status 42")
     });
-    shell.expect("jobs retry 2", 6, "it depends on job 1, which has not succeeded");
-    shell.expect("jobs logs 1", 0, "small");
+    shell.expect("retry 2", 6, "it depends on job 1, which has not succeeded");
+    shell.expect("logs 1", 0, "small");
     shell.write("fixed", "");
-    shell.expect("jobs retry 1", 0, "1: requeued");
-    shell.expect("jobs wait train", 0, "job 1 succeeded");
-    shell.expect("jobs show 1", 0, "CPU time");
+    shell.expect("retry 1", 0, "1: requeued");
+    shell.expect("wait train", 0, "job 1 succeeded");
+    shell.expect("show 1", 0, "CPU time");
     shell.expect("why train", 0, "Job 1 (train) succeeded");
-    shell.expect("jobs cancel 1", 6, "it has ended");
-    shell.expect("jobs cancel 99", 3, "does not exist");
+    shell.expect("stop 1", 6, "it has ended");
+    shell.expect("stop 99", 3, "is named `99`");
     shell.expect("submit --after=99 -- true", 3, "does not exist");
 }
 

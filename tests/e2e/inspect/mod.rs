@@ -79,7 +79,7 @@ fn lists_show_what_runs_and_what_failed() {
     assert!(text.contains("connected"), "{text:?}");
     let text = run(&cluster, &["agent", "inspect", "S0"]).1;
     assert!(text.contains("active"), "{text:?}");
-    assert_eq!(run(&cluster, &["masters", "state:leader", "-o", "name"]).1.lines().count(), 1);
+    assert_eq!(run(&cluster, &["admin", "masters", "state:leader", "-o", "name"]).1.lines().count(), 1);
     let (_, agents, _) = run(&cluster, &["agents", "--no-header"]);
     assert_eq!(columns(&agents)[1..4], ["active", "1", "1/4"], "{agents}");
     let (_, frameworks, _) = run(&cluster, &["frameworks", "state:connected"]);
@@ -144,7 +144,7 @@ fn errors_say_what_to_do_and_have_their_exit_codes() {
 #[test]
 fn a_task_that_cannot_start_is_explained_at_once() {
     let cluster = Cluster::open();
-    assert_eq!(run(&cluster, &["quota", "set", "eng", "--guarantee=cpus:4"]).0, Some(0));
+    assert_eq!(run(&cluster, &["admin", "quota", "set", "eng", "--guarantee=cpus:4"]).0, Some(0));
     assert_eq!(run(&cluster, &["reservations", "add", "S0", "disk:1000", "--role=db"]).0, Some(0));
     for (resources, why) in [
         ("cpus:1;mem:10", "nothing in the next cycle (what is left is held back for role eng)."),
@@ -210,7 +210,7 @@ fn events_name_the_host_of_an_agent_that_is_unreachable_or_gone() {
     cluster.agents[0].signal("-CONT");
     assert_eq!((hosts("unreachable"), hosts("gone")), (Some(host.clone()), None));
     cluster.wait_for_agents(1);
-    let (code, _, error) = run(&cluster, &["maintenance", "start", host.trim(), "--yes"]);
+    let (code, _, error) = run(&cluster, &["admin", "maintenance", "start", host.trim(), "--yes"]);
     assert_eq!(code, Some(0), "{error}");
     eventually(SOON, "it is gone", || hosts("gone").is_some());
     assert_eq!(hosts("gone"), Some(host));

@@ -94,12 +94,15 @@ fn output_fits_on_a_terminal_and_is_whole_in_a_pipe() {
     assert!(events.fits());
     events.press(CTRL_C);
     assert_eq!(run(&cluster, &["reservations", "add", "S0", "cpus:1", "--role", &long]).0, Some(0));
-    assert_eq!(run(&cluster, &["maintenance", "schedule", "S0", "--from=2h", "--for=48h"]).0, Some(0));
+    assert_eq!(
+        run(&cluster, &["admin", "maintenance", "schedule", "S0", "--from=2h", "--for=48h"]).0,
+        Some(0)
+    );
     let _framework = Daemon::start(curl.stdout(Stdio::null()));
     for (words, on_terminal, in_pipe) in [
         ("offers -o wide", "FRAMEWORK", &*long),
         ("reservations", "RESOURCES", &long),
-        ("maintenance", "planned", "planned"),
+        ("admin maintenance", "planned", "planned"),
         ("status", "backup", "! 1 task of backup failed  exited with status 3"),
         (&format!("why {long}"), "BECAUSE", &long),
         ("why S0", "FRAMEWORK", &long),

@@ -292,7 +292,7 @@ fn a_run_that_an_agent_drops_is_not_launched_in_a_loop() {
     let sandboxes = cluster.dir.path().join("agent/slaves");
     fs::write(&sandboxes, "not a directory").expect("written");
     cluster.ok(&["run", "report", "--cpus=0.1", "--cron=@yearly", "--", "true"]);
-    cluster.ok(&["jobs", "run", "report"]);
+    cluster.ok(&["run", "report"]);
     wait_for_problem(&cluster.address(), "its disk is not writable");
     let n_dropped = cluster.get("/metrics/snapshot")["master/tasks_dropped"].as_f64();
     assert!(n_dropped.is_some_and(|n| n <= 20.0), "{n_dropped:?}");

@@ -17,7 +17,7 @@ fn an_app_names_its_tasks() {
     let cluster = Local::start(&["--resources=cpus:4;mem:2048"]);
     wait_for_output(
         &cluster,
-        &["run", "/shop/web", "--instances=2", "--", "sh", "-c", "echo hello; sleep 1000"],
+        &["run", "/shop/web", "--replicas=2", "--", "sh", "-c", "echo hello; sleep 1000"],
         "",
     );
     for (words, expected) in [
@@ -37,7 +37,7 @@ fn an_app_names_its_tasks() {
 fn a_failure_that_nobody_watched_is_in_the_history() {
     let cluster = Local::start(&["--resources=cpus:4;mem:2048"]);
     wait_for_output(&cluster, &["run", "mail", "--cron=@yearly", "--", "echo bounced; exit 3"], "mail");
-    wait_for_output(&cluster, &["jobs", "run", "mail"], "mail");
+    wait_for_output(&cluster, &["run", "mail"], "mail");
     wait_for_output(&cluster, &["tasks", "app:mail"], "failed");
     wait_for_output(&cluster, &["files", "app:mail:stdout"], "bounced");
     let events = wait_for_output(&cluster, &["events", "--since=1h", "app:mail"], "status 3");

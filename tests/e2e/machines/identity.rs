@@ -153,12 +153,12 @@ fn an_app_finds_its_volume_after_a_cleanup_and_after_maintenance() {
     it.clean_up();
     it.boot(2, 512);
     assert_eq!(wait_for_database(it.port, it.dir.path(), 2)["host"], "a2");
-    it.run(&["maintenance", "start", "a2", "--yes"]);
+    it.run(&["admin", "maintenance", "start", "a2", "--yes"]);
     assert!(it.agent.wait(SOON).success());
     wait_for_problem(&it.masters(), "a2 is down for maintenance");
     it.boot(3, 512);
     assert!(!it.agent.wait(SOON).success(), "a refused agent fails, so that systemd starts it again");
-    it.run(&["maintenance", "stop", "a2"]);
+    it.run(&["admin", "maintenance", "stop", "a2"]);
     it.boot(3, 512);
     assert_eq!(wait_for_database(it.port, it.dir.path(), 3)["host"], "a3");
     wait_for_no_problems(&it.masters());
@@ -228,7 +228,7 @@ fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
     wait_for_database(it.port, it.dir.path(), 1);
     wait_for_problem(&it.masters(), "/db lost its data on a1");
     assert!(it.run(&["why", "app:/db"]).contains("lost its data on a1"));
-    it.run(&["apps", "restart", "/db", "--yes"]);
+    it.run(&["restart", "/db", "--yes"]);
     wait_for_no_problems(&it.masters());
     let volumes = fs::read_dir(it.dir.path().join("agent/volumes/roles/marathon")).expect("a directory");
     assert_eq!(volumes.count(), 2, "the old volume is not destroyed");
@@ -237,7 +237,7 @@ fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
 #[test]
 fn a_machine_that_dies_during_maintenance_can_be_marked_gone() {
     let mut it = Fixture::start();
-    it.run(&["maintenance", "start", "a1", "--yes"]);
+    it.run(&["admin", "maintenance", "start", "a1", "--yes"]);
     assert!(it.agent.wait(SOON).success());
     wait_for_problem(&it.masters(), "a1 is down for maintenance");
     eventually_is(SOON, "the agent is listed", json!("removed"), || {
@@ -249,8 +249,8 @@ fn a_machine_that_dies_during_maintenance_can_be_marked_gone() {
     eventually(SOON, "the app has a new instance", || database_task(it.port)["host"] == "a2");
     wait_for_database(it.port, it.dir.path(), 1);
     wait_for_problem(&it.masters(), "/db lost its data on a1");
-    it.run(&["maintenance", "stop", "a1"]);
-    it.run(&["apps", "restart", "/db", "--yes"]);
+    it.run(&["admin", "maintenance", "stop", "a1"]);
+    it.run(&["restart", "/db", "--yes"]);
     wait_for_no_problems(&it.masters());
 }
 

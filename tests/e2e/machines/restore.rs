@@ -35,7 +35,7 @@ fn restore(port: u16, dir: &Path) {
     run(
         port,
         dir,
-        &["masters", "restore", &address_list(&[port]), "--from=backup", "--work_dir=new/master"],
+        &["admin", "masters", "restore", &address_list(&[port]), "--from=backup", "--work_dir=new/master"],
         0,
     );
 }
@@ -59,7 +59,7 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
     let running = || [&v1, &v2, &first_run, &later_run, &job].map(|command| sleepers(command).len());
 
     deploy(app("/web", &v1));
-    run(port, &dir, &["masters", "backup", "backup"], 0);
+    run(port, &dir, &["admin", "masters", "backup", "backup"], 0);
     assert_eq!(fs::metadata(dir.join("backup")).expect("a file").permissions().mode() & 0o777, 0o600);
     deploy(app("/web", &v2));
     deploy(db.clone());
@@ -74,11 +74,11 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
         cluster.wait_for_agents(1);
         wait_for_problem(&cluster.address(), "A restore awaits your review");
     }
-    for command in [&["apps"][..], &["apps", "show", "web"], &["why", "app:web"]] {
+    for command in [&["ps"][..], &["show", "web"], &["why", "app:web"]] {
         let output = run(port, &dir, command, 0);
         assert!(output.contains("unknown") && !output.contains(" running"), "{output}");
     }
-    let diff = run(port, &dir, &["masters", "diff"], 8);
+    let diff = run(port, &dir, &["admin", "masters", "diff"], 8);
     for line in ["kill     task db.", "kill     task batch.", "replace  task web.", "keep     volume db#data"]
     {
         assert!(diff.contains(line), "{line}: {diff}");
@@ -86,16 +86,16 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
     fs::write(dir.join("app.json"), db.to_string()).expect("written");
     let stored = run(port, &dir, &["deploy", "app.json", "--yes"], 6);
     assert!(stored.contains("not deployed until the restore is accepted"), "{stored}");
-    let unconfirmed = run(port, &dir, &["masters", "accept"], 2);
+    let unconfirmed = run(port, &dir, &["admin", "masters", "accept"], 2);
     assert!(unconfirmed.contains("adopt    volume db#data"), "{unconfirmed}");
     assert_eq!(running(), [0, 1, 1, 0, 1]);
 
-    run(port, &dir, &["masters", "accept", "--yes"], 0);
+    run(port, &dir, &["admin", "masters", "accept", "--yes"], 0);
     eventually_is(SOON, "/web is rolled back, and /db keeps running", [1, 0, 1, 0, 0], running);
-    run(port, &dir, &["apps", "restart", "db"], 0);
+    run(port, &dir, &["restart", "db"], 0);
     assert_eq!(running(), [1, 0, 0, 1, 0], "/db finds its data");
     wait_for_no_problems(&cluster.address());
-    assert!(!run(port, &dir, &["apps"], 0).contains("unknown"));
+    assert!(!run(port, &dir, &["ps"], 0).contains("unknown"));
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn the_outcome_and_the_log_of_a_scheduled_run_survive_a_restart() {
     // This keeps the framework active on the agent.
     run(port, &dir, &["run", "web", "--cpus=0.1", "--", &unique_sleep()], 0);
     run(port, &dir, &["run", "mail", "--cpus=0.1", "--cron=@yearly", "--", "echo bounced >&2; exit 3"], 0);
-    run(port, &dir, &["jobs", "run", "mail"], 0);
+    run(port, &dir, &["run", "mail"], 0);
     wait_for_problem(&cluster.address(), "stderr: bounced");
     eventually(SOON, "the update is acknowledged", || {
         get_json(port, "/state")["frameworks"][0]["completed_tasks"].to_string().contains("mail.instance")
@@ -118,8 +118,8 @@ fn the_outcome_and_the_log_of_a_scheduled_run_survive_a_restart() {
     cluster.masters[0] = start();
     wait_for_problem(&cluster.address(), "stderr: bounced");
     assert!(run(port, &dir, &["logs", "app:mail"], 0).contains("bounced"));
-    run(port, &dir, &["apps", "update", "mail", "--", "true"], 0);
-    run(port, &dir, &["jobs", "run", "mail"], 0);
+    run(port, &dir, &["run", "--update", "mail", "--", "true"], 0);
+    run(port, &dir, &["run", "mail"], 0);
     wait_for_no_problems(&cluster.address());
 }
 
@@ -130,12 +130,12 @@ fn an_old_master_is_refused_by_agents_and_fenced_when_it_is_reached() {
     let start_agent = |master_port| Daemon::start(&mut agent_command_at(agent_port, master_port, dir));
     let old = master(old_port, dir, &[]);
     wait_for_master(old_port);
-    run(old_port, dir, &["masters", "backup", "backup"], 0);
+    run(old_port, dir, &["admin", "masters", "backup", "backup"], 0);
     drop(old);
     restore(new_port, dir);
     let restored = (master(new_port, &dir.join("new"), &[]), start_agent(new_port));
     eventually(SOON, "the agent has checkpointed its ID", || dir.join("agent/meta/slaves/latest").exists());
-    run(new_port, dir, &["masters", "accept", "--yes"], 0);
+    run(new_port, dir, &["admin", "masters", "accept", "--yes"], 0);
     drop(restored);
 
     let (refusing, old) = (start_agent(old_port), master(old_port, dir, &[]));
@@ -202,7 +202,7 @@ fn a_backup_to_a_dash_goes_to_stdout() {
     let dir = temporary.path();
     let _master = master(port, dir, &[]);
     wait_for_master(port);
-    let args = ["masters", "backup", "-", "--master", &address_list(&[port])];
+    let args = ["admin", "masters", "backup", "-", "--master", &address_list(&[port])];
     let output = mesos().args(args).current_dir(dir).output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
     fs::write(dir.join("backup"), output.stdout).expect("written");

@@ -68,23 +68,23 @@ impl Operator {
 
 fn apps(it: &mut Operator, cluster: &Cluster) {
     it.set(&["APP", "ID"], &format!("/{TEAM}/web"));
-    let quick = ["--cpus=0.1", "--mem=32", "--min_healthy=0secs", "--shutdown_delay=0secs"];
+    let quick = ["--cpus=0.1", "--mem=32", "--min-healthy=0secs", "--shutdown-delay=0secs"];
     cluster.ok(&[&["run", "web"], &quick[..], &["--", "echo first; exec sleep 1000"]].concat());
-    it.check("mesos apps", "web");
-    it.check("mesos apps show APP", "running");
-    it.check("mesos logs app:APP", "first");
-    it.check("mesos why app:APP", "web");
-    it.check("mesos why app:ID", "web");
-    it.repair("mesos apps restart APP", &[]);
-    cluster.ok(&["apps", "update", "web", "--canaries=1", "--", "echo second; exec sleep 1000"]);
-    it.repair("mesos apps promote APP", &[]);
-    it.repair("mesos apps rollback APP", &["--yes"]);
+    it.check("mesos ps", "web");
+    it.check("mesos show APP", "running");
+    it.check("mesos logs APP", "first");
+    it.check("mesos why APP", "web");
+    it.check("mesos why ID", "web");
+    it.repair("mesos restart APP", &[]);
+    cluster.ok(&["run", "--update", "web", "--canaries=1", "--", "echo second; exec sleep 1000"]);
+    it.repair("mesos promote APP", &[]);
+    it.repair("mesos rollback APP", &["--yes"]);
     cluster.ok(&["run", "huge", "--no-wait", "--cpus=3.99", "--", "sleep 1000"]);
-    it.check("mesos apps not:state:running", "huge");
-    cluster.ok(&["apps", "remove", &format!("/{TEAM}/huge"), "--yes"]);
+    it.check("mesos ps not:state:running", "huge");
+    cluster.ok(&["rm", &format!("/{TEAM}/huge"), "--yes"]);
     let submit = ["submit", "--detach", "--name=report", "--chdir=/", "--", "true"];
     mesos_testkit::output_of(cluster.command().args(submit).current_dir(&cluster.dir));
-    it.check("mesos jobs", "report");
+    it.check("mesos ps", "report");
     it.check("mesos tasks agent:HOST", "web");
 }
 
@@ -134,7 +134,7 @@ fn agents(it: &mut Operator, cluster: &Cluster) {
     it.set(&["VOLUME"], volumes[0]["id"].as_str().expect("an ID"));
     it.repair("mesos volumes attach AGENT VOLUME", &[]);
 
-    let token = it.admin.ok(&["nodes", "token"]);
+    let token = it.admin.ok(&["admin", "nodes", "token"]);
     let stop_new_agent = |it: &mut Operator, host: &str| {
         it.arguments("mesos join");
         assert_eq!(cluster.join(host, &[&token, &format!("--hostname={host}")]).code, Some(0));
@@ -145,23 +145,23 @@ fn agents(it: &mut Operator, cluster: &Cluster) {
         it.admin.ok(&["agents", "reactivate", host]);
         it.admin.ok(&["reservations", "add", host, "disk:20", "--role", TEAM]);
         it.admin.ok(&["volumes", "create", host, "data", "--disk=10", "--role", TEAM]);
-        it.repair("mesos nodes stop", &[&format!("--dir={}", cluster.machine_dir(host).display())]);
+        it.repair("mesos admin nodes stop", &[&format!("--dir={}", cluster.machine_dir(host).display())]);
     };
     stop_new_agent(it, "a2");
     it.check("mesos agents state:disconnected", "a2");
     it.check("mesos agents state:unreachable", "a2");
     it.check("mesos agents state:removed,unreachable", "a2");
     it.repair("mesos agents gone ID", &["--yes"]);
-    it.repair("mesos nodes remove", &["a2", "--yes"]);
+    it.repair("mesos admin nodes remove", &["a2", "--yes"]);
 
     stop_new_agent(it, "a3");
-    it.admin.ok(&["maintenance", "start", "a3", "--yes"]);
-    it.check("mesos maintenance", "a3");
+    it.admin.ok(&["admin", "maintenance", "start", "a3", "--yes"]);
+    it.check("mesos admin maintenance", "a3");
     it.check("mesos status -o json", "machine_down");
     it.check("mesos status not:kind:machine_down", "");
     it.repair("mesos agents gone HOST", &["--yes"]);
-    it.repair("mesos maintenance stop HOST", &[]);
-    it.admin.ok(&["nodes", "remove", "a3", "--yes"]);
+    it.repair("mesos admin maintenance stop HOST", &[]);
+    it.admin.ok(&["admin", "nodes", "remove", "a3", "--yes"]);
 
     // It is in the backup, and missing after the restore.
     stop_new_agent(it, "a4");
@@ -170,44 +170,44 @@ fn agents(it: &mut Operator, cluster: &Cluster) {
 fn restore(it: &mut Operator, cluster: &mut Cluster) {
     let (backup, work_dir) = (cluster.dir.path().join("backup"), cluster.dir.path().join("master"));
     it.set(&["FILE"], &backup.display().to_string());
-    it.repair("mesos masters backup FILE", &[]);
+    it.repair("mesos admin masters backup FILE", &[]);
     cluster.masters[0].kill();
     fs::remove_dir_all(work_dir.join("registry")).expect("removed");
     let (from, to) = (format!("--from={}", backup.display()), format!("--work_dir={}", work_dir.display()));
-    it.admin.ok(&["masters", "restore", &cluster.address(), &from, &to]);
+    it.admin.ok(&["admin", "masters", "restore", &cluster.address(), &from, &to]);
     cluster.start_master(0);
     it.check("mesos agents state:recovering", "a4");
     it.check("mesos status", "A restore awaits your review");
     it.repair("mesos agents gone AGENT", &["--yes"]);
-    it.admin.ok(&["nodes", "remove", "a4", "--yes"]);
+    it.admin.ok(&["admin", "nodes", "remove", "a4", "--yes"]);
     cluster.wait_for_agents(1);
-    it.check("mesos masters diff", "");
-    it.repair("mesos masters accept", &["--yes"]);
+    it.check("mesos admin masters diff", "");
+    it.repair("mesos admin masters accept", &["--yes"]);
 }
 
 fn masters(it: &mut Operator, cluster: &Cluster) {
-    it.repair("mesos accounts token", &["admin"]);
-    it.check("mesos accounts tokens", "admin");
+    it.repair("mesos admin accounts token", &["admin"]);
+    it.check("mesos admin accounts tokens", "admin");
     let token = cluster.dir.path().join("token");
     fs::write(&token, &it.admin.token).expect("written");
-    it.repair("mesos login", &[&format!("--token_file={}", token.display())]);
-    it.repair("mesos nodes rotate-keys", &["--yes"]);
+    it.repair("mesos login", &[&format!("--token-file={}", token.display())]);
+    it.repair("mesos admin nodes rotate-keys", &["--yes"]);
 
-    let (token, port) = (it.admin.ok(&["nodes", "token", "--role=master"]), free_port());
+    let (token, port) = (it.admin.ok(&["admin", "nodes", "token", "--role=master"]), free_port());
     let (address, ports) =
         (format!("127.0.0.1:{port}"), [format!("--port={port}"), format!("--services_port={}", free_port())]);
     it.arguments("mesos join --master");
     assert_eq!(cluster.join("m2", &[&token, "--master", &ports[0], &ports[1]]).code, Some(0));
     it.set(&["HOST:PORT"], &address);
-    it.check("mesos masters", &address);
-    it.check("mesos masters --master=HOST:PORT", "standby");
-    it.repair("mesos masters remove HOST:PORT", &[]);
+    it.check("mesos admin masters", &address);
+    it.check("mesos admin masters --master=HOST:PORT", "standby");
+    it.repair("mesos admin masters remove HOST:PORT", &[]);
     let dir = format!("--dir={}", cluster.machine_dir("m2").display());
-    it.admin.ok(&["nodes", "stop", &dir]);
+    it.admin.ok(&["admin", "nodes", "stop", &dir]);
     fs::remove_dir_all(cluster.machine_dir("m2").join("master/registry")).expect("removed");
-    it.admin.ok(&["nodes", "start", &dir]);
-    it.repair("mesos masters add HOST:PORT", &[]);
-    eventually(SOON, "it has caught up", || it.admin.ok(&["masters"]).contains("standby"));
+    it.admin.ok(&["admin", "nodes", "start", &dir]);
+    it.repair("mesos admin masters add HOST:PORT", &[]);
+    eventually(SOON, "it has caught up", || it.admin.ok(&["admin", "masters"]).contains("standby"));
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn status_names_apps_with_their_causes_until_they_are_repaired() {
     it.create(json!({"id": "cart", "cpus": 0.1, "mem": 32, "cmd": sleep, "healthChecks": [check]}));
     it.create(json!({"id": "search", "cpus": 640, "mem": 32, "cmd": sleep}));
     it.run(&["run", "backup", "--cpus=0.1", "--cron=@yearly", "--", &needs("tape")]);
-    it.run(&["jobs", "run", "backup"]);
+    it.run(&["run", "backup"]);
     for text in [
         "App /checkout is crash-looping",
         "stderr: no database",
@@ -74,10 +74,10 @@ fn status_names_apps_with_their_causes_until_they_are_repaired() {
         assert!(output.code == Some(code) && !output.stdout.contains("/cart"), "{filter}: {output:?}");
     }
     std::fs::write(&repaired, "").expect("a file");
-    it.run(&["jobs", "run", "backup"]);
-    it.run(&["apps", "remove", "search", "--force", "--yes"]);
+    it.run(&["run", "backup"]);
+    it.run(&["rm", "search", "--force", "--yes"]);
     wait_for_no_problems(&masters);
-    it.run(&["apps", "remove", "checkout", "cart", "--force", "--yes"]);
+    it.run(&["rm", "checkout", "cart", "--force", "--yes"]);
 }
 
 #[test]
@@ -119,9 +119,9 @@ fn checks_on_the_agent_are_reported_within_their_grace_period() {
         "as in Marathon"
     );
     std::fs::write(&repaired, "").expect("a file");
-    it.run(&["apps", "remove", "web", "--force", "--yes"]);
+    it.run(&["rm", "web", "--force", "--yes"]);
     wait_for_no_problems(&masters);
-    it.run(&["apps", "remove", "cart", "--force", "--yes"]);
+    it.run(&["rm", "cart", "--force", "--yes"]);
     eventually(SOON, "all tasks exit", || mesos_testkit::sleepers(&sleep).is_empty());
 }
 
@@ -133,7 +133,7 @@ fn an_app_without_any_instance_is_reported_during_its_deployment() {
     it.create(json!({"id": "web", "cpus": 0.1, "mem": 32, "cmd": unique_sleep(), "fetch": [{"uri": uri}]}));
     wait_for_problem(&it.cluster.address(), "App /web has not finished its deployment  0 of 1 up");
     drop(silent);
-    it.run(&["apps", "remove", "web", "--force", "--yes"]);
+    it.run(&["rm", "web", "--force", "--yes"]);
     wait_for_no_problems(&it.cluster.address());
 }
 
@@ -149,7 +149,7 @@ fn nothing_is_running_on_a_silent_agent() {
     });
     it.cluster.agents[0].signal("-STOP");
     wait_for_problem(&masters, "App /web is on an absent agent  0 of 1 up");
-    for command in [&["apps"][..], &["tasks"], &["why", "app:web"], &["why", "task:web"]] {
+    for command in [&["ps"][..], &["tasks"], &["why", "app:web"], &["why", "task:web"]] {
         let output = it.run(command);
         assert!(!output.contains("running"), "{command:?}: {output}");
     }
@@ -161,7 +161,7 @@ fn nothing_is_running_on_a_silent_agent() {
     );
     it.cluster.agents[0].signal("-CONT");
     wait_for_no_problems(&masters);
-    it.run(&["apps", "remove", "web", "--yes"]);
+    it.run(&["rm", "web", "--yes"]);
 }
 
 #[test]
@@ -186,7 +186,12 @@ fn a_scheduler_without_tasks_is_missed_even_after_a_failover() {
 fn status_names_the_masters_that_never_came_back() {
     let mut cluster = Cluster::builder().open().masters(3).dedicated_masters().start();
     eventually(SOON, "all masters have the log", || {
-        cluster.run(&["masters", "behind:0", "not:state:joining", "-o", "name"]).stdout.lines().count() == 3
+        cluster
+            .run(&["admin", "masters", "behind:0", "not:state:joining", "-o", "name"])
+            .stdout
+            .lines()
+            .count()
+            == 3
     });
     cluster.masters.iter_mut().for_each(Daemon::kill);
     cluster.start_master(0);

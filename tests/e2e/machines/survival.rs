@@ -73,11 +73,9 @@ fn a_master_works_and_restarts_on_a_full_disk() {
     eventually(SOON, "a secret is refused", || is_refused(&["secrets", "set", &name, &file]));
     assert!(is_refused(&["run", "other", "--cpus=0.1", "--", "sleep", "1000"]));
     assert!(is_refused(&["slurm", "sbatch", "--wrap=true"]));
-    cluster.ok(&["apps", "scale", "web", "0", "--yes", "--no-wait"]);
+    cluster.ok(&["scale", "web", "0", "--yes", "--no-wait"]);
     cluster.start_master(0);
-    eventually(SOON, "the app is removed", || {
-        cluster.run(&["apps", "remove", "web", "--yes"]).code == Some(0)
-    });
+    eventually(SOON, "the app is removed", || cluster.run(&["rm", "web", "--yes"]).code == Some(0));
     shell(&disk.0, "rm zeros");
     eventually(SOON, "the cluster is healthy", || cluster.admin().run(&["status"]).code == Some(0));
     eventually(SOON, "a secret is stored", || cluster.run(&["secrets", "set", &name, &file]).code == Some(0));
@@ -95,7 +93,7 @@ fn a_member_destroys_the_volume_that_has_filled_the_disk() {
         .expect("written");
     output_of(cluster.command().arg("deploy").arg(file).args(["--yes", "--no-wait", "--stack=shop"]));
     eventually(SOON, "the agent gets no offers", || cluster.admin().ok(&["agents"]).contains("unhealthy"));
-    cluster.ok(&["apps", "remove", "db", "--yes"]);
+    cluster.ok(&["rm", "db", "--yes"]);
     let volumes: serde_json::Value =
         serde_json::from_str(&cluster.ok(&["volumes", "-o", "json"])).expect("JSON");
     let [host, id] = ["host", "id"].map(|it| volumes[0][it].as_str().expect("a string"));
@@ -129,10 +127,10 @@ fn only_the_images_that_no_revision_needs_are_deleted() {
         fs::remove_file(images.path().join(format!("app:{version}.tar"))).expect("removed");
     };
     deploy("idle", 0);
-    cluster.ok(&["apps", "scale", "idle", "0", "--yes"]);
+    cluster.ok(&["scale", "idle", "0", "--yes"]);
     (1..=7).for_each(|version| deploy("busy", version));
     // The registry no longer has its image.
-    cluster.ok(&["apps", "scale", "idle", "1", "--yes"]);
+    cluster.ok(&["scale", "idle", "1", "--yes"]);
 }
 
 #[test]
@@ -149,7 +147,7 @@ fn removing_an_app_frees_the_disk_that_its_volume_has_filled() {
     fs::write(&file, app.to_string()).expect("written");
     output_of(cluster.command().arg("deploy").arg(file).args(["--yes", "--no-wait"]));
     assert_eq!(status_with(&cluster, "is unhealthy"), Some(8));
-    cluster.ok(&["apps", "remove", "hog", "--yes"]);
+    cluster.ok(&["rm", "hog", "--yes"]);
     eventually(SOON, "the cluster is healthy", || cluster.admin().run(&["status"]).code == Some(0));
     cluster.ok(&["run", "web", "--cpus=0.1", "--", "sleep", "1000"]);
 }
@@ -184,13 +182,16 @@ fn a_clock_that_is_a_year_ahead_deletes_no_token() {
         });
         // The deletion of tokens would come before this change.
         assert_eq!(
-            as_root(&cluster, &["accounts", "add", &format!("a{}", &offset[1..]), "--tokens-only"]).code,
+            as_root(&cluster, &["admin", "accounts", "add", &format!("a{}", &offset[1..]), "--tokens-only"])
+                .code,
             Some(0)
         );
     }
     set_clock("+0");
     cluster.start_master(0);
-    eventually(SOON, "the token is valid again", || admin.run(&["accounts", "tokens"]).code == Some(0));
+    eventually(SOON, "the token is valid again", || {
+        admin.run(&["admin", "accounts", "tokens"]).code == Some(0)
+    });
 }
 
 #[test]
@@ -201,7 +202,7 @@ fn a_corrupt_log_is_reported_before_the_restart_that_it_fails() {
     shell(&dir, &format!("dd if=/dev/urandom of={files} bs=100 seek=2 count=1 conv=notrunc status=none"));
     assert_eq!(status_with(&cluster, "The log of master"), Some(8));
     cluster.masters[0] = mesos_testkit::Daemon::default();
-    let started = capture(mesos_testkit::mesos().args(["nodes", "start", "--dir"]).arg(&dir));
+    let started = capture(mesos_testkit::mesos().args(["admin", "nodes", "start", "--dir"]).arg(&dir));
     assert!(started.code != Some(0) && started.stderr.contains("is corrupt"), "{started:?}");
 }
 
@@ -259,8 +260,8 @@ fn a_monitor_sees_the_problems_as_metrics_and_nothing_else() {
     let cluster = Cluster::start();
     let (admin, backups) = (cluster.admin(), cluster.dir.path().join("backups"));
     eventually(SOON, "the first backup", || fs::read_dir(&backups).is_ok_and(|mut it| it.next().is_some()));
-    admin.ok(&["accounts", "add", "prometheus", "--monitor", "--tokens-only"]);
-    let token = admin.ok(&["accounts", "token", "prometheus"]);
+    admin.ok(&["admin", "accounts", "add", "prometheus", "--monitor", "--tokens-only"]);
+    let token = admin.ok(&["admin", "accounts", "token", "prometheus"]);
     let get = |path: &str| cluster.request(cluster.port, "GET", path, Some(&token), "");
     cluster.ok(&["run", "checkout", "--no-wait", "--cpus=0.1", "--", "false"]);
     cluster.ok(&["run", "idle", "--no-wait", "--cpus=0.1", "--", "sleep", "1000"]);

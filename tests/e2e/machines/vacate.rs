@@ -16,8 +16,8 @@ fn a_replacement_starts_before_a_drain_or_maintenance_stops_the_instance() {
         "web",
         "--cpus=0.1",
         "--mem=32",
-        "--min_healthy=0secs",
-        "--shutdown_delay=0secs",
+        "--min-healthy=0secs",
+        "--shutdown-delay=0secs",
         "--",
         "sleep 600",
     ]);
@@ -30,6 +30,6 @@ fn a_replacement_starts_before_a_drain_or_maintenance_stops_the_instance() {
     it.run(&["agents", "drain", "a1", "--yes"]);
     it.run(&["agents", "reactivate", "a1"]);
 
-    it.run(&["maintenance", "start", "a2", "--yes"]);
+    it.run(&["admin", "maintenance", "start", "a2", "--yes"]);
     assert!(runs_on("a1"), "{}", tasks());
 }

@@ -73,7 +73,7 @@ fn assert_reset(mut stream: Body) {
 fn a_person_signs_in_with_what_accounts_add_prints() {
     let cluster = Cluster::start();
     let api = Api::new(&cluster.master_keys(), cluster.port);
-    let added = cluster.admin().ok(&["accounts", "add", "alice"]);
+    let added = cluster.admin().ok(&["admin", "accounts", "add", "alice"]);
     let after = |prefix| added.lines().find_map(|line| line.strip_prefix(prefix)).unwrap();
     let (password, login) = (after("password: "), after("sign in with: mesos "));
     let home = tempfile::tempdir().unwrap();
@@ -93,13 +93,13 @@ fn a_person_signs_in_with_what_accounts_add_prints() {
     alice(&format!("login 127.0.0.1:{} --account alice --password-file old", cluster.port), 2);
     alice(&format!("{login} --password-file new"), 4);
     alice(&format!("{login} --password-file old"), 0);
-    assert_eq!(alice("accounts list -o name", 0), "alice");
+    assert_eq!(alice("admin accounts list -o name", 0), "alice");
     for line in ["add eve --admin", "remove admin --yes", "token admin", "password admin --password-file new"]
     {
-        alice(&format!("accounts {line}"), 4);
+        alice(&format!("admin accounts {line}"), 4);
     }
 
-    let token = alice("accounts token", 0);
+    let token = alice("admin accounts token", 0);
     let credentials =
         [bearer(&token), basic("alice", &token), basic("admin", &token), basic("alice", password)];
     assert_eq!(credentials.map(|it| api.status(&it)), [200, 200, 401, 401]);
@@ -111,7 +111,7 @@ fn a_person_signs_in_with_what_accounts_add_prints() {
 
     let cookie = api.cookie(json!({ "principal": "alice", "secret": password }));
     assert_eq!(api.status(&cookie), 200);
-    alice("accounts password --current-password-file old --password-file new", 0);
+    alice("admin accounts password --current-password-file old --password-file new", 0);
     let session = bearer(fs::read_to_string(home.path().join("mesos/login-alice/token")).unwrap().trim());
     assert_eq!((api.status(&cookie), api.status(&session)), (401, 200));
     alice("logout", 0);
@@ -132,7 +132,7 @@ fn every_revocation_closes_streams_and_drivers() {
         people.iter().map(|person| bearer(&person.token)).chain(cookies.clone()).collect();
     let streams: Vec<_> = credentials.iter().map(|credential| api.watch(credential)).collect();
     // The quota keeps the tasks pending, so the test needs no root.
-    admin.ok(&["quota", "set", "eng", "--limit", "cpus:0"]);
+    admin.ok(&["admin", "quota", "set", "eng", "--limit", "cpus:0"]);
     std::thread::scope(|scope| {
         let drivers =
             [(removed, "revoked"), (revoked, "revoked"), (demoted, "authorized")].map(|(person, why)| {
@@ -142,9 +142,9 @@ fn every_revocation_closes_streams_and_drivers() {
             let (_, frameworks) = cluster.request(cluster.port, "GET", "/frameworks", Some(&admin.token), "");
             ["removed", "revoked", "demoted"].iter().all(|name| frameworks.contains(&format!("\"{name}\"")))
         });
-        admin.ok(&["accounts", "remove", "removed", "--yes"]);
-        admin.ok(&["accounts", "revoke", &revoked.token]);
-        admin.ok(&["teams", "set-member", "eng", "demoted", "--level", "viewer"]);
+        admin.ok(&["admin", "accounts", "remove", "removed", "--yes"]);
+        admin.ok(&["admin", "accounts", "revoke", &revoked.token]);
+        admin.ok(&["admin", "teams", "set-member", "eng", "demoted", "--level", "viewer"]);
         assert_eq!(api.send(&cookies[1], "DELETE", "/login", Value::Null).status, 200);
         for (driver, why) in drivers {
             let (code, text) = driver.join().unwrap();
@@ -155,9 +155,9 @@ fn every_revocation_closes_streams_and_drivers() {
     streams.into_iter().for_each(assert_reset);
 
     // A namesake would own the store of the removed account.
-    let refused = admin.run(&["accounts", "add", "removed"]);
+    let refused = admin.run(&["admin", "accounts", "add", "removed"]);
     assert!(refused.code != Some(0) && refused.stderr.contains("--reuse-name"), "{refused:?}");
-    admin.ok(&["accounts", "add", "removed", "--reuse-name"]);
+    admin.ok(&["admin", "accounts", "add", "removed", "--reuse-name"]);
 }
 
 #[test]

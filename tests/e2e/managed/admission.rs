@@ -31,7 +31,7 @@ fn as_task(fields: &Value) -> String {
 }
 
 fn as_group(fields: &Value) -> String {
-    format!("--task_group={}", json!({"tasks": [task(fields)]}))
+    format!("--task-group={}", json!({"tasks": [task(fields)]}))
 }
 
 fn host_volume(path: &Path) -> Value {
@@ -131,7 +131,7 @@ fn a_member_gets_no_other_user_and_no_privilege() {
             post(&app(json!({"healthChecks": [{"protocol": protocol, "port": cluster.port}]})));
         assert_eq!(status, 422, "{protocol}: {body}");
     }
-    cluster.admin().ok(&["teams", "allow", "eng", "host-path=/etc"]);
+    cluster.admin().ok(&["admin", "teams", "allow", "eng", "host-path=/etc"]);
     assert_eq!(post(&with_volume).0, 201);
 }
 
@@ -174,7 +174,7 @@ fn a_member_reads_no_marker_of_root_or_of_another_team() {
 
     // A privilege does not override file permissions.
     for privilege in ["host-path=/", "file-uri=/"] {
-        cluster.admin().ok(&["teams", "allow", "eng", privilege, "--yes"]);
+        cluster.admin().ok(&["admin", "teams", "allow", "eng", privilege, "--yes"]);
     }
     for marker in &markers {
         assert_fails(&mallory, &as_task(&json!({"container": host_volume(marker)})), "may not reach");
@@ -193,7 +193,7 @@ fn fetchers_checks_and_nested_containers_stay_confined() {
     let home = format!("--hadoop_home={}", hadoop.path().display());
     let cluster = Cluster::builder().agent_flags(&[&home, "--executor_registration_timeout=10mins"]).start();
     cluster.add_team("eng");
-    cluster.admin().ok(&["teams", "allow", "eng", "uri-scheme=hdfs"]);
+    cluster.admin().ok(&["admin", "teams", "allow", "eng", "uri-scheme=hdfs"]);
     let mallory = cluster.add_person("mallory", "eng", "member");
     let out = directory(&cluster, "out", 0o777);
 
@@ -318,7 +318,7 @@ fn standalone_containers_are_a_privilege_and_pass_admission() {
     let path = format!("/relay/agents/{}/standalone/token?team=eng", field("/slaves", "/slaves/0/id"));
     let (status, body) = get(&path);
     assert!(status == 403 && body.contains("`standalone`"), "{status} {body}");
-    cluster.admin().ok(&["teams", "allow", "eng", "standalone"]);
+    cluster.admin().ok(&["admin", "teams", "allow", "eng", "standalone"]);
 
     let command = json!({"value": format!("id -u > {}; sleep 600", out.display())});
     let plain = json!({"container_id": {"value": "eng_a"}, "command": command, "resources": task(&json!({}))["resources"]});

@@ -24,9 +24,9 @@ fn the_log_names_who_changed_something_and_who_was_refused() {
     let (code, output) = admin.run(&["execute", "--name=probe", "--command=true"]).into_combined();
     assert_eq!(code, Some(0), "{output}");
     assert_eq!(cluster.request(cluster.port, "GET", "/allocator/roles", token, "").0, 403);
-    assert_ne!(alice.run(&["audit"]).into_combined().0, Some(0));
+    assert_ne!(alice.run(&["admin", "audit"]).into_combined().0, Some(0));
 
-    let (code, log, errors) = admin.run(&["audit", "--limit=10000", "-o", "json"]).into_parts();
+    let (code, log, errors) = admin.run(&["admin", "audit", "--limit=10000", "-o", "json"]).into_parts();
     assert_eq!(code, Some(0), "{errors}");
     assert!(!log.contains("s3cret") && !log.contains(&alice.token), "{log}");
     let entries: Vec<Entry> = serde_json::from_str(&log).unwrap();

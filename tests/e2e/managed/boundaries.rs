@@ -11,19 +11,19 @@ fn the_admin_of_a_team_does_not_attract_the_work_of_others() {
     let (bob, viewer) =
         (cluster.add_person("bob", "ops", "member"), cluster.add_person("vic", "ops", "viewer"));
     for account in ["admin", "bob", "vic"] {
-        lead.ok(&["teams", "set-member", "eng", account]);
+        lead.ok(&["admin", "teams", "set-member", "eng", account]);
     }
-    let plan = ["run", "web", "--dry_run", "--", "true"];
+    let plan = ["run", "web", "--dry-run", "--", "true"];
     let sbatch = ["slurm", "sbatch", "--hold", "--chdir=/tmp", "--wrap", "true"];
     for (who, id) in [(&admin, " /web"), (&bob, " /ops/web")] {
         assert!(who.run(&plan).stdout.contains(id), "{:?}", who.run(&plan));
         who.ok(&sbatch);
     }
     for command in [&plan[..], &sbatch] {
-        assert!(viewer.run(command).stderr.contains("mesos teams use"), "{:?}", viewer.run(command));
+        assert!(viewer.run(command).stderr.contains("mesos admin teams use"), "{:?}", viewer.run(command));
     }
     assert_eq!(lead.ok(&["slurm", "squeue", "-h"]), "");
-    bob.ok(&["teams", "use", "eng"]);
+    bob.ok(&["admin", "teams", "use", "eng"]);
     assert!(bob.run(&plan).stdout.contains(" /eng/web"));
 }
 
@@ -46,8 +46,7 @@ fn a_team_fills_at_most_its_share_and_writes_to_no_terminal() {
     assert_eq!(put(&bob.token, vec![app("/ops/web".to_owned())]).0, 200);
 
     bob.ok(&["slurm", "sbatch", "--hold", "--chdir=/tmp", "-J", "\u{1b}]0;title\u{7}", "--wrap", "true"]);
-    for command in [&["apps", "show", "/ops/web"][..], &["apps", "show", "/ops/web", "-o", "json"], &["jobs"]]
-    {
+    for command in [&["show", "/ops/web"][..], &["show", "/ops/web", "-o", "json"], &["ps"]] {
         let printed = cluster.admin().ok(command);
         assert!(
             printed.contains("]0;title") && !printed.replace('\n', "").contains(char::is_control),
@@ -62,7 +61,7 @@ fn metrics_name_nothing_that_the_lists_hide() {
     let cluster = Cluster::builder().master_flags(&[&format!("--acls={acls}")]).start();
     ["eng", "ops"].into_iter().for_each(|team| cluster.add_team(team));
     let (admin, bob) = (cluster.admin(), cluster.add_person("bob", "ops", "member"));
-    admin.ok(&["quota", "set", "eng", "--limit", "cpus:1", "--yes"]);
+    admin.ok(&["admin", "quota", "set", "eng", "--limit", "cpus:1", "--yes"]);
     admin.ok(&["execute", "--name=classified", "--command=true"]);
     for path in ["/metrics/snapshot", "/metrics"] {
         let names = |token: &str| {

@@ -88,9 +88,9 @@ fn a_new_team_does_not_reach_the_tasks_of_a_removed_team_with_its_name() {
     let statuses = |token: &str| paths.each_ref().map(|path| master(path, token).0);
     assert_eq!(statuses(&alice.token), [200, 200]);
 
-    admin.ok(&["apps", "remove", "/eng/web", "--force", "--yes"]);
-    admin.ok(&["accounts", "remove", "alice", "--yes"]);
-    admin.ok(&["teams", "remove", "eng", "--yes"]);
+    admin.ok(&["rm", "/eng/web", "--force", "--yes"]);
+    admin.ok(&["admin", "accounts", "remove", "alice", "--yes"]);
+    admin.ok(&["admin", "teams", "remove", "eng", "--yes"]);
     cluster.add_team("eng");
     assert_eq!(statuses(&cluster.add_person("bob", "eng", "member").token), [403, 403]);
 }

@@ -1,4 +1,4 @@
-//! `mesos init`, `mesos join` and `mesos nodes`.
+//! `mesos init`, `mesos join` and `mesos admin nodes`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -44,7 +44,7 @@ fn expire(cluster: &Cluster, keys: &Path, role: NodeRole) {
 fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     let cluster = Cluster::start();
     let admin = cluster.admin();
-    let token = admin.ok(&["nodes", "token"]);
+    let token = admin.ok(&["admin", "nodes", "token"]);
     let refused = |name: &str, args: &[&str], why: &str| {
         let output = cluster.join(name, args);
         assert!(output.code == Some(4) && output.stderr.contains(why), "{output:?}");
@@ -72,22 +72,22 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     assert_eq!(work_dir.permissions().mode() & 0o777, 0o711, "a task must not be able to lock it");
     assert!(!keys.join("authority.key").exists() && !keys.join("token.key").exists());
 
-    admin.ok(&["nodes", "revoke", &token]);
+    admin.ok(&["admin", "nodes", "revoke", &token]);
     refused("a3", &[&token], "was revoked");
     assert_eq!(
-        admin.run(&["nodes", "remove", &certificate(&cluster.master_keys()).name, "--yes"]).code,
+        admin.run(&["admin", "nodes", "remove", &certificate(&cluster.master_keys()).name, "--yes"]).code,
         Some(6)
     );
-    admin.ok(&["nodes", "remove", &certificate(&keys).name, "--yes"]);
+    admin.ok(&["admin", "nodes", "remove", &certificate(&keys).name, "--yes"]);
     wait_for_agents(&cluster, 1);
     let removed = dir_flag(&cluster.machine_dir("a2"));
-    admin.ok(&["nodes", "stop", &removed]);
-    let started = admin.run(&["nodes", "start", &removed]);
+    admin.ok(&["admin", "nodes", "stop", &removed]);
+    let started = admin.run(&["admin", "nodes", "start", &removed]);
     assert!(started.code == Some(4) && started.stderr.contains("was removed"), "{started:?}");
     assert!(started.stderr.contains("tasks may still be running"), "{started:?}");
     // The removal also explains a daemon that cannot start.
     fs::write(cluster.machine_dir("a2").join("agent.env"), "MESOS_PORT=none\n").unwrap();
-    let started = admin.run(&["nodes", "start", &removed]);
+    let started = admin.run(&["admin", "nodes", "start", &removed]);
     assert!(started.code == Some(4) && started.stderr.contains("was removed"), "{started:?}");
 }
 
@@ -95,7 +95,7 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
 fn a_master_that_fails_after_it_listens_is_not_reported_as_running() {
     let cluster = Cluster::start();
     let (admin, dir) = (cluster.admin(), dir_flag(cluster.dir.path()));
-    admin.ok(&["nodes", "stop", &dir]);
+    admin.ok(&["admin", "nodes", "stop", &dir]);
     // The port of the services is the last thing that a master opens.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let settings =
@@ -103,7 +103,7 @@ fn a_master_that_fails_after_it_listens_is_not_reported_as_running() {
     fs::write(cluster.dir.path().join("master.env"), settings).unwrap();
     // An agent would wait for the master.
     fs::remove_file(cluster.dir.path().join("agent.init.env")).unwrap();
-    let started = admin.run(&["nodes", "start", &dir]);
+    let started = admin.run(&["admin", "nodes", "start", &dir]);
     assert!(started.code == Some(1) && started.stderr.contains("--services_port"), "{started:?}");
     assert_eq!(started.stdout, "");
 }
@@ -113,15 +113,15 @@ fn certificates_are_renewed_after_they_expired_while_the_cluster_was_off() {
     let cluster = Cluster::start();
     let (admin, dir) = (cluster.admin(), dir_flag(cluster.dir.path()));
     let first = certificate(&cluster.agent_keys());
-    admin.ok(&["nodes", "stop", &dir]);
+    admin.ok(&["admin", "nodes", "stop", &dir]);
     expire(&cluster, &cluster.master_keys(), NodeRole::Master);
     expire(&cluster, &cluster.agent_keys(), NodeRole::Agent);
-    admin.ok(&["nodes", "start", &dir]);
+    admin.ok(&["admin", "nodes", "start", &dir]);
     wait_for_agents(&cluster, 1);
     assert_eq!(certificate(&cluster.agent_keys()).name, first.name);
     let output = admin.ok(&["execute", "--command=echo renewed"]);
     assert!(output.contains("renewed"), "{output}");
-    let log = admin.ok(&["audit", "--account", &first.name, "--outcome=ok"]);
+    let log = admin.ok(&["admin", "audit", "--account", &first.name, "--outcome=ok"]);
     assert!(log.matches("/nodes/certificate").count() >= 2, "the join and the renewal: {log}");
 
     // Running daemons renew too.
@@ -138,14 +138,14 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
     cluster.add_team("eng");
     let laptop = cluster.add_person("alice", "eng", "member");
     let admin = cluster.admin();
-    let token = admin.ok(&["nodes", "token", "--role=master"]);
+    let token = admin.ok(&["admin", "nodes", "token", "--role=master"]);
     for name in ["m2", "m3"] {
         let ports = ["port", "services_port"].map(|flag| format!("--{flag}={}", free_port()));
         let joined = cluster.join(name, &[&token, "--master", &ports[0], &ports[1]]);
         assert_eq!(joined.code, Some(0), "{joined:?}");
         assert!(joined.stderr.contains("would change --cluster. "), "{joined:?}");
         // The login also applies to a master that its context does not list.
-        admin.ok(&["masters", &ports[0].replace("--port=", "--master=127.0.0.1:")]);
+        admin.ok(&["admin", "masters", &ports[0].replace("--port=", "--master=127.0.0.1:")]);
     }
     // It applies beside the variables that a framework needs, unless they trust another CA.
     let login = cluster.dir.path().join("people/alice/mesos/login-alice");
@@ -153,13 +153,13 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
     fs::write(&bundle, fs::read_to_string(login.join("authority.crt")).unwrap().repeat(2)).unwrap();
     for (ca, code) in [(login.join("authority.crt"), 0), (bundle, 4)] {
         let mut teams = laptop.command();
-        teams.args(["teams", &format!("--master=127.0.0.1:{}", cluster.port)]);
+        teams.args(["admin", "teams", &format!("--master=127.0.0.1:{}", cluster.port)]);
         let output = capture(teams.env("LIBPROCESS_SSL_ENABLED", "true").env("LIBPROCESS_SSL_CA_FILE", ca));
         assert_eq!(output.code, Some(code), "{output:?}");
     }
     let cache = login.join("masters.json");
     eventually_is(SOON, "the laptop has its seed and three members", 4, || {
-        laptop.run(&["teams"]);
+        laptop.run(&["admin", "teams"]);
         fs::read_to_string(&cache).unwrap_or_default().matches("127.0.0.1").count()
     });
     eventually_is(SOON, "the first machine lists all masters", 3, || {
@@ -169,18 +169,20 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
             .count()
     });
     assert_eq!(read(cluster.dir.path(), "masters").matches("127.0.0.1").count(), 1, "the operator's list");
-    let token = admin.ok(&["nodes", "token"]);
-    admin.ok(&["nodes", "stop", &dir_flag(cluster.dir.path())]);
+    let token = admin.ok(&["admin", "nodes", "token"]);
+    admin.ok(&["admin", "nodes", "stop", &dir_flag(cluster.dir.path())]);
     let joined = cluster.join("a1", &[&token]);
     assert_eq!(joined.code, Some(0), "{joined:?}");
     wait_for_agents(&cluster, 3);
-    eventually(SOON, "the laptop finds the new leader", || laptop.run(&["teams"]).stdout.contains("eng"));
+    eventually(SOON, "the laptop finds the new leader", || {
+        laptop.run(&["admin", "teams"]).stdout.contains("eng")
+    });
 }
 
 #[test]
 fn a_join_that_was_interrupted_after_the_membership_change_resumes() {
     let cluster = Cluster::start();
-    let token = cluster.admin().ok(&["nodes", "token", "--role=master"]);
+    let token = cluster.admin().ok(&["admin", "nodes", "token", "--role=master"]);
     let ports = ["port", "services_port"].map(|flag| format!("--{flag}={}", free_port()));
     for _ in 0..2 {
         let joined = cluster.join("m2", &[&token, "--master", &ports[0], &ports[1]]);
@@ -197,13 +199,20 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     cluster.add_team("eng");
     fs::write(dir.join("value"), "hunter2").unwrap();
     admin.ok(&["secrets", "set", "eng/db", "--file", dir.join("value").to_str().unwrap()]);
-    admin.ok(&["masters", "backup", &backup]);
-    let token = admin.ok(&["nodes", "token"]);
+    admin.ok(&["admin", "masters", "backup", &backup]);
+    let token = admin.ok(&["admin", "nodes", "token"]);
     assert_eq!(cluster.join("a2", &[&token]).code, Some(0));
     let restore = |machine: &Path| {
         let work_dir = format!("--work_dir={}", machine.join("master").display());
-        let output =
-            admin.ok(&["masters", "restore", token.split('/').next().unwrap(), "--from", &backup, &work_dir]);
+        let output = admin.ok(&[
+            "admin",
+            "masters",
+            "restore",
+            token.split('/').next().unwrap(),
+            "--from",
+            &backup,
+            &work_dir,
+        ]);
         assert!(output.contains("are valid again"), "{output}");
     };
 
@@ -217,7 +226,7 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     let ports = ["port", "agent_port"].map(|flag| format!("--{flag}={}", free_port()));
     let init = || admin.run(&["init", "--ip=127.0.0.1", &dir_flag(&keyless), &ports[0], &ports[1]]);
     let refused = init();
-    assert!(refused.code == Some(6) && refused.stderr.contains("--keys_lost"), "{refused:?}");
+    assert!(refused.code == Some(6) && refused.stderr.contains("--keys-lost"), "{refused:?}");
     let wrong_keys = keyless.join("master-keys");
     fs::create_dir_all(&wrong_keys).unwrap();
     for file in ["authority.crt", "authority.key"] {
@@ -227,15 +236,15 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     let refused = init();
     assert!(refused.code == Some(6) && refused.stderr.contains("were not encrypted with"), "{refused:?}");
 
-    admin.ok(&["nodes", "stop", &dir_flag(dir)]);
+    admin.ok(&["admin", "nodes", "stop", &dir_flag(dir)]);
     fs::remove_dir_all(dir.join("master/registry")).unwrap();
     restore(dir);
-    admin.ok(&["nodes", "start", &dir_flag(dir)]);
+    admin.ok(&["admin", "nodes", "start", &dir_flag(dir)]);
     wait_for_agents(&cluster, 2);
-    assert!(admin.run(&["masters", "diff"]).stdout.contains("are valid again"));
+    assert!(admin.run(&["admin", "masters", "diff"]).stdout.contains("are valid again"));
     let name = certificate(&cluster.machine_dir("a2").join("agent-keys")).name;
-    eventually(SOON, "the node is listed", || admin.run(&["nodes"]).stdout.contains(&name));
-    admin.ok(&["nodes", "remove", &name, "--yes"]);
+    eventually(SOON, "the node is listed", || admin.run(&["admin", "nodes"]).stdout.contains(&name));
+    admin.ok(&["admin", "nodes", "remove", &name, "--yes"]);
     wait_for_agents(&cluster, 1);
 }
 
@@ -250,9 +259,9 @@ fn nodes(cluster: &Cluster) -> Vec<(NodeState, bool)> {
 fn nodes_tells_a_replaced_machine_from_its_successor() {
     use NodeState::{Down, Replaced, Up};
     let cluster = Cluster::start();
-    let (admin, token) = (cluster.admin(), cluster.admin().ok(&["nodes", "token"]));
+    let (admin, token) = (cluster.admin(), cluster.admin().ok(&["admin", "nodes", "token"]));
     assert_eq!(cluster.join("old", &[&token, "--hostname=a2"]).code, Some(0));
-    admin.ok(&["nodes", "stop", &dir_flag(&cluster.machine_dir("old"))]);
+    admin.ok(&["admin", "nodes", "stop", &dir_flag(&cluster.machine_dir("old"))]);
     eventually_is(SOON, "it is down", vec![(Up, true), (Up, true), (Down, false)], || nodes(&cluster));
     assert_eq!(cluster.join("new", &[&token, "--hostname=a2"]).code, Some(0));
     assert_eq!(nodes(&cluster)[2..], [(Replaced, false), (Up, true)]);
@@ -263,18 +272,18 @@ fn a_leading_master_leaves_and_joins_again() {
     use NodeState::{Revoked, Up};
     let cluster = Cluster::start();
     let (admin, port) = (cluster.admin(), free_port());
-    let token = admin.ok(&["nodes", "token", "--role=master"]);
+    let token = admin.ok(&["admin", "nodes", "token", "--role=master"]);
     let ports = [format!("--port={port}"), format!("--services_port={}", free_port())];
     let join = || cluster.join("m2", &[&token, "--master", &ports[0], &ports[1]]);
     assert_eq!(join().code, Some(0));
-    admin.ok(&["masters", "transfer", &format!("127.0.0.1:{port}")]);
-    let leave = ["nodes", "leave", &dir_flag(&cluster.machine_dir("m2"))];
+    admin.ok(&["admin", "masters", "transfer", &format!("127.0.0.1:{port}")]);
+    let leave = ["admin", "nodes", "leave", &dir_flag(&cluster.machine_dir("m2"))];
     assert_eq!(admin.run(&leave).code, Some(2), "a program has to say --yes");
     admin.ok(&[&leave[..], &["--yes"]].concat());
     assert_eq!(admin.run(&leave).code, Some(3), "it belongs to no cluster");
     let mut kept = mesos_testkit::script("ls master-keys.left-*/token.key master/left-*/registry");
     mesos_testkit::output_of(kept.current_dir(cluster.machine_dir("m2")));
-    assert_eq!(admin.ok(&["masters", "-o", "name"]).lines().count(), 1);
+    assert_eq!(admin.ok(&["admin", "masters", "-o", "name"]).lines().count(), 1);
     let joined = join();
     assert_eq!(joined.code, Some(0), "{joined:?}");
     let expected = [Up, Up, Revoked, Revoked, Up, Up].map(|it| (it, it == Up));

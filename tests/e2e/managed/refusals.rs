@@ -16,11 +16,11 @@ fn refusals_lead_to_commands() {
     cluster.add_team("eng");
     let viewer = cluster.add_person("vera", "eng", "viewer");
     for args in [
-        &["masters", "backup", &path("backup")][..],
-        &["masters", "add", "127.0.0.1:1"],
-        &["audit"],
-        &["nodes"],
-        &["teams", "add", "ops"],
+        &["admin", "masters", "backup", &path("backup")][..],
+        &["admin", "masters", "add", "127.0.0.1:1"],
+        &["admin", "audit"],
+        &["admin", "nodes"],
+        &["admin", "teams", "add", "ops"],
         &["api", "GET_FLAGS"],
     ] {
         let (code, output) = viewer.run(args).into_combined();

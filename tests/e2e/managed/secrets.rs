@@ -14,7 +14,7 @@ const MARKER: &str = "correcthorse";
 fn cluster_with_member() -> (Cluster, Person) {
     let cluster = Cluster::start();
     let user = capture(Command::new("id").arg("-un")).stdout;
-    cluster.admin().ok(&["teams", "add", "eng", "--user", user.trim(), "--yes"]);
+    cluster.admin().ok(&["admin", "teams", "add", "eng", "--user", user.trim(), "--yes"]);
     let alice = cluster.add_person("alice", "eng", "member");
     (cluster, alice)
 }
@@ -33,7 +33,7 @@ fn apps_and_scheduled_runs_get_the_current_value_and_no_file_or_endpoint_has_it(
     let admin = cluster.admin();
     set(&alice, "old", &[]);
     // Each task prints only the suffix of the value.
-    let (print, binding) = ("echo \"got ${DB#*-}.\"", "--secret_env=DB=eng/db");
+    let (print, binding) = ("echo \"got ${DB#*-}.\"", "--secret-env=DB=eng/db");
     let serve = format!("{print}; exec sleep 600");
     alice.ok(&["run", "/eng/web", "--cpus=0.1", binding, "--", &serve]);
     let files_with =
@@ -45,10 +45,10 @@ fn apps_and_scheduled_runs_get_the_current_value_and_no_file_or_endpoint_has_it(
 
     alice.ok(&["run", "report", "--cron=@yearly", binding, "--", print]);
     set(&alice, "new", &["--roll"]);
-    alice.ok(&["jobs", "run", "report"]);
+    alice.ok(&["run", "report"]);
     eventually_is(SOON, "the app and the run have the new value", 2, || outputs_with("got new."));
 
-    admin.ok(&["masters", "backup", cluster.dir.path().join("backup").to_str().unwrap()]);
+    admin.ok(&["admin", "masters", "backup", cluster.dir.path().join("backup").to_str().unwrap()]);
     let get = |path: &str| {
         let (status, body) = cluster.request(cluster.port, "GET", path, Some(&admin.token), "");
         assert_eq!(status, 200, "{path}: {body}");
@@ -85,7 +85,7 @@ fn only_members_change_or_use_the_secrets_of_a_team() {
         assert_eq!(response.0, status, "{method} {path}: {response:?}");
     }
     let assert_refused = |person: &Person, team: &str, why: &str| {
-        let (app, binding) = (format!("/{team}/web"), "--secret_env=DB=eng/db");
+        let (app, binding) = (format!("/{team}/web"), "--secret-env=DB=eng/db");
         for args in [&["execute", binding, "--command=true"][..], &["run", &app, binding, "--", "true"]] {
             let (code, text) = person.run(args).into_trimmed();
             assert!(code != 0 && text.contains(why), "{args:?}: {code} {text}");

@@ -102,7 +102,7 @@ fn kill(dir: &Path, daemon: &str) {
 /// Starts a cluster with a second agent, stops that agent, and returns its keys.
 fn steal() -> (Cluster, PathBuf) {
     let cluster = Cluster::start();
-    let joined = cluster.join("stolen", &[&cluster.admin().ok(&["nodes", "token"])]);
+    let joined = cluster.join("stolen", &[&cluster.admin().ok(&["admin", "nodes", "token"])]);
     assert_eq!(joined.code, Some(0), "{joined:?}");
     let machine = cluster.machine_dir("stolen");
     kill(&machine, "agent");
@@ -202,7 +202,7 @@ fn stolen_keys_make_no_other_agent_and_can_be_revoked() {
     assert_ne!(own["id"], victim);
 
     let name = NodeCertificate::parse(&fs::read_to_string(keys.join("node.crt")).unwrap()).unwrap().name;
-    cluster.admin().ok(&["nodes", "remove", &name, "--yes"]);
+    cluster.admin().ok(&["admin", "nodes", "remove", &name, "--yes"]);
     eventually(SOON, "the agent is shut down", || {
         thief.received.try_iter().any(|it| it == ShutdownMessage::name())
     });

@@ -32,7 +32,7 @@ use sha2::{Digest, Sha256};
 fn alice(cluster: &Cluster) -> Person {
     // An agent that is not root can run tasks only as its own user.
     let user = if nix::unistd::geteuid().is_root() { "nobody".to_owned() } else { mesos_driver::user() };
-    cluster.admin().ok(&["teams", "add", "eng", "--user", &user, "--yes"]);
+    cluster.admin().ok(&["admin", "teams", "add", "eng", "--user", &user, "--yes"]);
     let (alice, value) = (cluster.add_person("alice", "eng", "member"), cluster.dir.path().join("value"));
     fs::write(&value, "hunter2").unwrap();
     for name in ["eng/db", "eng/other"] {
@@ -67,7 +67,7 @@ fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
     let (cluster, dir) = (Cluster::start(), shared_dir());
     let (admin, alice) = (cluster.admin(), alice(&cluster));
     let mut outer = alice.command();
-    outer.args(["submit", "--detach", "--secret_env=DB=eng/db", "--", "sleep", "600"]).current_dir(&dir);
+    outer.args(["submit", "--detach", "--secret-env=DB=eng/db", "--", "sleep", "600"]).current_dir(&dir);
     assert_eq!(capture(&mut outer).code, Some(0));
     let token = fs::read_to_string(sandbox_on(cluster.dir.path()).join(".token.mesos-private")).unwrap();
     let send = |token: &str, route: &str, body: Value| {
@@ -102,8 +102,14 @@ fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
     assert_eq!(send(&format!("{attempt}.2.{signature}"), "query", json!({})).0, 403);
     assert_eq!(cluster.request(cluster.port, "GET", "/secrets", Some(&token), "").0, 401);
 
-    let nodes = admin.ok(&["nodes", "-o", "name"]);
-    admin.ok(&["nodes", "remove", nodes.lines().find(|it| it.starts_with("agent:")).unwrap(), "--yes"]);
+    let nodes = admin.ok(&["admin", "nodes", "-o", "name"]);
+    admin.ok(&[
+        "admin",
+        "nodes",
+        "remove",
+        nodes.lines().find(|it| it.starts_with("agent:")).unwrap(),
+        "--yes",
+    ]);
     assert_eq!(send(&token, "query", json!({})).0, 403);
     eventually_is(SOON, "what the thief has left is cancelled", "CANCELLED".to_owned(), || {
         state_of(&cluster, &planted)
@@ -117,8 +123,8 @@ fn a_job_learns_nothing_of_the_files_that_its_owner_has_shipped_for_another_team
     let send = |token: &str, route: &str, body: Value| {
         cluster.request(cluster.port, "POST", route, Some(token), &body.to_string())
     };
-    admin.ok(&["teams", "add", "ops"]);
-    admin.ok(&["teams", "set-member", "ops", "alice"]);
+    admin.ok(&["admin", "teams", "add", "ops"]);
+    admin.ok(&["admin", "teams", "set-member", "ops", "alice"]);
     let held = submit(&alice, &["--hold", "--account=ops"]);
     let spec = json!({"role": "eng", "dependencies": [{"after_ok": {"id": held.parse::<u64>().unwrap()}}], "shipment": {"id": 2, "after": [1]}});
     let (status, why) = send(
@@ -143,11 +149,11 @@ fn a_job_learns_nothing_of_the_files_that_its_owner_has_shipped_for_another_team
 fn a_backup_has_no_credential_and_a_workers_key_ends_with_its_account() {
     let cluster = Cluster::start();
     let (admin, alice) = (cluster.admin(), alice(&cluster));
-    let (id, join_token) = (submit(&alice, &[]), admin.ok(&["nodes", "token"]));
+    let (id, join_token) = (submit(&alice, &[]), admin.ok(&["admin", "nodes", "token"]));
     let (sandbox, loot) = (sandbox_on(cluster.dir.path()), tempfile::tempdir().unwrap());
     let read = |name: &str| fs::read_to_string(sandbox.join(name)).unwrap();
     let backup = loot.path().join("backup");
-    admin.ok(&["masters", "backup", backup.to_str().unwrap()]);
+    admin.ok(&["admin", "masters", "backup", backup.to_str().unwrap()]);
     let backup = String::from_utf8_lossy(&fs::read(backup).unwrap()).into_owned();
     let seed = serde_json::from_str::<Value>(&read(".steps.mesos-private")).unwrap()["seed"].to_string();
     assert!(backup.contains("eng/db") && backup.contains("batch.1."), "the backup is compressed or empty");
@@ -166,7 +172,7 @@ fn a_backup_has_no_credential_and_a_workers_key_ends_with_its_account() {
             == Some(0)
     };
     assert!(enters());
-    admin.ok(&["accounts", "remove", "alice", "--yes"]);
+    admin.ok(&["admin", "accounts", "remove", "alice", "--yes"]);
     eventually_is(SOON, "her job ends", "CANCELLED".to_owned(), || state_of(&cluster, &id));
     assert!(!enters());
 }
@@ -192,8 +198,8 @@ fn a_shell_in_a_job_is_audited_and_ends_with_the_token_that_opened_it() {
     ]);
     let mut srun = srun.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     eventually(SOON, "the shell runs", || started.exists());
-    eventually(SOON, "it is audited", || admin.ok(&["audit", "--account=alice"]).contains("EXEC"));
-    admin.ok(&["accounts", "revoke", &alice.token]);
+    eventually(SOON, "it is audited", || admin.ok(&["admin", "audit", "--account=alice"]).contains("EXEC"));
+    admin.ok(&["admin", "accounts", "revoke", &alice.token]);
     assert!(!eventually_some(SOON, "the shell ends", || srun.try_wait().unwrap()).success());
     assert_eq!(state_of(&cluster, &id), "RUNNING");
 }
@@ -230,7 +236,7 @@ impl Loot {
 fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
     let cluster = Cluster::start();
     let (admin, alice) = (cluster.admin(), alice(&cluster));
-    let (token, mut ports) = (admin.ok(&["nodes", "token", "--role=master"]), vec![cluster.port]);
+    let (token, mut ports) = (admin.ok(&["admin", "nodes", "token", "--role=master"]), vec![cluster.port]);
     for (name, ip) in [("m2", "--ip=127.0.0.1"), ("m3", "--ip=127.0.0.1"), ("stolen", "--ip=127.0.0.2")] {
         ports.push(free_port());
         let flags =
@@ -239,15 +245,16 @@ fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
     }
     let (stolen, stolen_port) = (cluster.machine_dir("stolen"), ports.pop().unwrap());
     let loot = Loot::of(&stolen.join("master-keys"));
-    let stop = |machine: &Path| admin.ok(&["nodes", "stop", &format!("--dir={}", machine.display())]);
+    let stop =
+        |machine: &Path| admin.ok(&["admin", "nodes", "stop", &format!("--dir={}", machine.display())]);
     stop(&stolen);
-    admin.ok(&["masters", "remove", &format!("127.0.0.2:{stolen_port}")]);
-    let refused = admin.run(&["nodes", "rotate-keys", "--yes"]);
+    admin.ok(&["admin", "masters", "remove", &format!("127.0.0.2:{stolen_port}")]);
+    let refused = admin.run(&["admin", "nodes", "rotate-keys", "--yes"]);
     assert!(refused.stderr.contains("would get the new keys"), "{refused:?}");
     for keys in ["master-keys", "agent-keys"] {
         let certificate = fs::read_to_string(stolen.join(keys).join("node.crt")).unwrap();
         let name = mesos_auth::authority::NodeCertificate::parse(&certificate).unwrap().name;
-        admin.ok(&["nodes", "remove", &name, "--yes"]);
+        admin.ok(&["admin", "nodes", "remove", &name, "--yes"]);
     }
 
     alice.ok(&["run", "web", "--cpus=0.1", "--", "echo started; exec sleep 600"]);
@@ -266,7 +273,7 @@ fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
         |port: &u16| thief.send(&address(port), "GET", "/flags", "").is_ok_and(|it| it.status < 400);
     assert!(ports.iter().all(is_admin_at));
 
-    let printed = admin.ok(&["nodes", "rotate-keys", "--yes"]);
+    let printed = admin.ok(&["admin", "nodes", "rotate-keys", "--yes"]);
     eventually(SOON, "the old CA opens nothing", || !ports.iter().any(is_admin_at));
     let new_ca =
         Anchor::parse(fs::read_to_string(cluster.master_keys().join("authority.crt")).unwrap()).unwrap();
@@ -304,7 +311,7 @@ fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
         &nested,
     ];
     eventually(SOON, "the job still reaches the queue", || alice.run(&in_job).stdout.trim() == job);
-    let print = ["execute", "--secret_env=DB=eng/db", "--command=echo $DB"];
+    let print = ["execute", "--secret-env=DB=eng/db", "--command=echo $DB"];
     assert_eq!(alice.ok(&print), "hunter2");
 
     stop(cluster.dir.path());

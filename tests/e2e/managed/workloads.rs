@@ -140,9 +140,9 @@ fn a_member_cannot_reach_beyond_the_team() {
         assert_eq!((status, text.contains("hidden")), (expected, false), "{method} {path} {body}: {text}");
     }
 
-    admin.ok(&["teams", "allow", "eng", "host-path=/data", "--yes"]);
+    admin.ok(&["admin", "teams", "allow", "eng", "host-path=/data", "--yes"]);
     create(&cluster, &alice, APPS, &mounting_app);
-    admin.ok(&["teams", "disallow", "eng", "host-path=/data", "--yes"]);
+    admin.ok(&["admin", "teams", "disallow", "eng", "host-path=/data", "--yes"]);
     let scale = |n: u32| {
         send(&cluster, &alice, "PUT", &format!("{APPS}/eng/web?force=true"), &json!({"instances": n})).0
     };
@@ -157,7 +157,7 @@ fn the_commands_of_a_member_run_in_the_team_without_flags() {
     if own.is_root() {
         cluster.add_team("eng");
     } else {
-        cluster.admin().ok(&["teams", "add", "eng", "--user", &own.to_string(), "--yes"]);
+        cluster.admin().ok(&["admin", "teams", "add", "eng", "--user", &own.to_string(), "--yes"]);
     }
     let alice = cluster.add_person("alice", "eng", "member");
     let (_, teams) = send(&cluster, &alice, "GET", "/teams", &Value::Null);
@@ -168,7 +168,7 @@ fn the_commands_of_a_member_run_in_the_team_without_flags() {
     let command = format!("test $(id -u) = {uid} && echo as-the-team; exec sleep 600");
     alice.ok(&["run", "web", "--cpus=0.1", "--", &command]);
     alice.ok(&["run", "nightly", "--cron=@yearly", "--", &command]);
-    alice.ok(&["jobs", "run", "nightly"]);
+    alice.ok(&["run", "nightly"]);
     for task in ["web.eng", "/eng/web", "/eng/nightly"] {
         eventually(SOON, task, || alice.run(&["logs", task]).stdout.contains("as-the-team"));
     }

@@ -109,7 +109,7 @@ fn an_app_is_not_removed_if_its_volumes_would_stay() {
     copy["id"] = "copy".into();
     std::fs::write(&file, copy.to_string()).expect("a writable directory");
     let mut dry_run = mesos_testkit::mesos();
-    dry_run.args(["deploy", "--dry_run", &format!("--master=127.0.0.1:{port}")]).arg(file);
+    dry_run.args(["deploy", "--dry-run", &format!("--master=127.0.0.1:{port}")]).arg(file);
     let (code, text) = mesos_testkit::capture(&mut dry_run).into_trimmed();
     assert!(code == 2 && text.contains("for /copy"), "{code} {text}");
 }

@@ -19,10 +19,14 @@ fn send(port: u16, method: &str, path: &str, body: &Value) -> (u16, String) {
 
 /// Starts a master without agents. Returns it with its services port.
 fn lone_master(flags: &[&str]) -> (Daemon, u16) {
+    lone_master_at(free_port(), flags)
+}
+
+fn lone_master_at(master_port: u16, flags: &[&str]) -> (Daemon, u16) {
     let port = free_port();
     let mut master = mesos();
     master.args(["master", "--ip=127.0.0.1", "--registry=in_memory", "--services", "--logging_level=ERROR"]);
-    master.args([format!("--port={}", free_port()), format!("--services_port={port}")]);
+    master.args([format!("--port={master_port}"), format!("--services_port={port}")]);
     (Daemon::start(master.args(flags)), port)
 }
 
@@ -160,13 +164,7 @@ fn full_store_rejects_changes_and_the_scheduler_keeps_running() {
     assert_eq!(status, 507, "{status} {why}");
     assert!(why.contains("--max_store_entries"), "{status} {why}");
     assert_eq!(send(port, "DELETE", "/services/v2/apps/a0", &Value::Null).0, 200);
-    mesos_testkit::output_of(mesos().args([
-        "apps",
-        "remove",
-        "a1",
-        "--yes",
-        &format!("--master=127.0.0.1:{port}"),
-    ]));
+    mesos_testkit::output_of(mesos().args(["rm", "a1", "--yes", &format!("--master=127.0.0.1:{port}")]));
     assert_eq!(create(20).0, 201);
 }
 
@@ -203,12 +201,13 @@ fn a_dump_of_marathon_keeps_its_groups_and_gets_the_role_of_the_scheduler() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), dump.to_string()).expect("it is written");
     for (flags, role) in [(&[][..], "*"), (&["--services_role=slave_public"], "slave_public")] {
-        let (_master, port) = lone_master(flags);
+        let at = free_port();
+        let (_master, port) = lone_master_at(at, flags);
         eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
         let deploy = |flags: &[&str]| {
-            let service = format!("--service=127.0.0.1:{port}");
+            let master = format!("--master=127.0.0.1:{at}");
             let done =
-                mesos().args(["deploy", &service]).args(flags).arg(file.path()).output().expect("it runs");
+                mesos().args(["deploy", &master]).args(flags).arg(file.path()).output().expect("it runs");
             assert!(done.status.success(), "{done:?}");
             String::from_utf8_lossy(&done.stderr).into_owned()
         };
@@ -234,14 +233,15 @@ fn an_exported_app_with_volumes_is_imported_only_by_choice() {
     }]});
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), dump.to_string()).expect("it is written");
-    let (_master, port) = lone_master(&[]);
+    let at = free_port();
+    let (_master, port) = lone_master_at(at, &[]);
     eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
-    let service = format!("--service=127.0.0.1:{port}");
+    let master = format!("--master=127.0.0.1:{at}");
     // Once the app exists, the same file needs no choice.
     for (flag, code, n_apps) in
         [(None, 6, 0), (Some("--stateful=skip"), 0, 1), (Some("--stateful=create"), 0, 2), (None, 0, 2)]
     {
-        let done = mesos().args(["deploy", &service]).args(flag).arg(file.path()).output().expect("it runs");
+        let done = mesos().args(["deploy", &master]).args(flag).arg(file.path()).output().expect("it runs");
         assert_eq!(done.status.code(), Some(code), "{done:?}");
         assert_eq!(get_json(port, "/v2/apps")["apps"].as_array().map(Vec::len), Some(n_apps), "{flag:?}");
         let warns = String::from_utf8_lossy(&done.stderr).contains("/web depends on /db");
@@ -250,7 +250,7 @@ fn an_exported_app_with_volumes_is_imported_only_by_choice() {
     // The export overwrites a later change only after confirmation.
     assert_eq!(send(port, "PUT", "/v2/apps/db?force=true", &json!({"cmd": "y"})).0, 200);
     for (flags, code, cmd) in [(&[][..], 2, "y"), (&["--yes", "--force"], 0, "x")] {
-        let done = mesos().args(["deploy", &service]).args(flags).arg(file.path()).output().expect("it runs");
+        let done = mesos().args(["deploy", &master]).args(flags).arg(file.path()).output().expect("it runs");
         assert_eq!(done.status.code(), Some(code), "{done:?}");
         assert_eq!(get_json(port, "/v2/apps/db")["app"]["cmd"], cmd);
     }

@@ -48,7 +48,7 @@ fn only_the_job_of_a_personal_user_is_a_login_shell() {
     // Every Debian system has this user.
     let (cluster, user) = (Cluster::start(), "games");
     let (member, personal) = (cluster.member(), cluster.add_person(user, TEAM, "member"));
-    cluster.admin().ok(&["teams", "allow", TEAM, &format!("user={user}")]);
+    cluster.admin().ok(&["admin", "teams", "allow", TEAM, &format!("user={user}")]);
     let srun = |person: &Person, script| {
         person.run(&["slurm", "srun", "--chdir=/", "--mem=200M", "sh", "-c", script])
     };

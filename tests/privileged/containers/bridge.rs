@@ -182,7 +182,7 @@ fn an_executor_on_the_bridge_reaches_an_agent_with_tls() {
     eventually(SOON, "the app is deployed", || succeeds(&format!("deploy {here}/app.json --yes --no-wait")));
     eventually(SOON, "it answers", || answers("10.214.0.31:31075"));
     // The deployment locks the app until its instance is stable.
-    eventually(SOON, "the app is removed", || succeeds("apps remove web --yes"));
+    eventually(SOON, "the app is removed", || succeeds("rm web --yes"));
 }
 
 #[test]

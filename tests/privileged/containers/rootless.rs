@@ -129,13 +129,13 @@ fn a_server_switches_users_publishes_its_port_and_keeps_its_volume() {
     assert_eq!(code, Some(0), "{output}");
     let page = || get(laptop.task_port, "/").map(|(_, body)| body).unwrap_or_default();
     eventually_is(SOON, "the first start", "hello\n".to_owned(), page);
-    let (code, output) = laptop.run(&["apps", "restart", "web", "--yes", "--timeout=1mins"]).into_combined();
+    let (code, output) = laptop.run(&["restart", "web", "--yes", "--timeout=1mins"]).into_combined();
     assert_eq!(code, Some(0), "{output}");
     eventually_is(SOON, "the second start", "hello\nhello\n".to_owned(), page);
     let script = "id -u; stat -c %u /data; umount /data 2>/dev/null || echo confined";
     let inside = laptop.run(&["exec", "-i=false", "app:web", "--", "sh", "-c", script]);
     assert_eq!(inside.stdout, "0\n999\nconfined\n", "{}", inside.stderr);
-    let (code, output) = laptop.run(&["apps", "remove", "web", "--yes"]).into_combined();
+    let (code, output) = laptop.run(&["rm", "web", "--yes"]).into_combined();
     assert_eq!(code, Some(0), "{output}");
     let volumes = laptop.home.path().join("work/agent-1/volumes");
     eventually_is(SOON, "the files of the destroyed volume", String::new(), || {
@@ -153,9 +153,7 @@ fn images_with_one_user_need_nothing_and_errors_name_what_is_missing() {
     let (code, output) = laptop.execute("root", "chown 999 /etc");
     assert!(code != Some(0) && output.contains("/etc/subuid has no IDs for nobody"), "{output}");
     laptop.run(&["run", "web", "--image", &laptop.image("root"), "--port=80", "--no-wait"]);
-    eventually_is(SOON, "the failure", true, || {
-        laptop.run(&["apps", "show", "web"]).stdout.contains("/dev/net/tun")
-    });
+    eventually_is(SOON, "the failure", true, || laptop.run(&["show", "web"]).stdout.contains("/dev/net/tun"));
 
     let script = "readlink /proc/self/ns/user; grep -e NoNewPrivs -e Seccomp /proc/self/status";
     let plain = laptop.run(&["execute", "--name=plain", "--command", script]).stdout;
@@ -218,7 +216,7 @@ fn the_stop_signal_reaches_an_app_on_the_bridge() {
     let printed =
         || capture(Command::new("grep").args(["-rh", "--include=stdout", ""]).arg(&sandboxes)).stdout;
     eventually_is(SOON, "the trap is set", "ready\n".to_owned(), printed);
-    let (code, output) = laptop.run(&["apps", "remove", "db", "--yes"]).into_combined();
+    let (code, output) = laptop.run(&["rm", "db", "--yes"]).into_combined();
     assert_eq!(code, Some(0), "{output}");
     eventually_is(SOON, "the trap has run", "ready\nsaved\n".to_owned(), printed);
     laptop.stop_and_delete();

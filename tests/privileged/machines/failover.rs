@@ -78,15 +78,15 @@ fn a_master_with_an_empty_disk_is_added_again_and_leads() {
     cluster.start_master(lost);
 
     let waits = |cluster: &Cluster| cluster.json(lost, "/masters")["waits"].clone();
-    let advice = format!("mesos masters add {address}");
+    let advice = format!("mesos admin masters add {address}");
     until("the master recommends to add it", || waits(&cluster).to_string().contains(&advice));
-    cluster.ok(&["masters", "add", &address]);
+    cluster.ok(&["admin", "masters", "add", &address]);
     assert_eq!(waits(&cluster), Value::Null);
     settle(&cluster, &agent_ids);
 
     // Without the other standby, every quorum needs the vote of the added master.
     cluster.masters[other].kill();
-    cluster.ok(&["masters", "transfer", &address]);
+    cluster.ok(&["admin", "masters", "transfer", &address]);
     assert_eq!(agreed_leader(&cluster, &[lost, leader]), lost);
     cluster.start_master(other);
     survive(&mut cluster, Fault::Killed, &mesos_pi);

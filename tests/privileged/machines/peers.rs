@@ -11,7 +11,7 @@ fn two_services() -> Cluster {
     let cluster = Cluster::builder().network().workers(2).start();
     cluster.admin().ok(&["agents", "deactivate", "m1"]);
     let server = "exec /bin/busybox httpd -f -h /etc -p";
-    let flags = ["--instances=2", "--cpus=2.1", "--mem=64", "--publish=8001", "--shutdown_delay=0secs"];
+    let flags = ["--replicas=2", "--cpus=2.1", "--mem=64", "--publish=8001", "--shutdown-delay=0secs"];
     cluster.ok(&[&["run", "direct"], &flags[..], &["--", &format!("{server} $PORT0")]].concat());
     let (images, file) = (cluster.dir.path().join("images"), cluster.dir.path().join("compose.yaml"));
     fs::create_dir(&images).expect("a directory");
@@ -60,7 +60,7 @@ fn a_machine_that_leaves_keeps_no_rule_device_route_or_process() {
     cluster.admin().ok(&["agents", "reactivate", "m1"]);
     let leave = |machine: &Machine, flags: &[&str]| {
         machine.enter(|| {
-            capture(mesos().args(["nodes", "leave", "--yes", "--dir"]).arg(&machine.dir).args(flags))
+            capture(mesos().args(["admin", "nodes", "leave", "--yes", "--dir"]).arg(&machine.dir).args(flags))
         })
     };
     let [m1, w1, w2] = &cluster.machines[..] else { panic!("three machines") };

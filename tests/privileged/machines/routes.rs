@@ -162,7 +162,7 @@ fn clients_behind_nat_follow_a_failover() {
     let mut arrays = laptops.each_ref().map(|[laptop, _]| {
         let step = format!("touch {}.{{}}; until [ -e finish ]; do sleep 0.1; done", laptop.hostname);
         let submit =
-            ["submit", "--name", &laptop.hostname, "--array=1-2", "--at_once=1", "--", "sh", "-c", &step];
+            ["submit", "--name", &laptop.hostname, "--array=1-2", "--at-once=1", "--", "sh", "-c", &step];
         laptop.spawn(&mut command(&cluster, &submit))
     });
     until("both arrays run", || {
@@ -187,7 +187,7 @@ fn an_agent_keeps_its_id_with_a_new_lease() {
     let [master, worker] = &cluster.machines[..] else { panic!("two machines") };
     let status = || run(&cluster, master, &["status"]).code;
     let (starts, sleep) = (cluster.dir.path().join("starts"), mesos_testkit::unique_sleep());
-    until("apps are served", || run(&cluster, master, &["apps"]).code == Some(0));
+    until("apps are served", || run(&cluster, master, &["ps"]).code == Some(0));
     ok(&cluster, master, &["run", "web", "--", &format!("echo >> {}; exec {sleep}", starts.display())]);
     until("the app runs", || mesos_testkit::sleepers(&sleep).len() == 1);
     let first = mesos_testkit::sleepers(&sleep);

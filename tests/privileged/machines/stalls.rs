@@ -85,7 +85,7 @@ fn survive(fault: Fault, n_masters: usize) {
         "command": {"value": work("group", "during")}, "resources": [scalar("cpus", 0.1), scalar("mem", 32.0)],
     }]});
     let mut commands = [
-        start(&["execute", &format!("--task_group={group}")]),
+        start(&["execute", &format!("--task-group={group}")]),
         start(&["execute", resources, "--command", &work("execute", "during")]),
         start(&["submit", resources, "--", "sh", "-c", &work("submit", "during")]),
     ];

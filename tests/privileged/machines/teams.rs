@@ -103,10 +103,14 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     fs::rename(&public, &private).expect("renamed");
     site.cluster.add_team("ops");
     let other = site.cluster.add_person("olga", "ops", "member");
-    let shown = member.ok(&["apps", "show", "shop/db"]);
+    let shown = member.ok(&["show", "shop/db"]);
     let image = format!("--image=box:1@{}", &shown[shown.find("sha256:").expect("a digest")..][..71]);
     let ids = |person: &Person, team| {
-        person.ok(&["teams", "show", team]).lines().find(|it| it.starts_with("image IDs")).map(str::to_owned)
+        person
+            .ok(&["admin", "teams", "show", team])
+            .lines()
+            .find(|it| it.starts_with("image IDs"))
+            .map(str::to_owned)
     };
     assert_ne!(ids(&member, TEAM), ids(&other, "ops"));
     let run = |person: &Person| person.run(&["execute", &image, "--command=exit 0"]);
@@ -129,7 +133,7 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     };
     assert!(String::from_utf8_lossy(&import(&member, "shop/data").stderr).contains("stop it first"));
     root("rm /data/rows; touch /data/newer").expect("changed");
-    member.ok(&["apps", "scale", "shop/db", "0", "--yes"]);
+    member.ok(&["scale", "shop/db", "0", "--yes"]);
     assert!(!import(&other, &format!("/{TEAM}/shop/data")).status.success());
     let cut_short =
         capture(member.command().args(["volumes", "import", "--yes", "shop/data"]).stdin(Stdio::null()));
@@ -141,7 +145,7 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     let anywhere = "{services: {db: {image: 'box:1', volumes: ['data:/data'], scale: 0}}, volumes: {data: }}";
     site.deploy(&member, "shop", anywhere);
     member.ok(&["volumes", "move", "shop/data", "m2"]);
-    member.ok(&["apps", "scale", "shop/db", "1", "--yes"]);
+    member.ok(&["scale", "shop/db", "1", "--yes"]);
     until("only m2 has a volume", || member.ok(&["volumes"]).lines().skip(1).map(|it| &it[..2]).eq(["m2"]));
     assert_eq!(root("cd /data; stat -c %n:%u:%g $(ls -A)").as_deref(), Some("rows:999:998"));
 
@@ -150,11 +154,11 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     assert!(member.run(&["volumes", "export", "copy/data"]).stderr.contains("none was created yet"));
     let imported = import(&member, "copy/data");
     assert!(imported.status.success(), "{imported:?}");
-    member.ok(&["apps", "scale", "copy/db", "1", "--yes"]);
+    member.ok(&["scale", "copy/db", "1", "--yes"]);
     assert_eq!(exec(&member, "copy/db", "ls -A /data").as_deref(), Some("rows"));
 
     // Another team's volume with the same ID is not mistaken for it.
-    member.ok(&["apps", "remove", "shop/db", "--yes"]);
+    member.ok(&["rm", "shop/db", "--yes"]);
     let (admin, listed) = (site.cluster.admin(), member.ok(&["volumes"]));
     let id = listed.split_whitespace().find(|it| it.contains("_shop#")).expect("a volume");
     admin.ok(&["volumes", "create", "m2", id, "--disk=5", "--role=ops"]);

@@ -9,9 +9,9 @@ use mesos_compose::{File, Options, Project, SecretStore, Stack, StackNetwork, Ta
 use mesos_discovery::ClusterFeatures;
 
 use crate::client::{Client, percent_encode};
-use crate::commands::apps::DeploymentFlags;
-use crate::commands::apps::api::is_missing;
+use crate::commands::services::DeploymentFlags;
 use crate::error::CommandError;
+use crate::names::is_missing;
 use crate::output::counted;
 use crate::tenancy;
 
@@ -22,24 +22,24 @@ const AGENT_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(super) struct ComposeFlags {
     /// Name of the Compose stack. Defaults to `name` in the file, or the file's directory. A name without a slash
-    /// places the stack in your default team (`mesos teams use`).
+    /// places the stack in your default team (`mesos admin teams use`).
     #[arg(long = "stack", value_name = "[TEAM/]NAME")]
     stack: Option<String>,
     /// Read the variables of Compose files from this file instead of `.env`. Repeatable.
-    #[arg(long = "env_file", value_name = "FILE", action = ArgAction::Append)]
+    #[arg(long = "env-file", value_name = "FILE", action = ArgAction::Append)]
     env_files: Vec<PathBuf>,
     /// Also deploy the Compose services with this profile. Repeatable.
     #[arg(long = "profile", value_name = "NAME", action = ArgAction::Append)]
     profiles: Vec<String>,
     /// Treat warnings about Compose files as errors.
-    #[arg(long = "strict", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "strict")]
     strict: bool,
     /// Resolve every tag again. By default, a service keeps its digest until its `image` changes, unless its tag is `latest` or it
     /// has `pull_policy: always`.
-    #[arg(long = "pull", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "pull")]
     pub(super) pull: bool,
     /// Build the images of the services with `build`, using Docker or Podman on this machine, and push them to the registry.
-    #[arg(long = "build", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "build")]
     build: bool,
     /// Where --build pushes to. Defaults to the context's registry (`mesos contexts add NAME --registry`).
     #[arg(long = "registry", value_name = "HOST[/PATH]", value_parser = crate::contexts::registry)]

@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 
 use self::compose::ComposeFlags;
 use self::stateful::Stateful;
-use crate::commands::apps::{DeploymentFlags, Services, id, request};
+use crate::commands::services::{DeploymentFlags, Services, id, request};
 use crate::error::CommandError;
 use crate::output::counted;
 
@@ -92,7 +92,7 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
         (true, true) => usage("the files define no apps".to_owned()),
         (true, false) if flags.compose == ComposeFlags::default() => import(files, &flags),
         (true, false) => usage(
-            "--stack, --build, --env_file, --profile, --pull and --strict apply only to Compose files"
+            "--stack, --build, --env-file, --profile, --pull and --strict apply only to Compose files"
                 .to_owned(),
         ),
     }

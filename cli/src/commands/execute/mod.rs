@@ -37,9 +37,9 @@ const EXPLAIN_INTERVAL: Duration = Duration::from_secs(5);
   mesos execute --name=top --tty -- top
   mesos execute --name=web --instances=3 --uri=https://example.org/web.tar.gz -- ./web/run
   mesos execute --image=python:3 -- python -V
-  mesos execute --image=alpine:3 --volume=/data:/data:ro --kill_after=10mins -- ls /data
+  mesos execute --image=alpine:3 --volume=/data:/data:ro --kill-after=10mins -- ls /data
   mesos execute --master=m1:5050,m2:5050,m3:5050 --name=ls --no-shell --command=/bin/ls --argv=/bin/ls --argv=-l
-  mesos execute --task_group=file:///tmp/group.json
+  mesos execute --task-group=file:///tmp/group.json
 
 The task's output goes to stdout and stderr, and status updates go to stderr. Ctrl-C kills the task.
 
@@ -75,7 +75,7 @@ pub(crate) struct ExecuteFlags {
     #[arg(long = "instances", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     instances: u32,
     /// Kill the task after it has run for this long.
-    #[arg(long = "kill_after", value_name = "DURATION", value_parser = flags::duration)]
+    #[arg(long = "kill-after", value_name = "DURATION", value_parser = flags::duration)]
     kill_after: Option<Duration>,
     /// Docker or OCI image to run the command in, e.g. alpine:3. The agent needs the docker/runtime isolator.
     #[arg(long = "image", alias = "docker_image", value_name = "NAME")]
@@ -86,16 +86,16 @@ pub(crate) struct ExecuteFlags {
     containerizer: String,
     /// Allocate a pseudo-TTY and attach this terminal to it, if there is one. Others can connect with `mesos
     /// attach`.
-    #[arg(long = "tty", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "tty")]
     tty: bool,
     /// A complete `TaskInfo` as JSON. IDs are optional. Use file:///path to read it from a file.
     #[arg(long = "task", value_name = "JSON", conflicts_with_all = ["command", "arguments", "limits", "task_group"])]
     task: Option<String>,
     /// A `TaskGroupInfo` as JSON: {"tasks":[…]}. The tasks run together on one agent.
-    #[arg(long = "task_group", value_name = "JSON", conflicts_with_all = ["command", "arguments", "limits"])]
+    #[arg(long = "task-group", value_name = "JSON", conflicts_with_all = ["command", "arguments", "limits"])]
     task_group: Option<String>,
     /// Minimum level logged to stderr.
-    #[arg(long = "logging_level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
+    #[arg(long = "logging-level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
     logging_level: String,
     #[command(flatten)]
     cluster: ClusterFlags,

@@ -19,11 +19,11 @@ pub(super) fn of(flags: &ExecuteFlags) -> Result<Vec<TaskInfo>, CommandError> {
     if let Some(text) = &flags.task_group {
         let group = parse("task_group", text)?;
         if let Some(name) = group.as_object().and_then(|group| group.keys().find(|name| *name != "tasks")) {
-            return Err(usage_error(format!("unknown field `{name}` in --task_group; it has only `tasks`")));
+            return Err(usage_error(format!("unknown field `{name}` in --task-group; it has only `tasks`")));
         }
         let tasks = group.get("tasks").and_then(Value::as_array).cloned().unwrap_or_default();
         if tasks.is_empty() {
-            return Err(usage_error("--task_group has no tasks; expected {\"tasks\":[…]}".to_owned()));
+            return Err(usage_error("--task-group has no tasks; expected {\"tasks\":[…]}".to_owned()));
         }
         let tasks = tasks.into_iter().enumerate();
         return tasks.map(|(n, task)| task_from_json(task, &format!("{}.{}", flags.name, n + 1))).collect();
@@ -172,10 +172,10 @@ mod tests {
     #[test]
     fn tasks_of_a_group_need_no_ids() {
         let group =
-            r#"--task_group={"tasks":[{"command":{"value":"a"}},{"name":"b","command":{"value":"b"}}]}"#;
+            r#"--task-group={"tasks":[{"command":{"value":"a"}},{"name":"b","command":{"value":"b"}}]}"#;
         let all = tasks(&["--name=g", group]).unwrap();
         assert_eq!(all.iter().map(|task| task.task_id.as_str()).collect::<Vec<_>>(), ["g.1", "b"]);
-        let error = tasks(&["--task_group=[]"]).unwrap_err().to_string();
+        let error = tasks(&["--task-group=[]"]).unwrap_err().to_string();
         assert!(error.contains("no tasks"), "{error:?}");
         let error = tasks(&["--task=[]"]).unwrap_err().to_string();
         assert!(error.contains("JSON object"), "{error:?}");

@@ -1,23 +1,24 @@
-//! Finds the jobs of the queue by what a user types, and waits out outages of the masters.
+//! Reads and controls the jobs of the queue, and waits out outages of the masters.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mesos_api::Timestamp;
+use mesos_api::names::Kind;
 use mesos_batch_api::{
     Action, Control, Controlled, Filter, JobRef, JobRow, JobView, Listing, Progress, Query, Submission,
     Submitted, Watch,
 };
 
 use crate::client::Client;
-use crate::commands::submit::submitted_here;
 use crate::error::CommandError;
+use crate::names;
 
 /// How many of the jobs that have ended are listed by default.
 const ENDED_LISTED: usize = 20;
 /// The number of latest rows among which they are looked for.
 const ENDED_SEARCHED: usize = 500;
-/// How long `mesos submit` and `mesos jobs wait` wait for a master before they know of a job.
+/// How long `mesos submit` and `mesos wait` wait for a master before they know of a job.
 pub(crate) const MASTER_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -30,12 +31,8 @@ pub(crate) struct QueueSession {
     timeout: Duration,
 }
 
-pub(crate) fn is_not_found(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
-}
-
 fn not_found(job: impl std::fmt::Display) -> anyhow::Error {
-    CommandError::NotFound(format!("Job '{job}' does not exist (`mesos jobs`)")).into()
+    CommandError::NotFound(format!("Job '{job}' does not exist (`mesos ps`)")).into()
 }
 
 fn with_history(filter: Filter) -> Query {
@@ -124,34 +121,30 @@ impl QueueSession {
         self.find(job.clone())?.ok_or_else(|| not_found(job))
     }
 
-    /// Parses an ID or a name. Either may be followed by array indices, as in `12_3` and `train_3`.
-    pub(crate) fn resolve(&self, word: &str) -> anyhow::Result<JobRef> {
-        if let Ok(job) = word.parse() {
-            return Ok(job);
-        }
-        if let Some(view) = self.named(word)? {
-            return Ok(view.job.id.into());
-        }
-        if let Some((name, indices)) = word.rsplit_once('_')
-            && let Ok(tasks) = format!("1_{indices}").parse::<JobRef>()
-            && let Some(view) = self.named(name)?.filter(|it| it.job.spec.array.is_some())
+    /// Returns a single job, or one task of an array, with its row.
+    pub(crate) fn one_task(&self, selected: &JobRef) -> anyhow::Result<(JobView, JobRow)> {
+        let mut view = self.view(selected.clone())?;
+        if let Some(array) =
+            view.job.spec.array.as_ref().filter(|_| selected.indices.as_ref().is_none_or(|it| it.len() != 1))
         {
-            return Ok(JobRef { id: view.job.id, ..tasks });
+            let (id, first) = (view.job.id, array.indices.first().unwrap_or(1));
+            return Err(CommandError::Usage(format!(
+                "job {id} is an array; name one task, such as {id}_{first}"
+            ))
+            .into());
         }
-        Err(not_found(word))
+        let row = view.rows.pop().unwrap_or_default();
+        Ok((view, row))
     }
 
-    /// Returns the user's latest job with this name, preferably from the current directory.
-    fn named(&self, name: &str) -> anyhow::Result<Option<JobView>> {
-        if let Some(view) = submitted_here(self, name)? {
-            return Ok(Some(view));
-        }
-        let filter = Filter { names: vec![name.to_owned()], is_mine: true, ..Filter::default() };
-        Ok(self.at_least(1, Query { limit: Some(1), ..with_history(filter) })?.into_iter().next())
+    /// Parses an ID, or asks the master for the job with this name.
+    pub(crate) fn resolve(&self, word: &str) -> anyhow::Result<JobRef> {
+        word.parse()
+            .or_else(|_| Ok(self.retry(|| names::resolve(&self.master, word, &[Kind::Job]))?.id.parse()?))
     }
 
     /// Returns the active jobs and the latest other jobs, or all jobs, in the order of their IDs.
-    pub(super) fn list(&self, has_all: bool) -> anyhow::Result<Vec<JobView>> {
+    pub(crate) fn list(&self, has_all: bool) -> anyhow::Result<Vec<JobView>> {
         let all = with_history(Filter::default());
         let query = Query { ended_since: all.ended_since.filter(|_| has_all), ..all.clone() };
         let listed = |views: Vec<JobView>| views.into_iter().map(|view| (view.job.id, view));

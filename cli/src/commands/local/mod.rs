@@ -56,18 +56,18 @@ pub(crate) struct LocalFlags {
     services: bool,
     /// Port of the Marathon API. Additional masters use consecutive ports. Defaults to 8080, or an ephemeral
     /// port with --port=0. The default port is released when a service publishes it.
-    #[arg(long = "services_port", value_name = "PORT")]
+    #[arg(long = "services-port", value_name = "PORT")]
     services_port: Option<u16>,
     /// Unix user of new apps and jobs that name none.
-    #[arg(long = "services_user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long = "services-user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     services_user: Option<String>,
     /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web. Additional
     /// masters use consecutive ports.
-    #[arg(long = "dns_port", value_name = "PORT")]
+    #[arg(long = "dns-port", value_name = "PORT")]
     dns_port: Option<u16>,
     /// Work directory, from which the cluster restarts with its agents, apps and data. Defaults to a temporary
     /// directory that is deleted on exit, including all persistent volumes.
-    #[arg(long = "work_dir", value_name = "DIR")]
+    #[arg(long = "work-dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
     /// Resources of each agent, e.g. cpus:2;mem:1024. Defaults to this host's resources. Ports are divided
     /// among the agents.
@@ -80,7 +80,7 @@ pub(crate) struct LocalFlags {
     #[arg(long = "isolation", value_name = "NAME,…", default_value = mesos_agent::AUTO)]
     isolation: String,
     /// Enable TLS, accounts and teams, as `mesos init` does. The keys are kept in the work directory.
-    #[arg(long = "secure", default_value_t = false, action = clap::ArgAction::Set, conflicts_with = "chaos")]
+    #[arg(long = "secure", conflicts_with = "chaos")]
     secure: bool,
     #[command(flatten)]
     access: AccessFlags,
@@ -89,13 +89,13 @@ pub(crate) struct LocalFlags {
     #[arg(long = "chaos", value_name = "SEED")]
     chaos: Option<u64>,
     /// How long to run --chaos, e.g. 10mins. By default, until Ctrl-C.
-    #[arg(long = "chaos_for", value_name = "DURATION", requires = "chaos", value_parser = flags::duration)]
+    #[arg(long = "chaos-for", value_name = "DURATION", requires = "chaos", value_parser = flags::duration)]
     chaos_for: Option<Duration>,
     /// Minimum level logged to stderr. Defaults to INFO, or WARNING on a terminal.
-    #[arg(long = "logging_level", value_name = "LEVEL", value_parser = flags::LOG_LEVELS)]
+    #[arg(long = "logging-level", value_name = "LEVEL", value_parser = flags::LOG_LEVELS)]
     logging_level: Option<String>,
     /// Disable logging.
-    #[arg(long = "quiet", default_value_t = false, action = clap::ArgAction::Set)]
+    #[arg(long = "quiet")]
     quiet: bool,
 }
 
@@ -221,7 +221,7 @@ fn describe(cluster: &Cluster, n_agents: u16) -> String {
         (Some(keys), Some(master)) => {
             let dir = keys.dir().display();
             format!(
-                "{text}\nsign in: mesos login {master} --ca={dir}/authority.crt --token_file={dir}/admin.token"
+                "{text}\nsign in: mesos login {master} --ca={dir}/authority.crt --token-file={dir}/admin.token"
             )
         }
         _ => text,

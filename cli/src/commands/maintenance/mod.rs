@@ -1,4 +1,4 @@
-//! `mesos maintenance`: schedules, starts and stops machine maintenance.
+//! `mesos admin maintenance`: schedules, starts and stops machine maintenance.
 //!
 //! The API only replaces the whole schedule. These commands edit the windows of the named hosts and keep the
 //! rest.
@@ -42,11 +42,11 @@ static WINDOWS: List = List {
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
-  mesos maintenance schedule a71 a72 --from 'sat 02:00' --for 4h
-  mesos maintenance schedule rack:r7 --from '2026-12-24 02:00' --for 4h
-  mesos maintenance start a71                move its services, then shut down its agent
-  mesos maintenance stop a71                 bring it back up
-  mesos maintenance cancel a72")]
+  mesos admin maintenance schedule a71 a72 --from 'sat 02:00' --for 4h
+  mesos admin maintenance schedule rack:r7 --from '2026-12-24 02:00' --for 4h
+  mesos admin maintenance start a71                move its services, then shut down its agent
+  mesos admin maintenance stop a71                 bring it back up
+  mesos admin maintenance cancel a72")]
 pub(crate) struct MaintenanceFlags {
     #[command(subcommand)]
     change: Option<MaintenanceCommand>,
@@ -120,7 +120,7 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
             impact.warn(&agents);
             take_down(&client, &agents, &machines, grace)?;
             let names: Vec<_> = agents.iter().map(|agent| &*agent.host).collect();
-            outln!("{shown}: down. To undo: mesos maintenance stop {}", names.join(" "));
+            outln!("{shown}: down. To undo: mesos admin maintenance stop {}", names.join(" "));
             eprintln!("tasks may still be stopping; power a machine off only after its agent has exited");
         }
         MaintenanceCommand::Stop(named) => {
@@ -165,7 +165,8 @@ fn take_down(
         && !new.is_empty()
         && without(client, &new).and_then(|rest| update(client, rest)).is_err()
     {
-        return down.context("the machines are in the schedule now; `mesos maintenance` shows their states");
+        return down
+            .context("the machines are in the schedule now; `mesos admin maintenance` shows their states");
     }
     down
 }
@@ -238,8 +239,8 @@ pub(super) fn check_drainable(client: &Client, agents: &[Agent]) -> anyhow::Resu
         return Ok(());
     };
     let why = format!(
-        "nothing was changed: {host} cannot be drained while it has a maintenance window. Run `mesos maintenance cancel {host}` first, \
-         or `mesos maintenance start {host}`, which kills its tasks and ends its agent ID"
+        "nothing was changed: {host} cannot be drained while it has a maintenance window. Run `mesos admin maintenance cancel {host}` first, \
+         or `mesos admin maintenance start {host}`, which kills its tasks and ends its agent ID"
     );
     Err(CommandError::Conflict(why).into())
 }
@@ -260,7 +261,7 @@ impl Hosts {
             let found = all().find(|id| id.hostname.as_ref() == Some(host) || id.ip.as_ref() == Some(host));
             found.cloned().ok_or_else(|| {
                 CommandError::NotFound(format!(
-                    "`{host}` is not in the schedule; `mesos maintenance` shows it"
+                    "`{host}` is not in the schedule; `mesos admin maintenance` shows it"
                 ))
             })
         };

@@ -1,4 +1,4 @@
-//! `mesos masters backup`.
+//! `mesos admin masters backup`.
 
 use std::fs::File;
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! `mesos masters`: lists the masters, changes the membership of their Raft group, and backs up their registry.
+//! `mesos admin masters`: lists the masters, changes the membership of their Raft group, and backs up their registry.
 
 mod backup;
 mod check;
@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use clap::{ArgAction, Args, Subcommand};
+use clap::{Args, Subcommand};
 use libprocess::interfaces::external_ips;
 use mesos_api::error::with_causes;
 use mesos_client::Error;
@@ -32,20 +32,20 @@ use crate::{flags, keys, lists};
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
-  mesos masters --master=m1:5050,m2:5050,m3:5050
-  mesos masters state:standby -o name
-  mesos masters transfer m2:5050              make m2 the leader
-  mesos masters add m4:5050                   add a master that runs with m4:5050 in its --masters
-  mesos masters remove m1:5050                remove a master, running or not
-  mesos masters add m3:5050                   add m3 again after its disk was replaced
-  mesos masters backup cluster.backup         save the registry, with all apps and jobs
-  mesos masters restore m1:5050 --from=cluster.backup --work_dir=/var/lib/mesos
+  mesos admin masters --master=m1:5050,m2:5050,m3:5050
+  mesos admin masters state:standby -o name
+  mesos admin masters transfer m2:5050              make m2 the leader
+  mesos admin masters add m4:5050                   add a master that runs with m4:5050 in its --masters
+  mesos admin masters remove m1:5050                remove a master, running or not
+  mesos admin masters add m3:5050                   add m3 again after its disk was replaced
+  mesos admin masters backup cluster.backup         save the registry, with all apps and jobs
+  mesos admin masters restore m1:5050 --from=cluster.backup --work_dir=/var/lib/mesos
                                               start a new group from a backup, after most disks were lost
-  mesos masters diff                          show what the restored cluster would kill, replace and delete
-  mesos masters accept                        agree to that, and resume apps and jobs
-  mesos masters import --check --from=apache:5050
+  mesos admin masters diff                          show what the restored cluster would kill, replace and delete
+  mesos admin masters accept                        agree to that, and resume apps and jobs
+  mesos admin masters import --check --from=apache:5050
                                               list what would not carry over from an Apache Mesos cluster
-  mesos masters import m1:5050 --from=apache:5050 --work_dir=/var/lib/mesos
+  mesos admin masters import m1:5050 --from=apache:5050 --work_dir=/var/lib/mesos
                                               take over the agents and quotas of an Apache Mesos cluster
 
 BEHIND is a master's replication lag in log entries. LAST_SEEN is the time since the leader's last contact with it.
@@ -63,7 +63,7 @@ pub(crate) struct MastersFlags {
 
 #[derive(Args, Debug, Clone)]
 struct MemberArgs {
-    /// Address of the master, as in its own --masters and in `mesos masters`.
+    /// Address of the master, as in its own --masters and in `mesos admin masters`.
     #[arg(value_name = "HOST:PORT", value_parser = flags::master)]
     changed: HostPort,
     #[command(flatten)]
@@ -105,7 +105,7 @@ For scheduled backups, start the masters with --backup_dir, which they must be a
     /// Accept a restore, so that the schedulers of apps and jobs resume.
     Accept {
         /// Accept although agents of the backup are missing, whose tasks and volumes cannot be compared.
-        #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
+        #[arg(long = "force")]
         force: bool,
         #[command(flatten)]
         change: ChangeFlags,
@@ -118,14 +118,14 @@ For scheduled backups, start the masters with --backup_dir, which they must be a
         from: PathBuf,
         /// Supersede the earlier restore with this generation. Needed only if a clock was wrong, and agents
         /// refuse the restored master; `mesos status` then shows the number.
-        #[arg(long = "newer_than", value_name = "GENERATION")]
+        #[arg(long = "newer-than", value_name = "GENERATION")]
         newer_than: Option<u64>,
         /// Start a separate cluster to test the backup. Without this, the restored master fences the masters in
         /// the backup, even if they are healthy.
-        #[arg(long = "rehearsal", default_value_t = false, action = ArgAction::Set, conflicts_with = "newer_than")]
+        #[arg(long = "rehearsal", conflicts_with = "newer_than")]
         rehearsal: bool,
         /// The first master's --work_dir. Must not contain a registry.
-        #[arg(long = "work_dir", value_name = "DIR")]
+        #[arg(long = "work-dir", value_name = "DIR")]
         work_dir: PathBuf,
         /// Address of the first master, as in its own --masters.
         #[arg(value_name = "HOST:PORT", value_parser = flags::master)]
@@ -133,14 +133,14 @@ For scheduled backups, start the masters with --backup_dir, which they must be a
     },
     /// Import the registry of an Apache Mesos cluster. Run this on the first master of the new group.
     #[command(after_help = "Examples:
-  mesos masters import --check --from=apache:5050
-  mesos masters import m1:5050 --from=apache:5050 --work_dir=/var/lib/mesos-new
+  mesos admin masters import --check --from=apache:5050
+  mesos admin masters import m1:5050 --from=apache:5050 --work_dir=/var/lib/mesos-new
 
 --check exits with 1 if something blocks the migration, or could not be checked. See docs/migration.md.")]
     Import {
         /// Import nothing. List the flags, modules, Docker options, volumes and frameworks of the running cluster that
         /// would not carry over, with what to do about each.
-        #[arg(long = "check", default_value_t = false, action = ArgAction::Set)]
+        #[arg(long = "check")]
         check: bool,
         /// HOST:PORT of the leading Apache Mesos master, or the `<work_dir>/replicated_log` directory of the
         /// last leader. Stop the Apache masters right after importing from an address, or before importing
@@ -148,14 +148,14 @@ For scheduled backups, start the masters with --backup_dir, which they must be a
         #[arg(long = "from", value_name = "HOST:PORT|DIR")]
         from: String,
         /// The first master's --work_dir. Must not contain a registry.
-        #[arg(long = "work_dir", value_name = "DIR", required_unless_present = "check")]
+        #[arg(long = "work-dir", value_name = "DIR", required_unless_present = "check")]
         work_dir: Option<PathBuf>,
         /// Credential file for the Apache Mesos master, containing {"principal":"me","secret":"…"}.
         #[arg(long = "credential", value_name = "FILE")]
         credential: Option<PathBuf>,
         /// With --check: credential file for agents that require HTTP authentication. It is sent to every agent.
         /// Without it, the agents get --credential if TLS verifies their certificates.
-        #[arg(long = "agent_credential", value_name = "FILE", requires = "check")]
+        #[arg(long = "agent-credential", value_name = "FILE", requires = "check")]
         agent_credential: Option<PathBuf>,
         /// Address of the first master, as in its own --masters.
         #[arg(value_name = "HOST:PORT", value_parser = flags::master, required_unless_present = "check")]
@@ -349,15 +349,15 @@ fn create(work_dir: &Path) -> anyhow::Result<()> {
 fn print_next_steps(own: &HostPort, registry: &mesos_master::Registry) -> anyhow::Result<ExitCode> {
     outln!(
         "{own} begins with {} agents, {} unreachable and {} gone. Start it. Then start each of the others with an empty \
-         directory, and add it with `mesos masters add`",
+         directory, and add it with `mesos admin masters add`",
         registry.admitted().len(),
         registry.unreachable().count(),
         registry.gone().count()
     );
     if registry.pending_restore().is_some() {
         outln!(
-            "Tasks keep running, but no app or job is started or stopped until you have reviewed `mesos masters diff` \
-             and run `mesos masters accept`"
+            "Tasks keep running, but no app or job is started or stopped until you have reviewed `mesos admin masters diff` \
+             and run `mesos admin masters accept`"
         );
         if registry.has_accounts() {
             outln!("{}", review::REVOCATIONS_LOST);
@@ -520,11 +520,14 @@ fn table(mut group: Group) -> String {
 mod tests {
     use super::*;
     use crate::cli::{Command, parse};
+    use crate::commands::admin::{AdminCommand, AdminFlags};
 
     #[test]
     fn add_takes_the_new_master_apart_from_the_masters_to_ask() {
-        let cli = parse(&["mesos", "masters", "add", "m4", "--master=m1,m2"]);
-        let Command::Masters(flags) = cli else { panic!("parsed as another command") };
+        let cli = parse(&["mesos", "admin", "masters", "add", "m4", "--master=m1,m2"]);
+        let Command::Admin(AdminFlags { command: AdminCommand::Masters(flags) }) = cli else {
+            panic!("parsed as another command")
+        };
         let Some(MastersCommand::Add(MemberArgs { changed, cluster })) = flags.command else {
             panic!("parsed as another change");
         };

@@ -1,4 +1,4 @@
-//! `mesos masters diff` and `mesos masters accept`: the operator's review of a restore.
+//! `mesos admin masters diff` and `mesos admin masters accept`: the operator's review of a restore.
 //!
 //! The comparison runs here, on a fresh backup and the leader's state.
 
@@ -29,8 +29,8 @@ const AGENTS_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NOT_PENDING: &str = "no restore is pending";
 pub(super) const REVOCATIONS_LOST: &str = "Warning: accounts, passwords, tokens, team rights and nodes that were revoked \
-    after the backup are valid again as soon as the master runs. Review `mesos accounts`, `mesos accounts tokens`, \
-    `mesos teams`, `mesos nodes` and `mesos nodes tokens`, and revoke them again. Secrets are also as in the backup: \
+    after the backup are valid again as soon as the master runs. Review `mesos admin accounts`, `mesos admin accounts tokens`, \
+    `mesos admin teams`, `mesos admin nodes` and `mesos admin nodes tokens`, and revoke them again. Secrets are also as in the backup: \
     set those that you have rotated since, and remove those that you have removed (`mesos secrets`).";
 
 /// The consequences of accepting the pending restore now.
@@ -53,7 +53,7 @@ pub(super) fn diff(client: &Client) -> anyhow::Result<ExitCode> {
     };
     review.print();
     outln!(
-        "To keep a change, make it again now, for example with `mesos deploy`. Then run `mesos masters accept`."
+        "To keep a change, make it again now, for example with `mesos deploy`. Then run `mesos admin masters accept`."
     );
     Ok(ExitCode::from(CommandError::DryRun.exit_code()))
 }
@@ -203,7 +203,7 @@ fn compare_agents(registry: &Registry, pending: &PendingRestore, state: &GetStat
         if machine.is_some_and(|machine| machine.mode() == Mode::Down) {
             add(
                 Consequence::Kill,
-                "it is shut down with all its tasks, because its machine is down; see `mesos maintenance stop`",
+                "it is shut down with all its tasks, because its machine is down; see `mesos admin maintenance stop`",
             );
         }
     }

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{ArgAction, Args, Subcommand};
+use clap::{Args, Subcommand};
 use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRow, SetSecret, VALUE_MAX};
 use mesos_services::stacks::{Apply, Change};
 use serde_json::Value;
 
 pub(crate) use self::references::SecretReferenceFlags;
-use super::apps::{DeploymentFlags, Services, id, request};
+use super::services::{DeploymentFlags, Services, id, request};
 use crate::args::without_list;
 use crate::change::ChangeFlags;
 use crate::client::ClusterFlags;
@@ -32,7 +32,7 @@ use crate::prompt;
                                              also restart the apps that use it
   mesos secrets remove eng/db
 
-Only tasks receive the value of a secret; see --secret_env and --secret_mount in `mesos run --help`.")]
+Only tasks receive the value of a secret; see --secret-env and --secret-mount in `mesos run --help`.")]
 pub(crate) struct SecretsFlags {
     #[command(subcommand)]
     change: Option<SecretsCommand>,
@@ -66,7 +66,7 @@ struct SetFlags {
     #[arg(long = "file", value_name = "FILE")]
     file: Option<PathBuf>,
     /// Replace the instances of the apps that use the secret, with a rolling restart.
-    #[arg(long = "roll", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "roll")]
     roll: bool,
     #[command(flatten)]
     deployment: DeploymentFlags,

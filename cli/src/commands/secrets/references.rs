@@ -8,10 +8,10 @@ use mesos_services::spec::{EnvValue, Mount, MountSource, TaskTemplate};
 #[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct SecretReferenceFlags {
     /// Set an environment variable to a secret from `mesos secrets`. Repeatable.
-    #[arg(long = "secret_env", value_name = "VARIABLE=TEAM/NAME", action = ArgAction::Append, value_parser = binding)]
+    #[arg(long = "secret-env", value_name = "VARIABLE=TEAM/NAME", action = ArgAction::Append, value_parser = binding)]
     secret_env: Vec<(String, SecretName)>,
     /// Mount a secret as an in-memory file. A relative path is in the sandbox. Repeatable.
-    #[arg(long = "secret_mount", value_name = "PATH=TEAM/NAME", action = ArgAction::Append, value_parser = binding)]
+    #[arg(long = "secret-mount", value_name = "PATH=TEAM/NAME", action = ArgAction::Append, value_parser = binding)]
     secret_mount: Vec<(String, SecretName)>,
 }
 

@@ -6,7 +6,7 @@ mod summary;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{ArgAction, Args, Subcommand};
+use clap::{Args, Subcommand};
 use mesos_simulate::convert::{Format, Sizes};
 use mesos_simulate::fairness::Policy;
 use mesos_simulate::scenario::{Scenario, Sweep, trace};
@@ -42,7 +42,7 @@ pub(crate) struct SimulateFlags {
     #[arg(long = "sweep", value_name = "FIELD.NAME=VALUE,…")]
     sweep: Vec<Sweep>,
     /// Print ramp-up time, job time and utilization instead, as means over the seeds of --sweep.
-    #[arg(long = "summary", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "summary")]
     summary: bool,
     /// Plot shares, wait times and offers to this file.
     #[arg(long = "plot", value_name = "OUT.svg", value_parser = output_file::svg_path)]

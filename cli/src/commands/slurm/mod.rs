@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{anyhow, bail};
-use clap::{ArgAction, Args, Subcommand};
+use clap::{Args, Subcommand};
 use connection::{LoadError, NO_CONTROLLER, connect, is_unavailable};
 use mesos_api::Timestamp;
 use mesos_slurm::{Clock, UsageError};
@@ -48,7 +48,7 @@ const COMMANDS: &[(&str, Main)] = &[
 
 /// Slurm's other commands, and what to use instead.
 const UNSUPPORTED: [(&str, &str); 4] = [
-    ("sattach", "`mesos jobs logs`"),
+    ("sattach", "`mesos logs`"),
     ("sbcast", "a shared directory or `mesos submit`"),
     ("scrontab", "`mesos run --cron`"),
     ("strigger", "`mesos events`"),
@@ -74,7 +74,7 @@ enum SlurmCommand {
         /// Where to create the links. Jobs that call srun need this directory on every agent.
         dir: PathBuf,
         /// Replace existing files.
-        #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
+        #[arg(long = "force")]
         force: bool,
     },
 }

@@ -26,7 +26,7 @@ const SCRIPT_HEAD_BYTES: u64 = 16 << 10;
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos submit -- python train.py                         print its output, and exit with its status
-  mesos submit --detach --gpus=1 --time=2hrs -- ./train   print the job's ID; see `mesos jobs`
+  mesos submit --detach --gpus=1 --time=2hrs -- ./train   print the job's ID; see `mesos ps`
   mesos submit --output=ckpt --retries=3 -- ./train       each attempt starts with ckpt, which also comes back here
   mesos submit --array=1-10000 -- ./process {}
   mesos submit --lines=files.txt -- 'gzip < {} > {}.gz'
@@ -48,46 +48,46 @@ pub(crate) struct SubmitFlags {
     /// Name of the job. Defaults to the program's name, numbered if another command has results under that name.
     #[arg(long = "name")]
     pub(super) name: Option<String>,
-    /// Print the job's ID and exit. `mesos jobs wait ID` collects the results.
-    #[arg(short = 'd', long = "detach", default_value_t = false, action = ArgAction::Set)]
+    /// Print the job's ID and exit. `mesos wait ID` collects the results.
+    #[arg(short = 'd', long = "detach")]
     pub(super) detach: bool,
     /// List the files that would be shipped, and submit nothing.
-    #[arg(long = "dry_run", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "dry-run")]
     pub(super) dry_run: bool,
     #[command(flatten)]
     sweep: SweepFlags,
     /// Maximum number of array tasks running concurrently.
-    #[arg(long = "at_once", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long = "at-once", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     at_once: Option<u32>,
     /// Start after these jobs, given by ID or name, have succeeded. If one of them fails, this job is cancelled.
     #[arg(long = "after", value_name = "JOB,…", value_delimiter = ',', action = ArgAction::Set)]
     pub(super) after: Vec<String>,
-    /// Do not start until `mesos jobs release`.
-    #[arg(long = "hold", default_value_t = false, action = ArgAction::Set)]
+    /// Do not start until `mesos promote`.
+    #[arg(long = "hold")]
     hold: bool,
     /// Number of agents, which are allocated together. The command runs on the first; `srun` and `mpirun` use them all.
     #[arg(long = "nodes", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     nodes: Option<u32>,
-    /// Partitions to run in, in order of preference. `mesos queue` lists them.
+    /// Partitions to run in, in order of preference. `mesos admin queue` lists them.
     #[arg(long = "partition", value_name = "NAME,…", value_delimiter = ',', action = ArgAction::Set)]
     partition: Vec<String>,
     /// Hostnames of agents that the job must run on, such as g1 or 'g[1-2]'.
     #[arg(long = "node", value_name = "HOSTS")]
     node: Option<String>,
     /// Model of the GPUs, such as a100: the agents' attribute `gpu`.
-    #[arg(long = "gpu_type", value_name = "TYPE")]
+    #[arg(long = "gpu-type", value_name = "TYPE")]
     gpu_type: Option<String>,
     /// Time limit for each attempt, such as 90secs, 2hrs or 02:00:00. A job with a limit can start ahead of larger jobs.
     #[arg(long = "time", value_name = "DURATION", value_parser = time_limit)]
     time: Option<mesos_api::flag::Duration>,
     /// Send SIGUSR1 to the command this long before its time limit.
-    #[arg(long = "warn_before", value_name = "DURATION", requires = "time")]
+    #[arg(long = "warn-before", value_name = "DURATION", requires = "time")]
     warn_before: Option<mesos_api::flag::Duration>,
     /// How many times a task that fails is run again.
     #[arg(long = "retries", value_name = "N", default_value_t = 0)]
     retries: u32,
     /// Kill a task whose node loses contact with the masters for a minute, so that it never overlaps with its next attempt.
-    #[arg(long = "at_most_once", default_value_t = false, action = ArgAction::Set)]
+    #[arg(long = "at-most-once")]
     at_most_once: bool,
     /// Resources for each task on each node. --cpus, --mem, --disk and --gpus take precedence. Without `mem`, 128 MB are
     /// reserved for each CPU, and memory is not limited.
@@ -106,7 +106,7 @@ pub(crate) struct SubmitFlags {
     #[command(flatten)]
     pub(super) tenancy: TenancyFlags,
     /// Minimum level logged to stderr.
-    #[arg(long = "logging_level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
+    #[arg(long = "logging-level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
     pub(super) logging_level: String,
     #[command(flatten)]
     pub(super) cluster: ClusterFlags,
@@ -234,7 +234,7 @@ impl SubmitFlags {
             }
         }
         if self.gpu_type.is_some() && request.gpus.is_none() {
-            bail!(CommandError::Usage("--gpu_type needs --gpus".to_owned()));
+            bail!(CommandError::Usage("--gpu-type needs --gpus".to_owned()));
         }
         // `Resources` drops an amount that rounds to 0, and the queue would then use its default.
         for (name, _) in self.task.amounts() {

@@ -12,7 +12,8 @@ use mesos_driver::run::{ProgressCounters, ProgressObserver};
 use super::output::LiveOutput;
 use super::results::{Journal, Receipt, Results, local_directory, results_directory};
 use super::shipping::{
-    Fetcher, Incomplete, mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors,
+    Fetcher, Incomplete, mention_foreign, mention_unfetched, recreate_results, runs_in_copy,
+    unfetched_ancestors,
 };
 use super::{array_tasks, interrupt, job_of};
 use crate::commands::jobs::describe::{self, overall_state};
@@ -128,7 +129,7 @@ impl<'a> Follower<'a> {
         self.output = (!is_array).then(|| LiveOutput::start(&self.queue, self.job)).transpose()?;
         let view = self
             .collect()
-            .with_context(|| format!("cannot follow job {id}; `mesos jobs wait {id}` tries again"))?;
+            .with_context(|| format!("cannot follow job {id}; `mesos wait {id}` tries again"))?;
         self.output.take().map(LiveOutput::finish).transpose()?;
         if is_array {
             outln!("{}", self.summary(&view));
@@ -181,6 +182,15 @@ impl<'a> Follower<'a> {
             results.close()?;
         } else {
             mention_unfetched(&queue, self.job);
+        }
+        if let ([row], None) = (&view.rows[..], &self.job.spec.array)
+            && (row.state, row.n_archives) == (State::OutOfMemory, 0)
+            && runs_in_copy(&queue, self.job)
+        {
+            let id = self.job.id;
+            eprintln!(
+                "warning: job {id} could not return its last files; `mesos cp {id}:work DIR` copies them"
+            );
         }
         mention_foreign(self.job);
         self.incomplete = fetcher.map(|it| it.finish(&view)).transpose()?.flatten();

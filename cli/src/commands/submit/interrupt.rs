@@ -35,7 +35,7 @@ fn cancel(queue: &QueueSession) {
         Ok(it) if it.refused.iter().all(|(_, why)| *why == Refusal::Ended) => {
             IS_CANCELLED.store(true, Ordering::SeqCst)
         }
-        Ok(_) => eprintln!("mesos: job {id} is not cancelled; `mesos jobs cancel {id}` says why"),
+        Ok(_) => eprintln!("mesos: job {id} is not cancelled; `mesos stop {id}` says why"),
         Err(error) => eprintln!("mesos: job {id} is not cancelled: {error:#}"),
     }
 }
@@ -43,11 +43,11 @@ fn cancel(queue: &QueueSession) {
 fn notice() -> String {
     match (JOB.get(), IS_CANCELLED.load(Ordering::SeqCst)) {
         (None, _) => {
-            "mesos: the job may have been submitted, and is not cancelled; see `mesos jobs`\n".to_owned()
+            "mesos: the job may have been submitted, and is not cancelled; see `mesos ps`\n".to_owned()
         }
         (Some(id), false) => format!(
-            "mesos: job {id} may still be running, because no master has confirmed its cancellation; run `mesos jobs cancel {id}`\n"
+            "mesos: job {id} may still be running, because no master has confirmed its cancellation; run `mesos stop {id}`\n"
         ),
-        (Some(id), true) => format!("job {id} is cancelled; `mesos jobs wait {id}` collects its results\n"),
+        (Some(id), true) => format!("job {id} is cancelled; `mesos wait {id}` collects its results\n"),
     }
 }

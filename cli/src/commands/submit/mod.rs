@@ -18,9 +18,9 @@ use mesos_batch_api::{Dependency, JobRef, JobView, Output, Program, State, Submi
 pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
 pub(crate) use self::follow::wait;
-pub(crate) use self::output::print_output;
+pub(crate) use self::output::{print_output, stderr_tail};
 use self::results::{Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};
-pub(crate) use self::shipping::{FetchFlags, check_retry, fetch, repair_shipments};
+pub(crate) use self::shipping::{check_retry, fetch, repair_shipments};
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
 use crate::error::CommandError;
@@ -47,7 +47,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let request = digest(&flags, &submission, &inputs);
     let earlier = resume(&queue, &mut results, &inputs, &request, flags.detach)?;
     let is_single = submission.spec.array.is_none() && results.journal.succeeded.last() <= Some(1);
-    // A journal that `mesos jobs wait` has recreated does not say which command has succeeded.
+    // A journal that `mesos wait` has recreated does not say which command has succeeded.
     if earlier.is_none() && (is_single || results.journal.inputs().is_none()) {
         results.clear()?;
     }
@@ -148,7 +148,7 @@ fn warn_of_incomplete_journal(queue: &QueueSession, dependency: &str) {
     {
         eprintln!(
             "warning: {} is not complete yet; if this job reads the files there, \
-             run `mesos jobs wait {dependency}` before you submit it",
+             run `mesos wait {dependency}` before you submit it",
             directory.display()
         );
     }
@@ -176,8 +176,8 @@ fn name(flags: &SubmitFlags, inputs: &Inputs) -> anyhow::Result<String> {
     Ok(name)
 }
 
-/// Returns the latest job with this name that was submitted from the current directory, whichever user it runs as.
-pub(crate) fn submitted_here(queue: &QueueSession, name: &str) -> anyhow::Result<Option<JobView>> {
+/// Returns the job whose results are in the current directory under this name.
+fn submitted_here(queue: &QueueSession, name: &str) -> anyhow::Result<Option<JobView>> {
     job_of(queue, &Receipt::read(&results_directory(name))?.unwrap_or_default())
 }
 
@@ -220,7 +220,7 @@ fn resume(
     if is_active {
         let directory = results.directory.display();
         bail!(CommandError::Conflict(format!(
-            "job {id} still uses `{directory}`; choose another --name, or run `mesos jobs cancel {id}`"
+            "job {id} still uses `{directory}`; choose another --name, or run `mesos stop {id}`"
         )));
     }
     Follower::new(queue, &view.job, Some(results)).collect()?;
@@ -345,7 +345,7 @@ fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Depende
             let (some, all) =
                 (number(indices.intersection(&succeeded).len() as f64), array_tasks(indices.len()));
             bail!(CommandError::Conflict(format!(
-                "only {some} of {all} of `{word}` have succeeded; run `mesos jobs retry {word}`, or submit it again"
+                "only {some} of {all} of `{word}` have succeeded; run `mesos retry {word}`, or submit it again"
             )))
         }
     }

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use mesos_batch_api::{Job, JobRef, JobRow, State};
+use mesos_batch_api::{Job, JobRef, JobRow, NodeShare, State};
 
 use super::results::{local_directory, open_if_present};
 use super::shipping::{has_stale_output, runs_in_copy};
@@ -18,23 +18,20 @@ use crate::commands::is_aborted;
 use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
 use crate::error::{CLOSED_PIPE, CommandError};
+use crate::problems::last_lines;
+use crate::task_io::output::{TAIL_BYTES, read_tail};
 use crate::task_io::sandbox::{Sandbox, Task};
 use crate::terminal::TaskOutput;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// `mesos jobs logs`.
+/// `mesos logs JOB`.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 pub(crate) fn print_output(queue: &QueueSession, selected: &JobRef, follows: bool) -> anyhow::Result<()> {
-    let mut view = queue.view(selected.clone())?;
-    let index = selected.indices.as_ref().filter(|it| it.len() == 1).and_then(|it| it.first());
-    if let (Some(array), None) = (&view.job.spec.array, index) {
-        let (id, first) = (view.job.id, array.indices.first().unwrap_or(1));
-        bail!(CommandError::Usage(format!("job {id} is an array; name one task, such as {id}_{first}")));
-    }
+    let (view, mut row) = queue.one_task(selected)?;
+    let index = selected.indices.as_ref().and_then(|it| it.first());
     let mut reader = Reader::new(queue, &view.job, index.unwrap_or(1));
     loop {
-        let row = view.rows.pop().unwrap_or_default();
         reader.update(row.clone());
         if row.state.is_terminal() || !follows {
             if let Some(results) = &reader.directory
@@ -49,8 +46,29 @@ pub(crate) fn print_output(queue: &QueueSession, selected: &JobRef, follows: boo
         }
         reader.poll()?;
         std::thread::sleep(POLL_INTERVAL);
-        view = queue.with_timeout(Duration::MAX).view(selected.clone())?;
+        row = queue.with_timeout(Duration::MAX).one_task(selected)?.1;
     }
+}
+
+/// Returns the last lines of the stderr of the row's attempt.
+pub(crate) fn stderr_tail(queue: &QueueSession, job: &Job, row: &JobRow) -> anyhow::Result<Vec<String>> {
+    let name = format!("{}.err", row.index.unwrap_or(1));
+    if let Some(results) = local_directory(job)
+        && !has_stale_output(queue, job, &results, row)?
+        && let Some(mut file) = open_if_present(&results.join(&name))?
+    {
+        let mut end = Vec::new();
+        file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;
+        file.take(TAIL_BYTES).read_to_end(&mut end)?;
+        return Ok(last_lines(&end));
+    }
+    let Some(node) = row.nodes.first() else { return Ok(Vec::new()) };
+    Ok(last_lines(&read_tail(&sandbox_of(queue, node)?, &format!("logs/{name}"))?.unwrap_or_default().1))
+}
+
+fn sandbox_of(queue: &QueueSession, node: &NodeShare) -> anyhow::Result<Sandbox> {
+    let (id, framework_id) = (&node.task_id, queue.api.cluster()?.framework_id);
+    Task::running(id.clone(), framework_id, node.agent_id.clone(), id.clone()).sandbox(&queue.master)
 }
 
 /// Prints a single job's output on a thread, while the caller waits for the queue.
@@ -180,9 +198,7 @@ impl Reader {
         let sandbox = match &mut self.sandbox {
             Some(sandbox) => sandbox,
             none => {
-                let (id, framework_id) = (&node.task_id, self.queue.api.cluster()?.framework_id);
-                let task = Task::running(id.clone(), framework_id, node.agent_id.clone(), id.clone());
-                let sandbox = task.sandbox(&self.queue.master)?;
+                let sandbox = sandbox_of(&self.queue, node)?;
                 if sandbox.list("")?.is_none() {
                     bail!(CommandError::NotFound(format!("{} does not have the job's sandbox", node.host)));
                 }

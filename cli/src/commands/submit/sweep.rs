@@ -37,7 +37,7 @@ fn parameter(text: &str) -> Result<Parameter, ParameterError> {
 
 fn array(text: &str) -> anyhow::Result<IndexSet> {
     if let Some((indices, limit)) = text.split_once('%') {
-        bail!("pass the limit separately: --array={indices} --at_once={limit}");
+        bail!("pass the limit separately: --array={indices} --at-once={limit}");
     }
     Ok(text.parse()?)
 }

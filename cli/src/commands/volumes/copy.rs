@@ -8,17 +8,19 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use mesos_api::built_in::volume::{EXPORT, IMPORT};
+use mesos_api::names::Kind;
 use mesos_services::stacks::Change;
 use serde_json::{Value, json};
 
 use crate::change::Agent;
 use crate::client::with_query;
-use crate::commands::apps::api::{NOT_A_SCHEDULER, is_missing};
-use crate::commands::apps::run_once::wait_until_started;
-use crate::commands::apps::{DeploymentFlags, Services, request};
 use crate::commands::exec::running;
+use crate::commands::services::api::NOT_A_SCHEDULER;
+use crate::commands::services::run_once::wait_until_started;
+use crate::commands::services::{DeploymentFlags, Services, request};
 use crate::error::CommandError;
 use crate::lists::{AGENTS, find};
+use crate::names::{is_missing, resolve};
 use crate::task_io::{Endpoint, SessionOptions, exec_session};
 
 const UNCHANGED: &str = "the volume is unchanged";
@@ -105,7 +107,11 @@ impl<'a> VolumeCopy<'a> {
         let unnamed =
             || usage("name the volume with its stack, such as shop/data; `mesos volumes` lists them");
         let (stack, name) = volume.rsplit_once('/').ok_or_else(unnamed)?;
-        let volume = format!("{}/{name}", services.find_group(stack)?);
+        let volume = match resolve(&services.client, stack, &[Kind::Stack]) {
+            // A volume outlives its stack. The scheduler says if there is none.
+            Err(error) if is_missing(&error) => volume.clone(),
+            stack => format!("{}/{name}", stack?.id),
+        };
         go.change.confirm(&format!("{volume}: {plan}"), asks)?;
         Ok(VolumeCopy { go, services, volume, holders: Vec::new() })
     }

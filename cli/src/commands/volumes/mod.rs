@@ -18,7 +18,7 @@ use mesos_services::stacks::VolumeState;
 use serde_json::{Value, json};
 
 use self::copy::CopyFlags;
-use super::apps::api::Services;
+use super::services::api::Services;
 use crate::change::{
     Agent, ChangeFlags, WaitFlags, convert, has_id, reservation, reserved, resources_of, role_of, scalar,
     volume_id,

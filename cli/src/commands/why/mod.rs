@@ -1,37 +1,35 @@
-//! `mesos why`: explains why a framework, role or agent gets no offers, and suggests fixes.
+//! `mesos why`: explains why something waits or has failed, and suggests fixes.
 
 mod task;
 mod workload;
 
 use std::process::ExitCode;
 
-use clap::{ArgAction, Args};
+use clap::Args;
+use mesos_api::names::{Kind, Object};
 use mesos_api::views::why::{About, Reason, RoleShare, Suggestion, WhyResponse};
 
+use super::jobs::session::QueueSession;
+use super::services::Services;
 use crate::client::{Client, ClusterFlags, with_query};
-use crate::commands::apps::SchedulerFlags;
-use crate::commands::apps::why::explain;
-use crate::commands::jobs::queued;
-use crate::commands::jobs::session::{QueueSession, is_not_found};
 use crate::error::CommandError;
+use crate::names::{self, is_missing, or_unknown};
 use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos why spark                  why the framework spark gets no offers
-  mesos why spark a2               why it does not get agent a2
-  mesos why role:eng               why role eng gets no offers
-  mesos why a31                    why agent a31 is not used
-  mesos why app:/web               why an app has fewer instances than it should have
-  mesos why 12                     why job 12 waits, its place in the queue and its expected start
-  mesos why backup                 why that task failed; task:backup if a framework has its name
-  mesos why spark -w               print the explanation whenever it changes, until Ctrl-C
-  mesos why 'cpus:64;mem:1024'     whether any agent has room for such a task
+  mesos why web                    why a service has fewer instances than it should have
+  mesos why train                  why a job waits and when it may start, or which tasks have failed
+  mesos why 12_3                   why that task of a sweep failed, with its values and its stderr
+  mesos why web -w                 print the explanation whenever it changes, until Ctrl-C
+  mesos why 'cpus:64;mem:1024'     whether any machine has room for such a task
+  mesos why a31                    why the machine a31 is not used
+  mesos why spark a2               why the framework spark gets no offers of a2; also role:eng
 
 Exits with 0 whenever it prints an explanation, even one that reports a problem.")]
 pub(crate) struct WhyFlags {
-    /// A framework, role:NAME, app:NAME, job:NAME, a job ID, an agent, a task, or a resource request such as `cpus:64;mem:1024`.
-    #[arg(value_name = "SUBJECT")]
+    /// A stack, a service or a job; else a framework, an agent or a task; or a request such as `cpus:64;mem:1024`.
+    #[arg(value_name = "NAME")]
     of: String,
     /// Consider only this agent.
     #[arg(value_name = "AGENT")]
@@ -39,11 +37,12 @@ pub(crate) struct WhyFlags {
     /// Print the master's response as JSON.
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_parser = ["json", "jsonl"])]
     output: Option<String>,
+    /// The same as --output=json.
+    #[arg(long = "json", conflicts_with = "output")]
+    json: bool,
     /// Keep running. In a pipe, print a line whenever the explanation changes.
-    #[arg(short = 'w', long = "watch", default_value_t = false, action = ArgAction::Set)]
+    #[arg(short = 'w', long = "watch")]
     watch: bool,
-    #[command(flatten)]
-    at: SchedulerFlags,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
@@ -53,84 +52,62 @@ pub(crate) fn why(client: &Client, of: &str) -> anyhow::Result<WhyResponse> {
     client.get_json(&with_query("/views/why", &[("of", of)]))
 }
 
-pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
-    if let Some(agent) =
-        flags.on.as_ref().filter(|_| ["app:", "job:", "task:"].iter().any(|it| flags.of.starts_with(it)))
-    {
-        return Err(CommandError::Usage(format!(
-            "the agent `{agent}` has no effect for an app, a job or a task"
-        ))
-        .into());
-    }
-    let client = flags.cluster.client()?;
-    let subject = flags.of.strip_prefix("agent:").unwrap_or(&flags.of);
-    let asked = with_query("/views/why", &[("of", subject), ("on", flags.on.as_deref().unwrap_or_default())]);
-    let explain_queued = |job: &str| {
-        let text = queued::explain(&QueueSession::of(&client), job, flags.output.is_some())?;
-        anyhow::Ok((text.clone(), text))
+/// Returns the full text and a one-line summary.
+fn explain(client: &Client, word: &str, on: Option<&str>, is_json: bool) -> anyhow::Result<(String, String)> {
+    let object = match names::find(client, word, Kind::ALL) {
+        Err(error) if word.starts_with('/') => return workload::explain(client, word, error, is_json),
+        object => object?,
     };
-    // Returns the full text and a one-line summary.
-    let ask = || -> anyhow::Result<(String, String)> {
-        if let Some(app) = flags.of.strip_prefix("app:") {
-            let why = match explain(&flags.at.of(client.clone()), app) {
-                Ok(why) => why,
-                Err(error) => {
-                    let id = format!("/{}", app.trim_matches('/'));
-                    return workload::explain(&client, &id, error, flags.output.is_some());
-                }
-            };
-            let document = format!("{}\n", why.document);
-            return Ok(if flags.output.is_some() {
-                (document.clone(), document)
-            } else {
-                (why.text, why.short)
-            });
-        }
-        let is_json = flags.output.is_some();
-        if let Some(name) = flags.of.strip_prefix("job:") {
-            return explain_queued(name);
-        }
-        let mut unknown_job = None;
-        // A number such as 0003 is the end of a framework's ID.
-        if flags.on.is_none()
-            && !flags.of.starts_with('0')
-            && flags.of.parse::<mesos_batch_api::JobRef>().is_ok()
-        {
-            match explain_queued(&flags.of) {
-                Err(error) if is_not_found(&error) => unknown_job = Some(error),
-                Err(error) if error.is::<crate::queue::NoQueue>() => {}
-                explained => return explained,
-            }
-        }
-        if let Some(name) = flags.of.strip_prefix("task:") {
-            let none =
-                || CommandError::NotFound(format!("no task is named `{name}`; `mesos tasks` lists them"));
-            return Ok(task::explain(&client, name, is_json)?.ok_or_else(none)?);
-        }
-        let answer = match client.get(&asked) {
-            Err(error)
-                if flags.on.is_none() && matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) =>
-            {
-                if task::names_a_job(&client, &flags.of)
-                    && let Ok(explained) = explain_queued(&flags.of)
-                {
-                    return Ok(explained);
-                }
-                return task::explain(&client, &flags.of, is_json)
+    if let Some(agent) = on.filter(|_| object.is_some() || word.starts_with("task:")) {
+        let why = format!("the agent `{agent}` has no effect for a service, a job or a task");
+        return Err(CommandError::Usage(why).into());
+    }
+    if let Some(object) = object {
+        return explain_work(client, &object, is_json);
+    }
+    if let Some(name) = word.strip_prefix("task:") {
+        let none = || CommandError::NotFound(format!("no task is named `{name}`; `mesos tasks` lists them"));
+        return Ok(task::explain(client, name, is_json)?.ok_or_else(none)?);
+    }
+    if word.split_once(':').is_some_and(|(prefix, _)| Kind::parse(prefix).is_some()) {
+        return explain_work(client, &names::resolve(client, word, Kind::ALL)?, is_json);
+    }
+    let subject = ["agent:", "framework:"].iter().find_map(|it| word.strip_prefix(it)).unwrap_or(word);
+    let answer =
+        match client.get(&with_query("/views/why", &[("of", subject), ("on", on.unwrap_or_default())])) {
+            Err(error) if on.is_none() && is_missing(&error) => {
+                return task::explain(client, word, is_json)
                     .ok()
                     .flatten()
-                    // A job that has not started has no task.
-                    .or_else(|| explain_queued(&flags.of).ok())
-                    .ok_or(unknown_job.unwrap_or(error));
+                    .ok_or_else(|| or_unknown(error, word));
             }
             answer => answer? + "\n",
         };
-        if is_json {
-            return Ok((answer.clone(), answer));
-        }
-        let answer: WhyResponse = client.parse(&answer)?;
-        Ok((wrapped(&full_text(&answer, flags.on.as_deref())), format!("{}\n", answer.answer)))
-    };
+    if is_json {
+        return Ok((answer.clone(), answer));
+    }
+    let answer: WhyResponse = client.parse(&answer)?;
+    Ok((wrapped(&full_text(&answer, on)), format!("{}\n", answer.answer)))
+}
+
+fn explain_work(client: &Client, object: &Object, is_json: bool) -> anyhow::Result<(String, String)> {
+    if object.kind == Kind::Job {
+        let text = super::jobs::show::explain(&QueueSession::of(client), &object.id.parse()?, is_json)?;
+        return Ok((text.clone(), text));
+    }
+    let (services, mut whole, mut short) = (Services::of(client), String::new(), String::new());
+    for row in services.members(object)? {
+        let why = super::services::why::explain(&services, &row.id)?;
+        let document = format!("{}\n", why.document);
+        whole += if is_json { &document } else { &why.text };
+        short += if is_json { &document } else { &why.short };
+    }
+    Ok((whole, short))
+}
+
+pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
+    let client = flags.cluster.client()?;
+    let ask = || explain(&client, &flags.of, flags.on.as_deref(), flags.json || flags.output.is_some());
     if flags.watch {
         let mut known = String::new();
         return watch(|| {

@@ -49,12 +49,6 @@ pub(crate) fn explain(
     Ok(Some((whole, answer + "\n")))
 }
 
-/// Returns whether `name` selects a task of the batch queue by the name of its job. Such a task is only one of the job's workers.
-pub(super) fn names_a_job(client: &Client, name: &str) -> bool {
-    find(client, name)
-        .is_ok_and(|task| task.is_some_and(|it| mesos_batch::queue::is_worker(&it.id) && it.id != name))
-}
-
 /// Finds the latest failed task with this name, or else the latest task. A scheduler may already have
 /// replaced the failed one. A later task of another framework belongs to a later run of the program, and comes first.
 fn find(client: &Client, name: &str) -> anyhow::Result<Option<TaskRow<'static>>> {

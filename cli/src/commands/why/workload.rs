@@ -6,8 +6,7 @@ use crate::client::Client;
 use crate::output::wrapped;
 use crate::problems::{conditions_of, describe, facts};
 
-/// Returns the full text and a one-line summary, or the scheduler's `error` if the master knows of no problem. So the
-/// commands that `mesos status` suggests work without `--service`.
+/// Returns the full text and a one-line summary, or the scheduler's `error` if the master knows of no problem.
 pub(super) fn explain(
     client: &Client,
     app: &str,

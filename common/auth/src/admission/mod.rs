@@ -58,14 +58,14 @@ fn user_advice(team: &str, user: &str) -> String {
     if is_root(authorized_as(user)) {
         return "A service or task with an image can be root in its own user namespace".to_owned();
     }
-    format!("A cluster admin can add a user with `mesos teams allow {team} user=USER`")
+    format!("A cluster admin can add a user with `mesos admin teams allow {team} user=USER`")
 }
 
 fn privilege_advice(team: &str, privilege: &Privilege) -> String {
     if privilege.amounts_to_root() {
         return "a container of the type MESOS runs the same image without it".to_owned();
     }
-    format!("a cluster admin can grant it with `mesos teams allow {team} PRIVILEGE`")
+    format!("a cluster admin can grant it with `mesos admin teams allow {team} PRIVILEGE`")
 }
 
 pub(crate) fn is_root(user: &str) -> bool {

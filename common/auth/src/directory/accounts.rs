@@ -53,7 +53,7 @@ impl std::fmt::Debug for AccountRecord {
 #[serde(rename_all = "lowercase")]
 #[repr(i32)]
 pub enum TokenKind {
-    /// From `mesos accounts token`.
+    /// From `mesos admin accounts token`.
     Api = 0,
     /// From `mesos login`, with the account's password.
     Login = 1,
@@ -198,22 +198,24 @@ pub enum AccountError {
         "`{0}` is the name of a removed account, whose stored state, jobs and files the new one would own; choose another name, or pass --reuse-name if it is for the same person or program"
     )]
     Removed(String),
-    #[error("there is no account `{}`; see `mesos accounts list`", quoted(.0))]
+    #[error("there is no account `{}`; see `mesos admin accounts list`", quoted(.0))]
     NoAccount(String),
-    #[error("there is no team `{}`; create it with `mesos teams add`", quoted(.0))]
+    #[error("there is no team `{}`; create it with `mesos admin teams add`", quoted(.0))]
     NoTeam(String),
-    #[error("you are not a member of the team `{}`; choose one of `mesos teams` with `mesos teams use TEAM`", quoted(.0))]
+    #[error("you are not a member of the team `{}`; choose one of `mesos admin teams` with `mesos admin teams use TEAM`", quoted(.0))]
     NotMember(String),
-    #[error("you have not chosen the team that gets your work; run `mesos teams use TEAM` with one of: {}", .0.join(", "))]
+    #[error("you have not chosen the team that gets your work; run `mesos admin teams use TEAM` with one of: {}", .0.join(", "))]
     NoDefaultTeam(Vec<String>),
-    #[error("there is no token with this ID; see `mesos accounts tokens`")]
+    #[error("there is no token with this ID; see `mesos admin accounts tokens`")]
     NoToken,
-    #[error("`{0}` is the only cluster admin; first add another one with `mesos accounts add NAME --admin`")]
+    #[error(
+        "`{0}` is the only cluster admin; first add another one with `mesos admin accounts add NAME --admin`"
+    )]
     LastAdmin(String),
     #[error("the cluster has reached its limit of {ACCOUNTS_MAX} accounts; remove one first")]
     TooManyAccounts,
     #[error(
-        "the account has reached its limit of {TOKENS_MAX} tokens; revoke one with `mesos accounts revoke`"
+        "the account has reached its limit of {TOKENS_MAX} tokens; revoke one with `mesos admin accounts revoke`"
     )]
     TooManyTokens,
     #[error("the lifetime of a token must be between 1 second and {LIFETIME_DAYS_MAX} days")]

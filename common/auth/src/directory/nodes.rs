@@ -248,41 +248,43 @@ pub struct RotationStatus {
 #[allow(missing_docs)] // The messages document the variants.
 pub enum NodeError {
     #[error(
-        "the join token is wrong, has expired or was revoked; an admin creates a token with `mesos nodes token`"
+        "the join token is wrong, has expired or was revoked; an admin creates a token with `mesos admin nodes token`"
     )]
     InvalidToken,
-    #[error("this join token is not for {0}s; an admin creates one with `mesos nodes token --role={0}`")]
+    #[error(
+        "this join token is not for {0}s; an admin creates one with `mesos admin nodes token --role={0}`"
+    )]
     WrongRole(NodeRole),
     #[error(
-        "this node was removed from the cluster; to join again, run `mesos nodes leave` and `mesos join`"
+        "this node was removed from the cluster; to join again, run `mesos admin nodes leave` and `mesos join`"
     )]
     Removed,
     #[error(
         "the node advertises {address} but connects from {peer}; to allow that, join with a token from \
-         `mesos nodes token --host={address}`"
+         `mesos admin nodes token --host={address}`"
     )]
     UnverifiedAddress { address: IpAddr, peer: IpAddr },
     #[error("expected at most {HOSTS_MAX} hostnames or IP addresses, without ports or wildcards")]
     InvalidHosts,
     #[error("the lifetime of a join token must be between 1 second and 366 days")]
     InvalidLifetime,
-    #[error("there are {JOIN_TOKENS_MAX} join tokens; revoke some with `mesos nodes revoke`")]
+    #[error("there are {JOIN_TOKENS_MAX} join tokens; revoke some with `mesos admin nodes revoke`")]
     TooManyTokens,
-    #[error("there are {NODES_MAX} nodes; remove some with `mesos nodes remove`")]
+    #[error("there are {NODES_MAX} nodes; remove some with `mesos admin nodes remove`")]
     TooManyNodes,
     #[error(
-        "`mesos nodes` lists {listed} masters, but the Raft group has {members}. Each listed master would get the new keys, \
-         so first remove the others with `mesos nodes remove`"
+        "`mesos admin nodes` lists {listed} masters, but the Raft group has {members}. Each listed master would get the new keys, \
+         so first remove the others with `mesos admin nodes remove`"
     )]
     ExtraMasters { listed: usize, members: usize },
     #[error(
         "not every master answers with the current keys; start the masters that are down, or remove them with \
-         `mesos masters remove` and `mesos nodes remove`"
+         `mesos admin masters remove` and `mesos admin nodes remove`"
     )]
     KeysNotShared,
-    #[error("there is no such node; `mesos nodes` lists them")]
+    #[error("there is no such node; `mesos admin nodes` lists them")]
     UnknownNode,
-    #[error("there is no such join token; `mesos nodes tokens` lists them")]
+    #[error("there is no such join token; `mesos admin nodes tokens` lists them")]
     UnknownToken,
 }
 
@@ -434,7 +436,7 @@ impl Directory {
             Some(old) => {
                 record.expires_at = record.expires_at.max(old.expires_at);
                 (record.number, record.joined_at) = (old.number, old.joined_at);
-                // Otherwise a stolen key could hide from `mesos nodes remove HOST` by renewing.
+                // Otherwise a stolen key could hide from `mesos admin nodes remove HOST` by renewing.
                 if NodeRole::of(&name) == Some(NodeRole::Agent) {
                     record.hostname.clone_from(&old.hostname);
                 }

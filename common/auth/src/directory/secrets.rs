@@ -93,7 +93,7 @@ pub enum SecretError {
         "`{0}` ends with the fingerprint of another value, because `mesos deploy` has stored it; change the value in the stack's files and deploy them, or use an `external` secret"
     )]
     OtherValue(SecretName),
-    #[error("there is no team `{0}`; a cluster admin creates it with `mesos teams add {0}`")]
+    #[error("there is no team `{0}`; a cluster admin creates it with `mesos admin teams add {0}`")]
     NoTeam(String),
     #[error("there is no secret `{0}`; see `mesos secrets`")]
     NotFound(SecretName),

@@ -12,7 +12,8 @@ use crate::token::{InvalidToken, unverified_subject};
 /// Returns `None` if the request must be authenticated in another way.
 pub(super) fn authenticate(own: &Managed, request: &RequestInfo<'_>) -> Result<Option<Principal>, Response> {
     if request.certificate.is_some_and(|name| own.is_revoked(name)) {
-        let why = "This node was removed from the cluster. To join again, run `mesos nodes leave` first.";
+        let why =
+            "This node was removed from the cluster. To join again, run `mesos admin nodes leave` first.";
         return Err(refusal(why).header(REMOVED_HEADER, "true"));
     }
     // A master that acts for a client sends this header, and must not lend its own identity to that client.

@@ -29,7 +29,7 @@ impl StateStore for InMasters {
             let mut list = list.map_err(converted)?;
             if list.restore_pending {
                 return Err(StoreError::Unavailable(
-                    "a restored backup waits for `mesos masters accept`".to_owned(),
+                    "a restored backup waits for `mesos admin masters accept`".to_owned(),
                 ));
             }
             let Some(entry) = list.entries.remove(&name) else { return Ok(None) };

@@ -185,13 +185,13 @@ pub enum StoreError {
     #[error("the request has an invalid name or too much data, or is for the files of another job or team")]
     Invalid,
     #[error(
-        "the masters have no room for more shipped files ({} in all); run `mesos jobs fetch --release` for ended jobs, or \
+        "the masters have no room for more shipped files ({} in all); run `mesos cp JOB --release` for ended jobs, or \
          raise the masters' --max_shipping_size", size(*limit)
     )]
     Full { limit: u64 },
     #[error(
-        "the team's shipped files have reached its limit of {}; run `mesos jobs fetch --release` for ended jobs, or ask an \
-         admin for `mesos queue file-limit`", size(*limit)
+        "the team's shipped files have reached its limit of {}; run `mesos cp JOB --release` for ended jobs, or ask an \
+         admin for `mesos admin queue file-limit`", size(*limit)
     )]
     TeamFull { limit: u64 },
     #[error("a master cannot access the shipped files: {0}")]

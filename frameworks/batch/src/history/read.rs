@@ -106,7 +106,7 @@ impl History {
         };
         let parts =
             self.parts(id).filter(|(_, part)| !restarted.is_empty() && (indices.is_empty() || has_any(part)));
-        // A result is superseded by `mesos jobs retry`.
+        // A result is superseded by `mesos retry`.
         let records = parts.flat_map(|(segment, _)| {
             [Kind::Attempt, Kind::Result].map(|kind| self.read::<JobRow>(segment, kind, id, 0))
         });

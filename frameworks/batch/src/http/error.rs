@@ -44,11 +44,11 @@ pub(crate) enum ApiError {
     Unidentified(String),
     #[error("a job can submit jobs only in its own role, `{0}`")]
     OtherRole(String),
-    #[error("not authorized to run jobs in the role `{}`; `mesos teams` shows your teams", quoted(.0))]
+    #[error("not authorized to run jobs in the role `{}`; `mesos admin teams` shows your teams", quoted(.0))]
     Role(String),
     #[error("the role `{}` is not in the masters' --roles", quoted(.0))]
     UnknownRole(String),
-    #[error("there is no team `{}`; `mesos teams` lists them", quoted(.0))]
+    #[error("there is no team `{}`; `mesos admin teams` lists them", quoted(.0))]
     UnknownTeam(String),
     #[error(
         "jobs can use {ROLES_MAX} roles at once, {TEAM_ROLES_MAX} in each team, with names of up to {ROLE_LEN_MAX} bytes"
@@ -68,7 +68,7 @@ pub(crate) enum ApiError {
     Busy,
     #[error("the queue has not registered with the master yet; try again")]
     NotRegistered,
-    #[error("the queue is paused after a restore; see `mesos masters diff`")]
+    #[error("the queue is paused after a restore; see `mesos admin masters diff`")]
     Held,
     #[error(transparent)]
     Full(#[from] NoRoom),

@@ -7,6 +7,7 @@ mod admission;
 mod error;
 mod fair_queue;
 mod identity;
+mod names;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,7 @@
 //! The handlers of the queue's routes.
 
+use std::collections::BTreeMap;
+
 use libprocess::Future;
 use libprocess::http::{Response, StatusCode};
 use mesos_api::Timestamp;
@@ -16,6 +18,7 @@ use mesos_host::{Hosted, response};
 use serde::Serialize;
 
 use super::error::{ROLE_LEN_MAX, ROLES_MAX, TEAM_ROLES_MAX};
+use super::names::Search;
 use super::{ApiError, Call, Event, parse_strictly};
 use crate::queue::{ARRAY_SIZE_MAX, Caller, Credential, QueueError, check_filter};
 use crate::scheduler::{Calls, JobScheduler};
@@ -23,6 +26,8 @@ use crate::scheduler::{Calls, JobScheduler};
 /// Bounds on [`JobScheduler::warned`].
 const WARNED_MAX: usize = 4096;
 const CLIENT_USER_CHARS_MAX: usize = 64;
+/// The most array tasks whose values one response has.
+const VALUES_MAX: usize = 10;
 
 pub(super) enum Reply {
     Now(Response),
@@ -54,6 +59,12 @@ impl JobScheduler {
             ("GET", "cluster") => self.cluster(call, calls),
             ("GET", "usage") => self.usage(call, now),
             ("GET", "accounting") => self.accounting(call, now),
+            ("GET", "names") => {
+                let [name, directory] =
+                    ["name", "directory"].map(|it| request.query.get(it).map_or("", String::as_str));
+                ok(&Search { queue: &self.queue, caller: &caller, directory, now }.candidates(name))
+            }
+            ("POST", "values") => self.values(call, &caller),
             ("POST", "policy") => self.change_policy(call, &caller),
             ("POST", "submit") => self.submit(call, &caller, now),
             ("POST", "query") => {
@@ -70,6 +81,13 @@ impl JobScheduler {
             ("POST", "files") => self.files(call),
             _ => Err(ApiError::Route),
         }
+    }
+
+    fn values(&self, call: &Call, caller: &Caller<'_>) -> Handled {
+        let JobRef { id, indices } = parse_strictly(&call.request.body)?;
+        let (sweep, indices) =
+            (self.queue.sweep(id, caller).unwrap_or_default(), indices.unwrap_or_default());
+        ok(&BTreeMap::from_iter(indices.iter().take(VALUES_MAX).map(|index| (index, sweep.values(index)))))
     }
 
     fn files(&self, Call { identity, request, .. }: &Call) -> Handled {

@@ -42,10 +42,10 @@ pub enum InvalidRequest {
     EmptyFilter,
     #[error("job {0} would depend on itself")]
     DependencyCycle(JobId),
-    #[error("there is no job {0} to wait for; `mesos jobs` lists the jobs")]
+    #[error("there is no job {0} to wait for; `mesos ps` lists the jobs")]
     UnknownDependency(JobRef),
     #[error(
-        "job {0} is in another team or role, so this job cannot get its files; run `mesos jobs wait {0}` first"
+        "job {0} is in another team or role, so this job cannot get its files; run `mesos wait {0}` first"
     )]
     FilesOfOtherRole(JobId),
     #[error("job {0} is an array; select one task, as in {0}_1")]

@@ -72,6 +72,12 @@ impl Queue {
             .or_else(|| self.history.get(id).map(Found::Ended))
     }
 
+    /// The values of a sweep are part of its program, which only those who may change the job can read.
+    pub(crate) fn sweep(&self, id: JobId, caller: &Caller<'_>) -> Option<mesos_batch_api::Sweep> {
+        self.find(id).filter(|found| (caller.may_change)(found.job()))?;
+        Some(self.program(id)?.sweep)
+    }
+
     /// Returns the job, and the [resolved](Found::resolve) reference.
     pub(super) fn resolve(&self, job: &JobRef) -> Option<(Found<'_>, JobRef)> {
         let found = self.find(self.nearest_job(job.id)?)?;

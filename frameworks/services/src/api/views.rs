@@ -1,10 +1,12 @@
-//! Handler for `/v2/views/apps`: a filtered, sorted page of apps in the format of the master's views. Not
-//! part of Marathon's API.
+//! Handlers for `/v2/views`, which is not part of Marathon's API. `apps` is a filtered, sorted page of apps in the format of the
+//! master's views, and `names` lists what a [name](mesos_api::names) could mean.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::http::Method;
+use mesos_api::names::{Candidate, Kind, Match, Object};
+use mesos_api::row_filter::matches;
 use mesos_api::views::{Facet, Page};
 use serde_json::{Map, Value, json};
 
@@ -23,9 +25,27 @@ const COLUMNS: [&str; 9] = ["id", "state", "instances", "running", "healthy", "c
 
 impl Call<'_, '_> {
     pub(super) fn views(&self, path: &[&str]) -> ApiResult {
-        if *path != ["apps"] || self.request.method != Method::GET {
-            return self.method_not_allowed();
+        match (path, &self.request.method) {
+            (["apps"], &Method::GET) => self.app_rows(),
+            (["names"], &Method::GET) => self.candidates(),
+            _ => self.method_not_allowed(),
         }
+    }
+
+    fn candidates(&self) -> ApiResult {
+        let name = self.request.query.get("name").map_or("", String::as_str);
+        let (mut stacks, mut all) = (BTreeSet::new(), Vec::new());
+        for (id, managed) in self.visible().filter(|(_, managed)| !managed.is_being_deleted) {
+            all.push((Kind::Service, id));
+            all.extend(stacks.insert(&managed.stack).then_some((Kind::Stack, &managed.stack)));
+        }
+        ok(&Vec::from_iter(all.into_iter().filter_map(|(kind, id)| {
+            let by = Match::of_path(name, id.as_str())?;
+            Some(Candidate { object: Object { kind, id: id.to_string() }, by })
+        })))
+    }
+
+    fn app_rows(&self) -> ApiResult {
         let of = |name: &str| self.request.query.get(name).map(String::as_str).unwrap_or_default();
         let filter: Vec<_> = of("filter").split_whitespace().collect();
         if filter.len() > TERMS_MAX {
@@ -137,40 +157,9 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
 }
 
 fn runs(ServiceSpec { template, .. }: &ServiceSpec) -> String {
-    // `mesos apps show` has the digest.
+    // `mesos show` has the digest.
     let image = template.image.as_ref().and_then(|it| it.name.split('@').next()).map(str::to_owned);
     image.or_else(|| template.process.command.as_ref().map(ToString::to_string)).unwrap_or_default()
-}
-
-/// Why the `filter` of a list of apps is invalid.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-enum FilterError {
-    #[error("`{name}:` is unknown; apps have `state:`, `id:` and words of their ids")]
-    UnknownKey { name: String },
-}
-
-/// Returns whether a row matches every term. A term is a substring of the ID or a field filter such as
-/// `state:waiting,crashing`, optionally prefixed with `not:`.
-fn matches(row: &Map<String, Value>, filter: &[&str]) -> Result<bool, FilterError> {
-    let text = |name: &str| row.get(name).and_then(Value::as_str).unwrap_or_default();
-    let mut all = true;
-    for term in filter {
-        let (is_wanted, term) = term.strip_prefix("not:").map_or((true, *term), |term| (false, term));
-        let term = term.replace('"', "");
-        let is_fulfilled = match term.split_once(':') {
-            None => text("id").contains(&term) || text("state") == term,
-            Some(("id", id)) => match id.strip_prefix('=') {
-                Some(id) => text("id") == id,
-                None => text("id").contains(id),
-            },
-            Some(("state", states)) => states.split(',').any(|state| state == text("state")),
-            Some((name, _)) => {
-                return Err(FilterError::UnknownKey { name: name.to_owned() });
-            }
-        };
-        all &= is_fulfilled == is_wanted;
-    }
-    Ok(all)
 }
 
 fn compare(one: Option<&Value>, other: Option<&Value>) -> Ordering {
@@ -180,29 +169,5 @@ fn compare(one: Option<&Value>, other: Option<&Value>) -> Ordering {
             let number = |value: Option<&Value>| value.and_then(Value::as_f64).unwrap_or(-1.0);
             number(one).total_cmp(&number(other))
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_terms_have_to_match() {
-        let Value::Object(row) = json!({"id": "/shop/web", "state": "waiting"}) else { panic!("an object") };
-        for (filter, expected) in [
-            ("", true),
-            ("web", true),
-            ("web state:waiting,crashing", true),
-            ("not:state:waiting", false),
-            ("not:db", true),
-            ("id:=/shop", false),
-            ("id:\"=/shop/web\"", true),
-            ("waiting", true),
-        ] {
-            let terms: Vec<_> = filter.split_whitespace().collect();
-            assert_eq!(matches(&row, &terms), Ok(expected), "{filter}");
-        }
-        assert!(matches(&row, &["rack:r1"]).unwrap_err().to_string().starts_with("`rack:` is unknown"));
     }
 }

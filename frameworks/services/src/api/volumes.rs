@@ -88,7 +88,10 @@ impl Call<'_, '_> {
         };
         self.check_volume(self.requested_volume(id).ok_or_else(unknown)?)?;
         if self.scheduler.is_held() {
-            return Err(ApiError::new(409, "a restore awaits review; run `mesos masters accept` first"));
+            return Err(ApiError::new(
+                409,
+                "a restore awaits review; run `mesos admin masters accept` first",
+            ));
         }
         let attached = self.scheduler.services.attach_named_volume(id);
         attached.map_err(|why| ApiError::new(409, why.to_string()))?;

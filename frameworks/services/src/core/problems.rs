@@ -368,8 +368,7 @@ impl Diagnosis<'_> {
         let stack = self.services.stack_of(self.id)?;
         let RevisionState::Failed(failure, kept) = &stack.latest().state else { return None };
         let id = &self.managed.stack;
-        let back =
-            stack.last_good().map(|it| format!("; `mesos apps rollback {id} {}` goes back", it.number));
+        let back = stack.last_good().map(|it| format!("; `mesos rollback {id} {}` goes back", it.number));
         let summary = format!("has failed revision {} of {id}", stack.latest().number);
         let cause =
             format!("{}; not rolled back, because {kept}{}", failure.reason, back.unwrap_or_default());

@@ -18,7 +18,7 @@ const STEP_BACK_SECS: u64 = 3600;
 pub(crate) enum RunError {
     #[error("has no schedule")]
     NotScheduled,
-    #[error("has not been deployed yet; see `mesos apps show`")]
+    #[error("has not been deployed yet; see `mesos show`")]
     NotDeployed,
     #[error("is suspended; scale it to 1")]
     Suspended,

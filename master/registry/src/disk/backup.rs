@@ -15,7 +15,7 @@ const HEADER: &[u8] = b"mesos registry backup 1\n";
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The header is missing.
-    #[error("it is not a file of `mesos masters backup`")]
+    #[error("it is not a file of `mesos admin masters backup`")]
     UnknownFormat,
     /// The checksum does not match.
     #[error("its checksum is wrong, so it is truncated or corrupt")]

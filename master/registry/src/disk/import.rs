@@ -45,7 +45,7 @@ pub enum ImportError {
     Invalid(String),
     /// The registry requires a master capability that this version lacks.
     #[error(
-        "a master needs the capability `{0}` to use this registry, and the import does not support it. If the source is not Apache Mesos, use `mesos masters backup` and `mesos masters restore`"
+        "a master needs the capability `{0}` to use this registry, and the import does not support it. If the source is not Apache Mesos, use `mesos admin masters backup` and `mesos admin masters restore`"
     )]
     Capability(String),
     /// The registry is empty, for example because the response came from a standby.

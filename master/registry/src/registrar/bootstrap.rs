@@ -32,7 +32,7 @@ enum BootstrapBlocked {
     )]
     KnownWithOtherDisk { group: String, own: String, at: String },
     #[error(
-        "the group of {group} does not know this master. To add it, run `mesos masters add {own} \
+        "the group of {group} does not know this master. To add it, run `mesos admin masters add {own} \
                      --master={at}`"
     )]
     NotMember { group: String, own: String, at: String },
@@ -253,7 +253,7 @@ impl Registrar {
             if self.was_removed(&open.member) {
                 self.report_inactive(format!(
                     "this master was removed from its group. To add it again: stop it, remove its directory, start it, \
-                     and run `mesos masters add {}`",
+                     and run `mesos admin masters add {}`",
                     self.own_address(ctx)
                 ));
             }

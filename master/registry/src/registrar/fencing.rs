@@ -139,7 +139,7 @@ impl Registrar {
         let why = format!(
             "it is fenced, because the cluster was restored from a backup (generation {}). Stop it, move its \
              <work_dir>/registry away, add the restored masters to its --masters, start it, and run \
-             `mesos masters add {} --master=RESTORED_MASTER`",
+             `mesos admin masters add {} --master=RESTORED_MASTER`",
             by.generation,
             self.own_address(ctx)
         );

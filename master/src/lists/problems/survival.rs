@@ -28,7 +28,7 @@ fn problem(kind: Kind, what: String, detail: &str, command: &str) -> Problem {
 /// Reports the faults that matter on a standby too.
 pub(super) fn master_faults(seen: &ViewSnapshot) -> Vec<Problem> {
     let describe = |(master, fault, why): (String, &Fault, &String)| {
-        let of = |kind, what| problem(kind, what, why, "mesos masters");
+        let of = |kind, what| problem(kind, what, why, "mesos admin masters");
         Some(match fault {
             Fault::Disk => of(Kind::MasterDiskFull, format!("The disk of master {master} is full")),
             Fault::Log => of(Kind::MasterLog, format!("The log of master {master} is corrupt")),
@@ -54,11 +54,16 @@ pub(super) fn notices(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     let n_voters = seen.masters.iter().filter(|it| it.voter).count();
     let even = (n_voters > 0 && n_voters.is_multiple_of(2)).then(|| {
         let detail = format!("{n_voters} masters tolerate no more failures than {}", n_voters - 1);
-        problem(Kind::EvenMasters, "The number of masters is even".to_owned(), &detail, "mesos masters")
+        problem(Kind::EvenMasters, "The number of masters is even".to_owned(), &detail, "mesos admin masters")
     });
     let of_leader = [
-        (Fault::NoBackups, Kind::NoBackups, "No backups are scheduled", "mesos masters backup --help"),
-        (Fault::CaExpiry, Kind::Expiring, "The cluster's CA expires soon", "mesos nodes rotate-keys --help"),
+        (Fault::NoBackups, Kind::NoBackups, "No backups are scheduled", "mesos admin masters backup --help"),
+        (
+            Fault::CaExpiry,
+            Kind::Expiring,
+            "The cluster's CA expires soon",
+            "mesos admin nodes rotate-keys --help",
+        ),
     ];
     let of_leader = of_leader.into_iter().filter_map(|(fault, kind, what, command)| {
         Some(problem(kind, what.to_owned(), seen.snapshot.faults.own.get(&fault)?, command))
@@ -77,7 +82,7 @@ fn expiring_tokens(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         (is_lasting && token.kind() == TokenKind::Api).then(|| {
             let what = format!("The token {id} of {} expires soon", token.account);
             let detail = format!("within {}", counted(secs_left.div_ceil(86_400) as usize, "day"));
-            problem(Kind::Expiring, what, &detail, "mesos accounts tokens")
+            problem(Kind::Expiring, what, &detail, "mesos admin accounts tokens")
         })
     })
 }

@@ -80,7 +80,7 @@ fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> 
         min_age_secs: reported.grace_secs as f64,
         link: format!("#/apps/{}", segment(app)),
         see: "App",
-        command: format!("mesos why {}", shell_word(&workload)),
+        command: format!("mesos why {}", shell_word(app)),
         kind: Kind::Workload(*condition),
         workload: Some(workload),
         task: reported.task_id.clone().map(|task| (framework.clone(), task)),
@@ -124,7 +124,7 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
         if has_unscheduled_services(store) {
             problems.push(Problem {
                 min_age_secs: SUBSCRIBE_SECS,
-                command: "mesos apps".to_owned(),
+                command: "mesos ps".to_owned(),
                 ..absent(&FrameworkId::default(), SERVICES, "cannot register")
             });
         }

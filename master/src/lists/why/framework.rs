@@ -213,7 +213,7 @@ pub(super) fn help_with_claim(seen: &ViewSnapshot, agent: Option<&AgentId>) -> O
     Some(Suggestion {
         what: "The first waiting batch job starts, or is held or cancelled".to_owned(),
         effect: format!(
-            "Until then, its reservation on {host} is not offered to other frameworks. See `mesos jobs`."
+            "Until then, its reservation on {host} is not offered to other frameworks. See `mesos ps`."
         ),
         role: None,
     })

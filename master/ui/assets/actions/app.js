@@ -82,18 +82,18 @@ export function AppActions({ app, row, status }) {
     return message
   }
   return html`<div class="actions end">
-    ${status?.phase === 'canary' && html`<${Change} button="Promote" title="Promote ${id}?" run=${post('promote', `Promoted ${id}.`)} command=${() => `mesos apps promote ${name}`}
+    ${status?.phase === 'canary' && html`<${Change} button="Promote" title="Promote ${id}?" run=${post('promote', `Promoted ${id}.`)} command=${() => `mesos promote ${name}`}
       describe=${() => `${plural(status.outdated, 'old instance')} will be replaced in a rolling update.`} />`}
-    ${row.schedule?.next_run_at && !row.schedule.is_active && html`<${Change} button="Run now" title="Run ${id} now?" run=${post('run', `A run of ${id} is starting.`)} command=${() => `mesos jobs run ${name}`} describe=${() => 'Its schedule does not change.'} />`}
+    ${row.schedule?.next_run_at && !row.schedule.is_active && html`<${Change} button="Run now" title="Run ${id} now?" run=${post('run', `A run of ${id} is starting.`)} command=${() => `mesos run ${name}`} describe=${() => 'Its schedule does not change.'} />`}
     <${Change} button="Scale" title="Scale ${id}" fields=${[{ name: 'instances', label: 'Instances', type: 'number', value: String(app.instances), required: true }]}
-      run=${({ instances }) => apply({ scale: { service: id, instances: Number(instances) } }, `Scaling ${id}.`)} command=${({ instances }) => `mesos apps scale ${name} ${instances}`}
+      run=${({ instances }) => apply({ scale: { [id]: Number(instances) } }, `Scaling ${id}.`)} command=${({ instances }) => `mesos scale ${name} ${instances}`}
       preview=${({ instances }) => instances >= 0 && instances !== '' && html`<${Differences} old=${old} now=${{ ...old, instances: Number(instances) }} />`} />
     <${Change} button="Change" does="Deploy" title="Change ${id}" fields=${[{ name: 'text', label: 'Definition', type: 'area', value: JSON.stringify(old, null, 2) }]}
       run=${({ text }) => apply({ import: { apps: [{ ...read(text), id }] } }, `Deploying ${id}.`)} command=${() => `mesos deploy ${quoted(`${id.slice(1).replaceAll('/', '-')}.json`)}`}
       preview=${({ text }) => html`<${Preview} old=${old} text=${text} />`} />
-    ${app.instances > 0 && html`<${Change} button="Restart" title="Restart ${id}?" run=${() => apply({ restart: [id] }, `${id} is restarting.`)} command=${() => `mesos apps restart ${name}`}
+    ${app.instances > 0 && html`<${Change} button="Restart" title="Restart ${id}?" run=${() => apply({ restart: [id] }, `${id} is restarting.`)} command=${() => `mesos restart ${name}`}
       preview=${() => html`<${Plan} change=${{ restart: [id] }} />`} />`}
-    <${Change} isFinal button="Remove" title="Remove ${id}?" confirmText=${id} run=${() => apply({ remove: [id] }, `Removing ${id}.`)} command=${() => `mesos apps remove ${name}`}
+    <${Change} isFinal button="Remove" title="Remove ${id}?" confirmText=${id} run=${() => apply({ remove: [id] }, `Removing ${id}.`)} command=${() => `mesos rm ${name}`}
       describe=${() => `${plural(row.running, 'instance')} will be stopped.`} warning=${() => html`<${DataLoss} services=${[app]} />`} />
   </div>`
 }
@@ -102,7 +102,7 @@ export function AppActions({ app, row, status }) {
 export const Rollback = ({ stack, revision }) => {
   const change = { rollback: { stack, revision } }
   return useCanDeploy() && html`<${Change} plain button="Roll back" title="Roll back ${stack} to revision ${revision}?" run=${() => apply(change, `Rolling back ${stack}.`)}
-    command=${() => `mesos apps rollback ${quoted(stack)} ${revision}`} preview=${() => html`<${Plan} change=${change} />`} />`
+    command=${() => `mesos rollback ${quoted(stack)} ${revision}`} preview=${() => html`<${Plan} change=${change} />`} />`
 }
 
 const example = { cmd: 'exec python3 -m http.server $PORT0', instances: 1, cpus: 0.1, mem: 64, extensions: { update: { onFailure: 'rollback' } } }

@@ -5,6 +5,7 @@ import { isActive, stateOf } from '../queue/jobs.js'
 import { request, useCanDeploy } from '../services.js'
 import { Change } from './change.js'
 
+const verbs = { cancel: 'stop', hold: 'stop --hold', release: 'promote', retry: 'retry' }
 const refusals = { unknown: 'The job no longer exists.', forbidden: 'The job belongs to another user.', ended: 'The job has ended.', no_requeue: 'The job cannot run again.' }
 
 export function BatchJobActions({ view }) {
@@ -18,7 +19,7 @@ export function BatchJobActions({ view }) {
       if (refusal) throw new Error(refusals[refusal[1]] ?? 'The state of the job has changed.')
       return `Job ${id} was ${done}.`
     }
-    return html`<${Change} key=${action} button=${button} does="${button} job" title="${button} job ${id}?" run=${run} command=${() => `mesos jobs ${action} ${id}`} describe=${() => effect} />`
+    return html`<${Change} key=${action} button=${button} does="${button} job" title="${button} job ${id}?" run=${run} command=${() => `mesos ${verbs[action]} ${id}`} describe=${() => effect} />`
   }
   return html`<div class="actions end">
     ${(state === 'pending' || view.indices.pending) && (spec.is_held ? change('Release', 'released', 'It returns to the queue, and will start when its turn comes.') : change('Hold', 'held', 'Nothing more starts until you release it.'))}

@@ -41,7 +41,7 @@ export function Schedule({ host = '' }) {
     fields=${[{ name: 'hosts', label: 'Hosts', hint: 'a71 a72', value: host, required: true }, { name: 'from', label: 'From', type: 'datetime-local', value: local(new Date()), required: true },
       { name: 'long', label: 'Duration', hint: 'indefinite', value: '2hrs' }]}
     describe=${() => 'Frameworks are asked to vacate these machines by then. Services move 5 minutes earlier. Other tasks keep running until the maintenance is started.'}
-    command=${({ hosts, from, long }) => `mesos maintenance schedule ${hostsOf(hosts).map(quoted).join(' ') || 'HOST'} --from ${quoted(new Date(from || 0).toISOString().slice(0, 16).replace('T', ' '))}${long && ` --for ${quoted(long)}`}`} />`
+    command=${({ hosts, from, long }) => `mesos admin maintenance schedule ${hostsOf(hosts).map(quoted).join(' ') || 'HOST'} --from ${quoted(new Date(from || 0).toISOString().slice(0, 16).replace('T', ' '))}${long && ` --for ${quoted(long)}`}`} />`
 }
 
 /** Actions on a machine in the schedule. */
@@ -63,8 +63,8 @@ export function MachineActions({ row }) {
   }
   return row.state === 'down'
     ? may('stop_maintenances') && html`<${Change} plain button="Stop" does="Bring up" title="Bring ${name} back up?" run=${stop} describe=${() => 'The machine will be removed from the schedule, and its agent may register again.'}
-        command=${() => `mesos maintenance stop ${quoted(name)}`} />`
+        command=${() => `mesos admin maintenance stop ${quoted(name)}`} />`
     : html`${may('start_maintenances') && html`<${Change} plain button="Start" does="Take down" title="Take ${name} down?" confirmText=${name} run=${start}
-        describe=${() => html`Its agent will be shut down. <${AffectedTasks} filter=${`agent:${quoted(name)}`} what="will be killed." />`} command=${() => `mesos maintenance start ${quoted(name)}`} />`}
-      ${may('update_maintenance_schedules') && html`<${Change} plain button="Cancel" does="Cancel maintenance" title="Cancel maintenance of ${name}?" run=${cancel} command=${() => `mesos maintenance cancel ${quoted(name)}`} />`}`
+        describe=${() => html`Its agent will be shut down. <${AffectedTasks} filter=${`agent:${quoted(name)}`} what="will be killed." />`} command=${() => `mesos admin maintenance start ${quoted(name)}`} />`}
+      ${may('update_maintenance_schedules') && html`<${Change} plain button="Cancel" does="Cancel maintenance" title="Cancel maintenance of ${name}?" run=${cancel} command=${() => `mesos admin maintenance cancel ${quoted(name)}`} />`}`
 }

@@ -40,7 +40,7 @@ export function RoleChange({ row, button }) {
   const command = values => {
     const [role, changes] = [quoted(values.role || 'ROLE'), isNew(values)]
     const quota = values.guarantee || values.limit
-      ? `mesos quota set ${role}${values.guarantee && ` --guarantee ${quoted(values.guarantee)}`}${values.limit && ` --limit ${quoted(values.limit)}`}${values.force ? ' --force' : ''}` : `mesos quota remove ${role}`
+      ? `mesos admin quota set ${role}${values.guarantee && ` --guarantee ${quoted(values.guarantee)}`}${values.limit && ` --limit ${quoted(values.limit)}`}${values.force ? ' --force' : ''}` : `mesos admin quota remove ${role}`
     return [changes.priority && `mesos roles priority ${role}=${values.priority}`, changes.weight && `mesos roles weight ${role}=${values.weight}`, changes.quota && quota].filter(Boolean).join(' && ') || `mesos roles ${role}`
   }
   return fields.length > Number(!row) && html`<${Change} plain=${row && !button} button=${button ?? (row ? 'Change' : 'Set up a role')} does=${row ? 'Change' : undefined} title=${row ? `Role ${row.name}` : 'Role weight and quota'}

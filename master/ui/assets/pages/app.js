@@ -106,13 +106,13 @@ export default function App({ path: [, id, tab = 'instances'] }) {
   useKey('w', () => { location.hash = openApp({ id }, 'why') })
   const app = reply?.app
   const isMissing = view && !row || error?.status === 404
-  if (!app || !row) return html`<${Page} title=${id} command="mesos apps">${(isMissing || error) && html`<${Empty} title=${isMissing ? 'No such app.' : 'The service scheduler is not responding.'}>${error?.message ?? 'It may have been removed, or belong to another team.'} <a class="within" href="#/apps">All apps</a><//>`}<//>`
+  if (!app || !row) return html`<${Page} title=${id} command="mesos ps">${(isMissing || error) && html`<${Empty} title=${isMissing ? 'No such app.' : 'The service scheduler is not responding.'}>${error?.message ?? 'It may have been removed, or belong to another team.'} <a class="within" href="#/apps">All apps</a><//>`}<//>`
   const item = queue?.queue.find(it => it.app.id === id)
   const isDeploying = app.deployments.length > 0
   const ports = (app.portDefinitions ?? app.container?.portMappings ?? []).map(it => `${it.name ? `${it.name}: ` : ''}${it.servicePort ?? it.port}`)
   const filter = ownerFilter(id)
   const shown = { instances: Instances, logs: OwnerLog, history: History, why: Why }[tab]
-  const commands = { history: `mesos apps history ${quoted(id)}`, why: `mesos why ${filter}`, logs: `mesos logs -f ${filter}`, instances: `mesos apps show ${quoted(id)}` }
+  const commands = { history: `mesos show ${quoted(id)}`, why: `mesos why ${quoted(id)}`, logs: `mesos logs -f ${quoted(id)}`, instances: `mesos show ${quoted(id)}` }
   return html`<${Page} title=${id} note=${html`<${State} of=${row.state} />`} keys=${[['l', 'logs'], ['w', 'why pending']]} actions=${html`<${AppActions} app=${app} row=${row} status=${stack?.services[id]} />`} command=${commands[tab] ?? commands.instances}>
     <${Problems} rows=${conditions} isOwnPage />
 

@@ -67,11 +67,11 @@ export default function BatchJob({ path: [, id] }) {
   const { zoom, task: selected } = Object.fromEntries(useAddress().parameters)
   const { reply, error } = useJobs({ filter: { jobs: [{ id: Number(id) || 0 }] }, ended_since: EVER, is_summary: true })
   const view = reply?.jobs[0]
-  if (!view) return html`<${Page} title="Job ${id}" command="mesos jobs">${(reply || error) && html`<${Empty} title=${reply ? 'No such job.' : 'The queue is not responding.'}>${error?.message} <a class="within" href="#/queue">All batch jobs</a><//>`}<//>`
+  if (!view) return html`<${Page} title="Job ${id}" command="mesos ps">${(reply || error) && html`<${Empty} title=${reply ? 'No such job.' : 'The queue is not responding.'}>${error?.message} <a class="within" href="#/queue">All batch jobs</a><//>`}<//>`
   const { job, rows } = view
   const task = selected ?? (zoom ? undefined : defaultTask(view.indices))
   const pending = rows.find(row => stateOfRow(row) === 'pending')
-  return html`<${Page} title="Job ${job.id}: ${job.spec.name}" note=${html`<${JobState} of=${stateOf(view)} />`} actions=${html`<${BatchJobActions} view=${view} />`} command="mesos jobs show ${job.id}">
+  return html`<${Page} title="Job ${job.id}: ${job.spec.name}" note=${html`<${JobState} of=${stateOf(view)} />`} actions=${html`<${BatchJobActions} view=${view} />`} command="mesos show ${job.id}">
     ${pending && html`<p><b>${job.spec.array ? 'Pending tasks' : 'Pending'}:</b> ${whyPending(pending)}</p>`}
     <${Facts} of=${[
       ['User', ownerOf(job)], ['Role', job.spec.role], ['Submitted', day(at(job.submitted_at))], ['Request', requestOf(job)], ['Memory', memoryOf(job.spec.request?.memory)],

@@ -16,7 +16,7 @@ const Now = ({ actions }) => html`<span>${actions.slice(0, SHOWN).map(({ action,
 
 export default function Deployments() {
   const { reply: all, error } = useService('/deployments')
-  return html`<${Page} title="Deployments" note=${all && number(all.length)} command="mesos apps">
+  return html`<${Page} title="Deployments" note=${all && number(all.length)} command="mesos ps">
     ${error && html`<${Empty} title=${error.status === 404 ? 'Deployments are not available.' : 'The service scheduler is not responding.'}>${error.message}<//>`}
     ${all?.length === 0 && html`<${Empty} title="No deployments in progress.">Each change to an app is listed here until it completes: <a class="within" href="#/apps">all apps</a><//>`}
     ${all?.length > 0 && html`<div class="scroll"><table>

@@ -36,7 +36,7 @@ export default function Login() {
       ${error && html`<p class="bad" role="alert">${error}</p>`}
       <div class="actions"><button class="main">Sign in</button>
         <button type="button" class="plain" onClick=${() => { useToken(!hasToken); setError() }}>${hasToken ? 'Use an account' : 'Use a token'}</button></div>
-      <p class="muted">${hasToken ? html`<code>mesos accounts token</code> creates a token.` : html`Use the same account as for <code>mesos login</code>. <code>mesos accounts password</code> sets its password.`}</p>
+      <p class="muted">${hasToken ? html`<code>mesos admin accounts token</code> creates a token.` : html`Use the same account as for <code>mesos login</code>. <code>mesos admin accounts password</code> sets its password.`}</p>
     </form>
   <//>`
 }

@@ -56,7 +56,7 @@ export default function Maintenance() {
   const all = useView({ view: 'machines', rows: ROWS })
   const answers = useDocument('/maintenance/status', `${now} ${all?.matching}`)
   const of = calendar([...all?.rows.values() ?? []], now)
-  return html`<${ListPage} view="machines" path="maintenance" title="Maintenance" command="mesos maintenance" one="machine" columns=${columns(of, now, answers?.draining_machines)} order="begins" placeholder="state:down"
+  return html`<${ListPage} view="machines" path="maintenance" title="Maintenance" command="mesos admin maintenance" one="machine" columns=${columns(of, now, answers?.draining_machines)} order="begins" placeholder="state:down"
     actions=${html`<div class="actions end"><${Schedule} /></div>`}
     empty=${html`<${Empty} title="No maintenance is scheduled.">Frameworks are notified of scheduled maintenance in advance, so that they can move their tasks.<//>`} />`
 }

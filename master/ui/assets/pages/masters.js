@@ -13,7 +13,7 @@ async function transfer(master) {
 }
 
 const Transfer = ({ master }) => html`<${Change} plain button="Make leader" title="Make ${master} the leader?" run=${() => transfer(master)}
-  describe=${() => 'Tasks keep running. Agents and frameworks find the new leader within a second, and this page redirects to it.'} command=${() => `mesos masters transfer ${quoted(master)}`} />`
+  describe=${() => 'Tasks keep running. Agents and frameworks find the new leader within a second, and this page redirects to it.'} command=${() => `mesos admin masters transfer ${quoted(master)}`} />`
 
 const columns = mayChange => [
   { title: 'Master', sort: 'host', cell: row => row.host },

@@ -32,7 +32,7 @@ export default function Queue() {
   const isList = tab => tab !== 'timeline' && tab !== 'usage'
   const note = user ? `of ${user}` : users && `${number(sum(users, 'running'))} running, ${number(sum(users, 'pending'))} pending`
   const owners = isList(tab) && (user || me) && html`<a class="end" href=${address('queue', { tab, user: !user && me })}>${user ? 'Show all users' : 'Show only my jobs'}</a>`
-  return html`<${Page} title="Batch jobs" note=${note} actions=${owners} command="mesos jobs">
+  return html`<${Page} title="Batch jobs" note=${note} actions=${owners} command="mesos ps">
     <${Tabs} label="Queue tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([tab, name]) => [name, address('queue', { tab, user: isList(tab) && user })])} />
     ${error && html`<${Empty} title="The queue is not responding.">${error.message}<//>`}
     ${tab === 'usage' ? users && html`<${Usage} users=${users} />`

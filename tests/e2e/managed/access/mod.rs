@@ -211,11 +211,11 @@ fn a_framework_is_controlled_only_by_its_team() {
 
     // An admin of the team manages its members, but not its privileges or other teams.
     let lead = scene.cluster.add_person("lea", "alpha", "admin");
-    assert_eq!(lead.run(&["teams", "allow", "alpha", "user=root", "--yes"]).code, Some(4));
-    assert_eq!(lead.run(&["teams", "set-member", "omega", "lea"]).code, Some(4));
-    assert_eq!(lead.run(&["teams", "set-member", "alpha", "vic", "--dry_run"]).code, Some(8));
+    assert_eq!(lead.run(&["admin", "teams", "allow", "alpha", "user=root", "--yes"]).code, Some(4));
+    assert_eq!(lead.run(&["admin", "teams", "set-member", "omega", "lea"]).code, Some(4));
+    assert_eq!(lead.run(&["admin", "teams", "set-member", "alpha", "vic", "--dry-run"]).code, Some(8));
     assert_eq!(tear_down(Client::Viewer), 403);
-    assert_eq!(lead.run(&["teams", "set-member", "alpha", "vic"]).code, Some(0));
+    assert_eq!(lead.run(&["admin", "teams", "set-member", "alpha", "vic"]).code, Some(0));
     assert_eq!(tear_down(Client::Viewer), 200);
     assert_eq!(remove(), 200);
 }

@@ -52,7 +52,7 @@ impl Scene {
             cluster
                 .admin()
                 .command()
-                .args(["teams", "add", "alpha"])
+                .args(["admin", "teams", "add", "alpha"])
                 .args(user)
                 .output()
                 .unwrap()
@@ -101,7 +101,7 @@ impl Scene {
             post(client, "/jobs/queue/submit", job);
             text(&app["deployments"][0]["id"])
         };
-        self.cluster.admin().ok(&["teams", "allow", "alpha", "standalone"]);
+        self.cluster.admin().ok(&["admin", "teams", "allow", "alpha", "standalone"]);
         waiting(Client::Outsider, "omega", "true");
         let deployment = waiting(Client::Member, "alpha", "classified");
         let [agent, framework, task, container] = self.run_app(Client::Member, "/alpha/web");

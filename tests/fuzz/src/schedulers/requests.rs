@@ -138,7 +138,7 @@ impl<'a> Generator<'a> {
                 json!({"deploy": {"stack": "/g", "services": specs([app("/g/a"), scheduled]), "prune": true, "source": "x"}}),
             ),
             14 => apply(json!({"rollback": {"stack": "/g", "revision": 1}})),
-            15 => apply(json!({"scale": {"service": "/g/a", "instances": 1}})),
+            15 => apply(json!({"scale": {"/g/a": 1}})),
             16 => apply(json!({"run_once": {"service": "/g/a", "command": ["x"]}})),
             _ => (
                 Method::GET,

@@ -119,7 +119,7 @@ impl Nemesis<'_> {
             self.hold(Length::UntilReported, &Report::problem(&["master", MASTERS[n]]));
             erase_master(&self.cluster.machines[n]);
             self.cluster.start_master(n);
-            cli_succeeds(&["masters", "add", MASTERS[n]]);
+            cli_succeeds(&["admin", "masters", "add", MASTERS[n]]);
         }
     }
 

@@ -284,7 +284,7 @@ impl Nemesis<'_> {
         let _paused = self.workload.pause();
         let name = format!("{}.backup", self.rng.random::<u32>());
         let backup = self.machine(0).dir.join(name).display().to_string();
-        cli_succeeds(&["masters", "backup", &backup]);
+        cli_succeeds(&["admin", "masters", "backup", &backup]);
         apply(
             "PUT",
             "/services/v2/apps/newest?force=true",
@@ -301,15 +301,15 @@ impl Nemesis<'_> {
             erase_master(machine);
         }
         let work_dir = format!("--work_dir={}", self.machine(0).dir.join("master").display());
-        cli_succeeds(&["masters", "restore", MASTERS[0], &format!("--from={backup}"), &work_dir]);
+        cli_succeeds(&["admin", "masters", "restore", MASTERS[0], &format!("--from={backup}"), &work_dir]);
         (0..WORKER).for_each(|n| self.cluster.start_master(n));
         self.hold(Length::UntilReported, &Report::problem(&["restore"]));
         for master in &MASTERS[1..] {
-            cli_succeeds(&["masters", "add", master]);
+            cli_succeeds(&["admin", "masters", "add", master]);
         }
         wait_for_agents(self.cluster);
         wait_for("the difference names the newest app", || {
-            let output = cli(&["masters", "diff"]);
+            let output = cli(&["admin", "masters", "diff"]);
             ensure!(output.stdout.contains("newest"), "{output:?}");
             Ok(())
         });
@@ -317,7 +317,7 @@ impl Nemesis<'_> {
             service_processes(self.cluster).contains_key(&pid),
             "an app was killed before the operator agreed"
         );
-        cli_succeeds(&["masters", "accept", "--yes"]);
+        cli_succeeds(&["admin", "masters", "accept", "--yes"]);
         wait_for("the newest app is killed", || {
             ensure!(!service_processes(self.cluster).contains_key(&pid), "it runs");
             Ok(())

@@ -58,7 +58,7 @@ impl Client for BatchJobs {
         self.n_submitted += 1;
         // `srun` can fail before the queue learns that a node is lost.
         let arguments = format!(
-            "submit --detach --name={name} --nodes={n_nodes} --cpus=0.1 --retries=20 --at_most_once --chdir={} -- sh script {name} {n_lines}",
+            "submit --detach --name={name} --nodes={n_nodes} --cpus=0.1 --retries=20 --at-most-once --chdir={} -- sh script {name} {n_lines}",
             self.dir.display()
         );
         // A request to a leader that loses power takes a minute to fail, and would delay the next fault.

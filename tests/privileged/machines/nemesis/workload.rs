@@ -355,7 +355,7 @@ fn start_array(dir: &Path) -> Daemon {
             "--name=array",
             "--ship=always",
             &format!("--array=1-{ARRAY_STEPS}"),
-            "--at_once=2",
+            "--at-once=2",
             "--resources=cpus:0.1;mem:64",
         ])
         .args(["--", "sh", "script"]);

@@ -58,7 +58,7 @@ fn without_loss(what: &str, event: impl FnOnce()) -> Vec<Value> {
 }
 
 fn start_daemons(machine: &Machine) {
-    machine.enter(|| output_of(mesos().args(["nodes", "start", "--dir"]).arg(&machine.dir)));
+    machine.enter(|| output_of(mesos().args(["admin", "nodes", "start", "--dir"]).arg(&machine.dir)));
 }
 
 fn values<'a>(answers: &'a [Value], field: &str) -> Vec<&'a str> {
@@ -140,7 +140,7 @@ fn a_stack_loses_no_request() {
     without_loss("crash of all masters", || cluster.masters.iter_mut().for_each(Daemon::kill));
     let answers = without_loss("recovery of the masters, and an upgrade", || {
         cluster.machines.iter().for_each(start_daemons);
-        until("apps are served", || admin.run(&["apps"]).code == Some(0));
+        until("apps are served", || admin.run(&["ps"]).code == Some(0));
         deploy("3");
     });
     assert_eq!(answers.last().expect("an answer")["version"], "3");

@@ -175,7 +175,7 @@ fn init_and_join(cluster: &mut Cluster) {
         let binary = machine.program.clone().unwrap_or_else(crate::binary);
         let mut command = if n == 0 { admin.program(&binary) } else { crate::program(&binary) };
         let token = |role| {
-            let output = admin.run(&["nodes", "token", role]);
+            let output = admin.run(&["admin", "nodes", "token", role]);
             assert!(output.code == Some(0) && !output.stdout.is_empty(), "no join token: {output:?}");
             output.stdout.trim().to_owned()
         };
@@ -187,7 +187,7 @@ fn init_and_join(cluster: &mut Cluster) {
         add_setup_flags(&mut command, machine, has_master);
         machine.enter(|| output_of(&mut command));
     }
-    admin.token = admin.ok(&["accounts", "token", "admin"]);
+    admin.token = admin.ok(&["admin", "accounts", "token", "admin"]);
     cluster.http = cluster.client(Some(&admin.token));
     cluster.admin = Some(admin);
 }
@@ -196,13 +196,13 @@ fn add_setup_flags(command: &mut Command, machine: &Machine, has_master: bool) {
     command.args([
         format!("--dir={}", machine.dir.display()),
         format!("--ip={}", machine.ip),
-        format!("--agent_port={}", machine.agent_port),
+        format!("--agent-port={}", machine.agent_port),
     ]);
-    command.args(machine.agent_flags.arguments("--agent_flag="));
+    command.args(machine.agent_flags.arguments("--agent-flag="));
     if has_master {
         command
             .args([format!("--port={}", machine.port), format!("--services_port={}", machine.services_port)]);
-        command.args(machine.master_flags.arguments("--master_flag="));
+        command.args(machine.master_flags.arguments("--master-flag="));
     }
     if !machine.env.is_empty() {
         let settings: String =
@@ -214,7 +214,7 @@ fn add_setup_flags(command: &mut Command, machine: &Machine, has_master: bool) {
     }
 }
 
-/// The daemon that `mesos init`, `mesos join` or `mesos nodes start` has started.
+/// The daemon that `mesos init`, `mesos join` or `mesos admin nodes start` has started.
 pub(super) fn detached(machine: &Machine, role: Role) -> Daemon {
     Daemon::detached(format!(" {} --keys={} ", role.name(), machine.keys(role).display()))
 }

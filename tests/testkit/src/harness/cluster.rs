@@ -237,12 +237,12 @@ impl Cluster {
         join.args([
             "join",
             &format!("--dir={}", machine.dir.display()),
-            &format!("--agent_port={}", machine.agent_port),
+            &format!("--agent-port={}", machine.agent_port),
         ]);
         if !args.iter().any(|arg| arg.starts_with("--ip=")) {
             join.arg("--ip=127.0.0.1");
         }
-        capture(join.args(machine.agent_flags.arguments("--agent_flag=")).args(args))
+        capture(join.args(machine.agent_flags.arguments("--agent-flag=")).args(args))
     }
 
     /// The first machine and all in `machines`, which include those of [`join`](Self::join).

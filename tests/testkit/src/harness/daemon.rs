@@ -19,7 +19,7 @@ enum Process {
     #[default]
     NotStarted,
     Child(Child),
-    /// Whichever process has this text on its command line. A test may restart it with `mesos nodes start`.
+    /// Whichever process has this text on its command line. A test may restart it with `mesos admin nodes start`.
     Detached(String),
 }
 

@@ -66,7 +66,7 @@ impl Cluster {
                 self.add_team(TEAM);
             } else {
                 // The agent cannot switch to another user.
-                self.admin().ok(&["teams", "add", TEAM, &format!("--user={}", geteuid()), "--yes"]);
+                self.admin().ok(&["admin", "teams", "add", TEAM, &format!("--user={}", geteuid()), "--yes"]);
             }
             self.add_person("mia", TEAM, "member")
         };
@@ -76,22 +76,22 @@ impl Cluster {
     /// Adds a team with its own UID. Only an agent that is root can run the team's tasks.
     #[track_caller]
     pub fn add_team(&self, name: &str) {
-        self.admin().ok(&["teams", "add", name]);
+        self.admin().ok(&["admin", "teams", "add", name]);
     }
 
     /// Adds an account to `team` as a `viewer`, `member` or `admin`, and signs it in.
     #[track_caller]
     pub fn add_person(&self, name: &str, team: &str, level: &str) -> Person {
         let (admin, mut person) = (self.admin(), Person::new(self.dir.path(), name));
-        admin.ok(&["accounts", "add", name, "--team", team, "--level", level]);
-        person.token = admin.ok(&["accounts", "token", name]);
+        admin.ok(&["admin", "accounts", "add", name, "--team", team, "--level", level]);
+        person.token = admin.ok(&["admin", "accounts", "token", name]);
         let file = tempfile::NamedTempFile::new().expect("a file");
         fs::write(file.path(), &person.token).expect("the token is written");
         person.ok(&[
             "login",
             &self.machines[0].address(Role::Master).to_string(),
             &format!("--ca={}", self.master_keys().join("authority.crt").display()),
-            &format!("--token_file={}", file.path().display()),
+            &format!("--token-file={}", file.path().display()),
         ]);
         person
     }

@@ -1,4 +1,4 @@
-//! `mesos masters import --check`: reads a running Apache Mesos cluster, and lists what would not carry over.
+//! `mesos admin masters import --check`: reads a running Apache Mesos cluster, and lists what would not carry over.
 //!
 //! It sends only `GET` requests, to endpoints that every version since 1.0 has.
 
@@ -80,7 +80,7 @@ pub(super) fn run(master: &HostPort, agent_credential: Option<&Path>) -> anyhow:
         let subject = Subject::Agent(agent.hostname.clone());
         match &flags {
             Ok(flags) => checker.check(Daemon::Agent, flags, &subject, &mut report),
-            Err(error) => unreadable_flags(error, "--agent_credential", &subject, &mut report),
+            Err(error) => unreadable_flags(error, "--agent-credential", &subject, &mut report),
         }
         workloads::check_agent(agent, flags.as_ref().ok(), &mut report);
         isolations.extend(flags.ok().and_then(|mut it| Some((agent.id.as_str(), it.remove("isolation")?))));

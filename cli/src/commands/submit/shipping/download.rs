@@ -1,18 +1,16 @@
-//! `mesos jobs fetch`, and what other commands need to know about the files of a job.
+//! `mesos cp JOB`, and what other commands need to know about the files of a job.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use clap::{ArgAction, Args};
 use mesos_batch_api::{Job, JobRow, JobView, Output, Shipment, State};
 use mesos_batch_shipping::protocol::{ArchiveName, INPUT, RELEASED, SHARED};
 use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 
 use super::{Fetcher, Marker};
-use crate::client::ClusterFlags;
 use crate::commands::jobs::describe::overall_state;
-use crate::commands::jobs::session::{MASTER_TIMEOUT, QueueSession};
+use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::results::{Receipt, Results, local_directory};
 use crate::error::CommandError;
 use crate::output::{counted, outln};
@@ -20,24 +18,15 @@ use crate::output::{counted, outln};
 pub(super) const LOST: &str =
     "the masters no longer have its files: they were released, have expired, or were lost in a restore";
 
-#[derive(Args, Debug, Clone)]
-pub(crate) struct FetchFlags {
-    /// A job's ID or name.
-    job: String,
-    /// Where NAME.results goes. Defaults to the directory that the job was submitted from, which alone gets its --output in place.
-    #[arg(long = "to", value_name = "DIR")]
+/// Fetches to the directory that the job was submitted from, or only its results to `to`. Then deletes the masters' copy if
+/// `releases`.
+pub(crate) fn fetch(
+    queue: &QueueSession,
+    word: &str,
     to: Option<PathBuf>,
-    /// Afterwards, delete the masters' copy. The job must have ended, and cannot be retried in a copy of its directory.
-    #[arg(long = "release", default_value_t = false, action = ArgAction::Set)]
-    release: bool,
-    #[command(flatten)]
-    cluster: ClusterFlags,
-}
-
-/// `mesos jobs fetch`.
-pub(crate) fn fetch(flags: FetchFlags) -> anyhow::Result<()> {
-    let queue = QueueSession::of(&flags.cluster.client()?).with_timeout(MASTER_TIMEOUT);
-    let view = queue.view(queue.resolve(&flags.job)?.id.into())?;
+    releases: bool,
+) -> anyhow::Result<()> {
+    let view = queue.view(queue.resolve(word)?.id.into())?;
     let (job, id) = (&view.job, view.job.id);
     let missing = || {
         CommandError::NotFound(format!(
@@ -47,19 +36,19 @@ pub(crate) fn fetch(flags: FetchFlags) -> anyhow::Result<()> {
     let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else {
         bail!(missing())
     };
-    if Remote::new(&queue, shipment.id).records()?.is_empty() {
+    if Remote::new(queue, shipment.id).records()?.is_empty() {
         bail!(missing());
     }
-    if flags.release && !overall_state(&view).is_terminal() {
+    if releases && !overall_state(&view).is_terminal() {
         bail!(CommandError::Conflict(format!("job {id} has not ended; fetch its files without --release")));
     }
-    if let Some(root) = &flags.to {
+    if let Some(root) = &to {
         fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
     }
-    let elsewhere = flags.to.zip(Path::new(name).file_name()).map(|(root, name)| root.join(name));
+    let elsewhere = to.zip(Path::new(name).file_name()).map(|(root, name)| root.join(name));
     let Some(directory) = elsewhere.or_else(|| local_directory(job)) else {
         bail!(CommandError::Usage(format!(
-            "the results directory of job {id} is not here, or a later job has taken it over; pass --to=. or another directory"
+            "the results directory of job {id} is not here, or a later job has taken it over; name a directory, as in `mesos cp {id} .`"
         )));
     };
     let Some(_lock) = Results::lock(&directory)? else {
@@ -69,14 +58,14 @@ pub(crate) fn fetch(flags: FetchFlags) -> anyhow::Result<()> {
     // The masters delete released files with a delay. A second fetch could undo later changes.
     if marker.is_none()
         && Receipt::read(&directory)?.is_some()
-        && Remote::new(&queue, shipment.id).has(RELEASED)?
+        && Remote::new(queue, shipment.id).has(RELEASED)?
     {
         bail!(missing());
     }
-    let n_files = Fetcher::new(&queue, job, shipment, &directory, marker.unwrap_or_default())?.fetch_all()?;
+    let n_files = Fetcher::new(queue, job, shipment, &directory, marker.unwrap_or_default())?.fetch_all()?;
     outln!("fetched {} to {}", counted(n_files as f64, "file"), directory.display());
-    if flags.release {
-        release(&queue, shipment.id, &shipment.marker(&directory))?;
+    if releases {
+        release(queue, shipment.id, &shipment.marker(&directory))?;
     }
     Ok(())
 }
@@ -90,10 +79,7 @@ pub(super) fn has_unreleased_files(queue: &QueueSession, shipment: &Shipment) ->
 pub(crate) fn mention_unfetched(queue: &QueueSession, job: &Job) {
     // A viewer may wait for a job, but has no shipments.
     if job.spec.shipment.as_ref().is_some_and(|it| has_unreleased_files(queue, it).unwrap_or(false)) {
-        eprintln!(
-            "the job's files were not fetched by this command; `mesos jobs fetch {} --to=DIR` does that",
-            job.id
-        );
+        eprintln!("the job's files were not fetched by this command; `mesos cp {} DIR` does that", job.id);
     }
 }
 
@@ -134,7 +120,7 @@ pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Resul
             bail!(refusal(LOST.to_owned()));
         } else if is_lost {
             eprintln!(
-                "warning: the masters no longer have the directory of job {id}; run `mesos jobs wait {id}` to ship it again"
+                "warning: the masters no longer have the directory of job {id}; run `mesos wait {id}` to ship it again"
             );
         }
     }

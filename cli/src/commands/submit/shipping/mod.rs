@@ -18,7 +18,7 @@ use mesos_batch_shipping::{Outputs, ShipError, Transport};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::dependencies::unfetched_ancestors;
-pub(crate) use self::download::{FetchFlags, check_retry, fetch};
+pub(crate) use self::download::{check_retry, fetch};
 pub(super) use self::download::{
     has_stale_output, mention_foreign, mention_old_copy, mention_unfetched, recreate_results, release_unused,
     runs_in_copy,

@@ -85,9 +85,9 @@ pub enum TeamError {
     InvalidPrivilege(<Privilege as std::str::FromStr>::Err),
     #[error("team {0} already exists")]
     Exists(String),
-    #[error("there is no team `{}`; `mesos teams` lists them", quoted(.0))]
+    #[error("there is no team `{}`; `mesos admin teams` lists them", quoted(.0))]
     Unknown(String),
-    #[error("team {team} does not have `{}`; see `mesos teams show {team}`", quoted(item))]
+    #[error("team {team} does not have `{}`; see `mesos admin teams show {team}`", quoted(item))]
     Lacks { team: String, item: String },
     #[error("the user {user} belongs to team {team}; tasks of one user can read each other's files")]
     SharedUser { user: String, team: String },

@@ -46,6 +46,7 @@ pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
         (["events"], _) => &[Text("event_type"), Word("plan-format", &["light"])],
         // Listed so that `abdicate` can reject them with an explanation.
         (["leader"], &Method::DELETE) => &[Text("backup"), Text("restore")],
+        (["views", "names"], _) => &[Text("name"), Text("directory")],
         (["views", ..], _) => &[Text("filter"), Text("sort"), Number("from"), Number("rows")],
         (_, &Method::GET | &Method::HEAD) => &[],
         _ => &[FORCE],

@@ -51,7 +51,9 @@ impl Call<'_, '_> {
             Change::Create { service: id, spec } => {
                 let services = self.accept([(id.clone(), *spec)])?;
                 if self.exists(&id) {
-                    let why = format!("app {id} already exists; `mesos apps update {id}` changes it");
+                    let why = format!(
+                        "{id} already exists; pass --update to change it, or --one-off to run a command beside it"
+                    );
                     return Err(ApiError::already_exists(why));
                 }
                 of(services, Cause::Deploy)
@@ -64,9 +66,11 @@ impl Call<'_, '_> {
                     ..of(services, Cause::Update)
                 }
             }
-            Change::Scale { service, instances } => {
-                let (id, spec) = self.current(&service)?;
-                of(self.accept([(id, ServiceSpec { instances, ..spec })])?, Cause::Scale)
+            Change::Scale(counts) => {
+                let scaled = counts.into_iter().map(|(service, instances)| {
+                    self.current(&service).map(|(id, spec)| (id, ServiceSpec { instances, ..spec }))
+                });
+                of(self.accept(scaled.collect::<Result<Vec<_>, _>>()?)?, Cause::Scale)
             }
             Change::Restart(names) => {
                 of(names.iter().map(|it| self.restarted(it)).collect::<Result<_, _>>()?, Cause::Restart)
@@ -194,7 +198,7 @@ impl Call<'_, '_> {
                 self.scheduler.services.spec(id).map(|it| it.written.written_volumes()).unwrap_or_default();
             if let Some(name) = old.intersection(&new.written_volumes()).find(|it| !before.contains(*it)) {
                 let why = format!(
-                    "{id} and {old_id} would both write to the volume `{name}`. First run `mesos apps scale {old_id} 0`. If they can safely share files, which databases cannot, deploy them together"
+                    "{id} and {old_id} would both write to the volume `{name}`. First run `mesos scale {old_id} 0`. If they can safely share files, which databases cannot, deploy them together"
                 );
                 return Err(ApiError::new(409, why));
             }
@@ -205,7 +209,7 @@ impl Call<'_, '_> {
     fn restarted(&self, name: &str) -> Result<(PathId, Option<ServiceSpec>), ApiError> {
         let (id, service) = self.current(name)?;
         if service.instances == 0 {
-            let why = format!("{id} has no instances to restart; `mesos apps scale {id} 1` starts one");
+            let why = format!("{id} has no instances to restart; `mesos scale {id} 1` starts one");
             return Err(ApiError::new(409, why));
         }
         if self.scheduler.services.spec(&id).is_some_and(|it| !it.is_resolved()) {
@@ -233,10 +237,7 @@ impl Call<'_, '_> {
         self.check_change(id)?;
         let (id, stack) = self.stack(id)?;
         let no_target = || {
-            ApiError::new(
-                409,
-                format!("{id} has no earlier good revision; name one from `mesos apps history {id}`"),
-            )
+            ApiError::new(409, format!("{id} has no earlier good revision; name one from `mesos show {id}`"))
         };
         let number = number.or(stack.rollback_target().map(|it| it.number)).ok_or_else(no_target)?;
         let services = &self.scheduler.services;

@@ -87,9 +87,8 @@ fn service(id: &PathId, Edit { effect: action, base, new, turnover, one_off, .. 
     if old.zip(new.as_ref()).is_some_and(|(old, new)| kills_run(&old.written, &new.written, turnover)) {
         summary += "; kills its current run";
     }
-    let stays = |why| {
-        format!("; does not run, because it has {why} with this spec (`mesos apps restart {id}` runs it)")
-    };
+    let stays =
+        |why| format!("; does not run, because it has {why} with this spec (`mesos restart {id}` runs it)");
     summary += &match one_off {
         Some(OneOff::Runs) => "; runs once".to_owned(),
         Some(OneOff::Completed) => stays("completed"),

@@ -243,6 +243,6 @@ fn accepted(id: &PathId, result: Result<(), impl std::error::Error>) -> ApiResul
 fn no_revision(stack: &PathId, number: u64) -> ApiError {
     ApiError::new(
         404,
-        format!("{stack} has no revision {number}; `mesos apps history {stack}` lists those that are kept"),
+        format!("{stack} has no revision {number}; `mesos show {stack}` lists those that are kept"),
     )
 }

@@ -25,7 +25,7 @@ pub(crate) enum VolumeError {
     Excluded(PathId),
     #[error("{0} is replacing the volume; wait for it, or remove it")]
     InProgress(PathId),
-    #[error("{0} mounts the volume; stop it first, with `mesos apps scale {0} 0`")]
+    #[error("{0} mounts the volume; stop it first, with `mesos scale {0} 0`")]
     InUse(PathId),
     #[error("the volume is reserved for a role that {0} does not use")]
     OtherRole(PathId),

@@ -1,31 +1,71 @@
-//! `mesos apps show web`: an app with its instances, and its stack's revisions.
+//! Stacks and services in `mesos ps` and `mesos show`.
 
-use std::process::ExitCode;
-
+use mesos_api::names::Object;
 use mesos_services::marathon::responses::Task;
 use mesos_services::responses::{AppRow, Run};
 use mesos_services::seconds_of;
 use mesos_services::stacks::{Outcome, Phase, StackStatus};
 
-use super::api::{Services, id};
-use super::list::{row, running};
-use super::{history, report};
-use crate::output::{Rows, megabytes, now, number, print, span};
+use super::api::Services;
+use super::{history, report, schedule};
+use crate::lists::{List, OutputFlags, age, amount, column, lines_of};
+use crate::output::{Rows, megabytes, now, number, outln, print, span};
 
 /// Maximum number of revisions shown.
 const REVISIONS: usize = 5;
 /// A time that is further in the future comes from a wrong clock, so its age is unknown.
 const SKEW_SECS: f64 = 60.0;
 
-pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow::Result<ExitCode> {
-    let found = services.find_json(name)?;
-    let id = id(&found);
-    let app = services.app(id)?;
-    if let Some(form @ ("json" | "jsonl" | "name")) = form {
-        print(&if form == "name" { format!("{id}\n") } else { format!("{}\n", app.json) });
-        return Ok(ExitCode::SUCCESS);
+pub(crate) static SERVICES: List<AppRow> = List {
+    view: "services",
+    name: "id",
+    key: &["id"],
+    name_fields: &["id"],
+    columns: &[
+        column("SERVICE", |row| row.id.clone()),
+        column("STATE", |row| row.state.clone()),
+        amount("RUNNING", |row| format!("{}/{}", running(row), number(row.instances as f64))),
+        amount("HEALTHY", |row| {
+            row.healthy.filter(|_| !row.is_held).map_or("–".to_owned(), |n| number(n as f64))
+        }),
+        amount("CPUS", |row| number(row.cpus)),
+        amount("MEM", |row| megabytes(row.mem)),
+        column("CHANGED", |row| age(Some(row.since))),
+        column("RUNS", runs),
+    ],
+};
+
+/// Formats the number of running instances, or `?` if it is unknown.
+fn running(row: &AppRow) -> String {
+    if row.is_held { "?".to_owned() } else { number(row.running as f64) }
+}
+
+fn runs(row: &AppRow) -> String {
+    let Some(status) = &row.schedule else { return row.pull_progress.as_ref().unwrap_or(&row.runs).clone() };
+    let last = status.runs.last().map(run_row).map(|cells| format!("; last {} {}", cells[1], cells[0]));
+    schedule::describe(status) + &last.unwrap_or_default()
+}
+
+/// Prints a stack's services and revisions.
+pub(crate) fn stack(services: &Services, stack: &Object, is_json: bool) -> anyhow::Result<()> {
+    let status = services.stack(&stack.id, None)?;
+    if is_json {
+        outln!("{}", serde_json::json!(status));
+    } else {
+        let members = lines_of(&SERVICES, &services.members(stack)?, &OutputFlags::default());
+        print(&format!("{members}\n{}", history::table(&status, usize::MAX)));
     }
-    let (row, stack) = (row(services, id)?, services.stack(id, None)?);
+    Ok(())
+}
+
+/// Prints a service with its instances, and the latest revisions of its stack.
+pub(crate) fn service(services: &Services, id: &str, is_json: bool) -> anyhow::Result<()> {
+    let app = services.app(id)?;
+    if is_json {
+        outln!("{}", app.json);
+        return Ok(());
+    }
+    let (row, stack) = (services.row(id)?, services.stack(id, None)?);
     let instances: Vec<_> = app.tasks().iter().map(|task| instance(task, &row)).collect();
     let failure = app.status.last_task_failure.as_ref();
     let last_failure = failure.map(|it| format!("{}, on {}: {}", ago(&it.timestamp), it.host, it.message));
@@ -40,7 +80,7 @@ pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow
         print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&runs)));
     }
     print(&format!("\n{}", history::table(&stack, REVISIONS)));
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn run_row(run: &Run) -> Vec<String> {
@@ -57,7 +97,7 @@ fn ago(time: &str) -> String {
 fn facts(row: &AppRow, stack: &StackStatus, last_failure: Option<String>) -> String {
     let status = stack.services.get(&row.id);
     let mut facts = vec![
-        ("app", row.id.clone()),
+        ("service", row.id.clone()),
         ("state", row.state.clone()),
         ("running", format!("{} of {}", running(row), number(row.instances as f64))),
         ("runs", row.runs.clone()),
@@ -74,7 +114,7 @@ fn facts(row: &AppRow, stack: &StackStatus, last_failure: Option<String>) -> Str
         );
         facts.extend(addresses.failure.map(|it| ("address fails", it)));
     }
-    facts.extend(row.schedule.as_ref().map(|it| ("schedule", super::schedule::describe(it))));
+    facts.extend(row.schedule.as_ref().map(|it| ("schedule", schedule::describe(it))));
     facts.extend(row.pull_progress.clone().map(|it| ("progress", it)));
     if let Some(status) =
         status.filter(|it| !matches!(it.phase, Phase::Ready | Phase::Completed | Phase::Scheduled(_)))

@@ -10,25 +10,25 @@ use crate::flags;
 #[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct PolicyFlags {
     /// How long a new instance must stay ready before it replaces an old instance. Defaults to 5secs.
-    #[arg(long = "min_healthy", value_name = "DURATION", value_parser = flags::duration)]
+    #[arg(long = "min-healthy", value_name = "DURATION", value_parser = flags::duration)]
     min_healthy: Option<Duration>,
     /// An upgrade fails if no further instance becomes healthy for this long. Defaults to 5mins.
     #[arg(long = "deadline", value_name = "DURATION", value_parser = flags::duration)]
     deadline: Option<Duration>,
     /// What to do when an upgrade fails. Defaults to rollback.
-    #[arg(long = "on_failure", value_name = "ACTION", value_parser = ["rollback", "pause", "continue"])]
+    #[arg(long = "on-failure", value_name = "ACTION", value_parser = ["rollback", "pause", "continue"])]
     on_failure: Option<String>,
-    /// Begin each upgrade with this many extra instances, and replace the old instances only after `mesos apps promote`.
+    /// Begin each upgrade with this many extra instances, and replace the old instances only after `mesos promote`.
     #[arg(long = "canaries", value_name = "N")]
     canaries: Option<u32>,
-    /// Promote an upgrade once all canaries have been ready for --min_healthy.
-    #[arg(long = "auto_promote", action = ArgAction::Set)]
+    /// Promote an upgrade once all canaries have been ready for --min-healthy.
+    #[arg(long = "auto-promote", action = ArgAction::Set)]
     auto_promote: Option<bool>,
     /// Replace at most this many instances at a time. Defaults to 0, which is no limit.
     #[arg(long = "parallelism", value_name = "N")]
     parallelism: Option<u32>,
     /// How long an instance keeps running after it stops receiving new connections. Defaults to 1secs.
-    #[arg(long = "shutdown_delay", value_name = "DURATION", value_parser = flags::duration)]
+    #[arg(long = "shutdown-delay", value_name = "DURATION", value_parser = flags::duration)]
     shutdown_delay: Option<Duration>,
 }
 

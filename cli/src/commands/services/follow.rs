@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use mesos_services::marathon::responses::Queue;
-use mesos_services::stacks::{Action, Phase, Plan, StackPlan, StackStatus};
+use mesos_services::stacks::{Action, Phase, Plan, ServicePlan, StackPlan, StackStatus};
 
-use super::api::{Services, is_missing};
+use super::api::Services;
 use super::{report, why};
 use crate::error::CommandError;
+use crate::names::is_missing;
 use crate::output::{outln, span};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -21,7 +22,7 @@ const SHOWN_MAX: usize = 8;
 
 /// Waits for the revisions of `plan`, and prints how they have ended. Fails unless all are good or await promotion.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-pub(super) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> anyhow::Result<()> {
+pub(crate) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> anyhow::Result<()> {
     let (begin, mut shown) = (Instant::now(), Progress::new());
     let mut ended = BTreeMap::new();
     loop {
@@ -39,8 +40,7 @@ pub(super) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
         if begin.elapsed() > timeout {
             let (state, after) = (shown.text(), span(begin.elapsed().as_secs_f64()));
             let stack = plan.stacks.iter().find(|(id, it)| !ended.contains_key(id) && !only_removes(it));
-            let back =
-                stack.map(|(id, _)| format!("\nTo go back: mesos apps rollback {id}")).unwrap_or_default();
+            let back = stack.map(|(id, _)| format!("\nTo go back: mesos rollback {id}")).unwrap_or_default();
             let why = format!("timed out after {after}; the scheduler continues:\n{state}{back}");
             return Err(CommandError::TimedOut(why).into());
         }
@@ -52,6 +52,16 @@ pub(super) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
     let last = errors.pop();
     errors.iter().for_each(|error| eprintln!("{error:#}"));
     last.map_or(Ok(()), Err)
+}
+
+/// Returns a plan with which [`follow`] waits for the latest revision of a service, or of a stack.
+pub(crate) fn latest(services: &Services, id: &str) -> anyhow::Result<Plan> {
+    let stack = services.stack(id, None)?;
+    let revision = stack.history.last().map_or(0, |it| it.number);
+    let replaced = || ServicePlan { action: Action::Replace, summary: String::new(), details: Vec::new() };
+    let named = stack.services.into_keys().filter(|it| stack.id == id || it == id).map(|it| (it, replaced()));
+    let plan = StackPlan { base: revision, revision, services: named.collect(), ..StackPlan::default() };
+    Ok(Plan { stacks: [(stack.id, plan)].into(), ..Plan::default() })
 }
 
 fn only_removes(plan: &StackPlan) -> bool {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use mesos_services::stacks::{Action, Apply, Change, Plan};
 
-use super::api::{SchedulerFlags, Services};
+use super::api::Services;
 use super::follow::follow;
 use crate::change::ChangeFlags;
 use crate::flags;
@@ -20,19 +20,16 @@ pub(crate) struct DeploymentFlags {
     #[arg(long = "timeout", value_name = "DURATION", default_value = "10mins", value_parser = flags::duration)]
     pub(crate) timeout: Duration,
 
-    /// Wait for the revision to end. --no-wait returns once it is stored.
-    #[arg(long = "wait", default_value_t = true, action = ArgAction::Set)]
+    /// Return once the revision is stored, without waiting for it to end.
+    #[arg(long = "no-wait", action = ArgAction::SetFalse)]
     pub(crate) wait: bool,
 
     /// Apply the change even if someone else changes the stack after the plan was shown.
-    #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
-    pub(super) force: bool,
+    #[arg(long = "force")]
+    pub(crate) force: bool,
 
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
-
-    #[command(flatten)]
-    at: SchedulerFlags,
 }
 
 /// A change whose plan has been shown and confirmed.
@@ -45,7 +42,7 @@ pub(crate) fn request(change: Change) -> Apply {
 
 impl DeploymentFlags {
     pub(crate) fn services(&self) -> anyhow::Result<Services> {
-        Ok(self.at.of(self.change.client()?))
+        Ok(Services::of(&self.change.client()?))
     }
 
     /// Shows the plan of `request`, applies it, and waits.
@@ -54,7 +51,7 @@ impl DeploymentFlags {
         self.execute(services, confirmed)
     }
 
-    /// Prints the plan, and asks for confirmation if the scheduler or `risk` calls for it. With `--dry_run`, fails unless the plan
+    /// Prints the plan, and asks for confirmation if the scheduler or `risk` calls for it. With `--dry-run`, fails unless the plan
     /// changes nothing.
     pub(crate) fn confirm(
         &self,
@@ -118,10 +115,13 @@ fn text(plan: &Plan) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// `2 apps to update, 1 app to remove`
+/// `2 services to update, 1 service to remove`
 fn summary(plan: &Plan) -> String {
     let changed = plan.services().into_values().filter(|it| it.action != Action::Unchanged);
     let (removed, updated): (Vec<_>, Vec<_>) = changed.partition(|it| it.action == Action::Remove);
     let parts = [(updated.len(), "update"), (removed.len(), "remove")].into_iter().filter(|(n, _)| *n > 0);
-    parts.map(|(n, verb)| format!("{} to {verb}", counted(n as f64, "app"))).collect::<Vec<_>>().join(", ")
+    parts
+        .map(|(n, verb)| format!("{} to {verb}", counted(n as f64, "service")))
+        .collect::<Vec<_>>()
+        .join(", ")
 }

@@ -1,4 +1,4 @@
-//! `mesos why app:/web`: explains why an app has fewer instances than desired.
+//! `mesos why /web`: explains why an app has fewer instances than desired.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,13 @@ use mesos_services::stacks::{Outcome, Phase};
 use serde_json::{Value, json};
 
 use super::api::{App, Services};
-use super::list::row;
 use super::report;
 use crate::client::with_query;
 use crate::commands::why::full_text;
 use crate::output::{Rows, counted, now, number, span, wrapped};
 use crate::problems::{Problem, conditions_of, describe};
 
-const HELD: &str = "is in an unknown state, because a restore awaits review. `mesos masters diff` compares it with the agents.";
+const HELD: &str = "is in an unknown state, because a restore awaits review. `mesos admin masters diff` compares it with the agents.";
 
 /// The explanation of why an app is waiting.
 pub(crate) struct AppExplanation {
@@ -30,13 +29,11 @@ pub(crate) struct AppExplanation {
     pub(crate) document: Value,
 }
 
-pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<AppExplanation> {
-    let app = services.find(name)?;
-    let app = services.app(app.id())?;
+pub(crate) fn explain(services: &Services, id: &str) -> anyhow::Result<AppExplanation> {
+    let app = services.app(id)?;
     let queue: Queue = services.get_json("/queue?embed=lastUnusedOffers")?;
     let item = item(&queue, app.id());
     let short = answer(services, &app, item)?;
-    // With --service, the masters may be out of reach.
     let mut problems = conditions_of(&services.client, app.id()).unwrap_or_default();
     problems.extend(reservation_shortfalls(services, &app).unwrap_or_default());
     let mut document = json!({ "app": app.json, "queue": item, "problems": problems });
@@ -89,7 +86,7 @@ pub(crate) fn short_summary(queue: &Queue, app: &str) -> Option<String> {
         Some([because, ..]) => because.clone(),
         _ => "waiting for offers".to_owned(),
     };
-    Some(format!("{reason} (mesos why app:{app})"))
+    Some(format!("{reason} (mesos why {app})"))
 }
 
 /// Returns an app's entry in the launch queue.
@@ -99,7 +96,7 @@ fn item<'a>(queue: &'a Queue, app: &str) -> Option<&'a QueueItem> {
 
 fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::Result<String> {
     let name = app.id();
-    let row = row(services, name)?;
+    let row = services.row(name)?;
     if row.is_held {
         return Ok(format!("{name} {HELD}"));
     }
@@ -130,13 +127,13 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
         let last =
             if status.runs.last().is_some_and(|it| it.has_failed) { " Its last run failed." } else { "" };
         let schedule = super::schedule::describe(status);
-        return Ok(format!("{name} is scheduled {schedule}.{last} `mesos jobs run {name}` runs it now."));
+        return Ok(format!("{name} is scheduled {schedule}.{last} `mesos run {name}` runs it now."));
     }
     match row.state.as_str() {
-        "finished" => return Ok(format!("{name} has finished. `mesos apps restart {name}` runs it again.")),
+        "finished" => return Ok(format!("{name} has finished. `mesos restart {name}` runs it again.")),
         "failed" => {
             return Ok(format!(
-                "{name} has failed, and its restart policy leaves it stopped. `mesos apps restart {name}` runs it again."
+                "{name} has failed, and its restart policy leaves it stopped. `mesos restart {name}` runs it again."
             ));
         }
         _ => {}
@@ -163,9 +160,7 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
         return Ok(format!("{name}: {} of {} fail their health checks.", number(unhealthy), number(running)));
     }
     if wanted == 0.0 {
-        return Ok(format!(
-            "{name} is suspended: it is scaled to 0. `mesos apps scale {name} 1` starts one."
-        ));
+        return Ok(format!("{name} is suspended: it is scaled to 0. `mesos scale {name} 1` starts one."));
     }
     if running >= wanted && app.status.deployments.is_empty() {
         return Ok(format!("{name} is fully scaled: {} running.", number(running)));
@@ -284,7 +279,7 @@ mod tests {
             ]
         );
         let queue = Queue { queue: vec![item] };
-        let short = "too little cpus: it needs 4, they offer 2.5 at most (mesos why app:/web)";
+        let short = "too little cpus: it needs 4, they offer 2.5 at most (mesos why /web)";
         assert_eq!(short_summary(&queue, "/web").as_deref(), Some(short));
         assert_eq!(short_summary(&queue, "/db"), None);
     }

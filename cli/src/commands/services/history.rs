@@ -1,29 +1,23 @@
-//! `mesos apps history`: the revisions of a stack.
-
-use std::process::ExitCode;
+//! The revisions of a stack.
 
 use mesos_services::stacks::{Action, Cause, RevisionState, RevisionSummary, StackStatus};
 
 use super::api::Services;
 use crate::output::{Rows, now, print, span};
 
-/// Lists the revisions, or prints the source file or else the specs of one.
-pub(super) fn run(
+/// Prints the file that a revision was deployed from, or else its specs.
+pub(crate) fn print_revision(
     services: &Services,
-    name: &str,
-    revision: Option<u64>,
-    as_json: bool,
-) -> anyhow::Result<ExitCode> {
-    let id = services.find_stack(name)?;
-    match revision.map(|it| services.specs(&id, Some(it))).transpose()? {
-        None if as_json => print(&format!("{}\n", serde_json::json!(services.stack(&id, None)?.history))),
-        None => print(&table(&services.stack(&id, None)?, usize::MAX)),
-        Some(specs) => match specs.source {
-            Some(source) => print(&source),
-            None => print(&format!("{:#}\n", serde_json::json!(Vec::from_iter(specs.services.values())))),
-        },
+    id: &str,
+    revision: u64,
+    is_json: bool,
+) -> anyhow::Result<()> {
+    let specs = services.specs(id, Some(revision))?;
+    match specs.source.filter(|_| !is_json) {
+        Some(source) => print(&source),
+        None => print(&format!("{:#}\n", serde_json::json!(Vec::from_iter(specs.services.values())))),
     };
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Formats the last `n` revisions, newest first.

@@ -1,19 +1,19 @@
 //! Client for the service scheduler's APIs.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::Args;
 use mesos_api::error::ErrorCode;
-use mesos_detector::HostPort;
+use mesos_api::names::{Kind, Object};
+use mesos_api::views::Page;
 use mesos_services::marathon::responses::{AppStatus, Task};
+use mesos_services::responses::AppRow;
 use mesos_services::stacks::{Apply, Plan, StackSpecs, StackStatus};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::client::{Client, known, percent_encode};
+use crate::client::{Client, known, percent_encode, with_query};
 use crate::commands::scheduler_error::SchedulerError;
 use crate::error::CommandError;
 use crate::http;
@@ -21,23 +21,15 @@ use crate::http;
 /// Retry count for a scheduler that is still starting.
 const STARTUP_RETRIES: usize = 40;
 const STARTUP_RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of apps listed in an error message.
-const CANDIDATES_MAX: usize = 10;
+/// Rows per request.
+const PAGE_SIZE: usize = 1000;
 /// The context of an error for a successful response that the scheduler would not send.
 pub(crate) const NOT_A_SCHEDULER: &str =
     "unexpected response; check that the server is a Mesos master with --services";
 
-#[derive(Args, Debug, Clone)]
-pub(crate) struct SchedulerFlags {
-    /// Send requests for apps to this address, such as a master's --services_port, instead of to the leading master.
-    #[arg(long = "service", value_name = "HOST:PORT")]
-    service: Option<HostPort>,
-}
-
 /// A client for the service scheduler.
 pub(crate) struct Services {
     pub(crate) client: Client,
-    own: Option<HostPort>,
 }
 
 /// An app as the scheduler returns it: its ID and its runtime state.
@@ -59,22 +51,15 @@ impl App {
         &self.id
     }
 
-    /// Empty for an app from [`Services::find`], which does not request tasks.
     pub(crate) fn tasks(&self) -> &[Task] {
         self.status.tasks.as_deref().unwrap_or_default()
-    }
-}
-
-impl SchedulerFlags {
-    pub(crate) fn of(&self, client: Client) -> Services {
-        Services { client, own: self.service.clone() }
     }
 }
 
 impl Services {
     /// Returns the scheduler in the leading master.
     pub(crate) fn of(client: &Client) -> Services {
-        Services { client: client.clone(), own: None }
+        Services { client: client.clone() }
     }
 
     /// Sends `GET /v2{path}`.
@@ -110,15 +95,29 @@ impl Services {
         self.send("POST", &stack_path("run", id, None), None).map(drop)
     }
 
-    /// Finds the stack with this ID or name, or else the stack of the app with this ID or name.
-    pub(crate) fn find_stack(&self, name: &str) -> anyhow::Result<String> {
-        let rows = super::list::rows(self, "")?;
-        let stacks: BTreeSet<_> = rows.iter().map(|row| &row.stack).collect();
-        let stacks: Vec<_> = stacks.into_iter().map(|id| json!({ "id": id })).collect();
-        match Services::select(&stacks, name) {
-            Err(error) if is_missing(&error) => Ok(self.stack(self.find(name)?.id(), None)?.id),
-            stack => Ok(id(&stack?).to_owned()),
+    /// Returns the rows of the services that match `filter`.
+    pub(crate) fn rows(&self, filter: &str) -> anyhow::Result<Vec<AppRow>> {
+        let mut rows = Vec::new();
+        loop {
+            let asked =
+                [("filter", filter), ("from", &rows.len().to_string()), ("rows", &PAGE_SIZE.to_string())];
+            let part: Page<AppRow> = self.get_json(&with_query("/views/apps", &asked))?;
+            let is_last = part.rows.len() < PAGE_SIZE;
+            rows.extend(part.rows);
+            if is_last {
+                return Ok(rows);
+            }
         }
+    }
+
+    /// Returns the row of one service.
+    pub(crate) fn row(&self, id: &str) -> anyhow::Result<AppRow> {
+        Ok(self.rows(&format!("id:={id}"))?.pop().unwrap_or_default())
+    }
+
+    /// Returns the rows of a service, or of the services of a stack.
+    pub(crate) fn members(&self, object: &Object) -> anyhow::Result<Vec<AppRow>> {
+        self.rows(&format!("{}{}", if object.kind == Kind::Stack { "stack:" } else { "id:=" }, object.id))
     }
 
     /// Returns null for an empty response. Retries while the scheduler is starting, which is safe because it rejects requests
@@ -137,10 +136,7 @@ impl Services {
     }
 
     fn send_once(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
-        let (at, path) = match &self.own {
-            Some(own) => (own.clone(), path.to_owned()),
-            None => (self.client.leader()?, format!("/services{path}")),
-        };
+        let (at, path) = (self.client.leader()?, format!("/services{path}"));
         let body = body.map(Value::to_string).unwrap_or_default();
         let response = http::send(&at, method, &path, &body).map_err(|error| {
             error.downcast().unwrap_or_else(|error| CommandError::SchedulerUnreachable(format!("{error:#}")))
@@ -186,57 +182,6 @@ impl Services {
     pub(crate) fn app(&self, id: &str) -> anyhow::Result<App> {
         App::parse(self.get(&path_of(id))?.get_mut("app").map(Value::take).context(NOT_A_SCHEDULER)?)
     }
-
-    /// Finds the app with this ID, or else the only app with this name in any group.
-    pub(crate) fn find(&self, name: &str) -> anyhow::Result<App> {
-        App::parse(self.find_json(name)?)
-    }
-
-    /// Finds the stack or group with this ID, or else the only one with this name.
-    pub(crate) fn find_group(&self, name: &str) -> anyhow::Result<String> {
-        let apps = self.apps()?;
-        let above =
-            apps.iter().map(id).flat_map(|id| id.match_indices('/').map(|(end, _)| &id[..end.max(1)]));
-        let groups: Vec<_> = BTreeSet::from_iter(above).into_iter().map(|id| json!({ "id": id })).collect();
-        match Services::select(&groups, name) {
-            // The scheduler may know it, and says if it does not.
-            Err(error) if is_missing(&error) => Ok(name.to_owned()),
-            _ if name.starts_with('/') => Ok(name.to_owned()),
-            group => Ok(id(&group?).to_owned()),
-        }
-    }
-
-    /// Like [`Services::find`], for the app's JSON.
-    pub(crate) fn find_json(&self, name: &str) -> anyhow::Result<Value> {
-        Services::select(&self.apps()?, name)
-    }
-
-    fn select(apps: &[Value], name: &str) -> anyhow::Result<Value> {
-        let wanted = format!("/{}", name.trim_matches('/'));
-        if let Some(app) = apps.iter().find(|app| id(app) == wanted) {
-            return Ok(app.clone());
-        }
-        let named: Vec<_> = apps.iter().filter(|app| id(app).ends_with(&wanted)).collect();
-        let list = |apps: &[&Value]| {
-            apps.iter().take(CANDIDATES_MAX).map(|app| id(app)).collect::<Vec<_>>().join(", ")
-        };
-        Err(match &named[..] {
-            [one] => return Ok((*one).clone()),
-            [] if apps.is_empty() => {
-                CommandError::NotFound(format!("no app `{name}`; the cluster has no apps that you may view"))
-            }
-            [] => {
-                let all: Vec<_> = apps.iter().collect();
-                CommandError::NotFound(format!("no app `{name}`; there are {} (`mesos apps`)", list(&all)))
-            }
-            several => CommandError::Usage(format!(
-                "{} apps are named `{name}`; specify one by ID: {}",
-                several.len(),
-                list(several)
-            )),
-        }
-        .into())
-    }
 }
 
 pub(crate) fn id(app: &Value) -> &str {
@@ -255,10 +200,6 @@ fn stack_path(resource: &str, id: &str, revision: Option<u64>) -> String {
 
 fn parse<T: DeserializeOwned>(reply: Value) -> anyhow::Result<T> {
     serde_json::from_value(reply).context(NOT_A_SCHEDULER)
-}
-
-pub(crate) fn is_missing(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
 }
 
 /// Formats an error response, including the invalid fields.

@@ -39,13 +39,12 @@ pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatu
         }
         Some(Outcome::AwaitingRestore) => {
             let why = format!(
-                "{id}: stored, but not deployed until the restore is accepted; see `mesos masters diff`. With --no-wait, this is no error"
+                "{id}: stored, but not deployed until the restore is accepted; see `mesos admin masters diff`. With --no-wait, this is no error"
             );
             return Err(CommandError::Conflict(why).into());
         }
         Some(Outcome::Superseded) => {
-            let why =
-                format!("{id}: revision {revision} was superseded by another; see `mesos apps history {id}`");
+            let why = format!("{id}: revision {revision} was superseded by another; see `mesos show {id}`");
             return Err(CommandError::Conflict(why).into());
         }
         Some(Outcome::RolledBack { failure, to }) => {
@@ -69,9 +68,9 @@ pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatu
 /// Says why a failed revision stays, and which commands go back or on.
 pub(super) fn way_out(status: &StackStatus, failure: &Failure, kept: &NoRollback) -> String {
     let (id, service) = (&status.id, &failure.service);
-    let back = status.last_good.map(|it| format!("`mesos apps rollback {id} {it}` goes back, and "));
+    let back = status.last_good.map(|it| format!("`mesos rollback {id} {it}` goes back, and "));
     let on = match failure.reason {
-        FailureReason::Exited => format!("`mesos apps restart {service}` runs it again"),
+        FailureReason::Exited => format!("`mesos restart {service}` runs it again"),
         _ => "deploying again tries again".to_owned(),
     };
     format!("{id} is not rolled back, because {kept}; {}{on}", back.unwrap_or_default())
@@ -101,7 +100,7 @@ fn print_services(plan: &StackPlan, status: &StackStatus, down: &BTreeSet<String
 fn why_down(id: &str, service: &ServiceStatus) -> String {
     match service.addresses.as_ref().and_then(|it| it.failure.as_ref()) {
         Some(why) => format!("{id} is deployed, but its address does not work: {why}"),
-        None => format!("{id}: {}; see `mesos why app:{id}`", progress(service)),
+        None => format!("{id}: {}; see `mesos why {id}`", progress(service)),
     }
 }
 
@@ -152,9 +151,8 @@ fn counts(status: &ServiceStatus) -> String {
 
 /// Says what to do about canaries. `None` in other phases.
 pub(super) fn advice(id: &str, phase: &Phase) -> Option<String> {
-    (*phase == Phase::Canary).then(|| {
-        format!("`mesos apps promote {id}` continues the upgrade, `mesos apps rollback {id}` reverts it")
-    })
+    (*phase == Phase::Canary)
+        .then(|| format!("`mesos promote {id}` continues the upgrade, `mesos rollback {id}` reverts it"))
 }
 
 /// Returns a text such as `80/tcp, 127.0.0.1:53/udp on every agent`.

@@ -1,4 +1,4 @@
-//! `mesos apps run`: a one-off command with the image, volumes and network of a service.
+//! `mesos run --one-off`: a one-off command with the image, volumes and network of a service.
 
 use std::io::{IsTerminal, Read};
 use std::os::fd::AsFd;
@@ -23,9 +23,9 @@ const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
 const EOF_WAIT_MS: u16 = 2000;
 
 /// Exits with the status of the command.
-pub(super) fn run(name: &str, command: Vec<String>, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(service: String, command: Vec<String>, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let change = request(Change::RunOnce { service: services.find(name)?.id().to_owned(), command });
+    let change = request(Change::RunOnce { service, command });
     if go.change.dry_run {
         return go.apply(&services, change);
     }
@@ -36,10 +36,10 @@ pub(super) fn run(name: &str, command: Vec<String>, go: &DeploymentFlags) -> any
     let id = services.apply(&change)?.stacks.into_keys().next().context(NOT_A_SCHEDULER)?;
     eprintln!("running as {id}");
     if !go.wait {
-        eprintln!("`mesos logs app:{id}` shows its output, and `mesos apps remove {id}` removes it");
+        eprintln!("`mesos logs {id}` shows its output, and `mesos rm {id}` removes it");
         return Ok(ExitCode::SUCCESS);
     }
-    eprintln!("Ctrl-C leaves it running; `mesos apps remove {id}` stops it");
+    eprintln!("Ctrl-C leaves it running; `mesos rm {id}` stops it");
     let result = attend(&services, &id, go);
     services
         .apply(&request(Change::Remove(vec![id.clone()])))

@@ -25,17 +25,17 @@ pub(crate) struct DefinitionFlags {
     ports: Vec<Port>,
     /// Publish a port on every agent: 8000, or 8000:80 if the container listens on 80. Connections reach a ready
     /// instance. With host networking the app must listen on $PORT0. Repeatable.
-    #[arg(long = "publish", value_name = "PORT[:TARGET]", action = ArgAction::Append)]
+    #[arg(short = 'p', long = "publish", value_name = "PORT[:TARGET]", action = ArgAction::Append)]
     publish: Vec<PublishFlag>,
     /// Remove the app's published ports.
-    #[arg(long = "unpublish", default_value_t = false, action = ArgAction::Set, conflicts_with = "publish")]
+    #[arg(long = "unpublish", conflicts_with = "publish")]
     unpublish: bool,
     /// Network: host, bridge, or a network name. Defaults to bridge if there is an image and a port,
     /// otherwise host.
     #[arg(long = "network", value_name = "NETWORK")]
     network: Option<String>,
     /// Number of instances.
-    #[arg(long = "instances", value_name = "N")]
+    #[arg(long = "replicas", value_name = "N")]
     instances: Option<u32>,
     #[command(flatten)]
     task: TaskFlags,
@@ -52,14 +52,14 @@ pub(crate) struct DefinitionFlags {
     #[arg(long = "check", value_name = "PATH")]
     check: Option<String>,
     /// Run only on this schedule: minute, hour, day, month and day of week, as in crontab(5); or @hourly, @daily, @weekly,
-    /// @monthly or @yearly. A run is skipped while the previous run is active. `mesos jobs run` starts one now.
+    /// @monthly or @yearly. A run is skipped while the previous run is active. `mesos run NAME` starts one now.
     #[arg(long = "cron", value_name = "CRON")]
     cron: Option<String>,
     /// Never let an instance overlap with its replacement: stop it first, and also when its machine loses the masters for a minute.
-    #[arg(long = "at_most_once", action = ArgAction::Set)]
+    #[arg(long = "at-most-once", action = ArgAction::Set)]
     at_most_once: Option<bool>,
     /// Time zone for --cron, such as Europe/Berlin. Defaults to UTC, or to the app's current time zone.
-    #[arg(long = "time_zone", value_name = "ZONE")]
+    #[arg(long = "time-zone", value_name = "ZONE")]
     time_zone: Option<String>,
 }
 
@@ -94,6 +94,10 @@ impl DefinitionFlags {
     /// Whether no flag is given.
     pub(crate) fn is_empty(&self) -> bool {
         *self == DefinitionFlags::default()
+    }
+
+    pub(crate) fn command(&self) -> &[String] {
+        &self.task.arguments
     }
 
     pub(crate) fn names_image(&self) -> bool {
@@ -161,7 +165,7 @@ impl DefinitionFlags {
             .cron
             .clone()
             .or(cron)
-            .ok_or_else(|| CommandError::Usage("--time_zone needs --cron".to_owned()))?;
+            .ok_or_else(|| CommandError::Usage("--time-zone needs --cron".to_owned()))?;
         spec.mode =
             Mode::Scheduled(Schedule { cron, time_zone: self.time_zone.clone().or(time_zone.flatten()) });
         Ok(())
@@ -231,7 +235,7 @@ mod tests {
         Line::parse_from(std::iter::once("test").chain(words.iter().copied())).flags
     }
 
-    /// Returns the template after `mesos run` and `mesos apps update` with these arguments.
+    /// Returns the template after `mesos run` and `mesos run --update` with these arguments.
     fn template(run: &[&str], update: &[&str]) -> Value {
         let mut spec = flags(run).create().unwrap();
         flags(update).apply(&mut spec).unwrap();
@@ -273,8 +277,8 @@ mod tests {
     #[test]
     fn a_new_secret_replaces_the_old_secret() {
         let template = template(
-            &["--secret_env=KEY=eng/old", "--secret_mount=key=eng/old"],
-            &["--secret_env=KEY=eng/new", "--secret_mount=key=eng/new"],
+            &["--secret-env=KEY=eng/old", "--secret-mount=key=eng/old"],
+            &["--secret-env=KEY=eng/new", "--secret-mount=key=eng/new"],
         );
         assert_eq!(template["process"]["env"], json!({"KEY": {"secret": "eng/new"}}));
         assert_eq!(template["mounts"], json!([{"target": "key", "source": {"secret": "eng/new"}}]));

@@ -1,0 +1,27 @@
+//! What the commands do with stacks and services.
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `api` | scheduler API client |
+//! | `define`, `policy`, `publish` | flags that define a service, and that control its upgrades |
+//! | `apply` | shows the scheduler's plan of a change, and applies it |
+//! | `follow`, `report` | wait for revisions, and report their progress and outcome |
+//! | `show`, `history`, `schedule` | describe services, stacks and revisions |
+//! | `run_once` | a one-off command beside a service |
+//! | `why` | explains why a service is waiting |
+
+pub(crate) mod api;
+pub(crate) mod apply;
+pub(crate) mod define;
+pub(super) mod follow;
+pub(super) mod history;
+pub(crate) mod policy;
+mod publish;
+mod report;
+pub(super) mod run_once;
+mod schedule;
+pub(super) mod show;
+pub(crate) mod why;
+
+pub(crate) use self::api::{Services, id};
+pub(crate) use self::apply::{DeploymentFlags, request};

@@ -1,0 +1,13 @@
+//! Services that run on a schedule.
+
+use mesos_services::responses::ScheduleStatus;
+
+use crate::output::{now, span};
+
+/// `@daily, next run in 3h`
+pub(super) fn describe(status: &ScheduleStatus) -> String {
+    match status.next_run_at {
+        Some(at) => format!("{}, next run in {}", status.cron, span((at.0 as f64 / 1000.0 - now()).max(0.0))),
+        None => format!("{}, no next run", status.cron),
+    }
+}

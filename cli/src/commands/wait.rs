@@ -1,0 +1,79 @@
+//! `mesos wait`: waits for jobs, revisions and scheduled runs.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use mesos_api::names::Kind;
+use mesos_batch_api::JobRef;
+
+use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
+use super::services::{Services, follow};
+use super::submit;
+use crate::client::ClusterFlags;
+use crate::error::CommandError;
+use crate::names;
+use crate::output::outln;
+use crate::task_io::retry_during_outage;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Args, Debug, Clone)]
+#[command(after_help = "Examples:
+  mesos wait train                           wait for a job of `mesos submit --detach`, and fetch its results
+  mesos wait shop                            wait until the stack's latest revision has ended
+  mesos run report && mesos wait report      wait for the run of a scheduled service
+
+Exits as `mesos submit` does for the first job that fails, and as `mesos deploy` does for a revision.")]
+pub(crate) struct WaitFlags {
+    /// Jobs, stacks or services.
+    #[arg(value_name = "NAME", required = true)]
+    names: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterFlags,
+}
+
+pub(crate) fn run(flags: WaitFlags) -> anyhow::Result<ExitCode> {
+    let queue = QueueSession::of(&flags.cluster.client()?).with_timeout(MASTER_TIMEOUT);
+    let objects = queue.retry(|| names::resolve_all(&queue.master, &flags.names, Kind::ALL))?;
+    let (jobs, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(|it| it.kind == Kind::Job);
+    let mut views = Vec::new();
+    for job in jobs {
+        let job: JobRef = job.id.parse()?;
+        if job.indices.is_some() {
+            bail!(CommandError::Usage(format!("cannot wait for a part of an array; pass {}", job.id)));
+        }
+        views.push(queue.view(job)?);
+    }
+    let codes: Vec<u8> =
+        views.iter().map(|it| submit::wait(&queue, &it.job)).collect::<anyhow::Result<_>>()?;
+    let services = Services::of(&queue.master);
+    for object in others {
+        follow::follow(&services, &follow::latest(&services, &object.id)?, Duration::MAX)?;
+        if services.row(&object.id)?.schedule.is_some() {
+            wait_for_run(&services, &object.id)?;
+        }
+    }
+    Ok(codes.into_iter().find(|code| *code != 0).unwrap_or(0).into())
+}
+
+/// Fails unless the active run, or else the last one, succeeds.
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+fn wait_for_run(services: &Services, id: &str) -> anyhow::Result<()> {
+    loop {
+        let status = retry_during_outage(|| services.row(id))?
+            .schedule
+            .with_context(|| format!("{id} was changed or removed"))?;
+        if !status.is_active {
+            let last = status
+                .runs
+                .last()
+                .with_context(|| format!("{id} has not run yet; `mesos run {id}` starts it"))?;
+            ensure!(!last.has_failed, "the run of {id} failed; see `mesos logs {id}`");
+            outln!("{id}: the run finished");
+            return Ok(());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

@@ -1,0 +1,119 @@
+//! Asks the master what a name stands for. See [`mesos_api::names`].
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use mesos_api::names::{Kind, Lookup, NameError, Object};
+use mesos_batch_api::JobRef;
+
+use crate::client::{Client, with_query};
+use crate::commands::jobs::describe;
+use crate::commands::jobs::session::QueueSession;
+use crate::error::CommandError;
+use crate::task_io::sandbox::{self, Task};
+
+/// How long a lookup waits for a scheduler that is starting.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Returns the object of one of these `kinds` that `word` stands for.
+pub(crate) fn resolve(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Object> {
+    let result = ask(client, word, kinds);
+    if result.as_ref().is_err_and(is_missing)
+        && let Ok([task]) = sandbox::tasks(client, word).as_deref()
+        && task.id == word
+    {
+        let owner = task.app.as_ref().map(|it| format!(" of the service {it}")).unwrap_or_default();
+        bail!(CommandError::Usage(format!(
+            "`{word}` is a task{owner}, and this command takes no single task"
+        )));
+    }
+    result
+}
+
+/// Resolves all words before anything is changed.
+pub(crate) fn resolve_all(client: &Client, words: &[String], kinds: &[Kind]) -> anyhow::Result<Vec<Object>> {
+    words.iter().map(|word| resolve(client, word, kinds)).collect()
+}
+
+/// Like [`resolve`], for commands that also take Mesos's own objects. Returns `None` if `word` may be one of those.
+pub(crate) fn find(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Option<Object>> {
+    if word.split_once(':').is_some_and(|(prefix, _)| Kind::parse(prefix).is_none()) {
+        return Ok(None);
+    }
+    match ask(client, word, kinds) {
+        // A client may view tasks without having access to the schedulers.
+        Err(error)
+            if is_missing(&error) || matches!(error.downcast_ref(), Some(CommandError::NotAllowed(_))) =>
+        {
+            Ok(None)
+        }
+        found => found.map(Some),
+    }
+}
+
+/// Replaces the error of a search among Mesos's own objects, which few users have meant.
+pub(crate) fn or_unknown(error: anyhow::Error, word: &str) -> anyhow::Error {
+    if !is_missing(&error) || word.contains([':', ' ']) {
+        return error;
+    }
+    CommandError::NotFound(format!("{}. Also, {error}", NameError::Unknown(word.to_owned()))).into()
+}
+
+pub(crate) fn is_missing(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
+}
+
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+fn ask(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Object> {
+    let directory = std::env::current_dir().unwrap_or_default().display().to_string();
+    let (queue, lookup) = (client.queue(), Lookup { word: word.to_owned(), kinds: kinds.to_vec() });
+    // Only the queue accepts the token of a job.
+    if queue.has_job_token() && kinds.contains(&Kind::Job) {
+        return lookup.choose(queue.candidates(lookup.name().1, &directory)?).map_err(|error| match error {
+            NameError::Unknown(_) => CommandError::NotFound(error.to_string()).into(),
+            _ => CommandError::Usage(error.to_string()).into(),
+        });
+    }
+    let kinds = Vec::from_iter(kinds.iter().map(Kind::to_string)).join(",");
+    let (path, begin) = (
+        with_query("/find", &[("name", word), ("kinds", &kinds), ("directory", &directory)]),
+        Instant::now(),
+    );
+    loop {
+        match client.get_json(&path) {
+            Err(error)
+                if matches!(error.downcast_ref(), Some(mesos_client::Error::Api { status: 503, .. })) =>
+            {
+                anyhow::ensure!(begin.elapsed() < STARTUP_TIMEOUT, CommandError::Starting(error.to_string()));
+                std::thread::sleep(RETRY_INTERVAL);
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Returns the filter of `mesos tasks` for a stack or a service.
+pub(crate) fn task_filter(object: &Object) -> String {
+    format!("app:{}{}", object.id, if object.kind == Kind::Stack { "/" } else { "" })
+}
+
+/// Returns a filter of `mesos tasks` for the containers of the service, job or task that `word` stands for.
+pub(crate) fn containers(client: &Client, word: &str) -> anyhow::Result<String> {
+    let job: JobRef = match find(client, word, &[Kind::Service, Kind::Job])? {
+        None => return Ok(word.strip_prefix("task:").unwrap_or(word).to_owned()),
+        Some(Object { kind: Kind::Job, id }) => id.parse()?,
+        Some(service) => return Ok(task_filter(&service)),
+    };
+    let (view, row) = QueueSession::of(client).one_task(&job)?;
+    match row.nodes.first() {
+        Some(node) => Ok(format!("id:\"={}\"", node.task_id)),
+        None => bail!(CommandError::Conflict(format!("job {} {}", view.job.id, describe::status(&row)))),
+    }
+}
+
+/// Returns the task whose sandbox `word` stands for.
+pub(crate) fn sandbox_task(client: &Client, word: &str) -> anyhow::Result<Task> {
+    let filter = containers(client, word)?;
+    sandbox::one(client, &filter).map_err(|error| or_unknown(error, &filter))
+}

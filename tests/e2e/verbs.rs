@@ -1,0 +1,152 @@
+//! Every verb, on every kind of object, under every spelling of its name.
+
+use std::process::Stdio;
+
+use mesos_testkit::{Cluster, SOON, TEAM, capture, eventually, get};
+
+struct Shell {
+    cluster: Cluster,
+    directory: tempfile::TempDir,
+}
+
+impl Shell {
+    fn run(&self, words: &[&str]) -> (i32, String) {
+        let mut command = self.cluster.command();
+        capture(
+            command.env_remove("MESOS_USER").args(words).current_dir(&self.directory).stdin(Stdio::null()),
+        )
+        .into_trimmed()
+    }
+
+    /// Runs `line` with `NAME` replaced.
+    #[track_caller]
+    fn expect(&self, line: &str, name: &str, code: i32, part: &str) -> String {
+        let line = line.replace("NAME", name);
+        let (actual, text) = self.run(&Vec::from_iter(line.split(' ')));
+        assert!(actual == code && text.contains(part), "mesos {line}: exit code {actual}: {text}");
+        text
+    }
+
+    fn start() -> Shell {
+        let cluster = Cluster::builder().agent_flags(&["--resources=cpus:4;mem:4096"]).start();
+        Shell { cluster, directory: mesos_testkit::shared_dir() }
+    }
+
+    fn service(&self, name: &str, command: &str) {
+        let (code, text) = self.run(&["run", name, "--cpus=0.1", "--min-healthy=0s", "--", command]);
+        assert_eq!(code, 0, "{text}");
+    }
+}
+
+#[test]
+fn every_verb_takes_every_name() {
+    let shell = Shell::start();
+    let id = format!("/{TEAM}/shop/db");
+    shell.service(&id, "echo ready; exec sleep 1000");
+    assert_eq!(shell.run(&["submit", "--name=train", "--detach", "--", "echo epoch; exec sleep 1000"]).0, 0);
+    for (name, line) in [("db", "ready"), ("train", "epoch")] {
+        eventually(SOON, "there is output", || shell.run(&["logs", name]).1.contains(line));
+    }
+    let service = [&id, &id[1..], "shop/db", "db", "db.shop", &format!("{TEAM}_shop_db"), "service:db"];
+    let job = ["train", "job:train", "1"];
+    let (not_service, not_job) = ((2, "is the service"), (2, "is the job 1"));
+    for (line, of_service, of_job) in [
+        ("show NAME", (0, "1 of 1"), (0, "running")),
+        ("show NAME --json", (0, "\"id\":"), (0, "\"id\":1")),
+        ("logs NAME", (0, "ready"), (0, "epoch")),
+        ("why NAME", (0, &*id), (0, "Job 1 (train) is running")),
+        ("exec NAME -- echo inside", (0, "inside"), (0, "inside")),
+        ("cp NAME:stdout -", (0, "ready"), (0, "")),
+        ("stop NAME --dry-run", (8, "1 → 0"), (8, "1: will be cancelled")),
+        ("restart NAME --dry-run", (8, &id), (8, "1: will be requeued")),
+        ("promote NAME --dry-run", (8, &id), (8, "1: will be released")),
+        ("scale NAME 2 --dry-run", (8, "1 → 2"), not_job),
+        ("rollback NAME 1 --dry-run", (0, "unchanged"), not_job),
+        ("rm NAME --dry-run", (8, &id), not_job),
+        ("retry NAME --dry-run", not_service, (8, "1: will be requeued")),
+    ] {
+        for (names, (code, part)) in [(&service[..], of_service), (&job, of_job)] {
+            names.iter().for_each(|name| drop(shell.expect(line, name, code, part)));
+        }
+        shell.expect(line, "nothing", 3, "no stack, service or job is named `nothing`");
+    }
+    shell.expect("wait NAME", "db", 0, "1 running");
+    let task = shell.expect("tasks app:NAME -o name", &id, 0, "instance");
+    shell.expect("logs NAME", &task, 0, "ready");
+    shell.expect("stop NAME", &task, 2, &format!("is a task of the service {id}"));
+    assert_eq!(shell.expect("ps -o name", "", 0, ""), format!("{id}\n1"));
+    assert_eq!(shell.expect("ps kind:job state:running -o name", "", 0, ""), "1");
+
+    shell.service("train", "exec sleep 1000");
+    shell.expect(
+        "stop NAME",
+        "train",
+        2,
+        &format!("is ambiguous; give the ID of one: service /{TEAM}/train, job 1"),
+    );
+    shell.expect("stop NAME", "job:train", 0, "1: cancelled");
+}
+
+#[test]
+fn a_stack_is_shown_logged_stopped_and_removed_as_one() {
+    let shell = Shell::start();
+    let [first, second] = ["first", "second"].map(|it| shell.directory.path().join(it).display().to_string());
+    let after = |file: &str| format!("until test -e {file}; do sleep 0.1; done; sleep 0.5");
+    let app = |name: &str, cmd: String| serde_json::json!({"id": name, "cmd": cmd + "; exec sleep 1000", "cpus": 0.1});
+    let apps = [
+        app("a", format!("echo one; touch {first}; {}; echo three", after(&second))),
+        app("b", format!("{}; echo two; touch {second}", after(&first))),
+    ];
+    let file = serde_json::json!({"id": format!("/{TEAM}/shop"), "apps": apps});
+    std::fs::write(shell.directory.path().join("shop.json"), file.to_string()).unwrap();
+    shell.expect("deploy shop.json", "", 0, "running");
+    eventually(SOON, "both have written", || shell.run(&["logs", "shop"]).1.contains("three"));
+    let logs = shell.expect("logs NAME", "shop", 0, "");
+    let lines = logs.lines().map(|it| format!("{} {}", &it[..1], it.rsplit(' ').next().unwrap()));
+    assert_eq!(Vec::from_iter(lines), ["a one", "b two", "a three"]);
+    for name in ["shop", "shop/", "stack:shop", &format!("/{TEAM}/shop")] {
+        for line in ["show NAME", "why NAME", "wait NAME"] {
+            shell.expect(line, name, 0, "/shop/b");
+        }
+        for line in ["stop NAME --dry-run", "restart NAME --dry-run", "rm NAME --dry-run"] {
+            shell.expect(line, name, 8, "/shop/b");
+        }
+        for line in ["scale NAME 2", "retry NAME", "exec NAME -- true"] {
+            shell.expect(line, name, 2, "is the stack");
+        }
+        shell.expect("promote NAME", name, 6, "nothing to promote");
+    }
+    shell.expect("stop NAME --yes", "shop", 0, "");
+    assert_eq!(shell.expect("ps state:suspended -o name", "", 0, "").lines().count(), 2);
+    shell.expect("rollback NAME --yes", "shop", 0, "/shop/b: 1 running");
+    shell.expect("rm NAME --yes", "shop", 0, "/shop/b: removed");
+}
+
+#[test]
+fn what_has_crashed_or_failed_stays_visible() {
+    let shell = Shell::start();
+    let crash = shell.directory.path().join("crash");
+    let command =
+        format!("until rm {} 2>/dev/null; do sleep 0.1; done; echo cheese >&2; exit 3", crash.display());
+    shell.service("web", &command);
+    let running = || shell.run(&["tasks", "state:running", "-o", "name"]).1;
+    let first = running();
+    std::fs::write(&crash, "").unwrap();
+    eventually(SOON, "it is replaced", || ![String::new(), first.clone()].contains(&running()));
+    shell.expect("logs NAME", "web", 0, " ! cheese");
+
+    let script = "test {rate} != 0.75 || { echo diverged >&2; exit 1; }";
+    assert_eq!(shell.run(&["submit", "--name=fit", "--grid=rate=0.25,0.75", "--", script]).0, 1);
+    shell.expect("why NAME", "fit", 0, "1_2 failed with rate=0.75");
+    shell.expect("why NAME", "fit_2", 0, "Its stderr ends with:\n  diverged");
+    shell.expect("show NAME", "1_2", 0, "rate=0.75");
+}
+
+#[test]
+fn the_runbook_of_a_problem_opens() {
+    let cluster = Cluster::builder().open().master_flags(&["--services"]).start();
+    cluster.ok(&["run", "web", "--cpus=0.1", "--no-wait", "--", "exit 1"]);
+    let link = format!("see http://127.0.0.1:{}/docs/runbooks.md#an-app-crashes", cluster.port);
+    eventually(SOON, "the problem has a link", || cluster.run(&["why", "web"]).stdout.contains(&link));
+    assert!(get(cluster.port, "/docs/runbooks.md").unwrap().1.contains("id=\"an-app-crashes\""));
+}
