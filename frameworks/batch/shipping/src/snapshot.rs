@@ -1,13 +1,13 @@
 //! A copy of the outputs of a running job, which does not change during an upload.
 //!
-//! No file is held back: a snapshot is what a shared filesystem would have after a power cut at that moment. The worker only
-//! chooses a good moment, when no file is being rewritten.
+//! After a successful [update](Snapshot::update), it has versions that existed together, as a shared filesystem has after a
+//! power cut.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use crate::tree::{Link, Stamp, if_present, portable_target};
@@ -19,12 +19,14 @@ pub struct Snapshot {
     directory: PathBuf,
     /// The stamp that each source had when it was copied.
     copied: BTreeMap<PathBuf, Stamp>,
+    /// Set by an update that changes anything. The owner clears it after a save.
+    pub has_changed: bool,
 }
 
 impl Snapshot {
     /// Copies from the directory `source` to `directory`, which must not exist.
     pub fn new(source: PathBuf, directory: PathBuf) -> Snapshot {
-        Snapshot { source, directory, copied: BTreeMap::new() }
+        Snapshot { source, directory, copied: BTreeMap::new(), has_changed: false }
     }
 
     /// Returns where the copies are.
@@ -32,16 +34,16 @@ impl Snapshot {
         &self.directory
     }
 
-    /// Returns whether one of the job's `processes` has one of the current `files` open for writing, and that file is shorter
-    /// than its copy or than its version in the `input`.
-    pub fn is_being_rewritten(
+    /// Returns one of the current `files` that one of the job's `processes` has open for writing, and that is shorter than its
+    /// copy or than its version in the `input`.
+    pub fn rewritten<'a>(
         &self,
-        files: &Tree,
+        files: &'a Tree,
         input: &Tree,
         processes: impl FnOnce() -> Vec<u32>,
-    ) -> bool {
+    ) -> Option<&'a Path> {
         let open = LazyCell::new(|| open_for_writing(&processes()));
-        let mut shrunk = files.entries().filter(|(path, now)| {
+        let shrunk = files.entries().filter(|(path, now)| {
             self.copied
                 .get(*path)
                 .copied()
@@ -49,19 +51,15 @@ impl Snapshot {
                 .is_some_and(|earlier| now.size < earlier.size)
         });
         shrunk
-            .any(|(path, _)| self.source.join(path).metadata().is_ok_and(|it| open.contains(&identity(&it))))
+            .map(|(path, _)| path)
+            .find(|path| self.source.join(path).metadata().is_ok_and(|it| open.contains(&identity(&it))))
     }
 
-    /// Returns whether it has exactly these versions. It lacks those that were replaced while it copied.
-    pub fn has(&self, files: &Tree) -> bool {
-        files.entries().eq(self.copied.iter().map(|(path, stamp)| (path.as_path(), *stamp)))
-    }
-
-    /// Copies the `files` of a listing of the source. Returns whether anything has changed.
+    /// Copies the `files` of a listing of the source.
     ///
     /// # Errors
-    /// `File` if a file is unreadable or the disk is full, after copying the others.
-    pub fn update(&mut self, files: &Tree) -> Result<bool, ShipError> {
+    /// After copying the others: `Rewritten` if a listed version is gone; `File` if it is unreadable or the disk is full.
+    pub fn update(&mut self, files: &Tree) -> Result<(), ShipError> {
         let (old, mut result) = (self.copied.clone(), Ok(()));
         for path in old.keys().rev().filter(|it| !files.contains(it)) {
             self.copied.remove(path);
@@ -70,11 +68,12 @@ impl Snapshot {
         for (path, stamp) in files.entries().filter(|(path, stamp)| old.get(*path) != Some(stamp)) {
             match if_present(self.copy(path, stamp)) {
                 Ok(Some(true)) => _ = self.copied.insert(path.to_owned(), stamp),
-                Ok(_) => {}
+                Ok(_) => result = result.and(Err(ShipError::Rewritten(path.to_owned()))),
                 Err(error) => result = result.and(Err(ShipError::file("copy", path)(error))),
             }
         }
-        result.map(|()| self.copied != old)
+        self.has_changed |= self.copied != old;
+        result
     }
 
     /// Returns false if the file has been rewritten since it had this stamp.
@@ -90,10 +89,12 @@ impl Snapshot {
         }
         let (file, mut copy) = (File::open(from)?, tempfile::NamedTempFile::new_in(parent)?);
         let opened = file.metadata()?;
-        let n_bytes = io::copy(&mut (&file).take(stamp.size), copy.as_file_mut())?;
+        let n_bytes = io::copy(&mut (&file).take(opened.len()), copy.as_file_mut())?;
         let after = file.metadata()?;
-        let is_appended = after.len() > stamp.size && stamp.is_of(&after);
-        if n_bytes != stamp.size || !(stamp.is_version_of(&after) || is_appended) {
+        let has_grown = after.len() > stamp.size && stamp.is_of(&after);
+        if n_bytes != opened.len()
+            || !(stamp.is_version_of(&after) || has_grown && starts_with(&file, copy.as_file(), n_bytes)?)
+        {
             return Ok(false);
         }
         copy.as_file().set_permissions(opened.permissions())?;
@@ -103,6 +104,20 @@ impl Snapshot {
         }
         Ok(copy.persist(to).map(|_| true)?)
     }
+}
+
+/// Tells a log that has grown from a file that has been rewritten.
+fn starts_with(file: &File, copy: &File, n_bytes: u64) -> io::Result<bool> {
+    const CHUNK: usize = 1 << 16;
+    let [mut one, mut other] = [(); 2].map(|()| vec![0; CHUNK]);
+    for at in (0..n_bytes).step_by(CHUNK) {
+        let length = CHUNK.min(usize::try_from(n_bytes - at).unwrap_or(CHUNK));
+        copy.read_exact_at(&mut other[..length], at)?;
+        if file.read_exact_at(&mut one[..length], at).is_err() || one != other {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The device and the inode.
@@ -155,7 +170,8 @@ mod tests {
         let mut log = write("log", "a");
         write("checkpoint", "first");
         snapshot.update(&list().changed_since(&input)).unwrap();
-        let is_being_rewritten = || snapshot.is_being_rewritten(&list(), &input, || vec![std::process::id()]);
+        let is_being_rewritten =
+            || snapshot.rewritten(&list(), &input, || vec![std::process::id()]).is_some();
         log.write_all(b"b").unwrap();
         assert!(!is_being_rewritten());
         for name in ["checkpoint", "shipped"] {
@@ -169,9 +185,11 @@ mod tests {
         let listed = list();
         log.write_all(b"c").unwrap();
         write("checkpoint", "x");
-        assert!(snapshot.update(&listed).unwrap() && !snapshot.has(&listed));
+        assert!(
+            matches!(snapshot.update(&listed), Err(ShipError::Rewritten(it)) if it == Path::new("checkpoint"))
+        );
         let _still_open = write("checkpoint", "y");
-        assert!(snapshot.update(&list()).unwrap() && snapshot.has(&list()));
+        snapshot.update(&list()).unwrap();
         let copy = |name| fs::read_to_string(snapshot.directory().join(name)).unwrap();
         assert_eq!(["checkpoint", "log"].map(copy), ["y", "abc"]);
     }

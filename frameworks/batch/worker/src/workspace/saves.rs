@@ -18,6 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const AGE_PER_PAUSE: u32 = 20;
 /// How long a save waits for a moment at which no output is being rewritten.
 const PATIENCE: Duration = Duration::from_secs(30);
+const PASSES_MAX: u32 = 5;
 /// The pause is also at least this many times as long as the previous save.
 const PAUSE_PER_SAVE: u32 = 2;
 
@@ -54,34 +55,50 @@ impl Workspace {
     pub(super) fn first_snapshot(&self) -> Result<Snapshot, ShipError> {
         let mut snapshot = Snapshot::new(self.root.clone(), self.root.with_file_name(SNAPSHOT));
         let restored = self.written_outputs().unwrap_or_default();
-        snapshot.update(&restored).map(|_| snapshot)
+        snapshot.update(&restored)?;
+        snapshot.has_changed = false;
+        Ok(snapshot)
     }
 
     /// Saves the outputs whenever they have changed, until the sender of `stop` is dropped.
     pub(crate) fn save_until(&mut self, stop: &Receiver<()>, mut on_error: impl FnMut(ShipError)) {
         let Some(mut snapshot) = self.snapshot.take() else { return };
-        let (started, mut pause, mut is_saved) = (now(), PAUSE_MIN, true);
-        let mut waits_since = None;
+        let (started, mut pause, mut waits_since) = (now(), PAUSE_MIN, None);
         while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             let looked_at = now();
             let may_wait = looked_at - *waits_since.get_or_insert(looked_at) < PATIENCE;
-            let processes = || mesos_process_tree::descendants(std::process::id());
-            let is_quiet =
-                |files: &Tree| !(may_wait && snapshot.is_being_rewritten(files, &self.known, processes));
-            pause = PAUSE_MIN;
-            if let Some(files) = self.written_outputs().filter(is_quiet) {
-                let updated = snapshot.update(&files).map_err(&mut on_error);
-                is_saved &= updated == Ok(false);
-                if snapshot.has(&files) || updated.is_err() || !may_wait {
-                    let root = snapshot.directory();
-                    let mut save = || Tree::outputs(root, &self.outputs).and_then(|it| self.save(root, &it));
-                    is_saved = is_saved || save().map_err(&mut on_error).is_ok();
-                    (waits_since, pause) =
-                        (None, ((now() - started) / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX));
+            pause = match self.save_now(&mut snapshot, may_wait) {
+                Err(ShipError::Rewritten(_)) if may_wait => PAUSE_MIN,
+                result => {
+                    waits_since = None;
+                    result.unwrap_or_else(&mut on_error);
+                    ((now() - started) / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX)
                 }
-            }
+            };
             pause = pause.max((now() - looked_at) * PAUSE_PER_SAVE);
         }
+    }
+
+    /// Saves only files that have existed together. Fails with `Rewritten` if the job changes them faster than they are copied.
+    fn save_now(&mut self, snapshot: &mut Snapshot, may_wait: bool) -> Result<(), ShipError> {
+        for pass in 1.. {
+            let Some(files) = self.written_outputs() else { return Ok(()) };
+            let processes = || mesos_process_tree::descendants(std::process::id());
+            if may_wait && let Some(path) = snapshot.rewritten(&files, &self.known, processes) {
+                return Err(ShipError::Rewritten(path.to_owned()));
+            }
+            match snapshot.update(&files) {
+                Ok(()) => break,
+                // The next pass copies only what has changed since.
+                Err(ShipError::Rewritten(_)) if pass < PASSES_MAX => {}
+                error => return error,
+            }
+        }
+        if snapshot.has_changed {
+            self.save(snapshot.directory(), &Tree::outputs(snapshot.directory(), &self.outputs)?)?;
+            snapshot.has_changed = false;
+        }
+        Ok(())
     }
 
     /// Stores all of `files` or nothing, because a save replaces the previous one.
