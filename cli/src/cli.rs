@@ -108,7 +108,7 @@ subcommands! {
     /// Run the failed tasks of a job again.
     Retry(RetryFlags),
     /// Remove a service or stack.
-    #[command(after_help = "Deletes its persistent volumes, and keeps its named volumes. A path with a trailing slash, such as /eng/,
+    #[command(after_help = "Deletes its persistent volumes, and keeps its named volumes. A team or group with both slashes, such as /eng/,
 stands for all services below it. `mesos stop` cancels a job.")]
     Rm(Selection),
     /// Manage machines, teams, accounts, quota, backups and the audit log.

@@ -9,9 +9,12 @@ use mesos_batch_api::JobRef;
 use crate::client::{Client, with_query};
 use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
+use crate::commands::services::Services;
 use crate::error::CommandError;
 use crate::task_io::sandbox::{self, Task};
 
+/// Before a colon, these select objects of Mesos itself.
+const MESOS_PREFIXES: [&str; 4] = ["agent", "framework", "role", "task"];
 /// How long a lookup waits for a scheduler that is starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,10 +41,12 @@ pub(crate) fn resolve_all(client: &Client, words: &[String], kinds: &[Kind]) -> 
 
 /// Like [`resolve`], for commands that also take Mesos's own objects. Returns `None` if `word` may be one of those.
 pub(crate) fn find(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Option<Object>> {
-    if word.split_once(':').is_some_and(|(prefix, _)| Kind::parse(prefix).is_none()) {
+    if word.split_once(':').is_some_and(|(prefix, _)| MESOS_PREFIXES.contains(&prefix)) {
         return Ok(None);
     }
     match ask(client, word, kinds) {
+        // `app:` is also a filter of tasks, which outlive their service.
+        Err(error) if Kind::ALL.iter().any(|it| word.starts_with(&format!("{it}:"))) => Err(error),
         // A client may view tasks without having access to the schedulers.
         Err(error)
             if is_missing(&error) || matches!(error.downcast_ref(), Some(CommandError::NotAllowed(_))) =>
@@ -94,8 +99,25 @@ fn ask(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Object> {
 }
 
 /// Returns the filter of `mesos tasks` for a stack or a service.
-pub(crate) fn task_filter(object: &Object) -> String {
-    format!("app:{}{}", object.id, if object.kind == Kind::Stack { "/" } else { "" })
+pub(crate) fn task_filter(client: &Client, object: &Object) -> anyhow::Result<String> {
+    let ids = match object.kind {
+        Kind::Stack => Services::of(client).members(object)?.into_iter().map(|it| it.id).collect(),
+        _ => vec![object.id.clone()],
+    };
+    Ok(format!("app:{}", ids.join(",")))
+}
+
+/// Splits `NAME:PATH`, where the name may have a prefix such as `job:`. Returns `None` without a path.
+pub(crate) fn split_path<'a>(client: &Client, text: &'a str) -> Option<(&'a str, &'a str)> {
+    let (first, rest) = text.split_once(':')?;
+    if first != "task" && Kind::parse(first).is_none() {
+        return Some((first, rest));
+    }
+    match rest.split_once(':') {
+        Some((name, path)) => Some((&text[..first.len() + 1 + name.len()], path)),
+        // A service may itself be called `app`.
+        None => sandbox_task(client, first).is_ok().then_some((first, rest)),
+    }
 }
 
 /// Returns a filter of `mesos tasks` for the containers of the service, job or task that `word` stands for.
@@ -103,7 +125,7 @@ pub(crate) fn containers(client: &Client, word: &str) -> anyhow::Result<String> 
     let job: JobRef = match find(client, word, &[Kind::Service, Kind::Job])? {
         None => return Ok(word.strip_prefix("task:").unwrap_or(word).to_owned()),
         Some(Object { kind: Kind::Job, id }) => id.parse()?,
-        Some(service) => return Ok(task_filter(&service)),
+        Some(service) => return task_filter(client, &service),
     };
     let (view, row) = QueueSession::of(client).one_task(&job)?;
     match row.nodes.first() {

@@ -7,6 +7,7 @@ use anyhow::Context;
 use clap::{ArgAction, Args};
 use libprocess::{Future, Node, Tls, Upid};
 use mesos_api::flag::Bytes;
+use mesos_api::names::Kind;
 use mesos_batch_shipping::store::{self, ShipmentStore};
 use mesos_discovery::Subnet;
 use mesos_host::{Options, Port, Resolver};
@@ -143,7 +144,12 @@ pub(crate) fn start(
     };
     let jobs = mesos_batch::Host::new(Options { url: String::new(), ..options(mesos_batch::ID) }, settings);
     let mut resolver = Resolver::default();
-    resolver.add(node.spawn(mesos_batch::ID, jobs.with_user(user.clone()))?, "/queue", &["names"]);
+    resolver.add(
+        node.spawn(mesos_batch::ID, jobs.with_user(user.clone()))?,
+        &[Kind::Job],
+        "/queue",
+        &["names"],
+    );
     node.spawn(mesos_book::ID, mesos_book::Book)?;
     let Some(ServicesConfig { port, dns_address, role, subnet }) = config else {
         return Ok(node.spawn(Resolver::ID, resolver).map(drop)?);
@@ -162,7 +168,7 @@ pub(crate) fn start(
             .with_subnet(subnet)
             .with_user(user),
     )?;
-    resolver.add(services.clone(), "/v2", &["views", "names"]);
+    resolver.add(services.clone(), &[Kind::Stack, Kind::Service], "/v2", &["views", "names"]);
     node.spawn(Resolver::ID, resolver)?;
     if let Some(ApiPort { node: port, .. }) = port {
         master.protect(&port);

@@ -135,6 +135,10 @@ fn what_has_crashed_or_failed_stays_visible() {
     eventually(SOON, "it is replaced", || ![String::new(), first.clone()].contains(&running()));
     shell.expect("logs NAME", "web", 0, " ! cheese");
 
+    shell.expect("run --update web --min-healthy=1m --no-wait -- false", "", 0, "");
+    eventually(SOON, "it is rolled back", || shell.run(&["show", "web"]).1.contains("rollback to 1"));
+    shell.expect("wait NAME", "web", 1, "was rolled back");
+
     let script = "test {rate} != 0.75 || { echo diverged >&2; exit 1; }";
     assert_eq!(shell.run(&["submit", "--name=fit", "--grid=rate=0.25,0.75", "--", script]).0, 1);
     shell.expect("why NAME", "fit", 0, "1_2 failed with rate=0.75");

@@ -18,7 +18,7 @@ use crate::task_io::session::{SessionOptions, SessionRefused, exec_session};
 The task must have a TTY: start it with `mesos execute --tty`, or set `tty_info` in its container.
 A task of the Docker containerizer needs none. For other tasks, `mesos exec` starts a shell in the container.")]
 pub(crate) struct AttachFlags {
-    /// Name or ID of a running task, or app:NAME.
+    /// A service or a running task.
     #[arg(value_name = "TASK")]
     task: String,
     /// Attach read-only.

@@ -15,9 +15,9 @@ use super::submit;
 use crate::change::confirm;
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
-use crate::names::sandbox_task;
+use crate::names::{sandbox_task, split_path};
 use crate::output_file::{OutputFile, is_descriptor};
-use crate::task_io::sandbox::{Sandbox, split_path};
+use crate::task_io::sandbox::Sandbox;
 use crate::terminal::TaskOutput;
 
 #[derive(Args, Debug, Clone)]
@@ -51,7 +51,7 @@ pub(crate) struct CpFlags {
 
 pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
-    let Some((task, path)) = split_path(&flags.from) else {
+    let Some((task, path)) = split_path(&client, &flags.from) else {
         submit::fetch(
             &QueueSession::of(&client).with_timeout(MASTER_TIMEOUT),
             &flags.from,

@@ -8,9 +8,8 @@ use clap::Args;
 
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
-use crate::names::sandbox_task;
+use crate::names::{sandbox_task, split_path};
 use crate::output::{Rows, now, number, print, span};
-use crate::task_io::sandbox::split_path;
 use crate::terminal::TaskOutput;
 
 #[derive(Args, Debug, Clone)]
@@ -30,7 +29,7 @@ pub(crate) struct FilesFlags {
 
 pub(crate) fn run(flags: FilesFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
-    let (task, path) = split_path(&flags.file).unwrap_or((&flags.file, ""));
+    let (task, path) = split_path(&client, &flags.file).unwrap_or((&flags.file, ""));
     let task = sandbox_task(&client, task)?;
     let sandbox = task.sandbox(&client)?;
     let files = sandbox.list(path)?.filter(|files| !files.is_empty());

@@ -109,6 +109,9 @@ impl Selection {
     }
 
     fn control(&self, jobs: &[Object], action: Action, done: &str) -> anyhow::Result<ExitCode> {
+        if self.go.force {
+            bail!(CommandError::Usage("--force has no effect for a job".to_owned()));
+        }
         control::apply(&self.go.change, jobs, action, done).map(|()| ExitCode::SUCCESS)
     }
 }
@@ -171,12 +174,15 @@ pub(crate) fn retry(RetryFlags { names, change }: RetryFlags) -> anyhow::Result<
     control::apply(&change, &jobs, Action::Retry, "requeued").map(|()| ExitCode::SUCCESS)
 }
 
-pub(crate) fn remove(Selection { names, go }: Selection) -> anyhow::Result<ExitCode> {
-    let client = go.change.client()?;
-    let id = |name: &String| match resolve(&client, name, &[Stack, Service]) {
-        // One of Marathon's groups, or a team. The scheduler says if there is none.
-        Err(error) if is_missing(&error) && name.starts_with('/') && name.ends_with('/') => Ok(name.clone()),
-        object => object.map(|it| it.id),
-    };
-    apply(&go, Change::Remove(names.iter().map(id).collect::<anyhow::Result<_>>()?))
+pub(crate) fn remove(selection: Selection) -> anyhow::Result<ExitCode> {
+    let (client, mut ids) = (selection.go.change.client()?, Vec::new());
+    for name in &selection.names {
+        let is_path = name.starts_with('/') && name.ends_with('/') && !name.trim_matches('/').is_empty();
+        match resolve(&client, name, &[Stack, Service]) {
+            // One of Marathon's groups, or a team. The scheduler says if there is none.
+            Err(error) if is_missing(&error) && is_path => ids.push(name.clone()),
+            object => ids.extend(selection.services(&[object?], "remove", |_| true)?),
+        }
+    }
+    apply(&selection.go, Change::Remove(ids))
 }

@@ -16,7 +16,7 @@ use crate::error::CommandError;
 use crate::names;
 use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES, merge};
 use crate::task_io::retry_during_outage;
-use crate::task_io::sandbox::{Sandbox, Task, crashed, is_workload, tasks};
+use crate::task_io::sandbox::{ROWS, Sandbox, Task, crashed, is_workload, tasks};
 
 /// Polling interval while there is no new output.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -94,6 +94,8 @@ struct FollowedTask {
     ended: bool,
     /// Whether it crashed before the command started, and is shown only if its output is still there.
     is_earlier: bool,
+    /// Whether a read has failed for good.
+    has_failed: bool,
     /// Whether the next read is the final one.
     is_last: bool,
     /// Since when reads have been denied.
@@ -110,9 +112,8 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     let (filter, found) = loop {
         let look = || {
             let object = names::find(&client, &word, Kind::ALL)?;
-            let filter = object
-                .as_ref()
-                .map_or_else(|| word.strip_prefix("task:").unwrap_or(&word).to_owned(), names::task_filter);
+            let filter = object.as_ref().map(|it| names::task_filter(&client, it)).transpose()?;
+            let filter = filter.unwrap_or_else(|| word.strip_prefix("task:").unwrap_or(&word).to_owned());
             let is_job = object.as_ref().is_some_and(|it| it.kind == Kind::Job);
             Ok((object, if is_job { Vec::new() } else { tasks(&client, &filter)? }, filter))
         };
@@ -135,6 +136,9 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             _ => std::thread::sleep(POLL_INTERVAL),
         }
     };
+    if found.len() >= ROWS {
+        eprintln!("warning: only the latest {ROWS} tasks are shown");
+    }
     let left_out = if flags.stdout { "stderr" } else { "stdout" };
     let is_one = flags.stdout || flags.stderr;
     let files: Vec<_> = TASK_OUTPUT_FILES.into_iter().filter(|name| !is_one || *name != left_out).collect();
@@ -145,7 +149,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         earlier.map(|task| FollowedTask { is_earlier: true, ..FollowedTask::new(task, flags.begin()) }),
     );
     all.extend(found.into_iter().map(|task| FollowedTask::new(task, flags.begin())));
-    let (mut is_first, mut gone) = (true, Vec::new());
+    let (mut is_first, mut gone, mut failure) = (true, Vec::new(), None);
     while !all.is_empty() {
         if flags.follow && !is_first {
             let started =
@@ -179,17 +183,18 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 Ok(has_read) => is_quiet &= !has_read,
                 Err(error) if it.is_earlier => {
                     eprintln!("warning: no output of the crashed task {}: {error:#}", it.task.id);
-                    it.is_last = true;
+                    it.has_failed = true;
                 }
                 Err(error) if flags.follow && !it.ended && !is_revoked => {
                     // The agent may be restarting.
                     tracing::debug!(%error, "cannot read the output of a task");
                 }
-                Err(error) => return Err(error),
+                // The output of the others is still of use.
+                Err(error) => (it.has_failed, failure) = (true, Some(error)),
             }
         }
         merge(&mut Vec::from_iter(all.iter_mut().filter_map(|it| it.output.as_mut())));
-        all.retain(|it| !(it.is_earlier && it.is_last));
+        all.retain(|it| !it.has_failed);
         if is_quiet {
             let done = all.extract_if(.., |it| {
                 // Read once more: a custom executor may report the end before the last output is in the files.
@@ -213,7 +218,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         );
         return Err(CommandError::NotFound(why).into());
     }
-    Ok(ExitCode::SUCCESS)
+    failure.map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
 fn job(client: &Client, id: &str, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
@@ -273,6 +278,7 @@ impl FollowedTask {
             begin,
             ended: false,
             is_earlier: false,
+            has_failed: false,
             is_last: false,
             denied_since: None,
         }

@@ -58,15 +58,18 @@ fn tagged(kind: Kind, row: &impl Serialize) -> Object {
 }
 
 impl Work {
-    fn list(client: &Client, has_all: bool) -> anyhow::Result<Work> {
+    fn list(client: &Client, has_all: bool, filter: &[&str]) -> anyhow::Result<Work> {
         let services =
             match (!client.queue().has_job_token()).then(|| Services::of(client).rows("")).transpose() {
                 // The masters may run without --services.
                 Err(error) if is_missing(&error) => None,
                 rows => rows?,
             };
-        let jobs = QueueSession::of(client).list(has_all)?.iter().map(row).collect();
-        Ok(Work { services: services.unwrap_or_default(), jobs })
+        let is_wanted = |row: Object| matches(&row, filter) == Ok(true);
+        let services =
+            services.into_iter().flatten().filter(|it| is_wanted(tagged(Kind::Service, it))).collect();
+        let jobs = QueueSession::of(client).list(has_all, |it| is_wanted(tagged(Kind::Job, &row(it))))?;
+        Ok(Work { services, jobs: jobs.iter().map(row).collect() })
     }
 
     fn retain(&mut self, mut keep: impl FnMut(Object) -> bool) {
@@ -92,11 +95,7 @@ pub(crate) fn run(flags: PsFlags) -> anyhow::Result<ExitCode> {
     let filter = Vec::from_iter(without_list(&flags.filter).iter().map(String::as_str));
     matches(&Object::new(), &filter).map_err(|why| CommandError::Usage(why.to_string()))?;
     let client = flags.cluster.client()?;
-    let list = || {
-        let mut work = Work::list(&client, flags.all)?;
-        work.retain(|row| matches(&row, &filter) == Ok(true));
-        anyhow::Ok(work)
-    };
+    let list = || Work::list(&client, flags.all, &filter);
     if flags.watch {
         let mut known = BTreeSet::new();
         return watch(|| {

@@ -42,7 +42,7 @@ pub(crate) fn run(ShowFlags { name, revision, form, cluster }: ShowFlags) -> any
         return lists::show(&TASKS, &client, task, &form).map_err(|error| names::or_unknown(error, &name));
     };
     match object.kind {
-        _ if form.output() == Some("name") => _ = outln!("{}", object.id),
+        _ if form.output() == Some("name") => outln!("{}", object.id),
         Kind::Stack => show::stack(&services, &object, is_json)?,
         Kind::Service => show::service(&services, &object.id, is_json)?,
         Kind::Job => super::jobs::show::show(&QueueSession::of(&client), &object.id.parse()?, is_json)?,

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context;
-use mesos_api::names::Kind;
 use mesos_api::v1::{agent, master};
 use mesos_client::{Body, Error};
 use mesos_detector::HostPort;
@@ -18,7 +17,7 @@ use crate::lists::{AGENTS, Object, find, text};
 use crate::task_io::session::Endpoint;
 
 /// Maximum number of tasks that one command handles.
-const ROWS: usize = 100;
+pub(crate) const ROWS: usize = 100;
 const CRASHES_MAX: usize = 5;
 const TERMINAL_STATES: &str = "finished,failed,killed,error,lost,dropped,gone,unknown";
 const NOT_A_FILE: &str = "invalid READ_FILE response";
@@ -68,14 +67,6 @@ struct ClassicAgent {
 /// Returns whether `word` names the tasks of an app, as `app:web` does.
 pub(crate) fn is_workload(word: &str) -> bool {
     word.starts_with("app:")
-}
-
-/// Splits `NAME:PATH`, where the name may have a prefix such as `job:`. Returns `None` without a path.
-pub(crate) fn split_path(text: &str) -> Option<(&str, &str)> {
-    let prefix =
-        text.split_once(':').map(|(it, _)| it).filter(|it| *it == "task" || Kind::parse(it).is_some());
-    let skipped = prefix.map_or(0, |it| it.len() + 1);
-    text[skipped..].find(':').map(|at| (&text[..skipped + at], &text[skipped + at + 1..]))
 }
 
 /// Returns the matching active tasks, or else the most recent terminated one. For an app whose tasks

@@ -145,6 +145,11 @@ impl Lookup {
         }
     }
 
+    /// Returns whether an object of this kind can be the answer.
+    pub fn takes(&self, kind: Kind) -> bool {
+        self.kinds.contains(&kind) && self.name().0.is_none_or(|it| it == kind)
+    }
+
     /// Applies the rules of this module.
     ///
     /// # Errors

@@ -14,18 +14,27 @@ type Source = Box<dyn Fn(Request) -> Future<Response> + Send>;
 
 /// The process that resolves names. Spawn it with the ID [`Resolver::ID`].
 #[derive(Default)]
-pub struct Resolver(Vec<Source>);
+pub struct Resolver(Vec<(&'static [Kind], Source)>);
 
 impl Resolver {
     /// The ID of the process, which is also its path.
     pub const ID: &str = "find";
 
-    /// Adds a scheduler that lists [`Candidate`]s at `rest` below `path`, one of its [`Hosted::PATHS`].
-    pub fn add<S: Hosted>(&mut self, host: Pid<Host<S>>, path: &'static str, rest: &'static [&'static str]) {
-        self.0.push(Box::new(move |request| {
-            let request = Request { rest: rest.iter().map(ToString::to_string).collect(), ..request };
-            host.dispatch(move |host, ctx| host.answer(path, request, ctx)).flatten()
-        }));
+    /// Adds a scheduler that lists [`Candidate`]s of these `kinds` at `rest` below `path`, one of its [`Hosted::PATHS`].
+    pub fn add<S: Hosted>(
+        &mut self,
+        host: Pid<Host<S>>,
+        kinds: &'static [Kind],
+        path: &'static str,
+        rest: &'static [&'static str],
+    ) {
+        self.0.push((
+            kinds,
+            Box::new(move |request| {
+                let request = Request { rest: rest.iter().map(ToString::to_string).collect(), ..request };
+                host.dispatch(move |host, ctx| host.answer(path, request, ctx)).flatten()
+            }),
+        ));
     }
 
     fn find(&mut self, request: Request, _: &mut Context<Self>) -> Future<Response> {
@@ -42,7 +51,8 @@ impl Resolver {
         let lookup = Lookup { word: parameter("name"), kinds };
         let query = [("name", lookup.name().1.to_owned()), ("directory", parameter("directory"))];
         // The path and the query string stay, so that a standby redirects to the leader's resolver.
-        let ask = |source: &Source| {
+        let ask = |(kinds, source): &(&[Kind], Source)| {
+            let is_needed = kinds.iter().any(|it| lookup.takes(*it));
             source(Request {
                 method: Method::GET,
                 path: request.path.clone(),
@@ -55,6 +65,7 @@ impl Resolver {
                 principal: request.principal.clone(),
                 ..request
             })
+            .map(move |response| (is_needed, response))
         };
         let responses = Future::all(self.0.iter().map(ask).collect::<Vec<_>>()).outcome();
         responses.map(move |it| {
@@ -63,20 +74,26 @@ impl Resolver {
     }
 }
 
-/// A scheduler that has not answered may have a better match than any but an ID. One that refuses the client has none.
-fn choose(lookup: &Lookup, responses: Vec<Response>) -> Response {
+/// A needed scheduler that has not answered may have a better match than any but an ID. One that refuses the client has none. The
+/// others only improve the error.
+fn choose(lookup: &Lookup, responses: Vec<(bool, Response)>) -> Response {
     let (mut candidates, mut refusals, mut failures) = (Vec::<Candidate>::new(), Vec::new(), Vec::new());
-    let n_sources = responses.len();
-    for response in responses {
-        match (response.status, &response.body) {
-            (StatusCode::OK, Body::Bytes(body)) => {
-                candidates.extend(serde_json::from_slice::<Vec<_>>(body).unwrap_or_default())
+    let n_needed = responses.iter().filter(|(is_needed, _)| *is_needed).count();
+    for (is_needed, response) in responses {
+        let listed = match &response.body {
+            Body::Bytes(body) if response.status == StatusCode::OK => {
+                serde_json::from_slice::<Vec<_>>(body).ok()
             }
-            (StatusCode::FORBIDDEN, _) => refusals.push(response),
-            _ => failures.push(response),
+            _ => None,
+        };
+        match listed {
+            Some(listed) => candidates.extend(listed),
+            None if !is_needed => {}
+            None if response.status == StatusCode::FORBIDDEN => refusals.push(response),
+            None => failures.push(response),
         }
     }
-    let failure = if refusals.len() == n_sources { refusals.pop() } else { failures.pop() };
+    let failure = if refusals.len() == n_needed { refusals.pop() } else { failures.pop() };
     let has_id = candidates.iter().any(|it| it.by == Match::Id);
     failure.filter(|_| !has_id).unwrap_or_else(|| match lookup.choose(candidates) {
         Ok(object) => response(StatusCode::OK, &object),

@@ -1,6 +1,9 @@
 //! Serves the book. A page keeps the name of its source, so `docs/runbooks.md#an-app-crashes` in a message is also its path on
 //! every master.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use libprocess::daemon::DaemonContext;
 use libprocess::http::{Method, Response, RouteOptions, StatusCode};
 use libprocess::{Context, Process};
@@ -11,6 +14,10 @@ pub const ID: &str = "docs";
 
 /// By their paths below `docs/`.
 static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
+/// Rendered on the first request, because anyone can ask for them.
+static PAGES: LazyLock<BTreeMap<&str, String>> = LazyLock::new(|| {
+    FILES.iter().filter(|(name, _)| name.ends_with(".md")).map(|(name, _)| (*name, page(name))).collect()
+});
 const POLICY: &str = "default-src 'none'; img-src 'self'; style-src 'unsafe-inline'; frame-ancestors 'none'";
 
 /// The process that serves the book to anyone. Spawn it with the ID [`ID`].
@@ -42,7 +49,7 @@ fn serve(name: &str) -> Response {
         return Response::text(StatusCode::NOT_FOUND, "no such page; /docs lists them");
     };
     let (media, body) = match name.rsplit('.').next() {
-        Some("md") => ("text/html; charset=utf-8", page(name).into_bytes()),
+        Some("md") => ("text/html; charset=utf-8", PAGES.get(name).cloned().unwrap_or_default().into_bytes()),
         Some("png") => ("image/png", content.to_vec()),
         Some("svg") => ("image/svg+xml", content.to_vec()),
         _ => ("text/plain; charset=utf-8", content.to_vec()),
@@ -115,10 +122,9 @@ mod tests {
 
     #[test]
     fn every_link_leads_to_a_file_and_a_heading() {
-        let names = FILES.iter().map(|(name, _)| *name).filter(|it| it.ends_with(".md"));
-        let pages = std::collections::BTreeMap::from_iter(names.map(|name| (name, render(name, true))));
+        let pages = &*PAGES;
         let mut n_links = 0;
-        for (name, text) in &pages {
+        for (name, text) in pages {
             for link in text.split("href=\"/docs/").skip(1).filter_map(|it| it.split('"').next()) {
                 let (path, heading) = link.split_once('#').unwrap_or((link, ""));
                 let has_heading = heading.is_empty() || pages[path].contains(&format!("id=\"{heading}\""));

@@ -143,11 +143,16 @@ impl QueueSession {
             .or_else(|_| Ok(self.retry(|| names::resolve(&self.master, word, &[Kind::Job]))?.id.parse()?))
     }
 
-    /// Returns the active jobs and the latest other jobs, or all jobs, in the order of their IDs.
-    pub(crate) fn list(&self, has_all: bool) -> anyhow::Result<Vec<JobView>> {
+    /// Of the wanted jobs, returns the active ones and the latest others, or all, in the order of their IDs.
+    pub(crate) fn list(
+        &self,
+        has_all: bool,
+        is_wanted: impl Fn(&JobView) -> bool,
+    ) -> anyhow::Result<Vec<JobView>> {
         let all = with_history(Filter::default());
         let query = Query { ended_since: all.ended_since.filter(|_| has_all), ..all.clone() };
-        let listed = |views: Vec<JobView>| views.into_iter().map(|view| (view.job.id, view));
+        let listed =
+            |views: Vec<JobView>| views.into_iter().filter(&is_wanted).map(|view| (view.job.id, view));
         let mut jobs: BTreeMap<_, _> = listed(self.at_least(usize::MAX, query)?).collect();
         let latest = listed(self.page(&Query { limit: Some(ENDED_SEARCHED), ..all })?.jobs);
         let ended: Vec<_> = latest.filter(|(id, _)| !jobs.contains_key(id)).take(ENDED_LISTED).collect();

@@ -19,7 +19,7 @@ pub(crate) struct JobRow {
     user: String,
     state: &'static str,
     submitted: f64,
-    /// When the last task ended, once all have.
+    /// When the last task ended, once all have. An array has none.
     ended: Option<f64>,
     successes: u64,
     failures: u64,
@@ -152,7 +152,7 @@ pub(crate) fn explain(queue: &QueueSession, selected: &JobRef, is_json: bool) ->
     let view = queue.view(selected.clone())?;
     let is_failure =
         |state: State| state.is_terminal() && !matches!(state, State::Completed | State::Cancelled);
-    let (status, indices, stderr) = match &view.rows[..] {
+    let (status, indices, stderr): (_, IndexSet, _) = match &view.rows[..] {
         [row] if view.job.spec.array.is_none() || selected.indices.is_some() => {
             // The state stands even if the agent is unreachable.
             let stderr = is_failure(row.state).then(|| stderr_tail(queue, &view.job, row).ok()).flatten();
@@ -170,8 +170,13 @@ pub(crate) fn explain(queue: &QueueSession, selected: &JobRef, is_json: bool) ->
             )
         }
     };
+    let failed = if selected.indices.is_none() && !indices.is_empty() {
+        format!(" Failed: {indices}.")
+    } else {
+        String::new()
+    };
     let (id, values) = (view.job.id, values(queue, view.job.id, indices)?);
-    let answer = format!("Job {selected} ({}) {status}.", view.job.spec.name);
+    let answer = format!("Job {selected} ({}) {status}.{failed}", view.job.spec.name);
     if is_json {
         let document = serde_json::json!({ "answer": answer, "job": view.job, "rows": view.rows, "values": values, "stderr": stderr });
         return Ok(format!("{document}\n"));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use mesos_services::marathon::responses::Queue;
-use mesos_services::stacks::{Action, Phase, Plan, ServicePlan, StackPlan, StackStatus};
+use mesos_services::stacks::{Action, Cause, Phase, Plan, ServicePlan, StackPlan, StackStatus};
 
 use super::api::Services;
 use super::{report, why};
@@ -54,10 +54,11 @@ pub(crate) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
     last.map_or(Ok(()), Err)
 }
 
-/// Returns a plan with which [`follow`] waits for the latest revision of a service, or of a stack.
+/// Returns a plan with which [`follow`] waits for the latest revision of a service or stack that a user has asked for.
 pub(crate) fn latest(services: &Services, id: &str) -> anyhow::Result<Plan> {
     let stack = services.stack(id, None)?;
-    let revision = stack.history.last().map_or(0, |it| it.number);
+    let revision = stack.history.iter().rfind(|it| !matches!(it.cause, Cause::AutomaticRollback(_)));
+    let revision = revision.map_or(0, |it| it.number);
     let replaced = || ServicePlan { action: Action::Replace, summary: String::new(), details: Vec::new() };
     let named = stack.services.into_keys().filter(|it| stack.id == id || it == id).map(|it| (it, replaced()));
     let plan = StackPlan { base: revision, revision, services: named.collect(), ..StackPlan::default() };

@@ -1,7 +1,9 @@
 //! Lists the jobs that a [name](mesos_api::names) could mean.
 //!
-//! A name stands for the caller's active jobs with that name, or else for the latest. Jobs from the caller's directory hide the
-//! others. Array indices may follow an ID or a name, as in `12_3` and `train_3`.
+//! A name stands for the caller's active jobs with that name, or else for the latest. Active jobs from the caller's directory hide
+//! the others. Array indices may follow an ID or a name, as in `12_3` and `train_3`.
+
+use std::collections::BTreeMap;
 
 use mesos_api::Timestamp;
 use mesos_api::names::{Candidate, Kind, Match, Object};
@@ -11,6 +13,8 @@ use crate::queue::{Caller, Queue};
 
 /// How many of the latest jobs with a name are considered.
 const JOBS_MAX: usize = 100;
+/// Bounds the work of a lookup. A page skips up to 20,000 active jobs, or 1,000 that have ended.
+const PAGES_MAX: usize = 2;
 
 pub(super) struct Search<'a> {
     pub(super) queue: &'a Queue,
@@ -43,36 +47,45 @@ impl Search<'_> {
 
     fn named(&self, name: &str) -> (Vec<JobView>, Match) {
         let filter = |is_mine| Filter { names: vec![name.to_owned()], is_mine, ..Filter::default() };
-        let mut own = self.newest(filter(true));
+        let own = self.newest(filter(true));
         if own.is_empty() {
             return (self.newest(filter(false)), Match::Foreign);
         }
         let is_here = |it: &JobView| it.job.directory == self.directory;
         let is_active = |it: &JobView| it.rows.iter().any(|row| !row.state.is_terminal());
-        if own.iter().any(is_here) {
-            own.retain(is_here);
-        }
-        if own.iter().any(is_active) {
-            own.retain(is_active)
+        let (mut active, ended): (Vec<_>, Vec<_>) = own.into_iter().partition(is_active);
+        if active.iter().any(is_here) {
+            active.retain(is_here);
         } else {
-            own.truncate(1)
+            // An ended job from here and an active one from elsewhere are both plausible.
+            let latest = ended.iter().find(|it| is_here(it)).or(ended.first().filter(|_| active.is_empty()));
+            active.extend(latest.cloned());
         }
-        (own, Match::Name)
+        (active, Match::Name)
     }
 
+    /// Searches the active jobs apart, so that a long history does not hide an old one.
     fn newest(&self, filter: Filter) -> Vec<JobView> {
-        let (ended_since, limit) = (Some(Timestamp(0)), Some(JOBS_MAX));
-        let mut query =
-            Query { filter, ended_since, limit, is_summary: true, is_newest_first: true, ..Query::default() };
-        let mut views = Vec::new();
-        loop {
-            let page = self.queue.query(&query, self.caller, self.now);
-            views.extend(page.jobs);
-            views.dedup_by_key(|it| it.job.id);
-            query.from = page.next;
-            if query.from.is_none() || views.len() >= JOBS_MAX {
-                return views;
+        let mut views = BTreeMap::new();
+        for ended_since in [None, Some(Timestamp(0))] {
+            let (filter, limit) = (filter.clone(), Some(JOBS_MAX));
+            let mut query = Query {
+                filter,
+                ended_since,
+                limit,
+                is_summary: true,
+                is_newest_first: true,
+                ..Query::default()
+            };
+            for _ in 0..PAGES_MAX {
+                let page = self.queue.query(&query, self.caller, self.now);
+                views.extend(page.jobs.into_iter().map(|it| (it.job.id, it)));
+                query.from = page.next;
+                if query.from.is_none() {
+                    break;
+                }
             }
         }
+        views.into_values().rev().collect()
     }
 }
