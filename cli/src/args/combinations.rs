@@ -10,7 +10,7 @@ use crate::commands::run::RunFlags;
 /// The condition under which a flag has an effect.
 #[derive(Clone, Copy, Debug)]
 enum Requirement {
-    /// One of these arguments has a value other than `false`. Defaults count.
+    /// One of these arguments has a value, and is not a switch that is off. Defaults count.
     With(&'static [&'static str]),
     /// None of these arguments is given.
     Without(&'static [&'static str]),
@@ -177,7 +177,10 @@ impl Invocation<'_> {
     }
 
     fn is_on(&self, id: &str) -> bool {
-        self.value(id).is_some_and(|value| value != "false")
+        match self.matches.try_get_one::<bool>(id) {
+            Ok(is_on) => is_on == Some(&true),
+            Err(_) => self.value(id).is_some(),
+        }
     }
 
     /// A disabled flag does not count as given, except for `--no-shell`.
@@ -266,6 +269,7 @@ mod tests {
             ("scale web 1 --no-wait --timeout=1s", "--timeout has no effect without --wait"),
             ("scale web 1 --timeout=1s", ""),
             ("run web --cpus=2", "--cpus has no effect without COMMAND or --image or --update"),
+            ("run web --cpus=2 -- false", ""),
             ("run --one-off web --cpus=2 -- true", "--cpus has no effect with --one-off"),
             ("tasks show web -w", "--watch has no effect with `show`"),
             ("simulate --plot=x", "--plot has no effect without SCENARIO"),

@@ -28,7 +28,7 @@ enum BootstrapBlocked {
     WaitingForLeader { group: String },
     #[error(
         "the group of {group} knows this master with another disk. To add it with this disk, run `mesos \
-                     masters add {own} --master={at}`"
+                     admin masters add {own} --master={at}`"
     )]
     KnownWithOtherDisk { group: String, own: String, at: String },
     #[error(
