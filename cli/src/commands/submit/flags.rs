@@ -126,7 +126,7 @@ pub(crate) fn time_limit(text: &str) -> anyhow::Result<mesos_api::flag::Duration
     Ok(match parts.as_deref() {
         Some([hours, minutes, secs]) => Duration::from_secs(3600 * hours + 60 * minutes + secs).into(),
         Some([_, _]) => bail!("expected HOURS:MINUTES:SECONDS, or a duration such as 90mins"),
-        _ => text.parse()?,
+        _ => crate::flags::duration(text)?.into(),
     })
 }
 

@@ -1,7 +1,6 @@
 //! A copy of the outputs of a running job, which does not change during an upload.
 //!
-//! After a successful [update](Snapshot::update), it has versions that existed together, as a shared filesystem has after a
-//! power cut.
+//! After a successful [update](Snapshot::update), it has the versions of one listing.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,7 +183,9 @@ mod tests {
         // A log may grow during the copy, but a version that has been replaced cannot be copied.
         let listed = list();
         log.write_all(b"c").unwrap();
+        assert!(list().check_only_grown_since(&listed).is_ok());
         write("checkpoint", "x");
+        assert!(list().check_only_grown_since(&listed).is_err());
         assert!(
             matches!(snapshot.update(&listed), Err(ShipError::Rewritten(it)) if it == Path::new("checkpoint"))
         );

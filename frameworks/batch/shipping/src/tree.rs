@@ -237,6 +237,19 @@ impl Tree {
         Tree(changed.map(|(path, stamp)| (path.clone(), *stamp)).collect())
     }
 
+    /// Checks that this has the entries of an `earlier` listing, and that each is unchanged or has only grown.
+    ///
+    /// # Errors
+    /// `Rewritten`, with an entry that is new, gone or replaced.
+    pub fn check_only_grown_since(&self, earlier: &Tree) -> Result<(), ShipError> {
+        let is_kept = |path: &&Path| {
+            let stamps = earlier.stamp(path).zip(self.stamp(path));
+            stamps.is_some_and(|(old, new)| old == new || old.inode == new.inode && old.size < new.size)
+        };
+        let changed = self.paths().chain(earlier.paths()).find(|path| !is_kept(path));
+        changed.map_or(Ok(()), |path| Err(ShipError::Rewritten(path.to_owned())))
+    }
+
     /// Removes the unreadable entries, and the largest files until the rest has at most `limit` bytes. Returns an error for each.
     pub fn remove_unshippable(&mut self, root: &Path, limit: u64) -> Vec<ShipError> {
         let mut by_size = Vec::from_iter(std::mem::take(&mut self.0));

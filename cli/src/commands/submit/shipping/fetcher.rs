@@ -28,12 +28,18 @@ use crate::output::counted;
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(200);
 /// How many tasks are fetched before the queue is asked for the latest attempts again.
 const TASKS_PER_QUERY: usize = 100;
+/// How many saves of a running job `mesos cp` tries to download before it gives up.
+const SAVE_ATTEMPTS: usize = 3;
 /// Maximum number of task IDs in a warning.
 const SANDBOXES_SHOWN_MAX: usize = 20;
 
 /// Tasks have succeeded, but their files are not all where they should be.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Incomplete {
+    #[error(
+        "job {job} replaces its saves faster than they can be downloaded, so only a part is here; repeat this, or use `mesos wait {job}`"
+    )]
+    Replaced { job: JobId },
     #[error("job {job}, task {tasks}: {LOST}. The same `mesos submit` runs it again")]
     Lost { job: JobId, tasks: IndexSet },
     #[error("{cause}. Each version is in {}", results.display())]
@@ -149,6 +155,8 @@ pub(crate) struct Fetcher<'a> {
     n_records: u32,
     /// The tasks that have succeeded, but whose files the masters have lost.
     lost: IndexSet,
+    /// Whether a save has vanished during its download, as it does when the job saves again.
+    has_missed: bool,
     warnings: Warnings,
     /// Whether the files of the job's dependencies must come first. They go only to the directory of the submission.
     awaits_dependencies: bool,
@@ -204,6 +212,7 @@ impl<'a> Fetcher<'a> {
             marker,
             n_records: 0,
             lost: IndexSet::default(),
+            has_missed: false,
             warnings: Warnings::default(),
             awaits_dependencies: local_directory(job)
                 .is_some_and(|it| std::path::absolute(it).is_ok_and(|it| it == results)),
@@ -262,14 +271,21 @@ impl<'a> Fetcher<'a> {
 
     /// Fetches all that the job has so far, and returns the number of files. Fails if a successful task's files are lost.
     pub(super) fn fetch_all(&mut self) -> anyhow::Result<usize> {
-        self.fetch(true)?;
+        for _ in 0..SAVE_ATTEMPTS {
+            self.has_missed = false;
+            self.fetch(true)?;
+            if !self.has_missed {
+                break;
+            }
+        }
         let mut watch = Watch { id: self.job.id, ..Watch::default() };
         loop {
             let progress = self.queue.watch(&watch)?;
             self.update(&progress)?;
             watch.cursor = progress.cursor;
             if progress.is_done || progress.results.is_empty() {
-                return self.take_failure().map_or(Ok(self.to.n_files), |it| Err(it.into()));
+                let missed = self.has_missed.then_some(Incomplete::Replaced { job: self.job.id });
+                return self.take_failure().or(missed).map_or(Ok(self.to.n_files), |it| Err(it.into()));
             }
         }
     }
@@ -338,8 +354,9 @@ impl<'a> Fetcher<'a> {
                 latest_attempts(self.queue, self.job, tasks.iter().map(|((index, _), _)| *index).collect())?;
             for ((index, _), task) in tasks {
                 match self.fetch_task(task, latest.get(index).copied().unwrap_or(0)) {
+                    Ok(()) => {}
                     // `update` reports a loss.
-                    Ok(()) | Err(ShipError::Missing) => {}
+                    Err(ShipError::Missing) => self.has_missed |= task.save.is_some(),
                     failed @ Err(ShipError::File { .. }) => unwritten = failed,
                     failed => failed?,
                 }

@@ -87,7 +87,9 @@ impl Workspace {
             if may_wait && let Some(path) = snapshot.rewritten(&files, &self.known, processes) {
                 return Err(ShipError::Rewritten(path.to_owned()));
             }
-            match snapshot.update(&files) {
+            // A listing takes time, so only a second one shows that its versions have existed together.
+            let is_unchanged = |()| self.written_outputs().unwrap_or_default().check_only_grown_since(&files);
+            match snapshot.update(&files).and_then(is_unchanged) {
                 Ok(()) => break,
                 // The next pass copies only what has changed since.
                 Err(ShipError::Rewritten(_)) if pass < PASSES_MAX => {}
