@@ -17,7 +17,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const AGE_PER_PAUSE: u32 = 20;
 /// How long a save waits for a moment at which no output is being rewritten.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REWRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const PASSES_MAX: u32 = 5;
 /// The pause is also at least this many times as long as the previous save.
 const PAUSE_PER_SAVE: u32 = 2;
@@ -66,7 +66,7 @@ impl Workspace {
         let (started, mut pause, mut waits_since) = (now(), PAUSE_MIN, None);
         while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             let looked_at = now();
-            let may_wait = looked_at - *waits_since.get_or_insert(looked_at) < PATIENCE;
+            let may_wait = looked_at - *waits_since.get_or_insert(looked_at) < REWRITE_TIMEOUT;
             pause = match self.save_now(&mut snapshot, may_wait) {
                 Err(ShipError::Rewritten(_)) if may_wait => PAUSE_MIN,
                 result => {
