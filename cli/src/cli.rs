@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn the_definitions_of_the_flags_are_consistent() {
-        command().debug_assert();
+        crate::args::complete(command()).debug_assert();
     }
 
     #[test]

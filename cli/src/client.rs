@@ -19,7 +19,7 @@ use crate::queue::Queue;
 use crate::{contexts, flags, keys};
 
 /// Flags that select the cluster and the credentials.
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default)]
 pub(crate) struct ClusterFlags {
     /// Master addresses, e.g. m1:5050,m2:5050,m3:5050. Defaults to the current context, then
     /// /etc/mesos/masters, then 127.0.0.1:5050.

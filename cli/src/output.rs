@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use comfy_table::{Cell, CellAlignment, ColumnConstraint, Row, Table, TableStyle, Width};
@@ -118,7 +119,37 @@ pub(crate) fn print(text: &str) -> bool {
     write_stdout(&styled(text))
 }
 
+/// What a command has printed and [recorded](record), instead of writing to stdout.
+#[derive(Default)]
+pub(crate) struct Captured {
+    pub(crate) text: String,
+    pub(crate) fields: serde_json::Map<String, serde_json::Value>,
+    /// Whether the text also goes to stderr.
+    echoes: bool,
+}
+
+static CAPTURED: Mutex<Option<Captured>> = Mutex::new(None);
+
+pub(crate) fn captured() -> MutexGuard<'static, Option<Captured>> {
+    CAPTURED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs a command for `--json` or `--watch`.
+pub(crate) fn capture<T>(echoes: bool, run: impl FnOnce() -> T) -> (T, Captured) {
+    *captured() = Some(Captured { echoes, ..Captured::default() });
+    (run(), captured().take().unwrap_or_default())
+}
+
+/// Adds a field to what `--json` prints.
+pub(crate) fn record(name: &str, value: &impl serde::Serialize) {
+    captured().iter_mut().for_each(|it| drop(it.fields.insert(name.to_owned(), serde_json::json!(value))));
+}
+
 fn write_stdout(text: &str) -> bool {
+    if let Some(captured) = captured().as_mut() {
+        captured.text += text;
+        return !captured.echoes || std::io::stderr().write_all(text.as_bytes()).is_ok();
+    }
     if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
         return std::io::stderr().write_all(text.as_bytes()).is_ok();
     }
@@ -284,6 +315,11 @@ pub(crate) fn megabytes(amount: f64) -> String {
         ..10_000_000.0 => format!("{} GB", number((amount / 1000.0).round())),
         _ => format!("{} TB", number((amount / 1e6).round())),
     }
+}
+
+/// Converts to seconds since the Unix epoch.
+pub(crate) fn seconds(time: mesos_api::Timestamp) -> f64 {
+    time.0 as f64 / 1000.0
 }
 
 /// Returns the current time in seconds since the Unix epoch.

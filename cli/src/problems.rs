@@ -1,14 +1,12 @@
 //! Fetches and formats the master's problems, for `mesos status` and `mesos why`.
 
-use mesos_api::views::{AgentRow, Page, ProblemRow, TaskRow};
+use mesos_api::logs::Logs;
+use mesos_api::views::{Page, ProblemRow};
 
 use crate::client::{Client, with_query};
-use crate::error::CommandError;
-use crate::lists::fields;
 use crate::output::{now, span};
-use crate::task_io::{Sandbox, read_tail};
 
-/// The number of problems whose stderr is shown. Each takes several requests.
+/// The number of problems whose stderr is shown.
 const WITH_STDERR_MAX: usize = 5;
 const STDERR_LINES: usize = 5;
 /// In characters. Longer lines are truncated.
@@ -16,24 +14,19 @@ const LINE_MAX: usize = 300;
 
 pub(crate) type Problem = ProblemRow<'static>;
 
-/// Returns the conditions of apps that match `filter`. Apache Mesos reports none.
-fn conditions(client: &Client, filter: &str) -> anyhow::Result<Vec<Problem>> {
-    match client
-        .get_json::<Page<Problem>>(&with_query("/views/conditions", &[("filter", filter), ("rows", "1000")]))
-    {
-        Ok(page) => Ok(page.rows),
-        Err(error)
-            if matches!(error.downcast_ref(), Some(CommandError::Usage(_) | CommandError::NotFound(_))) =>
-        {
-            Ok(Vec::new())
-        }
-        Err(error) => Err(error),
-    }
+/// Returns the rows of the view `problems` or `conditions` that match `filter`.
+pub(crate) fn list(client: &Client, view: &str, filter: &str) -> anyhow::Result<Vec<Problem>> {
+    Ok(client
+        .get_json::<Page<Problem>>(&with_query(
+            &format!("/views/{view}"),
+            &[("filter", filter), ("rows", "1000")],
+        ))?
+        .rows)
 }
 
-/// Returns the conditions of one app.
-pub(crate) fn conditions_of(client: &Client, app: &str) -> anyhow::Result<Vec<Problem>> {
-    conditions(client, &format!("workload:\"=app:{app}\""))
+/// Returns the conditions of one service.
+pub(crate) fn conditions_of(client: &Client, service: &str) -> anyhow::Result<Vec<Problem>> {
+    list(client, "conditions", &format!("workload:\"=app:{service}\""))
 }
 
 /// Returns the problem's description and detail, without its time.
@@ -47,17 +40,11 @@ pub(crate) fn describe(client: &Client, problems: &[Problem], with_commands: boo
     let mut text = String::new();
     for problem in problems {
         let mut stderr = Vec::new();
-        if n_left > 0 && problem.task_id.is_some() && problem.state != Problem::PAST {
-            n_left -= 1;
-            match stderr_of(client, problem) {
-                Ok(lines) => stderr = lines,
-                // Wait for at most one timeout.
-                Err(error) if matches!(error.downcast_ref(), Some(CommandError::AgentUnreachable(_))) => {
-                    n_left = 0
-                }
-                // The problem stands even if the user may not read the sandbox.
-                Err(_) => {}
-            }
+        if let Some(task) = problem.task_id.as_ref().filter(|_| n_left > 0 && problem.state != Problem::PAST)
+        {
+            // The problem stands even without its stderr. Wait for at most one timeout.
+            (stderr, n_left) = stderr_of(client, task, problem.framework_id.as_deref())
+                .map_or((stderr, 0), |it| (it, n_left - 1));
         }
         text.push_str(&entry(problem, &stderr, with_commands));
     }
@@ -81,31 +68,14 @@ fn entry(problem: &Problem, stderr: &[String], with_command: bool) -> String {
     lines.join("\n    ") + "\n"
 }
 
-fn stderr_of(client: &Client, problem: &Problem) -> anyhow::Result<Vec<String>> {
-    let (Some(id), Some(framework)) = (&problem.task_id, &problem.framework_id) else {
-        return Ok(Vec::new());
-    };
-    stderr_of_task(client, framework, id)
-}
-
-/// Like [`stderr_tail`], for a task that the master may have forgotten.
-pub(crate) fn stderr_of_task(client: &Client, framework: &str, id: &str) -> anyhow::Result<Vec<String>> {
-    let filter = format!("id:\"={id}\" framework_id:\"={framework}\"");
-    let tasks: Page<TaskRow<'static>> =
-        client.get_json(&with_query("/views/tasks", &[("filter", &filter)]))?;
-    tasks.rows.first().map_or(Ok(Vec::new()), |task| stderr_tail(client, task))
-}
-
-/// Returns the last lines of a task's stderr, or none if its agent is known not to respond.
-pub(crate) fn stderr_tail(client: &Client, task: &TaskRow<'_>) -> anyhow::Result<Vec<String>> {
-    let filter = format!("id:={} not:state:disconnected,unreachable,recovering,removed", task.agent_id);
-    let agents: Page<AgentRow<'static>> =
-        client.get_json(&with_query("/views/agents", &[("filter", &filter)]))?;
-    if agents.rows.is_empty() {
-        return Ok(Vec::new());
-    }
-    let (_, end) = read_tail(&Sandbox::of_row(client, &fields(task))?, "stderr")?.unwrap_or_default();
-    Ok(last_lines(&end))
+/// Returns the last lines of a task's stderr.
+pub(crate) fn stderr_of(client: &Client, task: &str, framework: Option<&str>) -> anyhow::Result<Vec<String>> {
+    let limit = STDERR_LINES.to_string();
+    let mut query = vec![("task", task), ("stream", "stderr"), ("limit", &limit)];
+    query.extend(framework.map(|it| ("framework", it)));
+    let Logs { lines, errors, .. } = client.get_json(&with_query("/logs", &query))?;
+    anyhow::ensure!(errors.is_empty(), "{}", errors.join("; "));
+    Ok(lines.iter().map(|it| it.text.chars().take(LINE_MAX).collect()).collect())
 }
 
 /// Returns what a report shows of a stderr that ends with `end`.
@@ -124,7 +94,7 @@ mod tests {
     #[test]
     fn a_problem_has_its_age_stderr_command_and_runbook() {
         let problem = Problem {
-            what: "App /mail failed".into(),
+            what: "Service /mail failed".into(),
             detail: Some("on a17".into()),
             since: Some(now() - 360.0),
             command: "mesos why /mail".into(),
@@ -133,10 +103,10 @@ mod tests {
         };
         let text = entry(&problem, &["no route".to_owned()], true);
         assert!(text.starts_with(
-            "! App /mail failed  on a17  for 6 min\n    stderr: no route\n    mesos why /mail\n    see "
+            "! Service /mail failed  on a17  for 6 min\n    stderr: no route\n    mesos why /mail\n    see "
         ));
         assert!(text.ends_with("docs/runbooks.md#an-app-crashes\n"), "{text}");
         let past = Problem { state: Problem::PAST.into(), happened: Some(1), runbook: "".into(), ..problem };
-        assert_eq!(entry(&past, &[], false), "- App /mail failed  on a17  6 min ago\n");
+        assert_eq!(entry(&past, &[], false), "- Service /mail failed  on a17  6 min ago\n");
     }
 }

@@ -36,7 +36,12 @@ fn run(mesos: &Mesos) -> ExitCode {
         (Some("executor"), Some("batch")) => return mesos_batch_worker::main(),
         _ => {}
     }
-    let outcome = parse().and_then(|command| execute(command, mesos));
+    libprocess::open_files::raise_limit();
+    let run = |matches| {
+        args::run_with(&matches, || execute(cli::Command::from_arg_matches(&matches)?, mesos))
+            .map_err(Failure::Failed)
+    };
+    let outcome = parse().and_then(run);
     match outcome.and_then(|code| crate::output::check_written().map(|()| code).map_err(Failure::Failed)) {
         Ok(code) => {
             logging::finish("");
@@ -61,14 +66,14 @@ enum Failure {
     Failed(anyhow::Error),
 }
 
-fn parse() -> Result<cli::Command, Failure> {
+fn parse() -> Result<clap::ArgMatches, Failure> {
     let given: Result<Vec<String>, _> = std::env::args_os().map(|word| word.into_string()).collect();
     let given = given.map_err(|word| {
         let text = format!("`{}` is not UTF-8", word.to_string_lossy());
         Failure::Usage(cli::command().error(clap::error::ErrorKind::InvalidUtf8, text))
     })?;
     let given = args::translate_legacy_commands(args::move_context_after_command(given));
-    let mut command = args::with_switches(cli::command_for(given.get(1).map_or("", String::as_str)));
+    let mut command = args::complete(cli::command_for(given.get(1).map_or("", String::as_str)));
     if let [_, daemon, verb, ..] = &given[..]
         && matches!(&**daemon, "agent" | "master")
         && matches!(&**verb, "list" | "show")
@@ -110,13 +115,12 @@ fn parse() -> Result<cli::Command, Failure> {
     for flag in ineffective {
         eprintln!("mesos: warning: {flag}");
     }
-    cli::Command::from_arg_matches(&matches).map_err(Failure::Usage)
+    Ok(matches)
 }
 
-fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
+fn execute(command: cli::Command, mesos: &Mesos) -> anyhow::Result<ExitCode> {
     use cli::Command;
-    libprocess::open_files::raise_limit();
-    let outcome = match command {
+    match command {
         Command::Init(flags) => commands::init::run(flags),
         Command::Join(flags) => commands::join::run(flags),
         Command::Master(flags) => commands::master::run(flags, mesos),
@@ -171,18 +175,17 @@ fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Completion { shell } => {
             // Generate into a buffer, because clap_complete panics on write errors.
             let mut text = Vec::new();
-            clap_complete::generate(shell, &mut cli::command(), "mesos", &mut text);
+            clap_complete::generate(shell, &mut args::complete(cli::command()), "mesos", &mut text);
             output::print(&String::from_utf8_lossy(&text));
             Ok(ExitCode::SUCCESS)
         }
-    };
-    outcome.map_err(Failure::Failed)
+    }
 }
 
 /// Writes a man page for each command.
 fn man(dir: &Path) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(dir)?;
-    clap_mangen::generate_to(args::with_switches(cli::command()), dir)
+    clap_mangen::generate_to(args::complete(cli::command()), dir)
         .with_context(|| format!("could not write to `{}`", dir.display()))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,11 +1,12 @@
-//! Runs the service scheduler and the batch queue inside a master, with the resolver of their names and the book.
+//! Runs the service scheduler and the batch queue inside a master, with the resolver of their names, their description and the book.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
-use libprocess::{Future, Node, Tls, Upid};
+use libprocess::http::{Method, Realm, Response, RouteOptions};
+use libprocess::{Future, Node, Process, Tls, Upid};
 use mesos_api::flag::Bytes;
 use mesos_api::names::Kind;
 use mesos_batch_shipping::store::{self, ShipmentStore};
@@ -51,6 +52,26 @@ pub(crate) fn termination(node: &Node, has_services: bool) -> Future<String> {
             node.wait(Upid::new(id, node.address())).map(move |()| format!("the actor `{id}` has terminated"))
         },
     ))
+}
+
+/// Serves `/openapi.json`.
+struct Description;
+
+impl Process for Description {
+    const AUTHORIZES_REQUESTS: bool = true;
+
+    fn initialize(&mut self, ctx: &mut libprocess::Context<Self>) {
+        static JSON: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+            let mut api = mesos_api::openapi::Document::new::<services::spec::Invalid>();
+            services::describe(&mut api);
+            mesos_batch::describe(&mut api);
+            api.finish().to_string()
+        });
+        let options = RouteOptions::help("The API for stacks, jobs, logs and machines, in OpenAPI 3.1.");
+        ctx.route_with("/", options.only(Method::GET).realm(Realm::ReadOnly), |_, _, _| {
+            Response::json(JSON.as_str())
+        });
+    }
 }
 
 /// Parses the value of `--services_role`.
@@ -150,6 +171,7 @@ pub(crate) fn start(
         "/queue",
         &["names"],
     );
+    node.spawn("openapi.json", Description)?;
     node.spawn(mesos_book::ID, mesos_book::Book)?;
     let Some(ServicesConfig { port, dns_address, role, subnet }) = config else {
         return Ok(node.spawn(Resolver::ID, resolver).map(drop)?);
@@ -168,7 +190,7 @@ pub(crate) fn start(
             .with_subnet(subnet)
             .with_user(user),
     )?;
-    resolver.add(services.clone(), &[Kind::Stack, Kind::Service], "/v2", &["views", "names"]);
+    resolver.add(services.clone(), &[Kind::Stack, Kind::Service], "/v1", &["names"]);
     node.spawn(Resolver::ID, resolver)?;
     if let Some(ApiPort { node: port, .. }) = port {
         master.protect(&port);

@@ -47,8 +47,10 @@ impl Write for TaskOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         static FILTERS: Mutex<[Filter; 2]> = Mutex::new([Filter(Vec::new()), Filter(Vec::new())]);
         let (out, is_terminal): (&mut dyn Write, _) = match self {
-            TaskOutput::Stdout => (&mut io::stdout(), io::stdout().is_terminal()),
-            TaskOutput::Stderr => (&mut io::stderr(), io::stderr().is_terminal()),
+            TaskOutput::Stdout if crate::output::captured().is_none() => {
+                (&mut io::stdout(), io::stdout().is_terminal())
+            }
+            _ => (&mut io::stderr(), io::stderr().is_terminal()),
         };
         if !is_terminal {
             return out.write(bytes);

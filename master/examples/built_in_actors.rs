@@ -26,6 +26,8 @@ mod service_table;
 mod admin_address;
 #[path = "../src/endpoints.rs"]
 mod endpoints;
+#[path = "../src/owner.rs"]
+mod owner;
 #[path = "../src/redirect.rs"]
 mod redirect;
 #[path = "../src/stored_services.rs"]

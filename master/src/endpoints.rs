@@ -181,6 +181,14 @@ pub(crate) const LIVE: Endpoint =
     at("/live", SIGN_IN, GET, "A WebSocket with the same lists, and their changes.");
 
 // The relay.
+pub(crate) const LOGS: Endpoint = at(
+    "/logs",
+    READ,
+    GET,
+    "The last lines of a stack, a service, a job or a task: /logs?stack=/shop&search=error.",
+);
+pub(crate) const USAGE: Endpoint =
+    at("/usage", READ, GET, "The last hours of their CPU, memory and GPU usage: /usage?service=/shop/web.");
 pub(crate) const RELAY_FILES: Endpoint = at(
     "/relay/files",
     READ,

@@ -13,6 +13,7 @@ mod identity;
 mod leadership;
 mod lists;
 mod membership;
+mod owner;
 mod program_relay;
 mod redirect;
 mod relay;

@@ -240,13 +240,10 @@ fn an_app_that_waits_says_why() {
     let world = AppsFixture::start("29200-29299");
     let run = ["run", "greedy", "--cpus=1000", "--mem=32", "--timeout=4secs", "--", "sleep 1000"];
     let text = world.check(&run, 7, "timed out after");
-    assert!(
-        text.contains("/dev/greedy: 0 of 1 running; too little cpus: it needs 1,000, they offer"),
-        "{text}"
-    );
-    let text = world.check(&["why", "app:greedy"], 0, "/dev/greedy has waited");
-    assert!(text.contains("1  too little cpus  it needs 1,000"), "{text}");
-    assert!(text.contains("marathon"), "{text}");
+    assert!(text.contains("/dev/greedy: 0 of 1 running; needs 1000 CPUs; the largest agent has"), "{text}");
+    let text = world.check(&["why", "greedy"], 0, "/dev/greedy has 0 of 1 running, and waits for a machine");
+    assert!(text.contains("needs 1000 CPUs"), "{text}");
+    assert!(["marathon", "offer", "framework"].iter().all(|word| !text.contains(word)), "{text}");
     world.check(&["ps", "state:waiting"], 0, "/dev/greedy  waiting");
     world.check(&["scale", "greedy", "0"], 0, "instances: 1 → 0");
 

@@ -35,7 +35,7 @@ fn a_scheduled_app_runs_on_demand_but_never_twice_at_once() {
         let (is, text) = mesos(&cluster, path, words);
         assert!(is == code && text.contains(said), "{words:?}: {is}, {text}");
     }
-    let status = || cluster.get("/services/v2/views/apps")["rows"][0]["schedule"].take();
+    let status = || cluster.get("/services/v1/services")["rows"][0]["schedule"].take();
     // Midnight in Tokyo is 15:00 UTC on the day before.
     assert!(status()["next_run_at"].as_str().unwrap().contains("-02-28T15:00"), "{}", status());
     std::fs::write(path.join("go"), "").unwrap();

@@ -169,7 +169,7 @@ pub struct Agent {
     pub(crate) start_time: Time,
     /// Rate-limits statistics requests to two per second.
     pub(crate) statistics: Limiter,
-    usage: usage::UsageMetrics,
+    pub(crate) usage: usage::UsageHistory,
     journal: Journal<Agent>,
     task_log: TaskLog,
     pub(crate) checkpoints: Checkpoints,
@@ -238,7 +238,7 @@ impl Agent {
             started: Time::EPOCH,
             start_time: Time::EPOCH,
             statistics: Limiter::new(2, Duration::from_secs(1)),
-            usage: usage::UsageMetrics::default(),
+            usage: usage::UsageHistory::default(),
             journal: Journal::new(setup.host.disk),
             task_log: setup.task_log,
             checkpoints: Checkpoints::default(),
@@ -467,7 +467,7 @@ impl Process for Agent {
         });
         (self.install_api)(self.security.gate.clone(), ctx);
         metrics::install(ctx);
-        self.publish_usage_later(ctx);
+        self.sample_usage_later(ctx);
         self.recover(ctx);
     }
 

@@ -49,6 +49,11 @@ pub(crate) fn install(gate: AuthPolicy, ctx: &mut Context<Agent>) {
     ctx.route_with("/health", health, self::health);
     let containers = shown("The containers, with their status and usage.");
     ctx.route_with("/containers", containers, views::containers::containers);
+    ctx.route_with(
+        "/monitor/history",
+        shown("The last hours of an executor's usage, for the master's /usage."),
+        views::containers::history,
+    );
     let debug = shown("Pending container launches.");
     ctx.route_with("/containerizer/debug", debug, views::containers::debug);
     ctx.route_with(

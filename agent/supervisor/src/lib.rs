@@ -38,7 +38,7 @@ mod table;
 
 pub use self::client::{Client, Error, Files, Settings, Watcher};
 pub use self::control::{Failure, confirm};
-pub use self::output::{Capture, Limit, Mark, counter_file, index_file};
+pub use self::output::{Capture, Limit};
 pub use self::protocol::{Cause, Deadlines, Delivery, Exit, Refusal, Spec, State, Status, Title};
 pub use self::server::main;
 pub use self::stop::{Scope, Stop, WAIT_FOR_ALL};

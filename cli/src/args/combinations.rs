@@ -185,7 +185,8 @@ impl Invocation<'_> {
 
     /// A disabled flag does not count as given, except for `--no-shell`.
     fn is_given(&self, id: &str) -> bool {
-        (self.is_on(id) || id == "shell") && self.matches.value_source(id) == Some(ValueSource::CommandLine)
+        self.is_on(id) && self.matches.value_source(id) == Some(ValueSource::CommandLine)
+            || id == "shell" && self.is_on("no-shell")
     }
 
     fn arg(&self, id: &str) -> Option<&clap::Arg> {
@@ -251,7 +252,7 @@ mod tests {
     #[test]
     fn a_flag_without_an_effect_is_refused_or_warned_of_by_name() {
         let outcome = |line: &str, variable: &str| {
-            let mesos = crate::args::with_switches(crate::cli::command());
+            let mesos = crate::args::complete(crate::cli::command());
             let line = line.replace("agent ", "agent --master=m --work_dir=/w ");
             let matches =
                 mesos.clone().try_get_matches_from(["mesos"].into_iter().chain(line.split(' '))).unwrap();
@@ -265,7 +266,7 @@ mod tests {
             ("master --services=false --dns_port=1", "--dns_port has no effect without --services"),
             ("master --services --services_port=1", ""),
             ("execute --task={} --uri=x", "--uri has no effect with --task"),
-            ("execute --task={} --shell=false", "--shell has no effect with --task"),
+            ("execute --task={} --no-shell", "--shell has no effect with --task"),
             ("scale web 1 --no-wait --timeout=1s", "--timeout has no effect without --wait"),
             ("scale web 1 --timeout=1s", ""),
             ("run web --cpus=2", "--cpus has no effect without COMMAND or --image or --update"),

@@ -4,6 +4,7 @@
 
 mod apache;
 mod combinations;
+mod common;
 mod verbs;
 
 use std::any::TypeId;
@@ -14,6 +15,7 @@ use apache::ApacheFlags;
 pub(crate) use apache::with_reasons;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use combinations::{IneffectiveFlag, Invocation};
+pub(crate) use common::run_with;
 use mesos_services::nearest_match;
 use verbs::VerbError;
 pub(crate) use verbs::without_list;
@@ -64,6 +66,8 @@ struct Flag {
     boolean: bool,
     /// For a flag that takes no value, what its presence means.
     switch: Option<bool>,
+    /// False for a switch.
+    has_value: bool,
     /// Whether the next argument is its value, unless it has one after `=`.
     takes_next: bool,
     repeatable: bool,
@@ -254,13 +258,38 @@ pub(crate) fn move_context_after_command(mut given: Vec<String>) -> Vec<String> 
     given
 }
 
-/// Allows the boolean flags that have a value, as the daemons' do, without it: `--quiet` means `--quiet=true`.
-pub(crate) fn with_switches(command: Command) -> Command {
-    let switch = |arg: Arg| match has_type::<bool>(&arg) && matches!(arg.get_action(), ArgAction::Set) {
-        true => arg.num_args(0..=1).require_equals(true).default_missing_value("true").value_name("BOOL"),
-        false => arg,
+/// Adds the [common] flags, and makes switches of the boolean flags that have a value.
+pub(crate) fn complete(command: Command) -> Command {
+    with_switches(common::add(command))
+}
+
+/// For a daemon, `--quiet` means `--quiet=true`. Other commands get the pair `--tty` and `--no-tty`.
+fn with_switches(command: Command) -> Command {
+    let is_boolean = |arg: &Arg| has_type::<bool>(arg) && matches!(arg.get_action(), ArgAction::Set);
+    let is_daemon = matches!(command.get_name(), "master" | "agent");
+    let negation = |arg: &Arg| format!("no-{}", arg.get_long().unwrap_or_default());
+    let negations =
+        Vec::from_iter(command.get_arguments().filter(|it| !is_daemon && is_boolean(it)).map(|arg| {
+            let help = format!("The opposite of --{}", arg.get_long().unwrap_or_default());
+            Arg::new(negation(arg))
+                .long(negation(arg))
+                .action(ArgAction::SetTrue)
+                .conflicts_with(arg.get_id())
+                .help(help)
+                .hide(arg.is_hide_set())
+        }));
+    let switch = |arg: Arg| match (is_boolean(&arg), negation(&arg)) {
+        (false, _) => arg,
+        _ if is_daemon => {
+            arg.num_args(0..=1).require_equals(true).default_missing_value("true").value_name("BOOL")
+        }
+        (_, negation) => arg
+            .num_args(0)
+            .value_names([""; 0])
+            .default_missing_value("true")
+            .default_value_if(negation, "true", "false"),
     };
-    command.mut_args(switch).mut_subcommands(with_switches)
+    command.mut_args(switch).args(negations).mut_subcommands(with_switches)
 }
 
 fn has_type<T: 'static>(arg: &Arg) -> bool {
@@ -286,6 +315,7 @@ fn flags(command: &Command) -> BTreeMap<String, Flag> {
             name: name.to_owned(),
             switch,
             boolean: has_type::<bool>(arg),
+            has_value: arg.get_num_args().is_none_or(|it| it.takes_values()),
             takes_next: !has_type::<bool>(arg) && !arg.is_require_equals_set(),
             repeatable: matches!(arg.get_action(), ArgAction::Append),
             is_list: arg.get_value_delimiter() == Some(','),
@@ -330,8 +360,10 @@ impl Flag {
             _ => return Err(FlagError::NotTrueOrFalse { flag: name.clone(), value }),
         };
         Ok(match self.switch {
-            None => Some(format!("--{name}={is_on}")),
-            Some(sets) => (sets == is_on).then(|| format!("--{}{name}", if is_on { "" } else { "no-" })),
+            None if self.has_value => Some(format!("--{name}={is_on}")),
+            sets => sets
+                .is_none_or(|it| it == is_on)
+                .then(|| format!("--{}{name}", if is_on { "" } else { "no-" })),
         })
     }
 }

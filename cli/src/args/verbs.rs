@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     fn checked(line: &str) -> Result<(), VerbError> {
-        let mesos = crate::args::with_switches(crate::cli::command());
+        let mesos = crate::args::complete(crate::cli::command());
         let matches =
             mesos.clone().try_get_matches_from(["mesos"].into_iter().chain(line.split(' '))).unwrap();
         match crate::args::check(&mesos, &matches, &|_| false) {

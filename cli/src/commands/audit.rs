@@ -40,6 +40,9 @@ pub(crate) struct AuditFlags {
     /// Print a JSON array, or one JSON object per line.
     #[arg(short = 'o', long, value_name = "FORMAT", value_parser = ["json", "jsonl"])]
     output: Option<String>,
+    /// The same as --output=json.
+    #[arg(long = "json", conflicts_with = "output")]
+    json: bool,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
@@ -73,7 +76,7 @@ pub(crate) fn run(flags: AuditFlags) -> anyhow::Result<ExitCode> {
     if !earlier.is_empty() {
         eprintln!("mesos: there are earlier entries; raise --limit to see them");
     }
-    match flags.output.as_deref() {
+    match flags.output.as_deref().or(flags.json.then_some("json")) {
         Some("json") => outln!("{}", json::to_string(entries)),
         Some(_) => entries.iter().for_each(|entry| outln!("{}", json::to_string(entry))),
         None => {

@@ -7,7 +7,7 @@ use clap::Args;
 use mesos_api::names::Kind::{self, Job, Service, Stack};
 use mesos_api::names::Object;
 use mesos_batch_api::Action;
-use mesos_services::responses::AppRow;
+use mesos_services::responses::ServiceRow;
 use mesos_services::stacks::Change;
 
 use super::jobs::control;
@@ -90,7 +90,7 @@ impl Selection {
         &self,
         objects: &[Object],
         verb: &str,
-        applies: fn(&AppRow) -> bool,
+        applies: fn(&ServiceRow) -> bool,
     ) -> anyhow::Result<Vec<String>> {
         let (services, mut ids) = (self.go.services()?, Vec::new());
         for object in objects {
@@ -137,7 +137,7 @@ pub(crate) fn restart(selection: Selection) -> anyhow::Result<ExitCode> {
         Selected::Services(objects) => {
             // A migration or a backup runs again only if it is named.
             let is_long_running =
-                |it: &AppRow| it.instances > 0 && it.schedule.is_none() && it.state != "finished";
+                |it: &ServiceRow| it.instances > 0 && it.schedule.is_none() && it.state != "finished";
             apply(&selection.go, Change::Restart(selection.services(&objects, "restart", is_long_running)?))
         }
     }

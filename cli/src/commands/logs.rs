@@ -1,20 +1,24 @@
 //! `mesos logs`: prints the output of stacks, services, jobs and tasks, and the logs of daemons.
 
 use std::collections::BTreeSet;
+use std::io::BufReader;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Args;
 use mesos_api::duration::parse_abbreviated;
+use mesos_api::logs::{LINES_MAX, LogLine, Logs, Stream, source};
 use mesos_api::names::{Kind, Object};
+use mesos_batch_api::JobRef;
 
 use super::jobs::session::QueueSession;
 use super::submit::print_output;
-use crate::client::{Client, ClusterFlags};
+use crate::client::{Client, ClusterFlags, with_query};
 use crate::error::CommandError;
 use crate::names;
-use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES, merge};
+use crate::output::outln;
+use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES, merge, timestamp};
 use crate::task_io::retry_during_outage;
 use crate::task_io::sandbox::{ROWS, Sandbox, Task, crashed, is_workload, tasks};
 
@@ -23,17 +27,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long denied reads are retried. A new leader denies them until the task's agent has reregistered.
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
 
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default)]
 #[command(after_help = "Examples:
   mesos logs shop                  all services of a stack, merged by time
   mesos logs -f --tail=20 web      print the last 20 lines of a service, then follow
   mesos logs -t --since=10m web    the last ten minutes, with the time of each line
+  mesos logs shop --grep=timeout   search the whole log, also of earlier instances
   mesos logs -f train              follow a job; train_3 for one task of a sweep
-  mesos logs -f role:eng           all tasks of a role, as in `mesos tasks`
+  mesos logs train --tail=50       the last lines of a job, or of all tasks of a sweep
   mesos logs --agent=a71 --tail=50 an agent's own log
 
 Includes the last five instances that crashed. With several instances, each line begins with a short name, and `!` marks stderr.
-Daemon logs are available if daemons run with --log_dir or --external_log_file. Exits with 3 if there is no such name or log.")]
+Daemon logs are available if daemons run with --log_dir or --external_log_file. Exits with 3 if there is no such name, log or match.")]
 pub(crate) struct LogsFlags {
     /// A stack, a service, a job, a task, or a filter of `mesos tasks`.
     #[arg(value_name = "NAME", required_unless_present_any = ["agent", "leader"])]
@@ -50,6 +55,12 @@ pub(crate) struct LogsFlags {
     /// Begin each line with the time at which it was written, by the agent's clock, or with `-` if that is unknown.
     #[arg(short = 't', long = "timestamps", conflicts_with_all = ["agent", "leader"])]
     timestamps: bool,
+    /// Show only the lines that contain this text, ignoring case: the last 1,000, or as many as --tail says.
+    #[arg(long = "grep", value_name = "TEXT", conflicts_with_all = ["follow", "agent", "leader"])]
+    grep: Option<String>,
+    /// Print the last 1,000 lines, or as many as --tail says, as one JSON object.
+    #[arg(long = "json", conflicts_with_all = ["follow", "agent", "leader"])]
+    json: bool,
     /// Show only stdout.
     #[arg(long = "stdout", conflicts_with = "stderr")]
     stdout: bool,
@@ -109,6 +120,13 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         return daemon(&client, &flags);
     }
     let (word, mut has_waited) = (flags.tasks.join(" "), false);
+    if flags.grep.is_some() || flags.json {
+        return match names::find(&client, &word, Kind::ALL)? {
+            Some(Object { kind, id }) => search(&client, &[(&kind.to_string(), &id)], &flags),
+            None => names::sandbox_task(&client, &word)
+                .and_then(|it| search(&client, &[("task", &it.id), ("framework", &it.framework_id)], &flags)),
+        };
+    }
     let (filter, found) = loop {
         let look = || {
             let object = names::find(&client, &word, Kind::ALL)?;
@@ -221,31 +239,67 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     failure.map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
+/// Prints the whole output of one task, or else asks the nodes for the end of theirs.
 fn job(client: &Client, id: &str, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
-    if flags.tail.is_some() || flags.since.is_some() || flags.timestamps || flags.stdout || flags.stderr {
-        let why =
-            format!("job {id} has plain output files; of the flags for its output, only --follow applies");
-        bail!(CommandError::Usage(why));
+    let (queue, job): (_, JobRef) = (QueueSession::of(client), id.parse()?);
+    let selects_lines =
+        flags.tail.is_some() || flags.since.is_some() || flags.timestamps || flags.stdout || flags.stderr;
+    if flags.follow && selects_lines {
+        bail!(CommandError::Usage(
+            "--follow prints all output of a job, and takes no flags that select lines".to_owned()
+        ));
     }
-    print_output(&QueueSession::of(client), &id.parse()?, flags.follow).map(|()| ExitCode::SUCCESS)
+    if selects_lines
+        || !flags.follow && job.indices.is_none() && queue.view(job.clone())?.job.spec.array.is_some()
+    {
+        return search(client, &[("job", id)], flags);
+    }
+    print_output(&queue, &job, flags.follow).map(|()| ExitCode::SUCCESS)
+}
+
+/// Prints what `GET /logs` finds for `subject`. Fails if some logs cannot be read, or if nothing is found.
+fn search(client: &Client, subject: &[(&str, &str)], flags: &LogsFlags) -> anyhow::Result<ExitCode> {
+    if subject[0].0 == "job" && (flags.since.is_some() || flags.timestamps) {
+        bail!(CommandError::Usage("the output of a job has no times; use --tail".to_owned()));
+    }
+    let (limit, since) = (flags.tail.unwrap_or(LINES_MAX).to_string(), flags.since.map(|it| it.to_string()));
+    let stream = flags.stdout.then_some("stdout").or(flags.stderr.then_some("stderr"));
+    let options = [
+        ("limit", Some(&*limit)),
+        ("search", flags.grep.as_deref()),
+        ("since", since.as_deref()),
+        ("stream", stream),
+    ];
+    let query = Vec::from_iter(
+        subject.iter().copied().chain(options.into_iter().filter_map(|(name, value)| Some((name, value?)))),
+    );
+    // Unlike `get`, this waits for a slow answer.
+    let logs: Logs = serde_json::from_reader(BufReader::new(client.open(&with_query("/logs", &query))?))?;
+    if flags.json {
+        outln!("{}", serde_json::json!(logs));
+    }
+    // A search has to say where its only match is.
+    let has_labels = flags.grep.is_some() || logs.lines.iter().any(|it| it.source != logs.lines[0].source);
+    for LogLine { time, source, stream, text } in logs.lines.iter().filter(|_| !flags.json) {
+        let label =
+            has_labels.then(|| format!("{source} {} ", if *stream == Stream::Stderr { '!' } else { '|' }));
+        let time = flags.timestamps.then(|| timestamp(time.map(|it| (it * 1e9) as u64)));
+        outln!("{}{}{text}", label.unwrap_or_default(), time.unwrap_or_default());
+    }
+    let cut = (logs.has_more && flags.tail.is_none())
+        .then(|| format!("only the last {} lines are shown", logs.lines.len()));
+    logs.warnings.iter().chain(&cut).for_each(|it| eprintln!("warning: {it}"));
+    ensure!(logs.errors.is_empty(), "some logs could not be read: {}", logs.errors.join("; "));
+    ensure!(
+        !logs.lines.is_empty() || flags.grep.is_none() && logs.warnings.is_empty(),
+        CommandError::NotFound("no line was found".to_owned())
+    );
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Prints the output of the tasks that match `filter`, until they have exited.
 pub(crate) fn follow(cluster: ClusterFlags, filter: String) -> anyhow::Result<ExitCode> {
-    let (tail, since, agent) = (None, None, None);
-    let [timestamps, stdout, stderr, leader] = [false; 4];
-    run(LogsFlags {
-        tasks: vec![filter],
-        follow: true,
-        tail,
-        since,
-        timestamps,
-        stdout,
-        stderr,
-        agent,
-        leader,
-        cluster,
-    })
+    run(LogsFlags { tasks: vec![filter], follow: true, cluster, ..LogsFlags::default() })
 }
 
 /// Prints the log of an agent or of the leading master.
@@ -297,7 +351,8 @@ impl FollowedTask {
             None if self.task.is_starting() => return Ok(false),
             none => none.insert(Output::new(self.task.sandbox(client)?, files)),
         };
-        (output.label, output.is_merged) = (has_label.then(|| self.task.label()), has_label);
+        (output.label, output.is_merged) =
+            (has_label.then(|| source(self.task.app.as_deref(), &self.task.id)), has_label);
         output.has_timestamps = has_timestamps;
         output.read(self.begin)
     }

@@ -37,7 +37,6 @@ pub(crate) mod quota;
 pub(crate) mod reservations;
 pub(crate) mod roles;
 pub(crate) mod run;
-mod scheduler_error;
 pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod show;

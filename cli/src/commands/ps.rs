@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use mesos_api::names::Kind;
 use mesos_api::row_filter::matches;
-use mesos_services::responses::AppRow;
+use mesos_services::responses::ServiceRow;
 use serde::Serialize;
 
 use super::jobs::session::QueueSession;
@@ -47,7 +47,7 @@ static BOTH: List =
     List { view: "services or jobs", name: "id", key: &["id"], name_fields: &["id"], columns: &[] };
 
 struct Work {
-    services: Vec<AppRow>,
+    services: Vec<ServiceRow>,
     jobs: Vec<JobRow>,
 }
 

@@ -8,7 +8,7 @@ use mesos_api::views::{FrameworkRow, Page, ResourceUsage, Summary};
 
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::commands::masters::explain_no_leader;
-use crate::commands::services::{Services, id};
+use crate::commands::services::Services;
 use crate::error::CommandError;
 use crate::lists::{joined, or_empty};
 use crate::output::{WatchFrame, counted, now, number, print, span, watch, wrapped};
@@ -28,7 +28,7 @@ const SETTLING_QUIET_SECS: f64 = 2.0;
   mesos status >/dev/null || page-oncall
 
 Exits with 0 if the cluster is healthy, with 8 if it has problems, and with 5 if no master answers or leads.
-Exits with 3 if the filter names an app that does not exist.
+Exits with 3 if the filter names a service that does not exist.
 Notices, and events that are more than a minute old, are listed with `-`, and do not count.
 Right after an election, the answer can take up to 15 seconds.")]
 pub(crate) struct StatusFlags {
@@ -38,6 +38,9 @@ pub(crate) struct StatusFlags {
     /// Print the master's response as JSON.
     #[arg(short = 'o', long = "output", value_name = "FORMAT", value_parser = ["json", "jsonl"])]
     output: Option<String>,
+    /// The same as --output=json.
+    #[arg(long = "json", conflicts_with = "output")]
+    json: bool,
     /// Keep running. In a pipe, print a line when a problem appears and when it is resolved.
     #[arg(short = 'w', long = "watch")]
     watch: bool,
@@ -48,7 +51,7 @@ pub(crate) struct StatusFlags {
 pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
     let filter = joined(&flags.filter.iter().map(String::as_str).collect::<Vec<_>>());
-    let is_json = flags.output.is_some();
+    let is_json = flags.json || flags.output.is_some();
     if flags.watch {
         let mut known = Vec::new();
         return watch(|| {
@@ -65,7 +68,7 @@ pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
     Ok(if report.current().is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
 }
 
-/// Fails if `filter` names an app that does not exist, and so would appear to be healthy.
+/// Fails if `filter` names a service that does not exist, and so would appear to be healthy.
 fn check_workloads(client: &Client, filter: &str, problems: &[Problem]) -> anyhow::Result<()> {
     for term in filter.replace('"', "").split_whitespace() {
         let Some(names) = term.strip_prefix("app:") else { continue };
@@ -75,9 +78,9 @@ fn check_workloads(client: &Client, filter: &str, problems: &[Problem]) -> anyho
             }
             let mut reported = problems.iter().filter_map(|it| it.workload.as_deref()?.split_once(':'));
             if !reported.any(|(_, id)| selects(name, id))
-                && !Services::of(client).apps()?.iter().any(|app| selects(name, id(app)))
+                && !Services::of(client).rows("")?.iter().any(|it| selects(name, &it.id))
             {
-                let why = format!("no app `{name}`; use the full ID, such as /shop/web");
+                let why = format!("no service `{name}`; use the full ID, such as /shop/web");
                 return Err(CommandError::NotFound(why).into());
             }
         }
@@ -124,7 +127,7 @@ impl Report {
             }
             if mention_at.take_if(|at| now() > *at).is_some() {
                 eprintln!(
-                    "waiting: the leader is new, and has not confirmed the state of all agents and apps yet"
+                    "waiting: the leader is new, and has not confirmed the state of all agents and services yet"
                 );
             }
             std::thread::sleep(SETTLING_INTERVAL);

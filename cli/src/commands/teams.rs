@@ -123,7 +123,7 @@ enum TeamsCommand {
 /// Reminds an admin who has taken away an account's access that its workloads belong to the team.
 pub(super) fn mention_workloads(account: &str) {
     eprintln!(
-        "note: the batch jobs of {account} are cancelled. Apps belong to the team, and keep running with its current secrets"
+        "note: the batch jobs of {account} are cancelled. Services belong to the team, and keep running with its current secrets"
     );
 }
 

@@ -165,7 +165,7 @@ pub(crate) fn print_filtered<R: Serialize>(
     if rows.is_empty() && !without_list(filter).is_empty() {
         refuse_unknown_verb(list, filter)?;
         if form.output().is_none() {
-            eprintln!("no {} match this filter", list.view);
+            note(&format!("no {} match this filter", list.view));
             return Ok(());
         }
     }
@@ -188,8 +188,14 @@ pub(crate) fn print_all<R: Serialize>(list: &'static List<R>, rows: &[R], form: 
     printer.print(rows);
     printer.finish();
     if rows.is_empty() && form.output().is_none() {
-        eprintln!("no {}", list.view);
+        note(&format!("no {}", list.view));
     }
+}
+
+/// Prints to stderr, unless the list is being watched.
+fn note(text: &str) {
+    let is_watched = crate::output::captured().is_some();
+    if is_watched { crate::output::outln!("{text}") } else { eprintln!("{text}") }
 }
 
 /// Formats rows as text instead of printing them.

@@ -69,7 +69,7 @@ impl FromStr for VolumeFlag {
 
 fn only_for_apps(name: &str) -> CommandError {
     CommandError::Usage(format!(
-        "--volume: `{name}` names a persistent volume, which only apps have; pass an absolute path on the agent"
+        "--volume: `{name}` names a persistent volume, which only services have; pass an absolute path on the agent"
     ))
 }
 

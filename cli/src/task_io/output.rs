@@ -370,7 +370,7 @@ fn rewind_file(
 }
 
 /// Formats nanoseconds since the Unix epoch as in RFC 3339, or as `-` if the time is unknown, and adds a space.
-fn timestamp(time: Option<u64>) -> String {
+pub(crate) fn timestamp(time: Option<u64>) -> String {
     let time = time.and_then(|it| jiff::Timestamp::from_nanosecond(it.into()).ok());
     time.map_or_else(|| format!("{:24} ", "-"), |it| format!("{it:.3} "))
 }
@@ -383,7 +383,7 @@ impl Stream {
         if !TASK_OUTPUT_FILES.contains(&self.name) {
             return Ok(0);
         }
-        let counter = mesos_supervisor::counter_file(self.name);
+        let counter = mesos_log_format::counter_file(self.name);
         // The supervisor may have been killed during a rotation.
         let deadline = Instant::now() + Duration::from_secs(5);
         loop {

@@ -202,16 +202,6 @@ impl Task {
         Task { id, name, app: None, state, reason, framework_id, agent: None, agent_id, executor_id }
     }
 
-    /// Returns the prefix of its lines in a merged log: `web-1f3c9a.2` for `shop_web.instance-1f3c9ab2-…._app.2`.
-    pub(crate) fn label(&self) -> String {
-        let short = || {
-            let (name, (_, instance)) =
-                (self.app.as_ref()?.rsplit('/').next()?, self.id.split_once(".instance-")?);
-            Some(format!("{name}-{}.{}", instance.get(..6)?, instance.rsplit('.').next()?))
-        };
-        short().unwrap_or_else(|| self.id.clone())
-    }
-
     fn is_named(&self, name: &str) -> bool {
         self.name == name || self.id == name
     }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use mesos_supervisor::{Mark, index_file};
+use mesos_log_format::{Mark, index_file};
 
 use super::sandbox::Sandbox;
 

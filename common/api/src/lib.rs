@@ -33,9 +33,12 @@ pub mod ids;
 pub mod inspection;
 pub mod json;
 pub mod lease;
+pub mod logs;
 pub mod lost_output;
 mod message;
 pub mod names;
+#[cfg(feature = "openapi")]
+pub mod openapi;
 pub mod parts;
 #[cfg(feature = "pattern")]
 pub mod pattern;

@@ -15,6 +15,7 @@ const LISTED_MAX: usize = 10;
 
 /// The kind of an [`Object`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
     /// The services that are deployed together.
@@ -51,6 +52,7 @@ impl fmt::Display for Kind {
 
 /// A stack, a service or a job. Displayed as `service /shop/web`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Object {
     /// Which scheduler has it.
     pub kind: Kind,

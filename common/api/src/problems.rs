@@ -57,6 +57,7 @@ impl ProblemReport {
                 .into_iter()
                 .chain(&mut it.task_id)
                 .chain(&mut it.user)
+                .chain(&mut it.role)
             {
                 *text = text.chars().take(TEXT_MAX).map(|c| if c == '\n' { ' ' } else { c }).collect();
             }
@@ -129,6 +130,8 @@ pub struct WorkloadProblem {
     pub task_id: Option<String>,
     /// The Unix user of the tasks, for the `view_tasks` ACL. `None` is the framework's user.
     pub user: Option<String>,
+    /// The role of the tasks, whose quota may explain `needs`.
+    pub role: Option<String>,
 }
 
 impl WorkloadProblem {
@@ -145,6 +148,7 @@ impl WorkloadProblem {
             needs: None,
             task_id: None,
             user: None,
+            role: None,
         }
     }
 }

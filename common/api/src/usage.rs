@@ -1,8 +1,50 @@
-//! Lets a scheduler name the metrics in which agents report what its tasks use. Not part of Apache Mesos.
+//! What tasks use: the history that agents keep, and the names of the metrics. Not part of Apache Mesos.
 //!
-//! Task IDs change with every restart, so a time series needs a name that outlasts them. See `docs/metrics.md`.
+//! Task IDs change with every restart, so a metric needs a name that outlasts them: a [`Group`]. See `docs/metrics.md`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 use crate::v1::{Label, Labels};
+
+/// Agents take a sample whenever their clock reads a multiple of this, so that the samples of all agents can be summed up.
+pub const INTERVAL_SECS: u64 = 15;
+/// How long an agent keeps a sample, in memory.
+pub const HISTORY_SECS: u64 = 3 * 60 * 60;
+
+/// What one or more containers have used.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Sample {
+    /// In Unix seconds.
+    pub time: u64,
+    /// The mean number of busy CPUs since the previous sample.
+    pub cpus: f32,
+    /// Resident memory, in MiB.
+    pub mem: f32,
+    /// The sum of the utilization of its GPUs, each from 0 to 1. Absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpus: Option<f32>,
+}
+
+impl Sample {
+    /// Adds the amounts of another container.
+    pub fn add(&mut self, other: Sample) {
+        (self.cpus, self.mem) = (self.cpus + other.cpus, self.mem + other.mem);
+        self.gpus = self.gpus.into_iter().chain(other.gpus).reduce(|sum, it| sum + it);
+    }
+}
+
+/// The body of `GET /usage`, which takes a [`Subject`](crate::logs::Subject).
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct UsageHistory {
+    /// By the ID of the service, job or task, the sums over its containers, oldest first. They are 15 s apart, except while none ran.
+    pub series: BTreeMap<String, Vec<Sample>>,
+    /// Which containers are missing from the sums, and why. For display.
+    pub warnings: Vec<String>,
+}
 
 /// A kind of workload whose tasks are summed up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::IndexSet;
@@ -11,7 +12,7 @@ use crate::IndexSet;
 pub type JobId = u64;
 
 /// Selects a whole job (`12`), or some tasks of an array (`12_3`, `12_[4-5]`).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobRef {
     /// The job's ID, or the [raw ID](crate::JobRow::raw_id) of an array task.
     pub id: JobId,

@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of indices that the strided ranges of one text expand to. Each is stored separately.
@@ -12,7 +13,7 @@ const STRIDED_MAX: u64 = 100_000;
 
 /// A set of array indices, stored as ranges. Its text and its JSON are a list such as `1-100,200`. The parser also accepts
 /// strides: `0-30:10`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct IndexSet {
     /// The last index of each range, by its first index. Ranges neither overlap nor touch.

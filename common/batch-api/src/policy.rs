@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::JobSpec;
@@ -17,7 +18,8 @@ const NAME_LEN_MAX: usize = 64;
 const LIST_MAX: usize = 10_000;
 
 /// The partitions and limits of the queue.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "QueuePolicy")]
 pub struct Policy {
     /// In the order of their creation.
     pub partitions: Vec<Partition>,
@@ -31,7 +33,7 @@ pub struct Policy {
 }
 
 /// A named set of nodes, as in slurm.conf(5).
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Partition {
     /// Letters, digits and `-_.`.
     pub name: String,
@@ -46,7 +48,7 @@ pub struct Partition {
 }
 
 /// The most that the running jobs of one user hold together, in all teams. `None` is unlimited.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[allow(missing_docs)] // The fields are counts.
 pub struct UserLimit {
@@ -55,7 +57,7 @@ pub struct UserLimit {
 }
 
 /// A change of the [`Policy`]. Each is idempotent.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PolicyChange {
     /// Creates or changes a partition.
@@ -71,7 +73,7 @@ pub enum PolicyChange {
 }
 
 /// New settings of a [`Partition`]. `None` keeps a setting, and a time of 0 removes it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[allow(missing_docs)] // See `Partition`.
 pub struct PartitionUpdate {

@@ -1,25 +1,9 @@
-//! The queue's HTTP API, below `/jobs/queue` on the leading master.
-//!
-//! | request | body | response |
-//! | --- | --- | --- |
-//! | `POST /submit` | [`Submission`] | [`Submitted`] |
-//! | `POST /query` | [`Query`] | [`Listing`] |
-//! | `POST /control` | [`Control`] | [`Controlled`] |
-//! | `POST /watch` | [`Watch`] | [`Progress`] |
-//! | `POST /await` | [`JobRef`] | whether the job runs, after a wait |
-//! | `POST /attach` | [`Attach`] | [`Allocation`](crate::protocol::Allocation), or `null` if the job is still pending after a wait |
-//! | `POST /files` | `mesos_batch_shipping::protocol::Request` | its `Reply` |
-//! | `POST /policy` | [`PolicyChange`](crate::PolicyChange) | the new [`Policy`](crate::Policy) |
-//! | `GET /accounting?from=DAY&to=DAY`, in days since 1970, inclusive | | a list of [`AccountedUsage`](crate::AccountedUsage) |
-//! | `POST /values` | [`JobRef`] | the [values](crate::Sweep::values) of its first ten tasks, by index |
-//! | `GET /names?name=NAME&directory=PATH` | | a list of [`Candidate`](mesos_api::names::Candidate) |
-//! | `GET /ping` | | `null`, if this master leads |
-//! | `GET /cluster` | | [`ClusterView`](crate::ClusterView) |
-//! | `GET /usage` | | a list of [`UserUsage`](crate::UserUsage) |
+//! The bodies of the queue's HTTP API, below `/jobs/queue` on the leading master. Its `/openapi.json` lists the requests.
 
 use std::collections::BTreeMap;
 
 use mesos_api::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Dependency, JobId, JobRef, JobRow, JobSpec, JobView, Owner, Program, SignalTarget, State};
@@ -40,7 +24,7 @@ pub const QUEUE_PATH: &str = "/jobs/queue";
 pub const NESTED_PATH: &str = "/jobs/nested";
 
 /// Adds a job.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Submission {
     /// A random idempotency key. A client that got no response repeats the request, and gets the same job.
@@ -56,7 +40,7 @@ pub struct Submission {
 }
 
 /// The job is durable.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Submitted {
     /// The job's ID.
@@ -68,8 +52,9 @@ pub struct Submitted {
 }
 
 /// Selects rows. A row must match every list that is not empty.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JobFilter")]
 pub struct Filter {
     /// Jobs and array tasks.
     pub jobs: Vec<JobRef>,
@@ -88,8 +73,9 @@ pub struct Filter {
 }
 
 /// Lists jobs in the order of their IDs.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JobQuery")]
 pub struct Query {
     /// Which rows to list.
     pub filter: Filter,
@@ -110,7 +96,7 @@ pub struct Query {
 }
 
 /// Where a page of a [`Query`] starts.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Cursor {
     /// The first job of the page.
@@ -126,7 +112,7 @@ impl From<JobId> for Cursor {
 }
 
 /// A page of jobs. The rows of an array can continue on the next page.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Listing {
     /// The jobs that have matching rows.
@@ -140,7 +126,7 @@ pub struct Listing {
 }
 
 /// Changes one page of jobs.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Control {
     /// Must not be empty.
@@ -159,9 +145,10 @@ impl Control {
 }
 
 /// A change to jobs.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)] // Each variant describes its fields.
+#[schemars(rename = "JobAction")]
 pub enum Action {
     /// Keeps pending jobs from starting.
     #[default]
@@ -181,8 +168,9 @@ pub enum Action {
 }
 
 /// New settings of a job. `None` keeps a setting.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JobUpdate")]
 pub struct Update {
     /// See [`JobSpec::name`].
     pub name: Option<String>,
@@ -203,7 +191,7 @@ pub struct Update {
 }
 
 /// The outcome of a [`Control`].
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Controlled {
     /// The jobs that the action applied to.
@@ -215,7 +203,7 @@ pub struct Controlled {
 }
 
 /// Why an [`Action`] did not apply to a job.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
     /// There is no such job.
@@ -232,7 +220,7 @@ pub enum Refusal {
 }
 
 /// Waits up to a few seconds for a job to change.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Watch {
     /// The job.
@@ -244,7 +232,7 @@ pub struct Watch {
 }
 
 /// The changes to a job since the previous [`Watch`].
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Progress {
     /// Terminal rows after the cursor, in the order in which they ended. A retried task appears again.

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use mesos_api::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{IndexSet, JobId, JobSpec, Owner, is_default};
 
 /// The state of a job, an array task or a step, with Slurm's names.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "JobState")]
 pub enum State {
     /// Waits to start.
     #[default]
@@ -33,8 +35,9 @@ pub enum State {
 }
 
 /// Why a job is pending, with Slurm's names where Slurm has one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "PendingReason")]
 pub enum Reason {
     /// Not pending, or not considered yet.
     #[default]
@@ -60,7 +63,7 @@ pub enum Reason {
 }
 
 /// A job, with the rows that a [`Query`](crate::Query) selected.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct JobView {
     /// What all rows have in common.
@@ -75,7 +78,7 @@ pub struct JobView {
 }
 
 /// A submitted job.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Job {
     /// Assigned by the queue.
@@ -102,7 +105,7 @@ pub struct Job {
 }
 
 /// The status of a single job, of one array task, or of a group of array tasks that have not started.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct JobRow {
     /// Set for one array task.
@@ -162,7 +165,7 @@ pub struct JobRow {
 }
 
 /// What an attempt holds on one node.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NodeShare {
     /// The agent's hostname.
@@ -198,8 +201,9 @@ pub struct NodeShare {
 }
 
 /// How a process ended. At most one field is not 0.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JobExit")]
 pub struct Exit {
     /// The exit status.
     #[serde(skip_serializing_if = "is_default")]
@@ -218,8 +222,9 @@ impl Exit {
 }
 
 /// What processes have consumed.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JobUsage")]
 pub struct Usage {
     /// User and system time.
     #[serde(skip_serializing_if = "is_default")]
@@ -230,7 +235,7 @@ pub struct Usage {
 }
 
 /// A step of an attempt.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StepRow {
     /// From 0.
@@ -266,7 +271,7 @@ pub struct StepRow {
 }
 
 /// The nodes and settings of the queue.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClusterView {
     /// The cluster's name.
@@ -282,7 +287,7 @@ pub struct ClusterView {
 }
 
 /// An agent, as the queue sees it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NodeRow {
     /// The agent's hostname.
@@ -300,7 +305,7 @@ pub struct NodeRow {
 }
 
 /// Whether a node takes jobs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// It does.
@@ -313,7 +318,7 @@ pub enum NodeState {
 }
 
 /// A user's consumption within a role.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct UserUsage {
     /// The role that was charged.
@@ -333,7 +338,7 @@ pub struct UserUsage {
 }
 
 /// What the jobs of a user have held within a role, in a range of days.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountedUsage {
     /// The role that was charged.
     pub role: String,

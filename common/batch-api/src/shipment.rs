@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::is_default;
@@ -10,10 +11,10 @@ const MARKER_PREFIX: &str = ".shipment-";
 
 /// Makes a worker check that it shares the submitter's directory, and otherwise use a copy. The job's output must be
 /// an [`Output::Directory`](crate::Output::Directory), relative to the submitter's directory.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Shipment {
-    /// Names the job's files among the files of its submitter, who chooses it at random. Listings show others 0.
+    /// Names the job's files among the files of its submitter, who chooses it at random, below 2^53 for JavaScript. Listings show others 0.
     pub id: u64,
     /// Identifies the submitter, who may differ from the job's user. The queue overwrites it at the submission.
     pub namespace: String,
@@ -32,7 +33,7 @@ pub struct Shipment {
 }
 
 /// When a worker uses a copy of the submitter's directory.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ShipMode {
     /// If its node does not share the directory.

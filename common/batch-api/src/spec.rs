@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::schema::Described;
 use mesos_api::{Timestamp, json, v1};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{IndexSet, JobRef, is_default};
 
 /// What the queue needs to schedule a job. The [`Program`] is separate, because it is large and private.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct JobSpec {
     /// Need not be unique.
@@ -72,8 +73,9 @@ pub struct JobSpec {
 }
 
 /// What a job was admitted with, besides its role and its user. Its token gives no more.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JobAccess")]
 pub struct Access {
     /// The names of its secrets.
     #[serde(skip_serializing_if = "is_default")]
@@ -93,7 +95,7 @@ pub struct Access {
 }
 
 /// The front end that submitted a job.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Origin {
     /// `mesos submit`.
@@ -106,8 +108,9 @@ pub enum Origin {
 }
 
 /// Resources and placement. A field is `None` unless the user set it, because Slurm's environment variables depend on that.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "ResourceRequest")]
 pub struct Request {
     /// The number of nodes. By default, as few as hold the tasks.
     #[serde(skip_serializing_if = "is_default")]
@@ -160,8 +163,9 @@ pub struct Request {
 }
 
 /// A memory request, in MiB.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "MemoryRequest")]
 pub enum Memory {
     /// For each node. 0 requests all of its memory.
     PerNode(u64),
@@ -170,8 +174,9 @@ pub enum Memory {
 }
 
 /// A GPU request.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "GpuRequest")]
 pub enum Gpus {
     /// For the whole job.
     Total(u32),
@@ -182,8 +187,9 @@ pub enum Gpus {
 }
 
 /// The tasks of a job array.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "JobArray")]
 pub struct Array {
     /// Must not be empty.
     #[serde(skip_serializing_if = "is_default")]
@@ -194,8 +200,9 @@ pub struct Array {
 }
 
 /// A condition for the start of a job, as in sbatch(1). A condition on an unknown job is satisfied.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "JobDependency")]
 pub enum Dependency {
     /// The other job has started or was cancelled.
     After(JobRef),
@@ -212,7 +219,7 @@ pub enum Dependency {
 }
 
 /// What the workers of a job run. No route of the queue returns it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Program {
     /// Runs on the job's first node.
@@ -259,9 +266,11 @@ pub struct Program {
     pub image: Option<String>,
     /// Mounted in the container on each node.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "messages")]
+    #[schemars(with = "Vec<serde_json::Value>")]
     pub volumes: Vec<v1::Volume>,
     /// Variables that refer to secrets. They override `env`.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "messages")]
+    #[schemars(with = "Vec<serde_json::Value>")]
     pub secret_env: Vec<v1::environment::Variable>,
 }
 
@@ -272,9 +281,10 @@ fn messages<'de, D: serde::Deserializer<'de>, M: Described>(from: D) -> Result<V
 }
 
 /// The main process of a job.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)] // Each variant describes its fields.
+#[schemars(rename = "JobCommand")]
 pub enum Command {
     /// No process: the job holds its nodes until its client releases them or disappears.
     #[default]
@@ -286,9 +296,10 @@ pub enum Command {
 }
 
 /// Where the output of a job goes.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)] // Each variant describes its fields.
+#[schemars(rename = "JobOutput")]
 pub enum Output {
     /// Nowhere.
     #[default]
@@ -310,8 +321,9 @@ impl Output {
 }
 
 /// A signal that announces the time limit.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(rename = "TimeWarning")]
 pub struct Warning {
     /// The signal's number.
     pub signal: i32,
@@ -322,7 +334,7 @@ pub struct Warning {
 }
 
 /// Which processes of a job get a signal.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SignalTarget {
     /// The ranks of all steps.
@@ -337,7 +349,7 @@ pub enum SignalTarget {
 }
 
 /// Who submitted a job. The queue determines this from the authenticated request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Owner {
     /// The account, in a cluster that authenticates.

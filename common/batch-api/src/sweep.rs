@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::is_default;
@@ -18,7 +19,7 @@ use crate::is_default;
 /// let sweep = Sweep { parameters: vec![rate], ..Sweep::default() };
 /// assert_eq!(sweep.arguments(&["--rate={rate}".into(), "{#}{}".into()], 2), ["--rate=0.2", "2{}"]);
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Sweep {
     /// The array has a task for each combination of their values.
@@ -33,7 +34,8 @@ pub struct Sweep {
 }
 
 /// One dimension of a [`Sweep`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SweepParameter")]
 pub struct Parameter {
     /// Empty for the lines of a file.
     pub name: String,

@@ -4,8 +4,9 @@
 //! outside that root is ever read, even through a symlink.
 
 mod open;
+mod search;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, Metadata};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use libprocess::http::{
     Answer, BodyWriter, Method, Principal, Realm, Request, Response, RouteOptions, StatusCode,
 };
-use libprocess::{Context, Future, Process, quoted};
+use libprocess::{Context, Future, Process, Promise, quoted};
 use mesos_api::v1::{FileInfo, TimeInfo};
 
 use self::open::{list, open};
@@ -238,12 +239,14 @@ fn read_real(path: &Path, offset: u64, length: u64) -> io::Result<(u64, Vec<u8>)
     Ok((size, data))
 }
 
-/// The `files` actor, which serves `/files/browse`, `/files/read` and `/files/download`.
+/// The `files` actor, which serves `/files/browse`, `/files/read`, `/files/search` and `/files/download`.
 pub struct Files {
     /// Lists all virtual paths. May block.
     names: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     places: PathResolver,
     may_read: MayRead,
+    /// The searches that wait for their turn. `None` while none runs.
+    searches: Option<VecDeque<(Request, Promise<Response>)>>,
 }
 
 impl Files {
@@ -253,7 +256,7 @@ impl Files {
         may_read: MayRead,
         names: impl Fn() -> Vec<String> + Send + Sync + 'static,
     ) -> Files {
-        Files { names: Arc::new(names), places, may_read }
+        Files { names: Arc::new(names), places, may_read, searches: None }
     }
 
     fn debug(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
@@ -426,6 +429,11 @@ impl Process for Files {
         let read = |summary| RouteOptions::help(summary).only(Method::GET).realm(Realm::ReadOnly);
         ctx.route_with("/browse", read("Lists the files in a directory."), Self::browse);
         ctx.route_with("/read", read("Reads part of a file."), Self::read);
+        ctx.route_with(
+            "/search",
+            read("Searches the logs in a sandbox, for the master's /logs."),
+            Self::search,
+        );
         ctx.route_with("/download", read("Downloads a file."), Self::download);
         ctx.route_with("/debug", read("Lists the virtual paths and their real paths."), Self::debug);
     }

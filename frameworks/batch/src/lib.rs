@@ -11,6 +11,7 @@ pub mod queue;
 mod scheduler;
 
 pub use self::scheduler::{QueueMetrics, Settings};
+pub use http::openapi::describe;
 
 /// The ID of the process that hosts the queue, its principal, and the path prefix of its API.
 pub const ID: &str = mesos_api::built_in::BATCH_PRINCIPAL;

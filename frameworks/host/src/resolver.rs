@@ -4,6 +4,8 @@ use libprocess::http::{Body, Method, Realm, Request, Response, RouteOptions, Sta
 use libprocess::{Context, Future, Pid, Process};
 use mesos_api::names::{Candidate, Kind, Lookup, Match, NameError};
 
+use super::query::Parameter::Text;
+use super::query::check_query;
 use super::responses::{response, unavailable};
 use super::{Host, Hosted};
 
@@ -38,6 +40,9 @@ impl Resolver {
     }
 
     fn find(&mut self, request: Request, _: &mut Context<Self>) -> Future<Response> {
+        if let Err(error) = check_query(&request, &[Text("name"), Text("kinds"), Text("directory")]) {
+            return Future::ready(Response::text(StatusCode::BAD_REQUEST, error.to_string()));
+        }
         let parameter = |name| request.query.get(name).cloned().unwrap_or_default();
         let kinds = match request.query.get("kinds") {
             Some(list) => list.split(',').map(Kind::parse).collect(),

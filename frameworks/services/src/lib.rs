@@ -11,7 +11,7 @@
 //! | `access` | who may see and run a service |
 //! | `recurrence` | cron expressions with a time zone |
 //! | `api` | the stacks API, and in `api/marathon` the adapter |
-//! | `stacks`, `responses` | the bodies of the stacks API and of the views, shared with the CLI |
+//! | `stacks`, `responses` | the bodies of the stacks API, shared with the CLI |
 
 mod access;
 mod api;
@@ -27,7 +27,7 @@ pub mod stacks;
 mod suggest;
 mod table_sync;
 
-pub use api::marathon;
+pub use api::{describe, marathon};
 pub use endpoints::{NameReplica, NameServer};
 pub use suggest::nearest_match;
 
@@ -38,8 +38,3 @@ const FRAMEWORK: &str = "marathon";
 
 /// The process that hosts the services scheduler. It publishes endpoints to an optional DNS server.
 pub type Host = mesos_host::Host<scheduler::ServiceScheduler>;
-
-/// Parses a time such as `2015-09-25T15:13:48.343Z` into seconds since the Unix epoch. Returns `None` if it is malformed.
-pub fn seconds_of(time: &str) -> Option<f64> {
-    mesos_api::Timestamp::parse(time).map(|moment| moment.0 as f64 / 1000.0)
-}

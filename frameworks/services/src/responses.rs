@@ -1,4 +1,4 @@
-//! The rows of the scheduler's views, and the parts that they share with the status of a stack. Times are RFC 3339 strings in UTC.
+//! The rows of the list of services, and the parts that they share with the status of a stack. Times are RFC 3339 strings in UTC.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// An element of `GET /v2/addresses`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceAddresses {
-    /// The ID of the app.
+    /// The ID of the service.
     pub id: String,
     /// The ports that answer on every agent.
     pub ports: Vec<mesos_discovery::PublishedPort>,
@@ -21,10 +21,57 @@ pub struct ServiceAddresses {
     pub failure: Option<String>,
 }
 
-/// A row of `GET /v2/views/apps`, whose body is a [`mesos_api::views::Page`].
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct AppRow {
-    /// App ID, such as `/shop/web`.
+/// The body of `GET /v1/services/{id}`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceDetail {
+    /// As in the list of services.
+    pub service: ServiceRow,
+    /// Also those that are stopped and keep their volumes.
+    pub instances: Vec<InstanceRow>,
+    /// Stays after the service has recovered.
+    pub last_failure: Option<LastFailure>,
+    /// When the backoff after a failure ends.
+    pub next_launch_at: Option<Timestamp>,
+}
+
+/// One copy of a service.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct InstanceRow {
+    /// As in a merged log, such as `web-1f3c9a.2`.
+    pub name: String,
+    /// The ID of its latest task.
+    pub task_id: String,
+    /// That task's state, such as `running`; or `unhealthy`, `disconnected` or `unknown`.
+    pub state: String,
+    /// The hostname of its machine.
+    pub host: String,
+    /// The ID of that machine's agent.
+    pub agent_id: String,
+    /// Its ports on that machine.
+    pub ports: Vec<u16>,
+    /// When it started. `None` if it is stopped.
+    pub since: Option<Timestamp>,
+    /// Whether it has the spec that the service converges to.
+    pub is_current: bool,
+}
+
+/// The last instance of a service that has failed.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LastFailure {
+    /// When it failed.
+    pub at: Timestamp,
+    /// The ID of its task.
+    pub task_id: String,
+    /// The hostname of its machine.
+    pub host: String,
+    /// Such as its exit status.
+    pub message: String,
+}
+
+/// A row of `GET /v1/services`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceRow {
+    /// Such as `/shop/web`.
     pub id: String,
     /// The ID of its stack.
     pub stack: String,
@@ -37,7 +84,7 @@ pub struct AppRow {
     pub instances: usize,
     /// Number of running instances, without those on `disconnected_agents`.
     pub running: usize,
-    /// Number of healthy instances. Absent if the app has no health checks.
+    /// Number of healthy instances. Absent if the service has no health checks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthy: Option<usize>,
     /// IDs of the instances' agents that the master has no contact with.
@@ -50,29 +97,33 @@ pub struct AppRow {
     pub cpus: f64,
     /// Megabytes of memory per instance.
     pub mem: f64,
-    /// The app's image or command.
+    /// Its image or command.
     pub runs: String,
     /// In the state `blocked`, the ID of the failed service of its stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_by: Option<String>,
+    /// The names of the secrets that it uses.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub secrets: BTreeSet<String>,
+    /// Whether it is a one-off service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub runs_once: bool,
     /// Time of the latest version, in Unix seconds.
     pub since: f64,
-    /// Set if the app runs on a schedule. Between runs, its state is `scheduled` or `failed`.
+    /// Set if the service runs on a schedule. Between runs, its state is `scheduled` or `failed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleStatus>,
 }
 
-/// The runs of an app that has a schedule. It is also stored with the app.
+/// The runs of a service that has a schedule. It is also stored with the service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ScheduleStatus {
     /// The cron expression.
     pub cron: String,
-    /// `None` while the app is suspended.
-    #[schemars(with = "Option<String>")]
+    /// `None` while the service is suspended.
     pub next_run_at: Option<Timestamp>,
     /// When `next_run_at` was computed.
-    #[schemars(with = "String")]
     pub planned_at: Timestamp,
     /// Whether a run has started and not ended.
     pub is_active: bool,
@@ -92,7 +143,6 @@ pub struct ScheduleStatus {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Run {
     /// When its end was recorded.
-    #[schemars(with = "String")]
     pub ended_at: Timestamp,
     /// Whether an instance failed for good, or the run was stopped.
     pub has_failed: bool,

@@ -1,7 +1,7 @@
 //! The request and response bodies of the stacks API, which is served under `/v1`.
 //!
 //! A stack is a numbered revision of service specs. One request applies it, and the scheduler converges to it.
-//! `GET /v1/openapi.json` describes the API, and is derived from these types.
+//! The master's `/openapi.json` is derived from these types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -100,7 +100,7 @@ pub enum Change {
         /// The volume's stack and name, such as `/eng/shop/data`.
         volume: String,
     },
-    /// Like `OpenVolume`, but mounts a new, empty volume for writing. After `POST /v2/volumes?moved=VOLUME&task=ID`, that replaces the
+    /// Like `OpenVolume`, but mounts a new, empty volume for writing. After `POST /v1/volumes?moved=VOLUME&task=ID`, that replaces the
     /// volume; if the service is removed first, it is discarded. The volume's services must be stopped, and cannot start meanwhile.
     OpenDestination {
         /// The volume's stack and name.
@@ -254,7 +254,6 @@ pub struct RevisionSummary {
     /// Counts from 1.
     pub number: u64,
     /// When it was applied.
-    #[schemars(with = "String")]
     pub at: Timestamp,
     /// The principal that applied it. `None` without authentication, and for an automatic rollback.
     pub author: Option<String>,
@@ -411,6 +410,10 @@ pub struct ServiceStatus {
     pub has_crashed: bool,
     /// `HOST:PORT` of the first few instances.
     pub endpoints: Vec<String>,
+    /// Where a browser finds it, if it speaks HTTP: the hosts of its ingress routes, its published ports, or else an instance.
+    pub urls: Vec<String>,
+    /// The IDs of the services that it depends on.
+    pub needs: Vec<String>,
     /// Its published ports, and its names within the stack.
     pub addresses: Option<ServiceAddresses>,
 }
@@ -443,13 +446,13 @@ pub enum Phase {
     Leaving,
 }
 
-/// The state of a named volume. `GET /v2/volumes` returns it by persistence ID.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// The state of a named volume. `GET /v1/volumes` returns it by persistence ID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
 pub enum VolumeState {
     /// Services that name the volume mount it.
     Attached,
-    /// No service mounts it: another volume has its name, or it awaits `POST /v2/volumes?attach=ID`.
+    /// No service mounts it: another volume has its name, or it awaits `POST /v1/volumes?attach=ID`.
     Detached,
     /// An import or a move is writing to it.
     Filling,

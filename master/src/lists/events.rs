@@ -11,9 +11,9 @@ use mesos_auth::directory::Directory;
 use mesos_auth::{Action, Permissions};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::owner::{app_of, is_forged};
 use super::rows::state_name;
 use super::value::{Row, columns, non_empty};
+use crate::owner::{app_of, is_forged};
 use crate::{Change, ClusterChange, Framework, TaskRecord};
 
 /// Two ring buffers, so that a burst of short tasks does not evict the loss of an agent. The events are shared,

@@ -14,7 +14,6 @@ mod events;
 mod filter;
 mod history;
 mod limited;
-mod owner;
 mod problems;
 mod routes;
 mod rows;

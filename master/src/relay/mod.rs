@@ -2,6 +2,7 @@
 //!
 //! | path | response |
 //! | --- | --- |
+//! | `/logs`, `/usage` | the answers of all agents of a stack, a service or a job; see `gather` |
 //! | `/relay/files/AGENT/browse?path=…` | a directory listing |
 //! | `/relay/files/AGENT/read?path=…&offset=…&length=…` | a byte range of a file, as from `READ_FILE` |
 //! | `/relay/files/AGENT/download?path=…` | a whole file |
@@ -20,6 +21,7 @@
 //! ACLs first, because an agent may have none.
 
 mod actors;
+mod gather;
 mod owners;
 
 use libprocess::daemon::DaemonContext;
@@ -38,7 +40,7 @@ use mesos_auth::{Action, AuthPolicy};
 use mesos_detector::HostPort;
 use serde_json::json;
 
-use self::owners::{owner_of_executor, owner_of_task, reachable, role_of_executor};
+use self::owners::{allows, owner_of_executor, owner_of_task, reachable, role_of_executor};
 use crate::admin_address::AdminAddresses;
 use crate::endpoints::{self, Serve};
 use crate::redirect::encode_segments;
@@ -81,6 +83,8 @@ impl Process for Relay {
     const AUTHORIZES_REQUESTS: bool = true;
 
     fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.serve(endpoints::LOGS, self.master.on_leader(Self::logs));
+        ctx.serve(endpoints::USAGE, self.master.on_leader(Self::usage));
         ctx.serve(endpoints::RELAY_FILES, self.master.on_leader(Self::files));
         ctx.serve(endpoints::RELAY_AGENTS, self.master.on_leader(Self::agents));
         ctx.serve(endpoints::RELAY_CUSTOM, self.master.on_leader(Self::custom));
@@ -111,9 +115,7 @@ impl Relay {
             Some(Grant::Log) => permissions.allow(Action::AccessLog, None),
             _ if !permissions.are_limited() => true,
             Some(Grant::Sandbox { framework_id, executor_id }) => {
-                let user = owner_of_executor(&cluster, &id, framework_id, executor_id);
-                let role = role_of_executor(&cluster, &id, framework_id, executor_id);
-                permissions.allow_owned(Action::AccessSandbox, user.as_deref(), role)
+                allows(&permissions, Action::AccessSandbox, &cluster, &id, framework_id, executor_id)
             }
             _ => permissions.allow(Action::AccessSandbox, None),
         };
@@ -225,12 +227,16 @@ impl Relay {
         request: &Request,
         ctx: &mut Context<Self>,
     ) -> Answer {
+        self.authenticate(agent, &mut outgoing, request, ctx);
+        ctx.forward(agent.pid.address(), outgoing).map(sanitize_response).into()
+    }
+
+    fn authenticate(&self, agent: &Agent, outgoing: &mut Outgoing, request: &Request, ctx: &Context<Self>) {
         match self.node_of(agent) {
             // This master's certificate authenticates the request.
             Some(node) => outgoing.server = Some(node.to_owned()),
             None => self.add_authorization(request, &mut outgoing.headers, ctx),
         }
-        ctx.forward(agent.pid.address(), outgoing).map(sanitize_response).into()
     }
 
     /// Returns the name in the agent's certificate, if the cluster is managed.

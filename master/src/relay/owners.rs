@@ -3,6 +3,7 @@
 use libprocess::http::{Response, StatusCode};
 use libprocess::quoted;
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskId};
+use mesos_auth::{Action, Permissions};
 
 use crate::{Agent, Framework, Snapshot, TaskRecord};
 
@@ -13,6 +14,19 @@ pub(super) fn reachable<'a>(cluster: &'a Snapshot, id: &AgentId) -> Result<&'a A
         Some(_) => refused(StatusCode::SERVICE_UNAVAILABLE, "is disconnected"),
         None => refused(StatusCode::NOT_FOUND, "is not registered"),
     }
+}
+
+/// Returns whether the client may do `action` with an executor's container or sandbox.
+pub(super) fn allows(
+    permissions: &Permissions,
+    action: Action,
+    cluster: &Snapshot,
+    agent: &AgentId,
+    framework: &str,
+    executor: &str,
+) -> bool {
+    let user = owner_of_executor(cluster, agent, framework, executor);
+    permissions.allow_owned(action, user.as_deref(), role_of_executor(cluster, agent, framework, executor))
 }
 
 /// The user of an active task's executor, and the task's role.
@@ -76,6 +90,6 @@ pub(super) fn owner_of_executor(
 }
 
 /// A command executor has the same ID as its task.
-fn executor_of(task: &TaskRecord) -> &str {
+pub(super) fn executor_of(task: &TaskRecord) -> &str {
     task.executor_id.as_ref().map_or(task.task_id.as_str(), ExecutorId::as_str)
 }

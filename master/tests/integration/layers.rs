@@ -11,7 +11,7 @@ const LAYERS: [&[&str]; 9] = [
     &["views"],
     &["actor"],
     &["leadership"],
-    &["admin_address", "self_check"],
+    &["admin_address", "owner", "self_check"],
     &["backups", "identity", "lists", "membership", "program_relay", "relay", "service_table"],
     &["start"],
 ];

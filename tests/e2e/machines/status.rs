@@ -54,12 +54,12 @@ fn status_names_apps_with_their_causes_until_they_are_repaired() {
     it.run(&["run", "backup", "--cpus=0.1", "--cron=@yearly", "--", &needs("tape")]);
     it.run(&["run", "backup"]);
     for text in [
-        "App /checkout is crash-looping",
+        "Service /checkout is crash-looping",
         "stderr: no database",
-        "App /cart fails its health check",
+        "Service /cart fails its health check",
         "the check exited with status 3: no cache",
-        "App /search is waiting for an agent  0 of 1 up; needs 640 CPUs; the largest agent has ",
-        "App /backup failed in its last run",
+        "Service /search is waiting for an agent  0 of 1 up; needs 640 CPUs; the largest agent has ",
+        "Service /backup failed in its last run",
     ] {
         let status = wait_for_problem(&masters, text);
         assert!(!status.contains("marathon"), "{status}");
@@ -110,7 +110,7 @@ fn checks_on_the_agent_are_reported_within_their_grace_period() {
     ] {
         it.create(json!({"id": id, "cpus": 0.1, "mem": 32, "cmd": sleep, "healthChecks": [fast(check)]}));
     }
-    for text in ["status 1: no cache", "App /web fails its health check"] {
+    for text in ["status 1: no cache", "Service /web fails its health check"] {
         wait_for_problem(&masters, text);
     }
     assert_eq!(
@@ -131,7 +131,7 @@ fn an_app_without_any_instance_is_reported_during_its_deployment() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let uri = format!("http://{}/web.tar", silent.local_addr().expect("an address"));
     it.create(json!({"id": "web", "cpus": 0.1, "mem": 32, "cmd": unique_sleep(), "fetch": [{"uri": uri}]}));
-    wait_for_problem(&it.cluster.address(), "App /web has not finished its deployment  0 of 1 up");
+    wait_for_problem(&it.cluster.address(), "Service /web has not finished its deployment  0 of 1 up");
     drop(silent);
     it.run(&["rm", "web", "--force", "--yes"]);
     wait_for_no_problems(&it.cluster.address());
@@ -148,7 +148,7 @@ fn nothing_is_running_on_a_silent_agent() {
         get_json(it.cluster.port, "/services/v2/apps/web")["app"]["tasksRunning"] == 1
     });
     it.cluster.agents[0].signal("-STOP");
-    wait_for_problem(&masters, "App /web is on an absent agent  0 of 1 up");
+    wait_for_problem(&masters, "Service /web is on an absent agent  0 of 1 up");
     for command in [&["ps"][..], &["tasks"], &["why", "app:web"], &["why", "task:web"]] {
         let output = it.run(command);
         assert!(!output.contains("running"), "{command:?}: {output}");

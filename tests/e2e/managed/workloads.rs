@@ -86,8 +86,9 @@ fn lists_and_streams_show_only_the_workloads_of_the_team() {
         assert!(!line.contains("hidden"), "{line}");
     }
 
-    let services = ["apps", "groups", "deployments", "queue", "endpoints", "addresses", "views/apps"];
-    for path in services.map(|path| format!("/services/v2/{path}")) {
+    let services = ["apps", "groups", "deployments", "queue", "endpoints", "addresses"]
+        .map(|it| format!("/services/v2/{it}"));
+    for path in services.into_iter().chain(["/services/v1/services".to_owned()]) {
         let [of_admin, of_viewer] =
             [&admin, &viewer].map(|who| send(&cluster, who, "GET", &path, &Value::Null).1);
         assert!(of_admin.contains("hidden"), "{path}: {of_admin}");

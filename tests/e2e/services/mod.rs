@@ -45,14 +45,14 @@ fn a_new_leader_does_not_call_a_cluster_with_an_old_problem_healthy() {
         request(cluster.services_port, "PUT", "/v2/apps/web", &[JSON], app.as_bytes());
         get_json(cluster.services_port, "/v2/apps/web")["app"].is_object()
     });
-    eventually(SOON, "the app is reported", || status(&cluster).1.contains("App /web"));
+    eventually(SOON, "the app is reported", || status(&cluster).1.contains("Service /web"));
 
     let leader = cluster.leader();
     cluster.masters[leader].kill();
     eventually(SOON, "the new leader reports the app", || {
         let (code, text) = status(&cluster);
         assert_ne!(code, 0, "{text}");
-        text.contains("App /web")
+        text.contains("Service /web")
     });
 }
 

@@ -74,6 +74,10 @@ fn a_task_can_open_only_its_own_gpus() {
     };
     assert_eq!(get_json(cluster.port, "/slaves")["slaves"][0]["resources"]["gpus"], 2.0);
     assert_eq!([launch("first"), launch("second")], [[true, false], [false, true]]);
+    // The library reports 50 % for the second GPU. The agent samples it every 15 s.
+    eventually(4 * SOON, "the history has the GPU's utilization", || {
+        get_json(cluster.port, "/usage?task=second")["series"]["second"][0]["gpus"] == 0.5
+    });
 
     // The next agent recovers each task's GPU assignment.
     cluster.agents[0].signal("-KILL");

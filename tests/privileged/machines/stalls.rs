@@ -129,7 +129,7 @@ fn survive(fault: Fault, n_masters: usize) {
         assert!(command.wait(TIMEOUT).success());
     }
     until("the job has finished", || {
-        cluster.get("/services/v2/views/apps?filter=job")["rows"][0]["state"] == "finished"
+        cluster.get("/services/v1/services?filter=job")["rows"][0]["state"] == "finished"
     });
     // By now, the agent timeout would have expired.
     sleep(HALF_OF_THE_FAULT);

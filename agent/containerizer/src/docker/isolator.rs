@@ -414,6 +414,10 @@ impl Isolator for Docker {
         }
     }
 
+    fn busy_gpus(&self, container: &ContainerId) -> Option<f64> {
+        self.0.settings.gpus.as_ref()?.busy(container)
+    }
+
     fn usage(&self, container: &ContainerId, _: &[Stat], usage: &mut ResourceStatistics) {
         if !self.0.known().contains_key(container) {
             return;

@@ -86,6 +86,7 @@ impl Isolation {
         let _ = self.each(|isolator| {
             isolator.usage(&self.container, processes, &mut usage.statistics);
             isolator.status(&self.container, &mut usage.status);
+            usage.busy_gpus = usage.busy_gpus.or_else(|| isolator.busy_gpus(&self.container));
             Ok(())
         });
     }
@@ -130,4 +131,6 @@ pub struct Usage {
     pub statistics: Box<ResourceStatistics>,
     /// The status that the isolators report, such as IP addresses.
     pub status: ContainerStatus,
+    /// See [`Isolator::busy_gpus`].
+    pub busy_gpus: Option<f64>,
 }

@@ -107,6 +107,10 @@ impl Isolator for Monitored {
         self.or_default(|it| it.usage(container, processes, usage));
     }
 
+    fn busy_gpus(&self, container: &ContainerId) -> Option<f64> {
+        self.or_default(|it| it.busy_gpus(container))
+    }
+
     fn status(&self, container: &ContainerId, status: &mut ContainerStatus) {
         self.or_default(|it| it.status(container, status));
     }

@@ -127,6 +127,11 @@ pub trait Isolator: Any + Send + Sync {
     /// true.
     fn usage(&self, _container: &ContainerId, _processes: &[Stat], _usage: &mut ResourceStatistics) {}
 
+    /// Returns the sum of the utilization of the container's GPUs, each from 0 to 1, if this isolator has given it any.
+    fn busy_gpus(&self, _container: &ContainerId) -> Option<f64> {
+        None
+    }
+
     /// Adds status information such as IP addresses and cgroups.
     fn status(&self, _container: &ContainerId, _status: &mut ContainerStatus) {}
 

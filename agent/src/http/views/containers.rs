@@ -1,11 +1,11 @@
-//! `/containers`, `/monitor/statistics` and `/containerizer/debug`: the status and usage of the containers.
+//! `/containers`, `/monitor/statistics`, `/monitor/history` and `/containerizer/debug`: the status and usage of the containers.
 
 use std::time::Duration;
 
 use libprocess::http::{Answer, Request, Response, StatusCode};
 use libprocess::{Context, Future, Promise};
 use mesos_api::v1::{ContainerId, ContainerStatus, ExecutorId, FrameworkId, ResourceStatistics};
-use mesos_auth::Permissions;
+use mesos_auth::{Action, Permissions};
 use serde::Serialize;
 use serde_json::json;
 
@@ -65,6 +65,22 @@ pub(in crate::http) fn containers(agent: &mut Agent, request: Request, _ctx: &mu
             && wanted(&executor_id, executor.map(|it| &*it.executor_id.value))
     });
     all.map(move |all| request.json(documents(all.iter(), true))).into()
+}
+
+/// Returns the [samples](mesos_api::usage::Sample) of one executor. It has none if the client may not view it.
+pub(in crate::http) fn history(agent: &mut Agent, request: Request, _ctx: &mut Context<Agent>) -> Response {
+    let Some((framework, executor)) = request.query.get("framework_id").zip(request.query.get("executor_id"))
+    else {
+        return Response::text(StatusCode::BAD_REQUEST, "Expecting 'framework_id' and 'executor_id'");
+    };
+    let permissions = agent.security.permissions(request.principal.clone());
+    let series = agent.usage.series.get(&(framework.as_str().into(), executor.as_str().into()));
+    let may_list = permissions.allow(Action::GetEndpoint, Some("/containers"));
+    let visible = series.filter(|it| may_list && permissions.allow(Action::ViewContainer, Some(&it.user)));
+    Response::json(
+        serde_json::to_vec(&Vec::from_iter(visible.into_iter().flat_map(|it| &it.samples)))
+            .unwrap_or_default(),
+    )
 }
 
 /// Lists the containers whose first process has not been forked yet.

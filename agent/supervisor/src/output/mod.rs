@@ -20,14 +20,14 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Gid, Uid, getpid, setfsgid, setfsuid};
 use serde::{Deserialize, Serialize};
 
+pub use self::log_file::Limit;
 use self::log_file::LogFile;
-pub use self::log_file::{Limit, Mark, counter_file, index_file};
 use crate::descriptors::Inherited;
 
 /// The copy buffer size: the default capacity of a pipe.
 const CHUNK_BYTES: usize = 64 << 10;
 const STACK_BYTES: usize = 256 << 10;
-/// Consecutive pieces of one stream share a [`Mark`] for this long, in nanoseconds.
+/// Consecutive pieces of one stream share a [`Mark`](mesos_log_format::Mark) for this long, in nanoseconds.
 const RESOLUTION_NANOS: u64 = 1_000_000;
 
 /// How a container's output is written.
@@ -218,6 +218,8 @@ mod tests {
     use std::fs::{self, File};
     use std::io::Write as _;
     use std::path::Path;
+
+    use mesos_log_format::{Mark, counter_file, index_file};
 
     use super::*;
 

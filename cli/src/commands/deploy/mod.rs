@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 
 use self::compose::ComposeFlags;
 use self::stateful::Stateful;
-use crate::commands::services::{DeploymentFlags, Services, id, request};
+use crate::commands::services::{DeploymentFlags, Services, request};
 use crate::error::CommandError;
 use crate::output::counted;
 
@@ -154,7 +154,7 @@ fn import(mut files: Definitions, flags: &DeployFlags) -> anyhow::Result<ExitCod
         &mut files.apps,
     )?;
     if !files.dumped.is_empty() {
-        let info: Info = services.get_json("/info")?;
+        let info: Info = services.ask("GET", "/v2/info")?;
         drop_foreign_roles(&mut files, &running, &info.marathon_config.mesos_role);
     }
     let Definitions { apps, groups, exported, .. } = files;
@@ -223,11 +223,12 @@ fn remove_other_roles(app: &mut Value, allowed: &[Option<&str>]) -> BTreeSet<Str
 /// Returns the current app definitions, normalized by [`apps_in`].
 fn running(services: &Services) -> anyhow::Result<BTreeMap<String, Value>> {
     let mut running = BTreeMap::new();
-    for app in services.apps()? {
+    let mut reply: BTreeMap<String, Vec<Value>> = services.ask("GET", "/v2/apps")?;
+    for app in reply.remove("apps").unwrap_or_default() {
         // Another scheduler may accept definitions that this version cannot parse.
         match apps_in(app.clone()) {
             Ok(apps) => running.extend(apps),
-            Err(_) => _ = running.insert(id(&app).to_owned(), app),
+            Err(_) => _ = running.insert(app["id"].as_str().unwrap_or_default().to_owned(), app),
         }
     }
     Ok(running)

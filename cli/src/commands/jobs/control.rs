@@ -27,7 +27,9 @@ pub(crate) fn apply(flags: &ChangeFlags, jobs: &[Object], action: Action, done: 
     }
     let ids = Vec::from_iter(jobs.iter().map(JobRef::to_string));
     flags.confirm(&format!("{}: will be {done}", ids.join(", ")), false)?;
-    let refused = queue.control(jobs.clone(), action)?.refused;
+    let outcome = queue.control(jobs.clone(), action)?;
+    crate::output::record("jobs", &outcome);
+    let refused = outcome.refused;
     for job in jobs.iter().filter(|job| refused.iter().all(|(id, _)| *id != job.id)) {
         outln!("{job}: {done}");
     }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use mesos_api::Timestamp;
 use mesos_batch_api::{Exit, JobRow, JobView, Reason, State, hostlist};
 
-use crate::output::{now, number, span};
+use crate::output::{now, number, seconds, span};
 
 pub(crate) fn state_name(state: State) -> &'static str {
     match state {
@@ -19,11 +18,6 @@ pub(crate) fn state_name(state: State) -> &'static str {
         State::NodeFail => "node lost",
         State::OutOfMemory => "out of memory",
     }
-}
-
-/// Converts to Unix seconds.
-pub(super) fn seconds(at: Timestamp) -> f64 {
-    at.0 as f64 / 1000.0
 }
 
 pub(crate) fn elapsed_secs(row: &JobRow) -> Option<f64> {

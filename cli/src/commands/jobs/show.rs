@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use mesos_batch_api::{IndexSet, JobId, JobRef, JobView, State};
 use serde::Serialize;
 
-use super::describe::{self, overall_state, seconds, state_name};
+use super::describe::{self, overall_state, state_name};
 use super::session::QueueSession;
 use crate::commands::submit::stderr_tail;
 use crate::lists::{List, amount, column};
-use crate::output::{Rows, megabytes, now, number, outln, print, span};
+use crate::output::{Rows, megabytes, now, number, outln, print, seconds, span};
+
+/// The most failed tasks whose values are shown.
+const VALUES_MAX: usize = 10;
 
 /// A row of `mesos ps`. Times are in Unix seconds.
 #[derive(Serialize)]
@@ -79,7 +82,7 @@ fn values(queue: &QueueSession, id: JobId, indices: IndexSet) -> anyhow::Result<
     } else {
         queue.api.values(&JobRef { id, indices: Some(indices) })?
     };
-    let all = all.into_iter().filter(|(_, values)| !values.is_empty());
+    let all = all.into_iter().filter(|(_, values)| !values.is_empty()).take(VALUES_MAX);
     Ok(all.map(|(index, values)| (index, Vec::from_iter(values.into_iter().map(pair)).join(" "))).collect())
 }
 

@@ -10,11 +10,11 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRow, SetSecret, VALUE_MAX};
+use mesos_services::responses::ServiceRow;
 use mesos_services::stacks::{Apply, Change};
-use serde_json::Value;
 
 pub(crate) use self::references::SecretReferenceFlags;
-use super::services::{DeploymentFlags, Services, id, request};
+use super::services::{DeploymentFlags, Services, request};
 use crate::args::without_list;
 use crate::change::ChangeFlags;
 use crate::client::ClusterFlags;
@@ -29,7 +29,7 @@ use crate::prompt;
   mesos secrets list                         list the secrets of your teams
   mesos secrets set eng/db                   prompt for the value, or read it from stdin
   mesos secrets set eng/tls --file key.pem --roll
-                                             also restart the apps that use it
+                                             also restart the services that use it
   mesos secrets remove eng/db
 
 Only tasks receive the value of a secret; see --secret-env and --secret-mount in `mesos run --help`.")]
@@ -65,7 +65,7 @@ struct SetFlags {
     /// File with the exact value. Defaults to stdin, where a single line of text loses its line ending.
     #[arg(long = "file", value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Replace the instances of the apps that use the secret, with a rolling restart.
+    /// Replace the instances of the services that use the secret, with a rolling restart.
     #[arg(long = "roll")]
     roll: bool,
     #[command(flatten)]
@@ -123,7 +123,7 @@ fn set(SetFlags { name, file, roll, deployment }: &SetFlags) -> anyhow::Result<E
     outln!("{name}: set");
     match (*roll, users.is_empty()) {
         (true, false) => return restart(&users, &services, deployment),
-        (true, true) => outln!("no app uses it"),
+        (true, true) => outln!("no service uses it"),
         (false, false) => {
             outln!("running instances of {} keep the old value; --roll replaces them", ids(&users))
         }
@@ -162,27 +162,27 @@ fn without_line_ending(value: &[u8]) -> &[u8] {
     }
 }
 
-/// Returns the definitions of the apps that refer to a secret.
-fn users_of(name: &SecretName, services: &Services) -> anyhow::Result<Vec<Value>> {
-    let mut all = services.apps()?;
-    all.retain(|definition| {
-        let secrets = definition["secrets"].as_object().into_iter().flat_map(|it| it.values());
-        secrets.filter_map(|it| it["source"].as_str()?.parse::<SecretName>().ok()).any(|it| it == *name)
-    });
-    Ok(all)
+/// Returns the services that refer to a secret.
+fn users_of(name: &SecretName, services: &Services) -> anyhow::Result<Vec<ServiceRow>> {
+    let refers =
+        |row: &ServiceRow| row.secrets.iter().any(|it| it.parse().is_ok_and(|it: SecretName| it == *name));
+    Ok(services.rows("")?.into_iter().filter(refers).collect())
 }
 
-fn ids(definitions: &[Value]) -> String {
-    definitions.iter().map(id).collect::<Vec<_>>().join(", ")
+fn ids(rows: &[ServiceRow]) -> String {
+    Vec::from_iter(rows.iter().map(|it| it.id.as_str())).join(", ")
 }
 
 /// Restarts as many of `users` as possible, and fails if any of them keeps the old value.
-fn restart(users: &[Value], services: &Services, deployment: &DeploymentFlags) -> anyhow::Result<ExitCode> {
+fn restart(
+    users: &[ServiceRow],
+    services: &Services,
+    deployment: &DeploymentFlags,
+) -> anyhow::Result<ExitCode> {
     let restart = |ids| request(Change::Restart(ids));
     let (mut accepted, mut failures) = (Vec::new(), Vec::new());
     // A one-off service has no instance with the old value, and must not run again.
-    let runs = |it: &&Value| it["instances"] != 0 && it["extensions"]["lifecycle"]["once"] != true;
-    for user in users.iter().filter(runs).map(|it| id(it).to_owned()) {
+    for user in users.iter().filter(|it| it.instances > 0 && !it.runs_once).map(|it| it.id.clone()) {
         match services.apply(&Apply { dry_run: true, ..restart(vec![user.clone()]) }) {
             Ok(_) => accepted.push(user),
             Err(error) => failures.push(format!("{user} was not restarted: {error:#}")),

@@ -6,15 +6,13 @@ use anyhow::Context;
 use mesos_api::error::ErrorCode;
 use mesos_api::names::{Kind, Object};
 use mesos_api::views::Page;
-use mesos_services::marathon::responses::{AppStatus, Task};
-use mesos_services::responses::AppRow;
+use mesos_services::responses::{ServiceDetail, ServiceRow};
+use mesos_services::spec::Invalid;
 use mesos_services::stacks::{Apply, Plan, StackSpecs, StackStatus};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::client::{Client, known, percent_encode, with_query};
-use crate::commands::scheduler_error::SchedulerError;
 use crate::error::CommandError;
 use crate::http;
 
@@ -32,44 +30,15 @@ pub(crate) struct Services {
     pub(crate) client: Client,
 }
 
-/// An app as the scheduler returns it: its ID and its runtime state.
-pub(crate) struct App {
-    id: String,
-    pub(crate) status: AppStatus,
-    /// The whole response, for `-o json`.
-    pub(crate) json: Value,
-}
-
-impl App {
-    pub(crate) fn parse(json: Value) -> anyhow::Result<App> {
-        let id = json["id"].as_str().context(NOT_A_SCHEDULER)?.to_owned();
-        let status = AppStatus::deserialize(&json).context(NOT_A_SCHEDULER)?;
-        Ok(App { id, status, json })
-    }
-
-    pub(crate) fn id(&self) -> &str {
-        &self.id
-    }
-
-    pub(crate) fn tasks(&self) -> &[Task] {
-        self.status.tasks.as_deref().unwrap_or_default()
-    }
-}
-
 impl Services {
     /// Returns the scheduler in the leading master.
     pub(crate) fn of(client: &Client) -> Services {
         Services { client: client.clone() }
     }
 
-    /// Sends `GET /v2{path}`.
-    pub(crate) fn get(&self, path: &str) -> anyhow::Result<Value> {
-        self.ask("GET", path, None)
-    }
-
-    /// Sends a request to a path under `/v2`, which is Marathon's API.
-    pub(crate) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
-        self.send(method, &format!("/v2{path}"), body)
+    /// Sends a request without a body to a path below `/services`.
+    pub(crate) fn ask<T: DeserializeOwned>(&self, method: &str, path: &str) -> anyhow::Result<T> {
+        parse(self.send(method, path, None)?)
     }
 
     /// Applies a change, or returns its plan.
@@ -79,11 +48,11 @@ impl Services {
 
     /// Returns the status of a stack. `id` names the stack or one of its services. `revision` defaults to the latest.
     pub(crate) fn stack(&self, id: &str, revision: Option<u64>) -> anyhow::Result<StackStatus> {
-        parse(self.send("GET", &stack_path("stacks", id, revision), None)?)
+        self.ask("GET", &stack_path("stacks", id, revision))
     }
 
     pub(crate) fn specs(&self, id: &str, revision: Option<u64>) -> anyhow::Result<StackSpecs> {
-        parse(self.send("GET", &stack_path("specs", id, revision), None)?)
+        self.ask("GET", &stack_path("specs", id, revision))
     }
 
     pub(crate) fn promote(&self, id: &str, force: bool) -> anyhow::Result<()> {
@@ -96,12 +65,12 @@ impl Services {
     }
 
     /// Returns the rows of the services that match `filter`.
-    pub(crate) fn rows(&self, filter: &str) -> anyhow::Result<Vec<AppRow>> {
+    pub(crate) fn rows(&self, filter: &str) -> anyhow::Result<Vec<ServiceRow>> {
         let mut rows = Vec::new();
         loop {
             let asked =
                 [("filter", filter), ("from", &rows.len().to_string()), ("rows", &PAGE_SIZE.to_string())];
-            let part: Page<AppRow> = self.get_json(&with_query("/views/apps", &asked))?;
+            let part: Page<ServiceRow> = self.ask("GET", &with_query("/v1/services", &asked))?;
             let is_last = part.rows.len() < PAGE_SIZE;
             rows.extend(part.rows);
             if is_last {
@@ -111,12 +80,12 @@ impl Services {
     }
 
     /// Returns the row of one service.
-    pub(crate) fn row(&self, id: &str) -> anyhow::Result<AppRow> {
+    pub(crate) fn row(&self, id: &str) -> anyhow::Result<ServiceRow> {
         Ok(self.rows(&format!("id:={id}"))?.pop().unwrap_or_default())
     }
 
     /// Returns the rows of a service, or of the services of a stack.
-    pub(crate) fn members(&self, object: &Object) -> anyhow::Result<Vec<AppRow>> {
+    pub(crate) fn members(&self, object: &Object) -> anyhow::Result<Vec<ServiceRow>> {
         self.rows(&format!("{}{}", if object.kind == Kind::Stack { "stack:" } else { "id:=" }, object.id))
     }
 
@@ -168,29 +137,9 @@ impl Services {
         })
     }
 
-    /// Like [`Services::get`], and deserializes the response.
-    pub(crate) fn get_json<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        parse(self.get(path)?)
+    pub(crate) fn detail(&self, id: &str) -> anyhow::Result<ServiceDetail> {
+        self.ask("GET", &stack_path("services", id, None))
     }
-
-    pub(crate) fn apps(&self) -> anyhow::Result<Vec<Value>> {
-        let mut reply = self.get("/apps")?;
-        reply.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take).context(NOT_A_SCHEDULER)
-    }
-
-    /// Returns an app with its instances and last failure.
-    pub(crate) fn app(&self, id: &str) -> anyhow::Result<App> {
-        App::parse(self.get(&path_of(id))?.get_mut("app").map(Value::take).context(NOT_A_SCHEDULER)?)
-    }
-}
-
-pub(crate) fn id(app: &Value) -> &str {
-    app["id"].as_str().unwrap_or_default()
-}
-
-/// Returns the API path of an app.
-fn path_of(id: &str) -> String {
-    format!("/apps/{}", percent_encode(id.trim_matches('/')))
 }
 
 fn stack_path(resource: &str, id: &str, revision: Option<u64>) -> String {
@@ -204,8 +153,8 @@ fn parse<T: DeserializeOwned>(reply: Value) -> anyhow::Result<T> {
 
 /// Formats an error response, including the invalid fields.
 fn text(reply: &Value) -> String {
-    let error = SchedulerError::from_body(reply);
+    let Ok(error) = serde_json::from_value::<Invalid>(reply.clone()) else { return String::new() };
     let problems: Vec<_> =
         error.details.iter().map(|it| format!("{}: {}", it.path, it.errors.join(", "))).collect();
-    if problems.is_empty() { error.message.unwrap_or_default() } else { problems.join("; ") }
+    if problems.is_empty() { error.to_string() } else { problems.join("; ") }
 }

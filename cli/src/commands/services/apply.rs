@@ -61,6 +61,7 @@ impl DeploymentFlags {
     ) -> anyhow::Result<Confirmed> {
         let plan = services.apply(&Apply { dry_run: true, ..request.clone() })?;
         let risk = risk(&plan);
+        crate::output::record("plan", &plan);
         plan.warnings.iter().chain(&risk).for_each(|warning| eprintln!("warning: {warning}"));
         if self.change.dry_run && !plan.is_empty() {
             self.change.confirm(&text(&plan), false)?;

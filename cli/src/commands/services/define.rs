@@ -188,7 +188,7 @@ impl DefinitionFlags {
         for port in network.ports.iter_mut().filter(|_| network.mode != before) {
             if is_host && keeps_published && port.target > 0 && !port.published.is_empty() {
                 return Err(CommandError::Usage(format!(
-                    "on the host network, an app must listen on $PORT0 and not on {}; pass --publish if it does, or --unpublish",
+                    "on the host network, a service must listen on $PORT0 and not on {}; pass --publish if it does, or --unpublish",
                     port.target
                 )));
             }

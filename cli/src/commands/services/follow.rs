@@ -5,7 +5,6 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use mesos_services::marathon::responses::Queue;
 use mesos_services::stacks::{Action, Cause, Phase, Plan, ServicePlan, StackPlan, StackStatus};
 
 use super::api::Services;
@@ -47,6 +46,7 @@ pub(crate) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
         std::thread::sleep(POLL_INTERVAL);
     }
     drop(shown);
+    crate::output::record("stacks", &ended);
     let mut errors: Vec<_> =
         ended.iter().filter_map(|(id, it)| conclude(services, id, &plan.stacks[*id], it).err()).collect();
     let last = errors.pop();
@@ -106,7 +106,7 @@ fn poll<'a>(
     ended: &mut BTreeMap<&'a String, Option<StackStatus>>,
     shown: &mut Progress,
 ) -> anyhow::Result<()> {
-    let (mut busy, mut queue) = (BTreeSet::new(), None);
+    let mut busy = BTreeSet::new();
     for (stack, StackPlan { revision, services: named, .. }) in &plan.stacks {
         if ended.contains_key(stack) || busy.len() >= SHOWN_MAX {
             continue;
@@ -129,14 +129,9 @@ fn poll<'a>(
         for (id, service) in status.services.iter().filter(|(_, it)| is_busy(&it.phase)).take(SHOWN_MAX) {
             let state =
                 format!("{}{}", if is_rollback { "rolling back: " } else { "" }, report::progress(service));
-            let mut reason = None;
-            if service.phase == Phase::Rolling && !service.has_crashed && shown.is_stalled(id, &state) {
-                let queue: &Queue = match &mut queue {
-                    Some(queue) => queue,
-                    none => none.insert(services.get_json("/queue?embed=lastUnusedOffers")?),
-                };
-                reason = why::short_summary(queue, id);
-            }
+            let is_stalled =
+                service.phase == Phase::Rolling && !service.has_crashed && shown.is_stalled(id, &state);
+            let reason = is_stalled.then(|| why::obstacle(services, id)).flatten();
             shown.set_state(id, state, reason);
             busy.insert(id.clone());
         }
@@ -145,12 +140,12 @@ fn poll<'a>(
     Ok(())
 }
 
-/// One progress line per app on stderr. On a terminal the lines are redrawn in place; otherwise each is
+/// One progress line per service on stderr. On a terminal the lines are redrawn in place; otherwise each is
 /// printed when it changes.
 struct Progress {
     bar: Option<ProgressBar>,
     lines: BTreeMap<String, String>,
-    /// Each app's last state, and when it entered that state.
+    /// Each service's last state, and when it entered that state.
     states: BTreeMap<String, (String, Instant)>,
 }
 
@@ -163,35 +158,35 @@ impl Progress {
         Progress { bar, lines: BTreeMap::new(), states: BTreeMap::new() }
     }
 
-    /// Drops the lines of all apps not in `apps`.
-    fn keep(&mut self, apps: &BTreeSet<String>) {
-        self.lines.retain(|app, _| apps.contains(app));
-        self.states.retain(|app, _| apps.contains(app));
+    /// Drops the lines of all services not in `ids`.
+    fn keep(&mut self, ids: &BTreeSet<String>) {
+        self.lines.retain(|id, _| ids.contains(id));
+        self.states.retain(|id, _| ids.contains(id));
     }
 
-    /// Returns whether an app has been in `state` for too long.
-    fn is_stalled(&self, app: &str, state: &str) -> bool {
-        self.states.get(app).is_some_and(|(known, since)| known == state && since.elapsed() > STALL_THRESHOLD)
+    /// Returns whether a service has been in `state` for too long.
+    fn is_stalled(&self, id: &str, state: &str) -> bool {
+        self.states.get(id).is_some_and(|(known, since)| known == state && since.elapsed() > STALL_THRESHOLD)
     }
 
     #[expect(clippy::disallowed_methods, reason = "not an actor; the time is only shown")]
-    fn set_state(&mut self, app: &str, state: String, reason: Option<String>) {
+    fn set_state(&mut self, id: &str, state: String, reason: Option<String>) {
         let line = match reason {
-            Some(reason) => format!("{app}: {state}; {reason}"),
-            None => format!("{app}: {state}"),
+            Some(reason) => format!("{id}: {state}; {reason}"),
+            None => format!("{id}: {state}"),
         };
-        if self.states.get(app).is_none_or(|(known, _)| *known != state) {
-            self.states.insert(app.to_owned(), (state, Instant::now()));
+        if self.states.get(id).is_none_or(|(known, _)| *known != state) {
+            self.states.insert(id.to_owned(), (state, Instant::now()));
         }
-        self.set(app, line);
+        self.set(id, line);
     }
 
-    fn set(&mut self, app: &str, line: String) {
-        let is_new = self.lines.get(app) != Some(&line);
+    fn set(&mut self, id: &str, line: String) {
+        let is_new = self.lines.get(id) != Some(&line);
         if is_new && self.bar.is_none() {
             eprintln!("{line}");
         }
-        self.lines.insert(app.to_owned(), line);
+        self.lines.insert(id.to_owned(), line);
     }
 
     fn text(&self) -> String {

@@ -23,5 +23,5 @@ mod schedule;
 pub(super) mod show;
 pub(crate) mod why;
 
-pub(crate) use self::api::{Services, id};
+pub(crate) use self::api::Services;
 pub(crate) use self::apply::{DeploymentFlags, request};

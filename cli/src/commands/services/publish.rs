@@ -48,7 +48,7 @@ pub(super) fn publish(flags: &[PublishFlag], network: &mut Network) -> Result<()
     for (n, &PublishFlag { loopback_only, published, target, protocol }) in flags.iter().enumerate() {
         if is_host && let Some(target) = target {
             return Err(CommandError::Usage(format!(
-                "on the host network, an app listens on $PORT{n} and not on {target}; pass --publish={published}, or --network=bridge"
+                "on the host network, a service listens on $PORT{n} and not on {target}; pass --publish={published}, or --network=bridge"
             )));
         }
         let is_target = |(index, port): (usize, &Port)| {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use mesos_services::marathon::responses::Info;
 use mesos_services::responses::ServiceAddresses;
 use mesos_services::stacks::{
     Failure, FailureReason, Fault, NoRollback, Outcome, Phase, ServiceStatus, StackPlan, StackStatus,
@@ -12,7 +11,7 @@ use super::api::Services;
 use super::schedule;
 use crate::error::CommandError;
 use crate::output::outln;
-use crate::problems::stderr_of_task;
+use crate::problems::stderr_of;
 
 /// The maximum number of endpoints in the summary of a service.
 const ENDPOINTS_SHOWN_MAX: usize = 3;
@@ -179,17 +178,11 @@ fn report(services: &Services, failure: &Failure) -> String {
     let mut lines = vec![failure.to_string()];
     if let Some(fault) = &failure.fault {
         lines.push(fault_text(fault));
-        match stderr(services, fault) {
+        match stderr_of(&services.client, &fault.task_id, None) {
             Ok(stderr) => lines.extend(stderr.iter().map(|line| format!("stderr: {line}"))),
             Err(error) => lines.push(format!("cannot read its stderr: {error:#}")),
         }
         lines.push(format!("`mesos logs {}` shows its output", fault.task_id));
     }
     lines.join("\n    ")
-}
-
-fn stderr(services: &Services, fault: &Fault) -> anyhow::Result<Vec<String>> {
-    let framework = services.get_json::<Info>("/info")?.framework_id.unwrap_or_default();
-    // With --service, the masters may be out of reach.
-    stderr_of_task(&services.client.clone().without_leader_wait(), &framework, &fault.task_id)
 }

@@ -81,8 +81,7 @@ pub(crate) fn wait_until_started(
     wait_until(services, id, timeout, |status| {
         let has_started = status.outcome.is_some() || status.services.values().any(|it| it.running > 0);
         if !has_started && shown.is_none() && begin.elapsed() > EXPLAIN_AFTER {
-            let queue = services.get_json("/queue?embed=lastUnusedOffers").ok();
-            shown = queue.and_then(|it| why::short_summary(&it, id));
+            shown = why::obstacle(services, id);
             shown.iter().for_each(|reason| eprintln!("{id} is not placed yet: {reason}"));
         }
         has_started

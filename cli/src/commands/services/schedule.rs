@@ -2,12 +2,12 @@
 
 use mesos_services::responses::ScheduleStatus;
 
-use crate::output::{now, span};
+use crate::output::{now, seconds, span};
 
 /// `@daily, next run in 3h`
 pub(super) fn describe(status: &ScheduleStatus) -> String {
     match status.next_run_at {
-        Some(at) => format!("{}, next run in {}", status.cron, span((at.0 as f64 / 1000.0 - now()).max(0.0))),
+        Some(at) => format!("{}, next run in {}", status.cron, span(seconds(at) - now())),
         None => format!("{}, no next run", status.cron),
     }
 }

@@ -1,22 +1,21 @@
 //! Stacks and services in `mesos ps` and `mesos show`.
 
+use mesos_api::Timestamp;
 use mesos_api::names::Object;
-use mesos_services::marathon::responses::Task;
-use mesos_services::responses::{AppRow, Run};
-use mesos_services::seconds_of;
+use mesos_services::responses::{InstanceRow, Run, ServiceDetail, ServiceRow};
 use mesos_services::stacks::{Outcome, Phase, StackStatus};
 
 use super::api::Services;
 use super::{history, report, schedule};
 use crate::lists::{List, OutputFlags, age, amount, column, lines_of};
-use crate::output::{Rows, megabytes, now, number, outln, print, span};
+use crate::output::{Rows, megabytes, now, number, outln, print, seconds, span};
 
 /// Maximum number of revisions shown.
 const REVISIONS: usize = 5;
 /// A time that is further in the future comes from a wrong clock, so its age is unknown.
 const SKEW_SECS: f64 = 60.0;
 
-pub(crate) static SERVICES: List<AppRow> = List {
+pub(crate) static SERVICES: List<ServiceRow> = List {
     view: "services",
     name: "id",
     key: &["id"],
@@ -36,11 +35,11 @@ pub(crate) static SERVICES: List<AppRow> = List {
 };
 
 /// Formats the number of running instances, or `?` if it is unknown.
-fn running(row: &AppRow) -> String {
+fn running(row: &ServiceRow) -> String {
     if row.is_held { "?".to_owned() } else { number(row.running as f64) }
 }
 
-fn runs(row: &AppRow) -> String {
+fn runs(row: &ServiceRow) -> String {
     let Some(status) = &row.schedule else { return row.pull_progress.as_ref().unwrap_or(&row.runs).clone() };
     let last = status.runs.last().map(run_row).map(|cells| format!("; last {} {}", cells[1], cells[0]));
     schedule::describe(status) + &last.unwrap_or_default()
@@ -60,18 +59,18 @@ pub(crate) fn stack(services: &Services, stack: &Object, is_json: bool) -> anyho
 
 /// Prints a service with its instances, and the latest revisions of its stack.
 pub(crate) fn service(services: &Services, id: &str, is_json: bool) -> anyhow::Result<()> {
-    let app = services.app(id)?;
+    let detail = services.detail(id)?;
     if is_json {
-        outln!("{}", app.json);
+        outln!("{}", serde_json::json!(detail));
         return Ok(());
     }
-    let (row, stack) = (services.row(id)?, services.stack(id, None)?);
-    let instances: Vec<_> = app.tasks().iter().map(|task| instance(task, &row)).collect();
-    let failure = app.status.last_task_failure.as_ref();
-    let last_failure = failure.map(|it| format!("{}, on {}: {}", ago(&it.timestamp), it.host, it.message));
+    let (ServiceDetail { service: row, instances, last_failure, .. }, stack) =
+        (detail, services.stack(id, None)?);
+    let instances: Vec<_> = instances.into_iter().map(instance).collect();
+    let last_failure = last_failure.map(|it| format!("{}, on {}: {}", ago(it.at), it.host, it.message));
     print(&facts(&row, &stack, last_failure));
     if !instances.is_empty() {
-        let heads = ["STATE", "AGE", "ADDRESS", "VERSION", "ID"].map(|head| (head, false));
+        let heads = ["STATE", "AGE", "ADDRESS", "SPEC", "ID"].map(|head| (head, false));
         print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&instances)));
     }
     let runs: Vec<_> = row.schedule.iter().flat_map(|it| it.runs.iter().rev()).map(run_row).collect();
@@ -85,16 +84,16 @@ pub(crate) fn service(services: &Services, id: &str, is_json: bool) -> anyhow::R
 
 fn run_row(run: &Run) -> Vec<String> {
     let result = if run.has_failed { "failed" } else { "finished" };
-    vec![ago(&run.ended_at.to_string()), result.to_owned(), run.task_id.clone().unwrap_or_default()]
+    vec![ago(run.ended_at), result.to_owned(), run.task_id.clone().unwrap_or_default()]
 }
 
-fn ago(time: &str) -> String {
-    seconds_of(time)
+fn ago(time: Timestamp) -> String {
+    Some(seconds(time))
         .filter(|at| *at < now() + SKEW_SECS)
         .map_or("–".to_owned(), |at| format!("{} ago", span(now() - at)))
 }
 
-fn facts(row: &AppRow, stack: &StackStatus, last_failure: Option<String>) -> String {
+fn facts(row: &ServiceRow, stack: &StackStatus, last_failure: Option<String>) -> String {
     let status = stack.services.get(&row.id);
     let mut facts = vec![
         ("service", row.id.clone()),
@@ -104,6 +103,7 @@ fn facts(row: &AppRow, stack: &StackStatus, last_failure: Option<String>) -> Str
         ("per instance", format!("cpus {}, {}", number(row.cpus), megabytes(row.mem))),
     ];
     facts.extend((stack.id != row.id).then(|| ("stack", stack.id.clone())));
+    facts.extend(status.into_iter().flat_map(|it| &it.urls).map(|it| ("URL", it.clone())));
     facts.extend(status.and_then(|it| it.digest.clone()).map(|it| ("digest", it)));
     if let Some(addresses) = status.and_then(|it| it.addresses.clone()) {
         facts.extend(report::published_ports(&addresses).map(|it| ("published", it)));
@@ -130,22 +130,9 @@ fn facts(row: &AppRow, stack: &StackStatus, last_failure: Option<String>) -> Str
     Rows::new(vec![("", false), ("", false)], false).lines(&rows)
 }
 
-fn instance(task: &Task, app: &AppRow) -> Vec<String> {
-    let state = task.state.trim_start_matches("TASK_").to_ascii_lowercase();
-    let is_unhealthy = task.health_check_results.first().is_some_and(|result| !result.alive);
-    let ports: Vec<_> = task.ports.iter().map(u16::to_string).collect();
-    let address =
-        if ports.is_empty() { task.host.clone() } else { format!("{}:{}", task.host, ports.join(",")) };
-    let since = task.started_at.as_deref().or(task.staged_at.as_deref());
-    let age = since.and_then(seconds_of).map_or("–".to_owned(), |at| span(now() - at));
-    let state = if app.is_held {
-        "unknown".to_owned()
-    } else if app.disconnected_agents.contains(&task.slave_id) {
-        "disconnected".to_owned()
-    } else if is_unhealthy {
-        "unhealthy".to_owned()
-    } else {
-        state
-    };
-    vec![state, age, address, task.version.clone().unwrap_or_default(), task.id.clone()]
+fn instance(InstanceRow { state, since, host, ports, is_current, task_id, .. }: InstanceRow) -> Vec<String> {
+    let ports = Vec::from_iter(ports.iter().map(u16::to_string)).join(",");
+    let address = if ports.is_empty() { host } else { format!("{host}:{ports}") };
+    let age = since.map_or("–".to_owned(), |at| span(now() - seconds(at)));
+    vec![state, age, address, if is_current { "current" } else { "old" }.to_owned(), task_id]
 }

@@ -119,7 +119,7 @@ impl<'a> VolumeCopy<'a> {
     /// Makes the destination the volume.
     fn commit(&self, destination: &Holder) -> anyhow::Result<()> {
         let query = [("moved", self.volume.as_str()), ("task", &destination.task_id)];
-        self.services.ask("POST", &with_query("/volumes", &query), None).map(drop)
+        self.services.ask("POST", &with_query("/v1/volumes", &query))
     }
 
     fn hold(&mut self, change: Change) -> anyhow::Result<Holder> {
@@ -131,7 +131,7 @@ impl<'a> VolumeCopy<'a> {
         let has_ended = status
             .map(|it| it.outcome.is_some())
             .or_else(|it| if is_missing(&it) { Ok(true) } else { Err(it) })?;
-        ensure!(!has_ended, "{id} has failed; see `mesos tasks app:{id}`");
+        ensure!(!has_ended, "{id} has failed; see `mesos logs {id}`");
         let task = running(&self.services.client, &format!("app:{id}"))?;
         let endpoints = task.endpoints(&self.services.client)?;
         Ok(Holder { endpoints, framework_id: task.framework_id, task_id: task.id })

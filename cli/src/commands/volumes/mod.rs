@@ -192,8 +192,8 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             let (client, Agent { host, .. }, found) = volume.find()?;
             let (id, role) = (volume.id.as_str(), role_of(&found).unwrap_or_default());
             volume.on.flags.confirm(&format!("{host}: volume {id} will be attached"), false)?;
-            let path = with_query("/volumes", &[("attach", id), ("role", role), ("host", &host)]);
-            Services::of(&client).ask("POST", &path, None)?;
+            let path = with_query("/v1/volumes", &[("attach", id), ("role", role), ("host", &host)]);
+            Services::of(&client).ask::<()>("POST", &path)?;
             outln!("{host}: volume {id} is attached");
         }
         VolumesCommand::Destroy(volume) => {
@@ -202,14 +202,14 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             // A dry run does not reach the master's check. The service scheduler explains a named volume better.
             if (on.flags.dry_run || found.shared.is_none()) && volume.is_in_use(&client, &agent)? {
                 let host = &agent.host;
-                let why = format!("{host}: a task uses volume {id}; stop the task, or remove its app");
+                let why = format!("{host}: a task uses volume {id}; stop the task, or remove its service");
                 return Err(CommandError::Conflict(why).into());
             }
             on.flags.confirm(
                 &format!("{}: the data in volume {id} of {role} will be deleted", agent.host),
                 true,
             )?;
-            let path = with_query("/volumes", &[("id", id), ("role", role), ("host", &agent.host)]);
+            let path = with_query("/v1/volumes", &[("id", id), ("role", role), ("host", &agent.host)]);
             if found.shared.is_some() && parse_persistence_id(id).is_some() && release(&client, &path)? {
                 if on.wait.wait {
                     await_release(&client, &agent, id, &path)?;
@@ -256,7 +256,8 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
 
 fn rows(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Object>> {
     // Without the scheduler, the state is unknown.
-    let states: BTreeMap<String, VolumeState> = Services::of(client).get_json("/volumes").unwrap_or_default();
+    let states: BTreeMap<String, VolumeState> =
+        Services::of(client).ask("GET", "/v1/volumes").unwrap_or_default();
     let mut rows = Vec::new();
     for (host, resources, _) in reserved(client, filter)? {
         for volume in &resources {
@@ -308,7 +309,7 @@ impl VolumeArgs {
 
 /// Has the service scheduler destroy a named volume. Returns false if the scheduler does not know it, or no longer.
 fn release(client: &Client, path: &str) -> anyhow::Result<bool> {
-    match Services::of(client).ask("DELETE", path, None) {
+    match Services::of(client).ask::<serde_json::Value>("DELETE", path) {
         Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(false),
         reply => Ok(!reply?.is_null()),
     }

@@ -1,7 +1,6 @@
 //! `mesos why`: explains why something waits or has failed, and suggests fixes.
 
 mod task;
-mod workload;
 
 use std::process::ExitCode;
 
@@ -24,7 +23,7 @@ use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
   mesos why web -w                 print the explanation whenever it changes, until Ctrl-C
   mesos why 'cpus:64;mem:1024'     whether any machine has room for such a task
   mesos why a31                    why the machine a31 is not used
-  mesos why spark a2               why the framework spark gets no offers of a2; also role:eng
+  mesos why spark a2               for a framework of Apache Mesos: why it gets no offers of a2; also role:eng
 
 Exits with 0 whenever it prints an explanation, even one that reports a problem.")]
 pub(crate) struct WhyFlags {
@@ -55,7 +54,9 @@ pub(crate) fn why(client: &Client, of: &str) -> anyhow::Result<WhyResponse> {
 /// Returns the full text and a one-line summary.
 fn explain(client: &Client, word: &str, on: Option<&str>, is_json: bool) -> anyhow::Result<(String, String)> {
     let object = match names::find(client, word, Kind::ALL) {
-        Err(error) if word.starts_with('/') => return workload::explain(client, word, error, is_json),
+        Err(error) if word.starts_with('/') => {
+            return super::services::why::explain_reported(client, word, error, is_json);
+        }
         object => object?,
     };
     if let Some(agent) = on.filter(|_| object.is_some() || word.starts_with("task:")) {
@@ -97,10 +98,8 @@ fn explain_work(client: &Client, object: &Object, is_json: bool) -> anyhow::Resu
     }
     let (services, mut whole, mut short) = (Services::of(client), String::new(), String::new());
     for row in services.members(object)? {
-        let why = super::services::why::explain(&services, &row.id)?;
-        let document = format!("{}\n", why.document);
-        whole += if is_json { &document } else { &why.text };
-        short += if is_json { &document } else { &why.short };
+        let (text, line) = super::services::why::explain(&services, &row.id, is_json)?;
+        (whole, short) = (whole + &text, short + &line);
     }
     Ok((whole, short))
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::client::{Client, with_query};
 use crate::lists::{TASKS, age};
 use crate::output::{shell_word, wrapped};
-use crate::problems::stderr_tail;
+use crate::problems::stderr_of;
 
 /// Returns the full text and a one-line summary, or `None` if no task has this name or ID.
 pub(crate) fn explain(
@@ -29,7 +29,7 @@ pub(crate) fn explain(
         part(": ", task.reason.as_deref())
     );
     // Show the reason even if the agent is unreachable or the user may not read the sandbox.
-    let stderr = stderr_tail(client, &task).unwrap_or_default();
+    let stderr = stderr_of(client, id, Some(&task.framework_id)).unwrap_or_default();
     if is_json {
         let document =
             json!({ "about": "task", "name": name, "answer": answer, "task": task, "stderr": stderr });

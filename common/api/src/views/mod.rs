@@ -43,6 +43,8 @@ pub const OTHER_EVENTS_MAX: usize = 1000;
 
 /// One page of a filtered and sorted list, selected by the `from` and `rows` parameters.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "openapi", schemars(rename = "{R}Page"))]
 pub struct Page<R> {
     /// Version of the cluster state that the page was read from. Only the master sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,6 +61,7 @@ pub struct Page<R> {
 
 /// A suggested filter term.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Facet {
     /// For example `state:running`.
     pub term: String,

@@ -12,6 +12,7 @@ pub type Amounts<'a> = Cow<'a, BTreeMap<String, f64>>;
 ///
 /// The resource fields are absent if the master has not seen the agent since the last failover.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct AgentRow<'a> {
     /// Agent ID.
     pub id: Cow<'a, str>,
@@ -79,13 +80,14 @@ pub struct AgentRow<'a> {
 
 /// A row of `/views/tasks`: an active, unreachable or recently completed task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct TaskRow<'a> {
     /// Task ID. Unique only within its framework.
     pub id: Cow<'a, str>,
     /// Task name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<Cow<'a, str>>,
-    /// The app that the task belongs to, such as `/shop/web`.
+    /// The service that the task belongs to, such as `/shop/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<Cow<'a, str>>,
     /// The task state in lower case without its prefix, such as `running`. `TASK_GONE_BY_OPERATOR` is `gone`.
@@ -277,6 +279,7 @@ pub struct MasterRow<'a> {
 /// A row of `/views/problems`: a condition that needs an operator. `/views/conditions` has the rows of apps,
 /// including conditions that are still too recent to be problems.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct ProblemRow<'a> {
     /// Position by severity; 0 is the most severe.
     pub rank: usize,
@@ -346,7 +349,7 @@ pub struct EventRow<'a> {
     /// Human-readable cause of the new state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Cow<'a, str>>,
-    /// The app that the task belongs to, such as `/shop/web`.
+    /// The service that the task belongs to, such as `/shop/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<Cow<'a, str>>,
     /// Name of the task's framework.

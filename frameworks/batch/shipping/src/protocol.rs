@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
@@ -102,7 +103,8 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 }
 
 /// An operation on one of the caller's shipments. Each owner has a separate namespace.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "FileRequest")]
 pub struct Request {
     /// The shipment's ID. The first write creates the shipment.
     pub shipment: u64,
@@ -114,8 +116,9 @@ pub struct Request {
 }
 
 /// Record names have up to 80 ASCII letters, digits and hyphens.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "FileOperation")]
 pub enum Operation {
     /// Adds a chunk that the owner has uploaded before, or replies [`Reply::Missing`].
     LinkChunk(Hash),
@@ -147,15 +150,16 @@ impl Operation {
 }
 
 /// Identifies one comparison of the masters' disks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct RepairPass {
     pub(crate) term: u64,
     pub(crate) number: u64,
 }
 
 /// The reply to a [`Request`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "FileReply")]
 pub enum Reply {
     /// A quorum of the masters has fsynced the write.
     Stored,
@@ -176,7 +180,7 @@ pub enum Reply {
 }
 
 /// Why the masters could not perform an operation.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum StoreError {
@@ -199,8 +203,9 @@ pub enum StoreError {
 }
 
 /// Bytes that are serialized as Base64.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Data(pub Vec<u8>);
+#[derive(Clone, Debug, Default, PartialEq, JsonSchema)]
+#[schemars(inline)]
+pub struct Data(#[schemars(with = "String")] pub Vec<u8>);
 
 impl Serialize for Data {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,4 +1,4 @@
-//! The queue's HTTP API. `mesos_batch_api` lists the routes.
+//! The queue's HTTP API. `openapi` lists the routes.
 //!
 //! A request is authenticated when it arrives, and parsed when it is its user's turn. A long poll is then parked until its
 //! [`Event`] or its deadline, and handled again.
@@ -8,6 +8,7 @@ mod error;
 mod fair_queue;
 mod identity;
 mod names;
+pub(crate) mod openapi;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};

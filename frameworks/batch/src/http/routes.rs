@@ -27,7 +27,7 @@ use crate::scheduler::{Calls, JobScheduler};
 const WARNED_MAX: usize = 4096;
 const CLIENT_USER_CHARS_MAX: usize = 64;
 /// The most array tasks whose values one response has.
-const VALUES_MAX: usize = 10;
+const VALUES_MAX: usize = 100;
 
 pub(super) enum Reply {
     Now(Response),

@@ -38,7 +38,7 @@ impl Call<'_, '_> {
     /// Like [`find`](Self::find), for a service that is not being deleted. Returns its latest spec too.
     pub(super) fn service(&self, id: &PathId) -> Result<(&ManagedService, &ServiceSpec), ApiError> {
         let found = self.find(id).filter(|it| !it.is_being_deleted).map(|it| (it, &**it.service()));
-        found.ok_or_else(|| ApiError::no_app(id.as_str()))
+        found.ok_or_else(|| self.no_service(id))
     }
 
     pub(super) fn exists(&self, id: &PathId) -> bool {

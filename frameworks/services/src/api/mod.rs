@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `stacks` | the stacks API under `/v1` |
 //! | `marathon` | Marathon's API under `/v2`, `/metrics` and `/logging` |
-//! | `views`, `addresses`, `volumes` | our own paths under `/v2` |
+//! | `addresses` | the endpoints for load balancers, under `/v2` |
 //! | `authorize` | what the client may see and change |
 //! | `submit` | the checks that every change passes, and its way into the core |
 
@@ -13,8 +13,6 @@ mod authorize;
 pub mod marathon;
 mod stacks;
 mod submit;
-mod views;
-mod volumes;
 
 use std::collections::BTreeSet;
 
@@ -25,6 +23,7 @@ use mesos_host::{BodyError, Parameter, check_query, has_flag, parse_body, respon
 use serde::Serialize;
 use serde_json::Value;
 
+pub use self::stacks::openapi::describe;
 use super::core::{ChangeError, Timestamp};
 use super::scheduler::{Calls, ServiceScheduler};
 use super::spec::{Invalid, PathId};
@@ -61,10 +60,6 @@ impl ApiError {
 
     fn already_exists(message: String) -> ApiError {
         ApiError { code: Some(ErrorCode::AlreadyExists), ..ApiError::new(409, message) }
-    }
-
-    fn no_app(id: &str) -> ApiError {
-        ApiError::new(404, format!("App '{id}' does not exist"))
     }
 
     /// Prefixes the paths of all validation errors with `outer`, for a nested definition.
@@ -115,8 +110,10 @@ fn ok(body: &impl Serialize) -> ApiResult {
 
 /// Parses the ID of a service from the segments of a URL.
 fn path_id(parts: &[&str]) -> Result<PathId, ApiError> {
-    let text = format!("/{}", parts.join("/"));
-    PathId::resolve(&text, &PathId::root()).map_err(|_| ApiError::no_app(&text))
+    // A generated client sends the whole ID as one segment.
+    let text = format!("/{}", parts.join("/").trim_start_matches('/'));
+    PathId::resolve(&text, &PathId::root())
+        .map_err(|why| ApiError::new(404, format!("`{}` is not an ID: {why}", libprocess::quoted(&text))))
 }
 
 /// Returns whether a value is null, false or empty.
@@ -147,6 +144,14 @@ impl Call<'_, '_> {
 
     fn check_query(&self, known: &'static [Parameter]) -> Result<(), ApiError> {
         check_query(&self.request, known).map_err(|error| ApiError::new(400, error.to_string()))
+    }
+
+    /// Clients of Marathon match on its text.
+    fn no_service(&self, id: &PathId) -> ApiError {
+        match self.request.path.contains("/v2/") {
+            true => ApiError::new(404, format!("App '{id}' does not exist")),
+            false => ApiError::new(404, format!("there is no service {id}, or you may not view it")),
+        }
     }
 
     fn no_such_path(&self) -> ApiError {

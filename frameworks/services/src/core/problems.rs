@@ -96,7 +96,11 @@ impl Diagnosis<'_> {
         let separator = if cause.is_empty() { "" } else { "; " };
         let detail = format!("{} of {} up{separator}{cause}", self.n_up, self.managed.wanted);
         let user = service.template.process.user.clone();
-        WorkloadProblem { user, ..WorkloadProblem::new(id, condition, summary, detail) }
+        WorkloadProblem {
+            user,
+            role: service.role().map(str::to_owned),
+            ..WorkloadProblem::new(id, condition, summary, detail)
+        }
     }
 
     fn hosts(&self, is_wanted: impl Fn(&Instance) -> bool) -> Option<String> {

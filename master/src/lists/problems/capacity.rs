@@ -1,5 +1,7 @@
 //! Compares what a waiting task needs with what the agents have.
 
+use mesos_allocator::explain::RoleView;
+
 use crate::Snapshot;
 use crate::lists::rows::agents;
 use crate::lists::summary::RESOURCES;
@@ -26,6 +28,22 @@ pub(super) fn capacities(snapshot: &Snapshot) -> Vec<Capacity> {
 /// Mesos scalars have three decimal places.
 fn rounded(amount: f64) -> f64 {
     if amount > 0.0 { (amount * 1000.0).round() / 1000.0 } else { 0.0 }
+}
+
+/// Returns a text such as `needs 2 CPUs; eng uses 7 of its quota of 8`, if a limit of `role` or of a role above it is in the way.
+pub(super) fn exceeded_quota(needs: [f64; 4], role: &str, roles: &[RoleView]) -> Option<String> {
+    let applies = |it: &&RoleView| {
+        role.strip_prefix(&it.name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    roles.iter().filter(applies).find_map(|view| {
+        RESOURCES.iter().zip(needs.map(rounded)).zip(UNITS).find_map(|((name, needed), units)| {
+            let (limit, used) =
+                (*view.quota.as_ref()?.limits.get(*name)?, view.consumed.get(*name).copied().unwrap_or(0.0));
+            let unit = units[usize::from(needed != 1.0)];
+            (needed > 0.0 && rounded(used + needed) > limit)
+                .then(|| format!("needs {needed} {unit}; {} uses {used} of its quota of {limit}", view.name))
+        })
+    })
 }
 
 /// Returns a text such as `needs 64 CPUs; the largest agent has 24, and 13 free`.
@@ -59,7 +77,7 @@ pub(super) fn shortage(needs: [f64; 4], agents: &[Capacity]) -> String {
     let cause = if agents.is_empty() {
         "no agent is active"
     } else if agents.iter().any(|agent| needed().all(|n| agent.free[n] >= needs[n])) {
-        "an agent has that free, but a constraint, a reservation, a quota or another framework is in the way"
+        "an agent has that free, but it is set aside for other work, or a constraint is in the way"
     } else {
         "no single agent has all of that free"
     };

@@ -6,7 +6,7 @@ use mesos_api::problems::{Condition, PROBLEMS_MAX, WorkloadProblem, reported_wor
 use mesos_api::v1::FrameworkId;
 use mesos_auth::Action;
 
-use super::capacity::{capacities, shortage};
+use super::capacity::{capacities, exceeded_quota, shortage};
 use super::{Kind, Problem, ViewSnapshot, shell_word};
 use crate::stored_services::{has_scheduler, has_unscheduled_services, stored_scheduler};
 
@@ -30,7 +30,12 @@ pub(in crate::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
             if snapshot.permissions.allow_owned(Action::ViewTask, Some(user), team_of(&reported.app)) {
                 let mut problem = describe(reported, id, seen.unix_secs(*since));
                 if let Some(needs) = reported.needs {
-                    problem.detail = format!("{}; {}", problem.detail, shortage(needs, &agents));
+                    let quota = reported
+                        .role
+                        .as_deref()
+                        .and_then(|role| exceeded_quota(needs, role, &seen.roles.roles));
+                    problem.detail =
+                        format!("{}; {}", problem.detail, quota.unwrap_or_else(|| shortage(needs, &agents)));
                 }
                 problems.push(problem);
             }
@@ -73,13 +78,13 @@ fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> 
             | Condition::DeploymentStuck
             | Condition::VolumeDetached => "warning",
         },
-        what: format!("App {app} {summary}"),
+        what: format!("Service {app} {summary}"),
         detail: reported.detail.clone(),
         since: Some(reported.happened_at.unwrap_or(since)),
         happened: reported.happened_at.is_some(),
         min_age_secs: reported.grace_secs as f64,
-        link: format!("#/apps/{}", segment(app)),
-        see: "App",
+        link: format!("#/services/{}", segment(app)),
+        see: "Service",
         command: format!("mesos why {}", shell_word(app)),
         kind: Kind::Workload(*condition),
         workload: Some(workload),

@@ -9,8 +9,8 @@ use super::{amount, attribute};
 use crate::Framework;
 use crate::Snapshot;
 use crate::TaskRecord;
-use crate::lists::owner::{app_of, is_forged};
 use crate::lists::value::{Row, Value, columns, non_empty, time};
+use crate::owner::{app_of, is_forged};
 
 #[derive(Clone, Copy)]
 pub(crate) struct TaskRow<'a> {

@@ -43,7 +43,8 @@ fn rows(file: &str) -> Vec<Row> {
 fn is_in(audience: &str, client: Client) -> Option<bool> {
     use Client::*;
     Some(match audience {
-        "members" | "admins!" if client == Admin => return None,
+        "members" | "members!" | "admins!" if client == Admin => return None,
+        "members!" if client == Member => return None,
         "nobody" => false,
         _ if client == Admin => true,
         "anyone" => true,
@@ -53,7 +54,7 @@ fn is_in(audience: &str, client: Client) -> Option<bool> {
         "viewers" => matches!(client, Viewer | Member),
         "members" => client == Member,
         "tasks" => client == Task,
-        "admins" | "admins!" => false,
+        "admins" | "admins!" | "members!" => false,
         _ => panic!("unknown audience `{audience}`"),
     })
 }

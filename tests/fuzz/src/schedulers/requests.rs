@@ -10,7 +10,7 @@ pub(super) const READS: [&str; 6] = [
     "/v2/apps?embed=apps.taskStats",
     "/v2/deployments",
     "/v2/queue",
-    "/v2/views/apps",
+    "/v1/services",
 ];
 
 /// The approximate maximum number of bytes that one mutation adds.
@@ -142,7 +142,7 @@ impl<'a> Generator<'a> {
             16 => apply(json!({"run_once": {"service": "/g/a", "command": ["x"]}})),
             _ => (
                 Method::GET,
-                self.pick(&["/v1/stacks/g", "/v2/apps", "/v2/groups", "/v2/views/apps"]),
+                self.pick(&["/v1/stacks/g", "/v2/apps", "/v2/groups", "/v1/services"]),
                 Value::Null,
             ),
         }

@@ -278,7 +278,7 @@ fn fields_and_parameters_are_honoured_or_refused_by_name() {
         ("DELETE /v2/apps/a?force=yes", Value::Null, 400, "force"),
         ("GET /v2/apps?embed=apps.taks&embed=apps.tasks", Value::Null, 400, "embed"),
         ("GET /v2/tasks?status=failed", Value::Null, 400, "status"),
-        ("GET /v2/views/apps?sort=colour", Value::Null, 400, "sort"),
+        ("GET /v1/services?sort=colour", Value::Null, 400, "sort"),
         ("POST /v2/info", Value::Null, 405, "POST"),
         ("PUT /v2/apps/a", json!({"instnaces": 0}), 422, "/instnaces"),
         ("PUT /v2/apps/a", json!({"id": "/b"}), 422, "/id"),

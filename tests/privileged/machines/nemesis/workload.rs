@@ -284,11 +284,11 @@ impl Client for Runs {
         let before = lines(&self.starts).len();
         wait_for("another run starts", || {
             request("POST", Runs::START, &Value::Null);
-            ensure!(lines(&self.starts).len() > before, "{}", get("/services/v2/views/apps")?);
+            ensure!(lines(&self.starts).len() > before, "{}", get("/services/v1/services")?);
             Ok(())
         });
         wait_for("it ends", || {
-            let view = get("/services/v2/views/apps?filter=report")?;
+            let view = get("/services/v1/services?filter=report")?;
             ensure!(view["rows"][0]["schedule"]["is_active"] == false, "{view}");
             Ok(())
         });

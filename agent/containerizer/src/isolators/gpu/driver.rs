@@ -70,6 +70,14 @@ pub fn detect() -> Result<Option<DetectedGpus>, GpuError> {
         .then(|| DetectedGpus { count, model: models.pop().flatten().filter(|_| models.is_empty()) }))
 }
 
+/// Returns the sum of the utilization of the GPUs with these indices, each from 0 to 1. Blocks.
+pub(super) fn utilization(indices: impl Iterator<Item = u32>) -> Option<f64> {
+    let nvml = load().ok()?;
+    indices
+        .map(|index| Some(f64::from(nvml.device_by_index(index).ok()?.utilization_rates().ok()?.gpu) / 100.0))
+        .sum()
+}
+
 /// Shortens a product name to the form that job scripts use: its first word with a digit, after a series such as RTX.
 fn model_of(product: &str) -> Option<String> {
     let name = product.to_ascii_lowercase();

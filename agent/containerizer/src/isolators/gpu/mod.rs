@@ -206,6 +206,14 @@ impl GpuPool {
         self.assignments().held(container).len()
     }
 
+    /// See [`Isolator::busy_gpus`].
+    pub(crate) fn busy(&self, container: &ContainerId) -> Option<f64> {
+        let held = self.assignments().held(container);
+        let indices =
+            (0..).zip(&self.found).filter(|(_, minor)| held.contains(minor)).map(|(index, _)| index);
+        (!held.is_empty()).then(|| driver::utilization(indices))?
+    }
+
     /// Restores the `indices` of a recovered container's [`GpuGrant`].
     pub(crate) fn restore(&self, container: &ContainerId, indices: &[usize]) {
         self.assignments().restore(container, indices.iter().filter_map(|at| self.found.get(*at).copied()));
@@ -294,6 +302,10 @@ impl Isolator for Gpus {
 
     fn gpus(&self) -> Option<usize> {
         Some(self.pool.n)
+    }
+
+    fn busy_gpus(&self, container: &ContainerId) -> Option<f64> {
+        self.pool.busy(container)
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {

@@ -44,7 +44,7 @@ pub(super) struct FlagChecker {
 
 impl FlagChecker {
     pub(super) fn new() -> FlagChecker {
-        FlagChecker { mesos: args::with_switches(crate::cli::command()), tried: BTreeMap::new() }
+        FlagChecker { mesos: args::complete(crate::cli::command()), tried: BTreeMap::new() }
     }
 
     pub(super) fn check(&mut self, daemon: Daemon, flags: &Flags, subject: &Subject, report: &mut Report) {

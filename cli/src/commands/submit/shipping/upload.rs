@@ -94,7 +94,7 @@ fn plan(
         (Some(_), _) | (None, When::Always) => ShipMode::Always,
     };
     let shipment = Shipment {
-        id: rand::random(),
+        id: rand::random_range(1..1 << 53),
         mode,
         outputs: outputs.clone(),
         after: inherited.shipments,

@@ -170,7 +170,7 @@ impl Call<'_, '_> {
         definition.insert("id".to_owned(), id.as_str().into());
         if self.service(id).is_err() {
             if self.request.method == Method::PATCH {
-                return Err(ApiError::no_app(id.as_str()));
+                return Err(self.no_service(id));
             }
             return self.create(definition, &PathId::root());
         }

@@ -150,7 +150,6 @@ impl Call<'_, '_> {
             ["groups", ref path @ ..] => self.groups(path),
             ["tasks", ref path @ ..] => self.tasks(path),
             ["deployments", ref path @ ..] => self.deployments(path),
-            ["volumes"] => self.volumes(),
             ["queue", ref path @ ..] => self.queue(path),
             ["info" | "events" | "endpoints" | "addresses" | "plugins"] if !is_read => {
                 self.method_not_allowed()
@@ -160,7 +159,6 @@ impl Call<'_, '_> {
             ["events"] => self.events(),
             ["addresses"] => self.addresses(),
             ["endpoints"] => self.endpoints(),
-            ["views", ref path @ ..] => self.views(path),
             ["plugins"] => ok(&json!({"plugins": []})),
             ["pods"] | ["pods", "::status"] if is_read => ok(&json!([])),
             ["pods", ..] => Err(ApiError::new(if is_read { 404 } else { 422 }, definition::NO_PODS)),

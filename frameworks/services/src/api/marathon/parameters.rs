@@ -2,7 +2,7 @@
 
 use libprocess::http::Method;
 
-use mesos_host::Parameter::{self, Flag, Number, Text, Word};
+use mesos_host::Parameter::{self, Flag, Text, Word};
 
 /// Overrides running deployments. Accepted on every write, and a no-op if no deployment conflicts.
 const FORCE: Parameter = Flag("force");
@@ -38,16 +38,11 @@ pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
         (["groups", ..], &Method::PUT | &Method::POST) => &[Flag("partialUpdate"), Flag("dryRun"), FORCE],
         (["tasks"], _) => &[Word("status", STATES), Word("status[]", STATES), NETWORKS],
         (["tasks", "delete"], _) => &[Flag("scale"), Flag("wipe"), FORCE],
-        (["volumes"], _) => {
-            &[Text("id"), Text("role"), Text("host"), Text("moved"), Text("task"), Text("attach")]
-        }
         (["queue"], _) => &[Word("embed", &["lastUnusedOffers"])],
         // Plans are always in the light format.
         (["events"], _) => &[Text("event_type"), Word("plan-format", &["light"])],
         // Listed so that `abdicate` can reject them with an explanation.
         (["leader"], &Method::DELETE) => &[Text("backup"), Text("restore")],
-        (["views", "names"], _) => &[Text("name"), Text("directory")],
-        (["views", ..], _) => &[Text("filter"), Text("sort"), Number("from"), Number("rows")],
         (_, &Method::GET | &Method::HEAD) => &[],
         _ => &[FORCE],
     }

@@ -1,4 +1,4 @@
-//! Response bodies of Marathon's API that the scheduler serializes and the CLI deserializes.
+//! Response bodies of Marathon's API.
 //!
 //! Field names follow Marathon's REST API. Unless noted otherwise, timestamps and versions are RFC 3339 strings in UTC with
 //! milliseconds, so they sort chronologically. The scheduler converts these types to [`Value`] first, which sorts the keys.

@@ -226,7 +226,7 @@ impl Call<'_, '_> {
             let below = self.scheduler.services.within(&id).map(|(id, _)| id.clone());
             let ids: Vec<_> = below.chain(self.exists(&id).then(|| id.clone())).collect();
             if ids.is_empty() {
-                return Err(ApiError::no_app(id.as_str()));
+                return Err(self.no_service(&id));
             }
             removed.extend(ids.into_iter().map(|id| (id, None)));
         }

@@ -1,23 +1,16 @@
-//! The stacks API. Its bodies are in [`crate::stacks`].
-//!
-//! | request under `/v1` | effect |
-//! | --- | --- |
-//! | `POST apply` | applies a change, or returns its plan |
-//! | `GET stacks/{id}?revision=N` | a stack's services and history, and how the revision has ended |
-//! | `GET specs/{id}?revision=N` | the specs and the source file of a revision |
-//! | `POST promote/{id}?force=true` | lets a service's upgrade continue past its canaries |
-//! | `POST run/{id}` | starts a run of a scheduled service |
-//! | `GET openapi.json` | describes these requests |
+//! The stacks API, under `/v1`. `openapi` lists its requests, and their bodies are in [`crate::stacks`] and [`crate::responses`].
 
 pub(super) mod changes;
 mod describe;
 mod diff;
-mod openapi;
+pub(super) mod openapi;
+mod rows;
+mod volumes;
 
 use std::collections::BTreeSet;
 
 use libprocess::http::{Method, Response, StatusCode};
-use mesos_host::Parameter::{self, Flag, Number};
+use mesos_host::Parameter::{self, Flag, Number, Text};
 
 use self::changes::Proposal;
 use super::marathon::Group;
@@ -34,6 +27,9 @@ fn parameters(path: &[&str]) -> &'static [Parameter] {
     match path {
         ["stacks" | "specs", ..] => &[Number("revision")],
         ["promote", ..] => &[Flag("force")],
+        ["services"] => &[Text("filter"), Text("sort"), Number("from"), Number("rows")],
+        ["names"] => &[Text("name"), Text("directory")],
+        ["volumes"] => &[Text("id"), Text("role"), Text("host"), Text("moved"), Text("task"), Text("attach")],
         _ => &[],
     }
 }
@@ -42,7 +38,11 @@ impl Call<'_, '_> {
     pub(super) fn stacks_api(&mut self, path: &[&str]) -> ApiResult {
         self.check_query(parameters(path))?;
         match (path, &self.request.method) {
-            (["openapi.json"], &Method::GET) => ok(&openapi::document()),
+            (["services"], &Method::GET) => self.service_rows(),
+            (["services", id @ ..], &Method::GET) => self.service_detail(&path_id(id)?),
+            (["names"], &Method::GET) => self.candidates(),
+            (["volumes"], _) => self.volumes(),
+            (["kill", task], &Method::POST) => self.kill_instance(task),
             (["apply"], &Method::POST) => self.apply(),
             (["stacks", id @ ..], &Method::GET) => self.stack_status(&path_id(id)?),
             (["specs", id @ ..], &Method::GET) => self.specs(&path_id(id)?),
@@ -54,7 +54,7 @@ impl Call<'_, '_> {
                 let id = self.changeable(id)?;
                 accepted(&id, self.scheduler.services.start_run(&id, self.now))
             }
-            (["apply" | "openapi.json"] | ["stacks" | "specs" | "promote" | "run", ..], _) => {
+            (["apply" | "names"] | ["services" | "stacks" | "specs" | "promote" | "run" | "kill", ..], _) => {
                 self.method_not_allowed()
             }
             _ => Err(self.no_such_path()),
@@ -66,6 +66,21 @@ impl Call<'_, '_> {
         self.check_change(&id)?;
         self.service(&id)?;
         Ok(id)
+    }
+
+    fn kill_instance(&mut self, task_id: &str) -> ApiResult {
+        let found = self
+            .scheduler
+            .services
+            .instance(task_id)
+            .filter(|(id, it)| self.find(id).is_some() && it.task_id() == task_id);
+        let missing =
+            || ApiError::new(404, format!("no service has the instance `{}`", libprocess::quoted(task_id)));
+        let (service, instance) = found.map(|(id, it)| (id.clone(), it.id.clone())).ok_or_else(missing)?;
+        self.check_change(&service)?;
+        self.scheduler.services.kill(&instance, self.now);
+        self.scheduler.services.drive(&service, self.now);
+        Ok(Response::new(StatusCode::ACCEPTED))
     }
 
     fn apply(&mut self) -> ApiResult {
@@ -159,6 +174,7 @@ impl Call<'_, '_> {
             {
                 status.outcome = None;
             }
+            service.urls = rows::urls(services, member, &service);
             status.services.insert(member.to_string(), service);
         }
         if status.outcome == Some(Outcome::Good) {

@@ -1,86 +1,78 @@
-//! The description of the stacks API in OpenAPI 3.1. Its schemas are derived from the types of the bodies.
+//! The requests of the stacks API.
 
-use schemars::generate::SchemaSettings;
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
-use crate::spec::Invalid;
-use crate::stacks::{Apply, Plan, StackSpecs, StackStatus};
+use mesos_api::openapi::Document;
 
-pub(super) fn document() -> Value {
-    let settings =
-        SchemaSettings::draft2020_12().with(|it| it.definitions_path = "/components/schemas".into());
-    let mut schemas = settings.into_generator();
-    let body = |description: &str, schema| json!({"description": description, "content": {"application/json": {"schema": schema}}});
-    let error = body("The request has changed nothing.", schemas.subschema_for::<Invalid>());
-    let id = |description: &str| {
-        let description =
-            format!("{description}, without the leading slash. Its other slashes are not escaped.");
-        json!({"name": "id", "in": "path", "required": true, "description": description, "schema": {"type": "string"}})
-    };
-    let query = |name: &str, kind: &str, description: &str| json!({"name": name, "in": "query", "description": description, "schema": {"type": kind}});
-    let of_stack = json!([
-        id("A stack, or one of its services"),
-        query("revision", "integer", "The default is the latest.")
-    ]);
-    let accepted = json!({"202": {"description": "It has begun."}, "default": error});
-    let mut request = body("The change.", schemas.subschema_for::<Apply>());
-    request["required"] = true.into();
-    let paths = json!({
-        "/apply": {"post": {
-            "operationId": "apply",
-            "summary": "Applies a change, or returns its plan.",
-            "requestBody": request,
-            "responses": {"200": body("What the change does.", schemas.subschema_for::<Plan>()), "default": error},
-        }},
-        "/stacks/{id}": {"get": {
-            "operationId": "getStack",
-            "summary": "Returns a stack's services and history, and how a revision has ended.",
-            "parameters": of_stack,
-            "responses": {"200": body("The status.", schemas.subschema_for::<StackStatus>()), "default": error},
-        }},
-        "/specs/{id}": {"get": {
-            "operationId": "getSpecs",
-            "summary": "Returns the specs and the source file of a revision.",
-            "parameters": of_stack,
-            "responses": {"200": body("The revision.", schemas.subschema_for::<StackSpecs>()), "default": error},
-        }},
-        "/promote/{id}": {"post": {
-            "operationId": "promote",
-            "summary": "Lets a service's upgrade continue past its canaries.",
-            "parameters": [id("A service"), query("force", "boolean", "Does not wait for the canaries to be stable.")],
-            "responses": accepted,
-        }},
-        "/run/{id}": {"post": {
-            "operationId": "run",
-            "summary": "Starts a run of a scheduled service now.",
-            "parameters": [id("A service")],
-            "responses": accepted,
-        }},
-    });
-    json!({
-        "openapi": "3.1.0",
-        "info": {"title": "Mesos stacks", "version": env!("CARGO_PKG_VERSION")},
-        "servers": [{"url": format!("/{}/v1", crate::ID)}],
-        "security": [{"basic": []}, {"bearer": []}, {}],
-        "paths": paths,
-        "components": {
-            "schemas": schemas.take_definitions(true),
-            "securitySchemes": {"basic": {"type": "http", "scheme": "basic"}, "bearer": {"type": "http", "scheme": "bearer"}},
-        },
-    })
-}
+use crate::responses::{ServiceDetail, ServiceRow};
+use crate::stacks::{Apply, Plan, StackSpecs, StackStatus, VolumeState};
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_reference_has_its_schema() {
-        let document = document();
-        let text = document.to_string();
-        let targets: Vec<_> =
-            text.split("\"$ref\":\"#").skip(1).filter_map(|it| it.split('"').next()).collect();
-        assert!(targets.contains(&"/components/schemas/ServiceSpec"));
-        assert_eq!(targets.iter().find(|it| document.pointer(it).is_none()), None);
-    }
+/// Adds the operations of the stacks API to a description.
+pub fn describe(api: &mut Document) {
+    const SERVICE: &str = "A service's ID, such as `/shop/web`.";
+    const STACK: &str = "The ID of a stack, or of one of its services.";
+    const LATEST: &str = "The default is the latest.";
+    api.add("stacks.apply", "POST /services/v1/apply", "Applies a change, or returns its plan.")
+        .body::<Apply>()
+        .returns::<Plan>();
+    api.add(
+        "stacks.get_stack",
+        "GET /services/v1/stacks/{id}",
+        "Returns a stack's services and history, and how a revision has ended.",
+    )
+    .id(STACK)
+    .query::<u64>("revision", LATEST)
+    .returns::<StackStatus>();
+    api.add(
+        "stacks.get_specs",
+        "GET /services/v1/specs/{id}",
+        "Returns the specs and the source file of a revision.",
+    )
+    .id(STACK)
+    .query::<u64>("revision", LATEST)
+    .returns::<StackSpecs>();
+    api.add("stacks.list_services", "GET /services/v1/services", "Lists the services of all stacks.")
+        .lists::<ServiceRow>();
+    api.add("stacks.get_service", "GET /services/v1/services/{id}", "Returns a service with its instances.")
+        .id(SERVICE)
+        .returns::<ServiceDetail>();
+    api.add(
+        "stacks.promote",
+        "POST /services/v1/promote/{id}",
+        "Lets a service's upgrade continue past its canaries.",
+    )
+    .id(SERVICE)
+    .query::<bool>("force", "Does not wait for the canaries to be stable.")
+    .responds(202, "It continues.");
+    api.add("stacks.run_now", "POST /services/v1/run/{id}", "Starts a run of a scheduled service.")
+        .id(SERVICE)
+        .responds(202, "It is starting.");
+    api.add(
+        "stacks.kill_instance",
+        "POST /services/v1/kill/{id}",
+        "Kills an instance, which is then replaced.",
+    )
+    .id("The ID of the instance's task.")
+    .responds(202, "It is being killed.");
+    api.add(
+        "stacks.list_volumes",
+        "GET /services/v1/volumes",
+        "Returns the state of each named volume, by its ID.",
+    )
+    .returns::<BTreeMap<String, VolumeState>>();
+    api.add(
+        "stacks.attach_volume",
+        "POST /services/v1/volumes",
+        "Attaches a detached volume, or completes an import or a move.",
+    )
+    .query::<String>("attach", "The ID of the volume to attach.")
+    .query::<String>("moved", "The stack and the name of the volume that was copied.")
+    .query::<String>("task", "The ID of the task that has the copy.")
+    .responds(204, "Its services now mount it.");
+    api.add("stacks.destroy_volume", "DELETE /services/v1/volumes", "Destroys a named volume and its data.")
+        .required::<String>("id", "The volume's ID.")
+        .query::<String>("role", "Only if it has this role.")
+        .query::<String>("host", "Only if it is on this machine.")
+        .responds(202, "It is being destroyed.")
+        .responds(204, "It does not exist.");
 }

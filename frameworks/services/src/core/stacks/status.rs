@@ -78,6 +78,8 @@ impl Services {
             fault: managed.fault(),
             has_crashed: managed.has_given_up() || managed.ongoing_crashes().is_some(),
             endpoints: endpoints.take(ENDPOINTS_MAX).collect(),
+            urls: Vec::new(),
+            needs: managed.service().needs.keys().map(ToString::to_string).collect(),
             addresses: None,
         })
     }

@@ -1,11 +1,4 @@
-//! Named volumes. Not part of Marathon's API.
-//!
-//! | request | effect |
-//! | --- | --- |
-//! | `GET /v2/volumes` | returns each volume's [state](VolumeState) by persistence ID |
-//! | `POST /v2/volumes?moved=STACK/NAME&task=ID` | completes an import or a move |
-//! | `POST /v2/volumes?attach=ID` | attaches a detached volume |
-//! | `DELETE /v2/volumes?id=ID` | destroys a volume |
+//! Named volumes.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +6,8 @@ use libprocess::http::{Method, Response, StatusCode};
 use libprocess::quoted;
 use mesos_auth::Action;
 
-use super::{ApiError, ApiResult, Call, response};
 use crate::access;
+use crate::api::{ApiError, ApiResult, Call, response};
 use crate::core::named_volumes::NamedVolume;
 use crate::spec::{PathId, parse_persistence_id};
 use crate::stacks::VolumeState;
@@ -23,7 +16,7 @@ impl Call<'_, '_> {
     /// Splits a volume's path into its group, which the client must be allowed to change, and its name.
     pub(super) fn volume_at<'p>(&self, path: &'p str) -> Result<(PathId, &'p str), ApiError> {
         let (group, name) = path.rsplit_once('/').unwrap_or_default();
-        let group = super::stacks::changes::parse_id(group)?;
+        let group = super::changes::parse_id(group)?;
         self.check_change(&group)?;
         Ok((group, name))
     }

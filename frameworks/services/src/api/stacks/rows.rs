@@ -1,18 +1,16 @@
-//! Handlers for `/v2/views`, which is not part of Marathon's API. `apps` is a filtered, sorted page of apps in the format of the
-//! master's views, and `names` lists what a [name](mesos_api::names) could mean.
+//! Lists services, describes their instances, and lists what a [name](mesos_api::names) could mean.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use libprocess::http::Method;
 use mesos_api::names::{Candidate, Kind, Match, Object};
 use mesos_api::row_filter::matches;
 use mesos_api::views::{Facet, Page};
 use serde_json::{Map, Value, json};
 
-use super::{ApiError, ApiResult, Call, ok};
-use crate::core::{ManagedService, Phase, Task, Timestamp};
-use crate::responses::AppRow;
+use crate::api::{ApiError, ApiResult, Call, ok};
+use crate::core::{Instance, ManagedService, Phase, Services, Task, Timestamp};
+use crate::responses::{InstanceRow, LastFailure, ServiceDetail, ServiceRow};
 use crate::scheduler::ServiceScheduler;
 use crate::spec::{PathId, ServiceSpec};
 use crate::stacks;
@@ -24,15 +22,26 @@ const TERMS_MAX: usize = 64;
 const COLUMNS: [&str; 9] = ["id", "state", "instances", "running", "healthy", "cpus", "mem", "runs", "since"];
 
 impl Call<'_, '_> {
-    pub(super) fn views(&self, path: &[&str]) -> ApiResult {
-        match (path, &self.request.method) {
-            (["apps"], &Method::GET) => self.app_rows(),
-            (["names"], &Method::GET) => self.candidates(),
-            _ => self.method_not_allowed(),
-        }
+    pub(super) fn service_detail(&self, id: &PathId) -> ApiResult {
+        let (managed, _) = self.service(id)?;
+        ok(&ServiceDetail {
+            service: row(self.scheduler, id, managed, self.now),
+            instances: managed
+                .instances
+                .values()
+                .filter_map(|it| instance_row(self.scheduler, id, managed, it))
+                .collect(),
+            last_failure: managed.last_failure.as_ref().map(|it| LastFailure {
+                at: it.timestamp,
+                task_id: it.task_id.clone(),
+                host: it.host.clone(),
+                message: it.message.clone(),
+            }),
+            next_launch_at: Some(managed.delay.until).filter(|at| managed.to_launch > 0 && *at > self.now),
+        })
     }
 
-    fn candidates(&self) -> ApiResult {
+    pub(super) fn candidates(&self) -> ApiResult {
         let name = self.request.query.get("name").map_or("", String::as_str);
         let (mut stacks, mut all) = (BTreeSet::new(), Vec::new());
         for (id, managed) in self.visible().filter(|(_, managed)| !managed.is_being_deleted) {
@@ -45,13 +54,13 @@ impl Call<'_, '_> {
         })))
     }
 
-    fn app_rows(&self) -> ApiResult {
+    pub(super) fn service_rows(&self) -> ApiResult {
         let of = |name: &str| self.request.query.get(name).map(String::as_str).unwrap_or_default();
         let filter: Vec<_> = of("filter").split_whitespace().collect();
         if filter.len() > TERMS_MAX {
             return Err(ApiError::new(400, format!("a filter has at most {TERMS_MAX} terms")));
         }
-        // Validate the filter even if there are no apps.
+        // Validate the filter even if there are no services.
         matches(&Map::new(), &filter).map_err(|why| ApiError::new(400, why.to_string()))?;
         let column = of("sort").trim_start_matches('-');
         if !column.is_empty() && !COLUMNS.contains(&column) {
@@ -95,7 +104,7 @@ impl Call<'_, '_> {
     }
 }
 
-fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now: Timestamp) -> AppRow {
+fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now: Timestamp) -> ServiceRow {
     let (services, is_held) = (&scheduler.services, scheduler.is_held());
     let running = || managed.instances.values().filter(|it| !is_held && services.is_up(it));
     let disconnected = managed.instances.values().filter(|it| services.is_disconnected(it));
@@ -136,7 +145,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
     } else {
         "running"
     };
-    AppRow {
+    ServiceRow {
         id: id.as_str().to_owned(),
         state: state.to_owned(),
         stack: managed.stack.to_string(),
@@ -151,9 +160,55 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
         // The latest version does not run until the service has moved to it.
         runs: runs(managed.enforced()),
         blocked_by,
+        secrets: service.secrets().map(str::to_owned).collect(),
+        runs_once: service.mode.is_once(),
         schedule: managed.schedule.clone(),
         since: managed.changed_at.0 as f64 / 1000.0,
     }
+}
+
+fn instance_row(
+    scheduler: &ServiceScheduler,
+    id: &PathId,
+    managed: &ManagedService,
+    instance: &Instance,
+) -> Option<InstanceRow> {
+    let (task, is_stopped) = (instance.task.as_ref()?, instance.is_waiting());
+    let state = match task.state {
+        _ if scheduler.is_held() => "unknown".to_owned(),
+        _ if scheduler.services.is_disconnected(instance) => "disconnected".to_owned(),
+        _ if task.is_running() && task.is_alive() == Some(false) => "unhealthy".to_owned(),
+        Some(state) => state.as_str_name().trim_start_matches("TASK_").to_ascii_lowercase(),
+        None => "staging".to_owned(),
+    };
+    Some(InstanceRow {
+        name: mesos_api::logs::source(Some(id.as_str()), &instance.task_id()),
+        task_id: instance.task_id(),
+        state,
+        host: instance.host.clone(),
+        agent_id: instance.agent_id.clone(),
+        ports: if is_stopped { Vec::new() } else { task.ports.clone() },
+        since: (!is_stopped).then(|| task.started_at.unwrap_or(instance.staged_at)),
+        is_current: instance.config == managed.config,
+    })
+}
+
+/// See [`ServiceStatus::urls`](stacks::ServiceStatus::urls).
+pub(super) fn urls(services: &Services, id: &PathId, status: &stacks::ServiceStatus) -> Vec<String> {
+    let Some(managed) = services.all.get(id) else { return Vec::new() };
+    let routes = managed.enforced().ingress_routes(id).ok().flatten().unwrap_or_default();
+    let has_tls = routes.routes.routers.values().any(|it| it.get("tls").is_some());
+    let routed =
+        routes.hosts.iter().map(|host| format!("{}://{host}", if has_tls { "https" } else { "http" }));
+    let published = Vec::from_iter(status.addresses.iter().flat_map(|it| &it.ports));
+    let host = managed.instances.values().find(|it| services.is_up(it)).map(|it| &it.host);
+    let open =
+        published.iter().filter(|it| it.protocol == mesos_discovery::Protocol::Tcp && !it.loopback_only);
+    let ports = open.filter_map(|it| {
+        Some(format!("{}://{}:{}", if it.port == 443 { "https" } else { "http" }, host?, it.port))
+    });
+    let direct = status.endpoints.first().filter(|_| published.is_empty() && routes.hosts.is_empty());
+    routed.chain(ports).chain(direct.map(|it| format!("http://{it}"))).collect()
 }
 
 fn runs(ServiceSpec { template, .. }: &ServiceSpec) -> String {

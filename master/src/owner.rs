@@ -6,7 +6,7 @@ use mesos_auth::directory::teams::SCHEDULERS;
 use crate::TaskRecord;
 
 /// Returns the app `/shop/web` for Marathon's task ID `shop_web.instance-<uuid>._app.1`.
-pub(super) fn app_of(task_id: &str) -> Option<String> {
+pub(crate) fn app_of(task_id: &str) -> Option<String> {
     let (path, rest) = task_id.split_once(".instance-")?;
     uuid::Uuid::try_parse(rest.split('.').next()?).ok()?;
     Some(format!("/{}", path.replace('_', "/")))
@@ -14,7 +14,7 @@ pub(super) fn app_of(task_id: &str) -> Option<String> {
 
 /// Returns whether a team's task has the ID of an app outside that team. Any framework can choose such an ID.
 /// `principal` is that of the task's framework.
-pub(super) fn is_forged(task: &TaskRecord, principal: &str, directory: Option<&Directory>) -> bool {
+pub(crate) fn is_forged(task: &TaskRecord, principal: &str, directory: Option<&Directory>) -> bool {
     let Some(directory) = directory.filter(|_| !SCHEDULERS.contains(&principal)) else { return false };
     let team = task.resources().allocation_role().and_then(|role| directory.team_of_role(role));
     let id = task.task_id.as_str();
