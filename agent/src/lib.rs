@@ -53,7 +53,6 @@ pub use mesos_checkpoint::{CheckpointError, Disk, Write};
 pub use mesos_containerizer::docker::check as check_docker_container;
 pub use mesos_containerizer::flags::{Backend, IsolationFlags, LauncherKind};
 pub use mesos_containerizer::host::linkage;
-pub use mesos_containerizer::host::wait_status;
 pub use mesos_containerizer::images::ImageGcConfig;
 pub use mesos_containerizer::isolators::auto::{AUTO, ISOLATORS as AUTO_ISOLATORS, LeftOut};
 pub use mesos_containerizer::isolators::gpu::{DetectedGpus, detect as detect_gpus};

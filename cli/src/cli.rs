@@ -1,74 +1,24 @@
-//! The top-level subcommands. Each one's flags are defined in its module under `commands/`.
+//! The entry point of the `mesos` binary, and the commands that it adds to those of [`mesos_cli`].
 
-use clap::Subcommand;
+use std::process::ExitCode;
 
-use crate::commands::actors::ActorsFlags;
-use crate::commands::admin::{AdminCommand, AdminFlags};
+use clap::{ArgMatches, FromArgMatches, Subcommand};
+use mesos_cli::args::combinations::Rules;
+
 use crate::commands::agent::AgentFlags;
-use crate::commands::agents::AgentsFlags;
-use crate::commands::api::ApiFlags;
-use crate::commands::attach::AttachFlags;
-use crate::commands::contexts::ContextsFlags;
-use crate::commands::cp::CpFlags;
-use crate::commands::debug::DebugFlags;
-use crate::commands::deploy::DeployFlags;
-use crate::commands::events::EventsFlags;
-use crate::commands::exec::ExecFlags;
 use crate::commands::execute::ExecuteFlags;
-use crate::commands::files::FilesFlags;
-use crate::commands::frameworks::FrameworksFlags;
 use crate::commands::init::InitFlags;
 use crate::commands::join::JoinFlags;
-use crate::commands::lifecycle::{RetryFlags, RollbackFlags, ScaleFlags, Selection, StopFlags};
 use crate::commands::local::LocalFlags;
-use crate::commands::login::{LoginFlags, LogoutFlags};
-use crate::commands::logs::LogsFlags;
 use crate::commands::master::MasterFlags;
 use crate::commands::particles::ParticlesFlags;
 use crate::commands::pi::PiFlags;
-use crate::commands::ps::PsFlags;
-use crate::commands::reservations::ReservationsFlags;
-use crate::commands::roles::RolesFlags;
-use crate::commands::run::RunFlags;
-use crate::commands::secrets::SecretsFlags;
-use crate::commands::show::ShowFlags;
 use crate::commands::simulate::SimulateFlags;
 use crate::commands::slurm::SlurmFlags;
-use crate::commands::status::StatusFlags;
-use crate::commands::submit::SubmitFlags;
-use crate::commands::top::TopFlags;
-use crate::commands::ui::UiFlags;
-use crate::commands::volumes::VolumesFlags;
-use crate::commands::wait::WaitFlags;
-use crate::commands::why::WhyFlags;
-use crate::lists::ListFlags;
+use crate::commands::{self, masters, nodes};
+use crate::{Mesos, args};
 
-/// Defines [`Command`], and `define_subcommand`, which builds one of its variants without the others.
-macro_rules! subcommands {
-    ($($(#[$meta:meta])* $variant:ident $(($flags:ty))? $({ $($fields:tt)* })?,)*) => {
-        #[derive(Subcommand, Debug)]
-        pub(crate) enum Command {
-            $($(#[$meta])* $variant $(($flags))? $({ $($fields)* })?,)*
-        }
-
-        /// Adds one subcommand to `root`. Returns `None` for an alias or an unknown name.
-        fn define_subcommand(root: clap::Command, name: &str) -> Option<clap::Command> {
-            $({
-                #[derive(Subcommand)]
-                #[allow(dead_code, reason = "only its definition is used")]
-                enum Only {
-                    $(#[$meta])* $variant $(($flags))? $({ $($fields)* })?,
-                }
-                if Only::has_subcommand(name) {
-                    return Some(Only::augment_subcommands(root));
-                }
-            })*
-            None
-        }
-    };
-}
-
-subcommands! {
+mesos_cli::subcommands! {
     /// Create a secure cluster, with a master and an agent on this machine.
     Init(InitFlags),
     /// Add this machine to a cluster.
@@ -83,38 +33,6 @@ subcommands! {
     Local(LocalFlags),
     /// Simulate a cluster in virtual time and report allocations.
     Simulate(SimulateFlags),
-    /// Start or change one service, which may have a schedule.
-    Run(Box<RunFlags>),
-    /// List services and jobs.
-    Ps(PsFlags),
-    /// Describe a stack, a service or a job.
-    Show(ShowFlags),
-    /// Wait for a job and fetch its results, or wait for a deploy.
-    Wait(WaitFlags),
-    /// Cancel a job, or scale a service or stack to 0.
-    #[command(after_help = "A service keeps its spec and its volumes. `mesos scale`, `mesos deploy` and `mesos rollback` start it again.")]
-    Stop(StopFlags),
-    /// Replace the instances of a service or stack, or requeue a job.
-    #[command(after_help = "Instances are replaced as in an upgrade. A one-off service runs again only if you name it.")]
-    Restart(Selection),
-    /// Set the number of instances of a service.
-    Scale(ScaleFlags),
-    /// Apply an earlier revision of a stack again.
-    #[command(after_help = "One-off services that have completed do not run again.")]
-    Rollback(RollbackFlags),
-    /// Continue an upgrade past its canaries, or release a held job.
-    #[command(after_help = "--force promotes canaries that are not stable yet.")]
-    Promote(Selection),
-    /// Run the failed tasks of a job again.
-    Retry(RetryFlags),
-    /// Remove a service or stack.
-    #[command(after_help = "Deletes its persistent volumes, and keeps its named volumes. A team or group with both slashes, such as /eng/,
-stands for all services below it. `mesos stop` cancels a job.")]
-    Rm(Selection),
-    /// Manage machines, teams, accounts, quota, backups and the audit log.
-    Admin(AdminFlags),
-    /// Create or update a stack from a Compose file.
-    Deploy(Box<DeployFlags>),
     /// Estimate π on a cluster by Monte Carlo sampling.
     Pi(PiFlags),
     #[command(hide = true)]
@@ -125,158 +43,109 @@ stands for all services below it. `mesos stop` cancels a job.")]
     ParticlesExecutor,
     /// Run a command as a task and stream its output.
     Execute(Box<ExecuteFlags>),
-    /// Queue a job or a sweep, and collect the results.
-    Submit(Box<SubmitFlags>),
     /// Run Slurm's commands, such as sbatch, or install links to them.
     Slurm(SlurmFlags),
-    /// List, set and remove the secrets of teams.
-    Secrets(Box<SecretsFlags>),
-    /// Show cluster health and problems.
-    Status(StatusFlags),
-    /// Show a live, full-screen view of the cluster.
-    Top(TopFlags),
-    /// Explain why something waits or has failed.
-    Why(WhyFlags),
-    /// Show past and new cluster events.
-    Events(EventsFlags),
-    /// Print the URL of the web UI.
-    Ui(UiFlags),
-    /// Run a command or shell in the container of a service or job.
-    Exec(ExecFlags),
-    /// Attach to a task's terminal.
-    Attach(AttachFlags),
-    /// Show the output of a stack, a service or a job.
-    Logs(LogsFlags),
-    /// List and print files in a task's sandbox.
-    Files(FilesFlags),
-    /// Fetch a job's results, or copy files from a sandbox.
-    Cp(CpFlags),
-    /// List, drain and reactivate agents.
-    Agents(Box<AgentsFlags>),
-    /// List and tear down frameworks.
-    #[command(alias = "framework")]
-    Frameworks(Box<FrameworksFlags>),
-    /// List tasks.
-    #[command(alias = "task")]
-    #[command(after_help = "Examples:
-  mesos tasks state:running role:eng         running tasks of a role
-  mesos tasks state:failed since:1h          tasks that failed in the last hour
-  mesos tasks show web                       details of one task
-  mesos tasks web --until=state:running --timeout=5mins
-                                             wait until all tasks named web are running")]
-    Tasks(ListFlags),
-    /// List roles, and set their weights and priorities.
-    Roles(Box<RolesFlags>),
-    /// List, add and remove resource reservations.
-    Reservations(ReservationsFlags),
-    /// Create, resize and destroy persistent volumes.
-    Volumes(VolumesFlags),
-    /// Send a raw operator API call.
-    Api(ApiFlags),
-    /// List outstanding offers.
-    #[command(after_help = "Examples:
-  mesos offers framework:spark               current offers to spark
-  mesos offers agent:a71                     current offers of one agent")]
-    Offers(ListFlags),
-    /// List, add and switch between named clusters.
-    Contexts(ContextsFlags),
-    /// Sign in to a cluster.
-    Login(LoginFlags),
-    /// Sign out, and revoke the stored token.
-    Logout(LogoutFlags),
-    /// Show what the actors of a master or agent are doing.
-    Actors(ActorsFlags),
-    /// Collect a debug bundle for troubleshooting.
-    Debug(DebugFlags),
-    /// Write man pages to a directory, for packaging.
-    #[command(hide = true)]
-    Man { dir: std::path::PathBuf },
-    /// Print a shell completion script.
-    #[command(after_help = "Examples:
-  source <(mesos completion bash)            in ~/.bashrc
-  mesos completion zsh > ~/.zfunc/_mesos     into a directory on zsh's fpath")]
-    Completion { shell: clap_complete::Shell },
 }
 
-/// The commands that `--help` describes, by group.
-const GROUPS: [(&str, &[&str]); 5] = [
-    ("Start work", &["deploy", "run", "submit"]),
-    ("Look at it", &["ps", "show", "logs", "why", "exec", "cp", "wait"]),
-    ("Change it", &["stop", "restart", "scale", "rollback", "promote", "retry", "rm"]),
-    ("The cluster", &["status", "top", "ui", "login", "secrets", "volumes"]),
-    ("Set up", &["local", "init", "join", "admin"]),
-];
+// The part of `mesos admin` that works on a machine's daemons and files. A doc comment would replace the summary of `admin`.
+#[derive(Subcommand, Debug)]
+enum AdminCommand {
+    /// List and remove machines, and create join tokens.
+    Nodes(Box<nodes::NodesFlags>),
+    /// List, add and remove masters, and back up and restore the cluster.
+    Masters(Box<masters::MastersFlags>),
+}
 
-/// The commands that `--help` only names.
-const OTHERS: [(&str, &[&str]); 4] = [
-    ("Mesos's objects", &["agents", "frameworks", "tasks", "offers", "roles", "reservations", "events"]),
-    ("Daemons, tasks", &["master", "agent", "execute", "attach", "files", "api", "actors", "debug"]),
-    ("Slurm, demos", &["slurm", "pi", "particles", "simulate"]),
-    ("This client", &["logout", "contexts", "completion", "help"]),
-];
-
-const EXAMPLES: &str = "
-Examples:
-  mesos local                                run a cluster on this machine until Ctrl-C
-  mesos deploy compose.yaml                  start a stack
-  mesos submit --name=fit -- python fit.py   run a job
-  mesos logs -f web                          follow a service's output
-  mesos pi                                   estimate π on a temporary cluster
-
-A NAME is an ID such as /eng/shop/web or 12, a job's name, or the end of a path, such as web or shop/web. If it is ambiguous, a
-prefix chooses: stack:, service:, job: or task:. `mesos COMMAND --help` describes the flags, which can also be set in the
-environment, as MESOS_MASTER is. Every master serves the book at /docs.";
-
-/// Returns the words that run the list or the command `name`.
-pub(crate) fn path_of(name: &str) -> String {
-    match name {
-        "apps" | "jobs" | "ls" | "services" | "services or jobs" | "stacks" => "ps".to_owned(),
-        _ if AdminCommand::has_subcommand(name) => format!("admin {name}"),
-        _ => name.to_owned(),
+impl Mesos {
+    /// Runs the command line and returns its exit code. Call this first in `main`: agents re-execute this
+    /// binary to launch containers.
+    pub fn run(self) -> ExitCode {
+        if let Some(code) = commands::slurm::run_if_invoked() {
+            mesos_cli::signals::reraise_sigint();
+            return code;
+        }
+        // Agents spawn these for every task, so they bypass flag parsing.
+        let mut given = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+        match (given.next().as_deref(), given.next().as_deref()) {
+            (Some("containerizer"), Some("fork-server")) => return commands::internal::fork_server(),
+            (Some("containerizer"), Some("supervisor")) => return commands::internal::supervisor(),
+            (Some("containerizer"), Some("reclaim")) => return commands::internal::reclaim(),
+            (Some("containerizer"), Some("docker")) => return commands::internal::docker(),
+            (Some("containerizer"), Some("terminal")) => return commands::internal::terminal(),
+            (Some("executor"), Some("command")) => return commands::internal::command_executor(),
+            (Some("executor"), Some("default")) => return commands::internal::default_executor(),
+            (Some("executor"), Some("batch")) => return mesos_batch_worker::main(),
+            _ => {}
+        }
+        mesos_cli::main(&Daemons(&self))
     }
 }
 
-/// The clap command without its subcommands.
-fn root() -> clap::Command {
-    clap::Command::new("mesos")
-        .version(env!("CARGO_PKG_VERSION"))
-        .about(env!("CARGO_PKG_DESCRIPTION"))
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .help_template("{about}\n\n{usage-heading} {usage}{after-help}")
-}
+struct Daemons<'a>(&'a Mesos);
 
-/// Builds as much of the clap command as is needed to parse arguments that start with `first`. Building the flags of all
-/// subcommands takes longer than most commands run.
-pub(crate) fn command_for(first: &str) -> clap::Command {
-    match first {
-        "--version" | "-V" => root(),
-        name => define_subcommand(root(), name).unwrap_or_else(command),
-    }
-}
-
-/// Parses a command line that needs no normalization.
-#[cfg(test)]
-pub(crate) fn parse(words: &[&str]) -> Command {
-    clap::FromArgMatches::from_arg_matches(&command_for(words[1]).try_get_matches_from(words).unwrap())
-        .unwrap()
-}
-
-/// Builds the whole clap command, with subcommands grouped in its help.
-pub(crate) fn command() -> clap::Command {
-    let command = Command::augment_subcommands(root());
-    let mut help = String::new();
-    for (group, names) in GROUPS {
-        help.push_str(&format!("\n{group}:\n"));
-        for name in names {
-            let about = command.find_subcommand(name).and_then(clap::Command::get_about);
-            let about = about.map(ToString::to_string).unwrap_or_default();
-            help.push_str(&format!("  {name:9} {about}\n"));
+impl mesos_cli::Extension for Daemons<'_> {
+    fn define(&self, root: clap::Command, only: Option<&str>) -> clap::Command {
+        let root = define_subcommands(root, only);
+        if root.find_subcommand("admin").is_some() {
+            root.mut_subcommand("admin", AdminCommand::augment_subcommands)
+        } else {
+            root
         }
     }
-    help.push_str("\nMore commands:\n");
-    help.extend(OTHERS.map(|(group, names)| format!("  {group:16} {}\n", names.join(", "))));
-    command.after_help(help.trim_start().to_owned() + EXAMPLES)
+
+    fn normalize(
+        &self,
+        command: &clap::Command,
+        given: &[String],
+        env: Vec<(String, String)>,
+    ) -> Result<Vec<String>, args::FlagError> {
+        if matches!(command.get_name(), "agent" | "master") {
+            args::misspelt_variables(command, env.iter().map(|(name, _)| name.clone()))
+                .iter()
+                .for_each(|it| eprintln!("mesos: warning: {it}"));
+        }
+        args::normalize(command, given, env.into_iter())
+    }
+
+    fn rules(&self) -> Rules {
+        args::RULES
+    }
+
+    fn run(&self, matches: &ArgMatches) -> Option<anyhow::Result<ExitCode>> {
+        match matches.subcommand()? {
+            ("admin", admin) => AdminCommand::has_subcommand(admin.subcommand_name()?).then(|| {
+                match AdminCommand::from_arg_matches(admin)? {
+                    AdminCommand::Nodes(flags) => nodes::run(*flags),
+                    AdminCommand::Masters(flags) => masters::run(*flags),
+                }
+            }),
+            (name, _) => {
+                Command::has_subcommand(name).then(|| execute(Command::from_arg_matches(matches)?, self.0))
+            }
+        }
+    }
+}
+
+fn execute(command: Command, mesos: &Mesos) -> anyhow::Result<ExitCode> {
+    match command {
+        Command::Init(flags) => commands::init::run(flags),
+        Command::Join(flags) => commands::join::run(flags),
+        Command::Master(flags) => commands::master::run(flags, mesos),
+        Command::Agent(flags) => commands::agent::run(flags, mesos),
+        Command::Local(flags) => commands::local::run(flags, mesos),
+        Command::Simulate(flags) => commands::simulate::run(flags),
+        Command::Pi(flags) => commands::pi::run(flags),
+        Command::PiExecutor => commands::internal::pi_executor(),
+        Command::Particles(flags) => commands::particles::run(flags),
+        Command::ParticlesExecutor => commands::internal::particles_executor(),
+        Command::Execute(flags) => commands::execute::run(*flags),
+        Command::Slurm(flags) => commands::slurm::run(flags),
+    }
+}
+
+/// Builds the clap command with all subcommands.
+pub(crate) fn command() -> clap::Command {
+    mesos_cli::cli::command(&Daemons(&Mesos::new()))
 }
 
 #[cfg(test)]
@@ -305,20 +174,26 @@ mod tests {
     }
 
     #[test]
-    fn a_subcommand_is_built_without_the_others() {
-        let names = |first| {
-            command_for(first).get_subcommands().map(|it| it.get_name().to_owned()).collect::<Vec<_>>()
-        };
-        assert_eq!(names("pi-executor"), ["pi-executor"]);
-        assert!(names("--version").is_empty());
-        assert_eq!(names("help").len(), command().get_subcommands().count());
+    fn no_client_flag_shows_a_boolean_value() {
+        let mut commands = vec![crate::args::complete(command())];
+        while let Some(mut command) = commands.pop() {
+            assert!(!command.render_long_help().to_string().contains("BOOL"), "{}", command.get_name());
+            commands.extend(
+                command.get_subcommands().filter(|it| !matches!(it.get_name(), "master" | "agent")).cloned(),
+            );
+        }
     }
 
     #[test]
-    fn every_command_is_in_a_group() {
-        for command in command().get_subcommands().filter(|it| !it.is_hide_set()) {
-            let name = command.get_name();
-            assert!(GROUPS.iter().chain(&OTHERS).any(|(_, names)| names.contains(&name)), "{name}");
+    fn the_help_names_every_command() {
+        let (command, help) = (command(), command().render_help().to_string());
+        for name in command.get_subcommands().filter(|it| !it.is_hide_set()).map(clap::Command::get_name) {
+            assert!(
+                help.contains(&format!("\n  {name} "))
+                    || help.contains(&format!(" {name},"))
+                    || help.contains(&format!(" {name}\n")),
+                "{name}"
+            );
         }
     }
 }

@@ -4,7 +4,6 @@ use std::io::IsTerminal;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::mpsc::channel;
-use std::sync::{LazyLock, Mutex};
 
 use clap::Args;
 use libprocess::Node;
@@ -17,12 +16,13 @@ use mesos_pi::PiError;
 use tokio::signal::unix::SignalKind;
 
 use crate::client::{self, Client, NO_ACCOUNT};
-use crate::commands::{SHUTDOWN_TIMEOUT, reraise_sigint, signalled_with_notice};
+use crate::commands::{SHUTDOWN_TIMEOUT, signalled_with_notice};
 use crate::error::CommandError;
 use crate::http::{self, scheme};
 use crate::local_cluster::{Cluster, ClusterOptions};
 use crate::tenancy::TenancyFlags;
 use crate::{Mesos, flags, keys};
+use mesos_cli::signals::{CANCEL, RUNNING};
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct FrameworkFlags {
@@ -65,20 +65,6 @@ pub(crate) fn executor_command(argument: &str, masters: Option<&Masters>) -> any
         Some(masters) => ExecutorCommand::ship(argument, masters)?,
         None => ExecutorCommand::this_program(argument)?,
     })
-}
-
-/// Cancels the framework of this process.
-static CANCEL: LazyLock<Cancel> = LazyLock::new(Cancel::new);
-/// Locked while [`run_framework`] runs.
-static RUNNING: Mutex<()> = Mutex::new(());
-
-/// Exits the process. If another thread runs a framework, tears the framework down first, because its tasks would keep
-/// running until the failover timeout.
-pub(crate) fn exit_after_teardown(code: i32) -> ! {
-    CANCEL.cancel();
-    let _stopped = RUNNING.lock();
-    reraise_sigint();
-    std::process::exit(code)
 }
 
 /// Returns whether SIGHUP is ignored, as under nohup(1). See `SigIgn` in proc_pid_status(5).

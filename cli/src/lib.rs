@@ -2,47 +2,23 @@
 // `println!` panics if stdout is closed or full. Use `output::outln!`.
 #![cfg_attr(not(test), deny(clippy::print_stdout))]
 
-// Must come first: its macros apply only to the modules below it.
-#[macro_use]
-mod stderr;
+#[macro_use(eprintln)]
+extern crate mesos_cli;
 
 mod advertise;
 mod args;
-mod book;
-mod change;
 mod cli;
-mod client;
 mod commands;
-mod contexts;
-mod discovery;
-mod error;
 mod extend;
 mod flags;
 mod framework;
-mod http;
 mod keys;
-mod lists;
 mod local_cluster;
-mod logging;
 mod name_services;
-mod names;
 mod notify;
-mod output;
-mod output_file;
-mod problems;
 mod profiler;
-mod progress;
-mod prompt;
-mod queue;
-mod run;
 mod schedulers;
 mod setup;
-mod submitter;
-mod task_flags;
-mod task_io;
-mod tenancy;
-mod terminal;
-mod vacate;
 mod watchdog;
 
 pub use extend::{Mesos, batch_job};
@@ -56,4 +32,8 @@ pub use mesos_auth::Action;
 pub use mesos_auth::extend::{Authenticator, Authorizer};
 pub use mesos_auth::gate::Access;
 pub use mesos_batch_api as batch;
+use mesos_cli::{
+    change, client, error, http, lists, logging, output, output_file, progress, queue, submitter, task_flags,
+    task_io, tenancy, terminal,
+};
 pub use mesos_master as master;

@@ -1,4 +1,4 @@
-//! The `mesos` binary. The entry point is in `run.rs`, and `commands/` has a module per subcommand.
+//! The `mesos` binary. The entry point is in `cli.rs`, and the client commands are in `../client`.
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::sync::{OnceLock, Weak};
 
-use nix::sys::sysinfo::sysinfo;
 use parking_lot::Mutex;
 
 /// Accounting granularity in bytes, so that small messages do not contend on the shared counter.
@@ -137,7 +136,7 @@ fn part_of(memory: u64) -> u64 {
 
 /// Returns the bytes of memory available to this program: total RAM, or the cgroup limit if lower.
 fn memory() -> u64 {
-    let machine = sysinfo().map_or(u64::MAX, |info| info.ram_total());
+    let machine = crate::linux::system().map_or(u64::MAX, |it| it.mem_total_bytes);
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     limits(Path::new("/sys/fs/cgroup"), &own).into_iter().fold(machine, u64::min)
 }

@@ -33,6 +33,7 @@ pub mod inspect;
 pub mod interfaces;
 mod limiter;
 mod links;
+mod linux;
 mod mailbox;
 mod message;
 pub mod metrics;

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, setrlimit};
 
 /// The soft limit before it was raised.
 static ORIGINAL: OnceLock<Option<u64>> = OnceLock::new();
@@ -38,7 +38,7 @@ pub fn restore_limit_of(child: u32) {
     let pid = i32::try_from(child).ok().and_then(Pid::from_raw);
     if let (Some(pid), Some(current)) = (pid, ORIGINAL.get()) {
         let maximum = getrlimit(Resource::Nofile).maximum;
-        if let Err(error) = prlimit(Some(pid), Resource::Nofile, Rlimit { current: *current, maximum }) {
+        if let Err(error) = crate::linux::limit_open_files(pid, Rlimit { current: *current, maximum }) {
             tracing::debug!(child, %error, "could not restore RLIMIT_NOFILE for a child process");
         }
     }

@@ -12,8 +12,8 @@ use nix::libc::{self, c_int};
 use nix::sys::socket::{SockaddrStorage, getpeername};
 use tokio::net::TcpStream;
 
-/// From `linux/tcp.h`, since Linux 6.15.
-const TCP_RTO_MAX_MS: c_int = 44;
+use crate::linux::{TCP_KEEPIDLE, TCP_RTO_MAX_MS, TCP_USER_TIMEOUT};
+
 /// The RTO cap. It lets a connection recover from a one-minute outage within the 75 s agent timeout.
 const RTO_MAX: Duration = Duration::from_secs(10);
 /// The RTO cap for links, on kernels that support [`TCP_RTO_MAX_MS`].
@@ -24,7 +24,7 @@ const LINK_RTO_MAX: Duration = Duration::from_secs(2);
 pub(crate) fn tolerate_outages(stream: &TcpStream) {
     let fd = stream.as_raw_fd();
     enable_keepalive(fd, 15, 5, 15);
-    set_millis(fd, libc::TCP_USER_TIMEOUT, Duration::ZERO);
+    set_millis(fd, TCP_USER_TIMEOUT, Duration::ZERO);
     set_millis(fd, TCP_RTO_MAX_MS, RTO_MAX);
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn tolerate_outages(stream: &TcpStream) {
 pub(crate) fn fail_fast(stream: &TcpStream) {
     let fd = stream.as_raw_fd();
     enable_keepalive(fd, 2, 1, 3);
-    set_millis(fd, libc::TCP_USER_TIMEOUT, Duration::from_secs(8));
+    set_millis(fd, TCP_USER_TIMEOUT, Duration::from_secs(8));
 }
 
 /// The retransmission settings of a link. Must not outlive its socket.
@@ -47,7 +47,7 @@ impl LinkRetransmission {
     /// Sets `TCP_USER_TIMEOUT` to `limit`, so that the kernel keeps retransmitting for that long. See tcp(7).
     pub(crate) fn new(stream: &TcpStream, limit: Duration) -> LinkRetransmission {
         let fd = stream.as_raw_fd();
-        set_millis(fd, libc::TCP_USER_TIMEOUT, limit);
+        set_millis(fd, TCP_USER_TIMEOUT, limit);
         LinkRetransmission { fd, limit, has_rto_max: set_millis(fd, TCP_RTO_MAX_MS, LINK_RTO_MAX) }
     }
 
@@ -59,14 +59,14 @@ impl LinkRetransmission {
     /// and so acts as a cap.
     pub(crate) fn set_silence(&self, silence: Option<Duration>) {
         if !self.has_rto_max {
-            set_millis(self.fd, libc::TCP_USER_TIMEOUT, silence.map_or(self.limit, |it| it + RTO_MAX));
+            set_millis(self.fd, TCP_USER_TIMEOUT, silence.map_or(self.limit, |it| it + RTO_MAX));
         }
     }
 }
 
 fn enable_keepalive(fd: RawFd, idle_secs: c_int, interval_secs: c_int, n_probes: c_int) {
     set(fd, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1);
-    set(fd, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, idle_secs);
+    set(fd, libc::IPPROTO_TCP, TCP_KEEPIDLE, idle_secs);
     set(fd, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, interval_secs);
     set(fd, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, n_probes);
 }

@@ -147,6 +147,70 @@ fn what_has_crashed_or_failed_stays_visible() {
 }
 
 #[test]
+fn a_search_covers_rotated_files_and_every_task_of_a_sweep() {
+    let cluster =
+        Cluster::builder().agent_flags(&["--resources=cpus:4;mem:4096", "--max_stdout_size=64KB"]).start();
+    let shell = Shell { cluster, directory: mesos_testkit::shared_dir() };
+    shell.service(
+        &format!("/{TEAM}/shop/web"),
+        "echo Needle 1; seq 20000; sleep 0.1; echo needle 2 >&2; exec sleep 1000",
+    );
+    eventually(SOON, "it has written everything", || {
+        shell.run(&["logs", "web", "--stderr"]).1.contains("needle 2")
+    });
+    shell.expect("files NAME", "web", 0, "stdout.1");
+    let found = shell.expect("logs NAME --grep=NEEDLE", "web", 0, "web-");
+    assert_eq!(
+        Vec::from_iter(found.lines().filter_map(|it| Some(it.split_once(' ')?.1))),
+        ["| Needle 1", "! needle 2"]
+    );
+    shell.expect("logs NAME --grep=haystack", "web", 3, "no line was found");
+    shell.expect("logs NAME --json --tail=1 --stdout", "web", 0, r#""text":"20000""#);
+
+    assert_eq!(shell.run(&["submit", "--name=fit", "--array=1-11", "--", "echo loss {}"]).0, 0);
+    assert_eq!(shell.expect("logs NAME --tail=2", "fit", 0, ""), "1_10 | loss 10\n1_11 | loss 11");
+    assert_eq!(shell.expect("logs NAME", "fit", 0, "1_1 | loss 1").lines().count(), 11);
+}
+
+#[test]
+fn the_usage_of_a_service_outlasts_its_instances() {
+    let shell = Shell::start();
+    shell.service("web", "exec sleep 1000");
+    let id = format!("/{TEAM}/web");
+    let has_memory =
+        || shell.cluster.get(&format!("/usage?service={id}"))["series"][&id][0]["mem"].is_number();
+    eventually(4 * SOON, "the agent has taken a sample", has_memory);
+    shell.expect("stop NAME", "web", 0, "");
+    assert!(has_memory());
+}
+
+#[test]
+fn a_command_without_an_output_of_its_own_prints_a_report_as_json() {
+    let shell = Shell::start();
+    shell.service("web", "exec sleep 1000");
+    let report =
+        |words: &[&str]| serde_json::from_str::<serde_json::Value>(&shell.cluster.run(words).stdout).unwrap();
+    let (scaled, id) = (report(&["scale", "web", "2", "--json"]), format!("/{TEAM}/web"));
+    assert_eq!(
+        (&scaled["ok"], &scaled["stacks"][&id]["outcome"]),
+        (&true.into(), &"good".into()),
+        "{scaled}"
+    );
+    assert_eq!(scaled["plan"]["stacks"][&id]["services"][&id]["action"], "scale");
+    let refused = report(&["rm", "nothing", "--json"]);
+    assert!(refused["ok"] == false && refused["error"].as_str().unwrap().contains("nothing"), "{refused}");
+}
+
+#[test]
+fn a_service_that_waits_for_quota_says_so() {
+    let shell = Shell::start();
+    shell.cluster.admin().ok(&["admin", "quota", "set", TEAM, "--limit=cpus:1", "--yes"]);
+    shell.expect("run big --cpus=2 --no-wait -- true", "", 0, "");
+    let cause = format!("needs 2 CPUs; {TEAM} uses 0 of its quota of 1");
+    eventually(SOON, "the cause is known", || shell.run(&["why", "big"]).1.contains(&cause));
+}
+
+#[test]
 fn the_runbook_of_a_problem_opens() {
     let cluster = Cluster::builder().open().master_flags(&["--services"]).start();
     cluster.ok(&["run", "web", "--cpus=0.1", "--no-wait", "--", "exit 1"]);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{KillPolicy, TaskState};
-use mesos_containerizer::host::wait_status;
+use mesos_api::wait_status;
 
 /// The default grace period between SIGTERM and SIGKILL.
 const KILL_GRACE: Duration = Duration::from_secs(3);

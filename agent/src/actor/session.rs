@@ -11,11 +11,12 @@ use libprocess::{Context, Future, Id, Pid, Process, SpawnError};
 use mesos_api::error::{ErrorCode, with_causes};
 use mesos_api::v1::agent::{ProcessIo, process_io};
 use mesos_api::v1::{CommandInfo, ContainerId, DurationInfo, FrameworkId, TaskId};
+use mesos_api::wait_status;
 use mesos_auth::Permissions;
 use mesos_containerizer::docker;
 use mesos_containerizer::host::long_wait::on_own_thread;
 use mesos_containerizer::host::stdio::{Input, Output, ReadResult};
-use mesos_containerizer::host::{stdio, terminal, wait_status};
+use mesos_containerizer::host::{stdio, terminal};
 use mesos_http::EventStream;
 use serde::{Deserialize, Serialize, Serializer};
 

@@ -219,7 +219,7 @@ impl ApacheFlags {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::{flags, normalize};
+    use crate::args::{names, normalize};
 
     fn given(daemon: &str, argument: &str) -> Result<Vec<String>, FlagError> {
         normalize(&clap::Command::new(daemon.to_owned()), &[argument.to_owned()], std::iter::empty())
@@ -229,9 +229,9 @@ mod tests {
     fn every_flag_of_apache_mesos_works_or_has_a_reason() {
         let mesos = crate::cli::command();
         for line in include_str!("apache_flags.txt").lines().filter(|line| !line.starts_with('#')) {
-            let (daemon, names) = line.split_once(": ").unwrap();
-            let real = flags(mesos.find_subcommand(daemon).unwrap());
-            for name in names.split(' ').filter(|name| !real.contains_key(*name)) {
+            let (daemon, flags) = line.split_once(": ").unwrap();
+            let real = names(mesos.find_subcommand(daemon).unwrap());
+            for name in flags.split(' ').filter(|name| !real.contains(*name)) {
                 match given(daemon, &format!("--{name}=1")) {
                     Ok(arguments) => assert_eq!(arguments, [format!("--ignored_flags={name}")]),
                     Err(error) => assert!(matches!(error, FlagError::Refused { flag, .. } if flag == name)),

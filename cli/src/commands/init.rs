@@ -11,7 +11,6 @@ use mesos_auth::directory::nodes::NodeRole::{Agent, Master};
 use mesos_detector::Masters;
 use nix::unistd::{User, geteuid};
 
-use super::login::bootstrap_admin;
 use crate::error::CommandError;
 use crate::keys::NodeKeys;
 use crate::output::outln;
@@ -19,6 +18,7 @@ use crate::setup::Setup;
 use crate::setup::daemon::Daemon;
 use crate::setup::flags::SetupFlags;
 use crate::setup::token::JoinToken;
+use mesos_cli::commands::login::bootstrap_admin;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:

@@ -1,15 +1,12 @@
-//! The client of the cluster's CA: downloads its certificate, and requests certificates for nodes.
+//! The client of the cluster's CA: requests certificates for nodes.
 
 use std::time::Duration;
 
 use anyhow::Context;
-use libprocess::Tls;
-use mesos_api::error::with_causes;
-use mesos_auth::authority::{self, Anchor};
 use mesos_auth::directory::nodes::{CertificateRequest, CertificateResponse, NodeCredential, NodeRole};
+use mesos_cli::trust::Membership;
 use mesos_client::{Error, HttpClient};
 use mesos_detector::HostPort;
-use serde::Deserialize;
 
 use super::NodeKeys;
 use crate::client::classify;
@@ -19,35 +16,6 @@ use crate::setup::token::JoinToken;
 /// How long a request is retried while the masters elect a leader or are busy.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Downloads the CA certificate, as PEM, over a connection that is not verified and carries no secret. Without a
-/// `fingerprint`, the caller must verify the result.
-pub(crate) fn fetch_authority(masters: &[HostPort], fingerprint: Option<&str>) -> anyhow::Result<String> {
-    let http = HttpClient::new().with_tls(&Tls::anonymous(None))?;
-    let (mut failures, mut refusal) = (Vec::new(), None);
-    for master in masters {
-        let pem = match http.send(master, "GET", "/master/authority", "") {
-            Ok(response) => response.body,
-            Err(error) => {
-                failures.push(with_causes(&error));
-                continue;
-            }
-        };
-        refusal = Some(match (authority::fingerprint(&pem), fingerprint) {
-            (Err(_), _) => format!("{master} is not a master of a cluster that `mesos init` created"),
-            (Ok(actual), Some(expected)) if !actual.eq_ignore_ascii_case(expected) => format!(
-                "the CA of {master} does not have the fingerprint {expected}: it is another cluster, or the connection is intercepted"
-            ),
-            (Ok(_), _) => return Ok(pem),
-        });
-    }
-    Err(refusal.map_or(CommandError::AuthorityUnreachable(failures), CommandError::NotAllowed).into())
-}
-
-/// Returns the CA of a master that `http` verifies. After a rotation, that is a successor of the CA that `http` trusts.
-pub(crate) fn current_authority(http: &HttpClient, master: &HostPort) -> Option<Anchor> {
-    Anchor::parse(http.send(master, "GET", "/master/authority", "").ok()?.into_ok_body().ok()?).ok()
-}
 
 /// Sends an idempotent request to each master until one serves it, and returns the body. Unlike
 /// [`mesos_client::Client`], this needs no permission to look for the leader.
@@ -80,12 +48,6 @@ pub(crate) fn send_to_any(
             Some(_) => std::thread::sleep(RETRY_INTERVAL.max(start.elapsed() / 10)),
         }
     }
-}
-
-/// The part of the response to `/leader` that lists the Raft group.
-#[derive(Deserialize)]
-pub(crate) struct Membership {
-    pub(crate) masters: Vec<String>,
 }
 
 /// Asks the `known` masters for the current members of their Raft group.

@@ -20,6 +20,7 @@ use mesos_auth::Managed;
 use mesos_auth::authority::{Anchor, Authority, NodeCertificate, NodeKey};
 use mesos_auth::directory::nodes::{KeyFiles, NodeRole};
 use mesos_auth::keyring::{AgentKeys, ClusterKeys, DaemonKeys, KeyStore, Keyring};
+use mesos_cli::trust::{client_of_masters, node_tls};
 use mesos_client::HttpClient;
 use nix::ifaddrs::getifaddrs;
 use rcgen::KeyPair;
@@ -125,7 +126,7 @@ impl NodeKeys {
     }
 
     pub(super) fn tls(&self) -> Tls {
-        Tls::new(self.0.join("node.crt"), self.0.join("node.key"), self.0.join("authority.crt"))
+        node_tls(&self.0)
     }
 
     fn identity(&self, role: NodeRole, lifetime: Option<Duration>) -> anyhow::Result<Managed> {
@@ -235,11 +236,6 @@ impl KeyStore for NodeKeys {
         let keys = self.cluster_keys(None).and_then(|keys| self.csr(keys.authority.anchor()).map(|_| keys));
         keys.map(Some).map_err(|error| std::io::Error::other(format!("{error:#}")))
     }
-}
-
-/// An agent on a master's machine has a certificate for the same address, and must not see a join token.
-pub(super) fn client_of_masters(tls: Tls) -> anyhow::Result<HttpClient> {
-    Ok(HttpClient::new().with_tls(&Tls { rejected_servers: Some(mesos_auth::peers::AGENT_PREFIX), ..tls })?)
 }
 
 /// Returns this host's names and addresses, followed by `hosts`.

@@ -11,8 +11,9 @@ use mesos_auth::keyring::AgentKeys;
 use mesos_detector::{HostPort, Masters};
 
 use super::NodeKeys;
-use super::enroll::{MachineNames, current_authority, members};
+use super::enroll::{MachineNames, members};
 use crate::output::now;
+use mesos_cli::trust::current_authority;
 
 /// The certificate is polled, because a timer would miss a suspend or a step of the clock.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

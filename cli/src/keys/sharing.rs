@@ -10,8 +10,7 @@ use mesos_client::HttpClient;
 use mesos_detector::HostPort;
 
 use super::NodeKeys;
-use super::enroll::{Membership, current_authority};
-use super::node::client_of_masters;
+use mesos_cli::trust::{Membership, client_of_masters, current_authority};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -90,3 +90,16 @@ impl Layout {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use mesos_cli::trust::{SYSTEM_MASTER_KEYS, SYSTEM_MASTERS_FILE};
+
+    use super::*;
+
+    #[test]
+    fn the_client_commands_find_the_files_of_the_system() {
+        assert_eq!(Layout::System.masters_file(), Path::new(SYSTEM_MASTERS_FILE));
+        assert_eq!(Layout::System.keys(NodeRole::Master).dir(), Path::new(SYSTEM_MASTER_KEYS));
+    }
+}

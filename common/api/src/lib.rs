@@ -62,6 +62,7 @@ mod timestamp;
 pub mod usage;
 pub mod vacate;
 pub mod views;
+pub mod wait_status;
 pub mod wire;
 
 #[allow(missing_docs, clippy::all, unreachable_pub)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::schema::Described;
 use mesos_api::{Timestamp, json, v1};
+use nix::sys::resource::Resource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -273,6 +274,25 @@ pub struct Program {
     #[schemars(with = "Vec<serde_json::Value>")]
     pub secret_env: Vec<v1::environment::Variable>,
 }
+
+/// The limits that sbatch(1) propagates, by their names in [`Program::rlimits`].
+#[cfg(target_os = "linux")]
+pub const RLIMITS: [(&str, Resource); 10] = [
+    ("AS", Resource::RLIMIT_AS),
+    ("CORE", Resource::RLIMIT_CORE),
+    ("CPU", Resource::RLIMIT_CPU),
+    ("DATA", Resource::RLIMIT_DATA),
+    ("FSIZE", Resource::RLIMIT_FSIZE),
+    ("MEMLOCK", Resource::RLIMIT_MEMLOCK),
+    ("NOFILE", Resource::RLIMIT_NOFILE),
+    ("NPROC", Resource::RLIMIT_NPROC),
+    ("RSS", Resource::RLIMIT_RSS),
+    ("STACK", Resource::RLIMIT_STACK),
+];
+
+/// The limits of another system would not suit a node.
+#[cfg(not(target_os = "linux"))]
+pub const RLIMITS: [(&str, Resource); 0] = [];
 
 /// Deserializes protobuf messages from Mesos's JSON mapping.
 fn messages<'de, D: serde::Deserializer<'de>, M: Described>(from: D) -> Result<Vec<M>, D::Error> {

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
+use rustix::net::{AddressFamily, RecvFlags, SendFlags};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
@@ -61,10 +61,7 @@ fn by_netlink(peer: SocketAddr, local: SocketAddr) -> Option<Owner> {
     }
     request.extend([0; 4]); // Every interface.
     request.extend([0xff; 8]); // INET_DIAG_NOCOOKIE
-    let protocol = Some(netlink::SOCK_DIAG);
-    let socket =
-        rustix::net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol)
-            .ok()?;
+    let socket = crate::linux::sock_diag().ok()?;
     rustix::net::send(&socket, &request, SendFlags::empty()).ok()?;
     // The reply is ready when `send` returns: an `nlmsghdr` followed by an `inet_diag_msg`.
     let mut answer = [0; 512];

@@ -1,7 +1,5 @@
 //! `/system/stats.json` and the `system/` metrics: the machine's load average, CPUs and memory.
 
-use nix::sys::sysinfo::sysinfo;
-
 use super::read_only;
 use crate::context::Context;
 use crate::http::{Request, Response, StatusCode};
@@ -18,14 +16,13 @@ struct Stats {
 }
 
 impl Stats {
-    fn read() -> nix::Result<Stats> {
-        let info = sysinfo()?;
-        let (one, five, fifteen) = info.load_average();
+    fn read() -> std::io::Result<Stats> {
+        let info = crate::linux::system()?;
         Ok(Stats {
-            load: [one, five, fifteen],
+            load: info.load,
             cpus: std::thread::available_parallelism().map_or(1, usize::from) as f64,
-            mem_total_bytes: info.ram_total() as f64,
-            mem_free_bytes: info.ram_unused() as f64,
+            mem_total_bytes: info.mem_total_bytes as f64,
+            mem_free_bytes: info.mem_free_bytes as f64,
         })
     }
 }

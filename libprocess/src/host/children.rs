@@ -53,7 +53,7 @@ impl Watch {
         else {
             return self.settle(|| Some(None));
         };
-        let told = match rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::NONBLOCK) {
+        let told = match crate::linux::pidfd(pid) {
             Ok(fd) => wait_for_exit(fd).await,
             Err(rustix::io::Errno::SRCH) => Ok(()),
             Err(error) => Err(error.into()),
@@ -110,7 +110,7 @@ impl Drop for Watch {
 /// Waits until a child has exited, and leaves it a zombie.
 pub(crate) async fn wait_without_reaping(os_pid: u32) -> std::io::Result<()> {
     let pid = rustix::process::Pid::from_raw(os_pid.cast_signed()).ok_or(std::io::ErrorKind::InvalidInput)?;
-    wait_for_exit(rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::NONBLOCK)?).await
+    wait_for_exit(crate::linux::pidfd(pid)?).await
 }
 
 async fn wait_for_exit(fd: OwnedFd) -> std::io::Result<()> {

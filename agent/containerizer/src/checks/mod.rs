@@ -17,8 +17,8 @@ use mesos_api::v1::{
 
 pub use self::checked::{CheckAction, TaskChecks};
 pub use self::checker::{CheckCommand, ProbeLocation, ProbeRequest};
-use crate::host::wait_status;
 use crate::images::http;
+use mesos_api::wait_status;
 
 /// How long the result of a check that was killed before its timeout is held back. When a task exits, its running check is
 /// killed first, and the exit is reported afterwards.

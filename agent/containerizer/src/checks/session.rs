@@ -9,7 +9,7 @@ use mesos_api::v1::{CommandInfo, Environment, environment};
 use serde::{Deserialize, Serialize};
 
 use super::{Probe, ProbeResult, probe_network};
-use crate::host::wait_status;
+use mesos_api::wait_status;
 
 /// The arguments of the `mesos` command that stand for [`main`]. The launcher calls it, so no image needs the binary.
 pub const ARGUMENTS: [&str; 2] = ["containerizer", "probe"];

@@ -21,4 +21,3 @@ pub mod terminal;
 pub(crate) mod unlinked;
 pub mod user_namespace;
 pub(crate) mod users;
-pub mod wait_status;

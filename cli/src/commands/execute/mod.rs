@@ -9,21 +9,21 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use mesos_agent::wait_status;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{TaskState, TaskStatus};
+use mesos_api::wait_status;
 use mesos_batch::execute;
 use mesos_batch::execute::Event;
 use mesos_detector::Masters;
 use show::EventPrinter;
 
 use crate::client::{Client, ClusterFlags};
-use crate::commands::why::{short_text, why};
 use crate::error::CommandError;
 use crate::framework::run_framework;
 use crate::task_flags::{RateFlags, TaskFlags};
 use crate::tenancy::TenancyFlags;
 use crate::{flags, http, logging};
+use mesos_cli::commands::why::{short_text, why};
 
 /// How long a task may be pending before the reason is shown.
 const EXPLAIN_DELAY: Duration = Duration::from_millis(700);

@@ -141,11 +141,12 @@ fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, CommandError
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::{Command, parse};
+    use clap::{Args, FromArgMatches};
 
     fn tasks(words: &[&str]) -> Result<Vec<TaskInfo>, CommandError> {
-        let cli = parse(&[&["mesos", "execute"], words].concat());
-        let Command::Execute(flags) = cli else { panic!("parsed as another command") };
+        let matches = ExecuteFlags::augment_args(clap::Command::new("execute"))
+            .get_matches_from([&["execute"], words].concat());
+        let flags = ExecuteFlags::from_arg_matches(&matches).unwrap();
         of(&flags)
     }
 

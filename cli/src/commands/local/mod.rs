@@ -15,11 +15,11 @@ use mesos_auth::access::AccessFlags;
 
 use super::{first, on_signals, wait_for};
 use crate::client::Client;
-use crate::commands::status;
 use crate::http::scheme;
 use crate::local_cluster::{Cluster, ClusterOptions, stored_size};
 use crate::output::outln;
 use crate::{Mesos, flags, keys, logging};
+use mesos_cli::commands::status;
 
 /// Refresh interval of the status lines.
 const LIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -149,7 +149,10 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     cluster.force_stop_on(interrupted_again);
     if let Some(made) = cluster.keys() {
         keys::install_credentials(Some(made.dir()), None)?;
-        made.write("admin.token", super::login::admin_token(&made.client()?, &cluster.masters()?)?)?;
+        made.write(
+            "admin.token",
+            mesos_cli::commands::login::admin_token(&made.client()?, &cluster.masters()?)?,
+        )?;
     }
     outln!("{}", describe(&cluster, agents));
     match cluster.services() {

@@ -86,7 +86,7 @@ async fn attach(queue: Queue, id: JobId, notices: Notices) -> anyhow::Result<Cli
     let mut attached = spawn_blocking(move || {
         loop {
             if queue.await_start(&id.into())?
-                && let Some(client) = queue.attach(id.into())?
+                && let Some(client) = super::attach(&queue, id)?
             {
                 return anyhow::Ok(client);
             }

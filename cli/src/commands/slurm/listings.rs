@@ -12,8 +12,9 @@ use mesos_slurm::{accounts, seff};
 use nix::unistd::{Group, User};
 
 use super::connection::{connect, connect_to, load_jobs};
+use super::user;
 use super::{clock, finish};
-use crate::submitter::{environment, user};
+use crate::submitter::environment;
 
 #[expect(clippy::disallowed_methods, reason = "not an actor")]
 pub(super) fn squeue(args: &[String]) -> anyhow::Result<ExitCode> {

@@ -23,6 +23,7 @@ use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use connection::{LoadError, NO_CONTROLLER, connect, is_unavailable};
 use mesos_api::Timestamp;
+use mesos_batch_worker::steps;
 use mesos_slurm::{Clock, UsageError};
 
 use crate::output::{self, outln};
@@ -135,4 +136,19 @@ fn clock() -> Clock {
 fn finish(text: &str) -> anyhow::Result<ExitCode> {
     output::print(text);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns this process's entry in the user database.
+fn user() -> anyhow::Result<nix::unistd::User> {
+    let uid = nix::unistd::Uid::effective();
+    let hint = mesos_agent::linkage::unknown_user_hint();
+    nix::unistd::User::from_uid(uid)?
+        .ok_or_else(|| anyhow::anyhow!("UID {uid} is not in the user database{hint}"))
+}
+
+/// Returns a client of the job's steps, or `None` if the job is pending.
+fn attach(queue: &crate::queue::Queue, job: mesos_batch_api::JobId) -> anyhow::Result<Option<steps::Client>> {
+    let key = steps::PrivateKey::generate()?;
+    let allocation = queue.attach(&mesos_batch_api::Attach { job: job.into(), key: key.public().clone() })?;
+    Ok(allocation.map(|it| steps::Client::new(it, key)))
 }

@@ -13,9 +13,9 @@ use mesos_slurm::options::{Options, Tool, check_script};
 use super::connection::{Queue, is_unavailable};
 use super::notices::Notices;
 use super::{clock, connect, submission};
-use crate::commands::jobs::describe;
 use crate::output::outln;
 use crate::submitter::environment;
+use mesos_cli::commands::jobs::describe;
 
 /// How Slurm introduces a refusal by its controller.
 pub(super) const FAILED: &str = "Batch job submission failed";

@@ -95,7 +95,7 @@ pub(super) fn send(
 
 /// Returns what login(1) sets. `PATH` starts with the directory of our links, so that the job finds `srun`.
 fn login_environment() -> anyhow::Result<Environment> {
-    let user = submitter::user()?;
+    let user = super::user()?;
     let links = super::install::directory_on_path().map(|it| format!("{}:", it.display()));
     let variables = [
         ("HOME", submitter::path_text(&user.dir)?),

@@ -31,7 +31,6 @@ mod watchdog;
 mod workspace;
 
 pub use self::output_file::open_output;
-pub use self::spawn::RLIMITS;
 
 use std::error::Error;
 use std::process::ExitCode;

@@ -21,20 +21,6 @@ use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, setpgid};
 
 const STACK_BYTES: usize = 64 << 10;
 
-/// The limits that sbatch(1) propagates.
-pub const RLIMITS: [(&str, Resource); 10] = [
-    ("AS", Resource::RLIMIT_AS),
-    ("CORE", Resource::RLIMIT_CORE),
-    ("CPU", Resource::RLIMIT_CPU),
-    ("DATA", Resource::RLIMIT_DATA),
-    ("FSIZE", Resource::RLIMIT_FSIZE),
-    ("MEMLOCK", Resource::RLIMIT_MEMLOCK),
-    ("NOFILE", Resource::RLIMIT_NOFILE),
-    ("NPROC", Resource::RLIMIT_NPROC),
-    ("RSS", Resource::RLIMIT_RSS),
-    ("STACK", Resource::RLIMIT_STACK),
-];
-
 /// The soft and hard limits of the job's processes, where they differ from the worker's.
 #[derive(Clone, Default)]
 pub(crate) struct Limits(Vec<(Resource, libc::rlim_t, libc::rlim_t)>);
@@ -42,7 +28,7 @@ pub(crate) struct Limits(Vec<(Resource, libc::rlim_t, libc::rlim_t)>);
 impl Limits {
     /// Caps the submitter's soft limits at the container's hard limits.
     pub(crate) fn new(requested: &BTreeMap<String, Option<u64>>) -> Limits {
-        let changes = RLIMITS.into_iter().filter_map(|(name, resource)| {
+        let changes = mesos_batch_api::RLIMITS.into_iter().filter_map(|(name, resource)| {
             let wanted = requested.get(name)?.unwrap_or(libc::RLIM_INFINITY);
             let (soft, hard) = getrlimit(resource).ok()?;
             if wanted > hard {

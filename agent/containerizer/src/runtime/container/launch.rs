@@ -10,7 +10,6 @@ use mesos_supervisor::Exit;
 use serde_json::json;
 
 use super::{Container, Request, State, launch_failed};
-use crate::host::wait_status;
 use crate::images::fetcher::EXIT_DISK_FULL;
 use crate::images::{PullResult, Tenant};
 use crate::plan::{ContainerConfig, LaunchRecord, Limitation, image_of};
@@ -22,6 +21,7 @@ use crate::runtime::start::{LaunchFailure, Launcher, start};
 use crate::runtime::supervision::Events;
 use crate::sandbox::storage::verify_storage;
 use crate::sandbox::{SandboxError, open_stderr};
+use mesos_api::wait_status;
 
 /// How long a container keeps its launch permit after its program was told to start.
 const START_TIME: Duration = Duration::from_millis(50);

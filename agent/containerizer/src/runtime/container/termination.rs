@@ -10,13 +10,13 @@ use mesos_supervisor::{Cause, Delivery, Exit, Failure, Stop};
 use nix::sys::signal::Signal;
 
 use super::{Container, State};
-use crate::host::wait_status;
 use crate::plan::Limitation;
 use crate::runtime::metrics;
 use crate::runtime::report::{ProgramEnd, ReportKind, Termination};
 use crate::runtime::start::LaunchFailure;
 use crate::runtime::supervision::kill_strays;
 use crate::sandbox::SandboxError;
+use mesos_api::wait_status;
 
 /// How long the init of a killed session has to exit.
 const REAP_TIME: Duration = Duration::from_millis(500);

@@ -69,7 +69,7 @@ async fn find(id: JobId) -> anyhow::Result<Client> {
     {
         return Ok(client);
     }
-    super::connect()?.attach(id.into())?.context("Job is pending execution")
+    super::attach(&super::connect()?, id)?.context("Job is pending execution")
 }
 
 struct Srun<'a> {

@@ -1,0 +1,262 @@
+//! The top-level subcommands. Each one's flags are defined in its module under `commands/`.
+
+use clap::Subcommand;
+
+use crate::Extension;
+use crate::commands::actors::ActorsFlags;
+use crate::commands::admin::{AdminCommand, AdminFlags};
+use crate::commands::agents::AgentsFlags;
+use crate::commands::api::ApiFlags;
+use crate::commands::attach::AttachFlags;
+use crate::commands::contexts::ContextsFlags;
+use crate::commands::cp::CpFlags;
+use crate::commands::debug::DebugFlags;
+use crate::commands::deploy::DeployFlags;
+use crate::commands::events::EventsFlags;
+use crate::commands::exec::ExecFlags;
+use crate::commands::files::FilesFlags;
+use crate::commands::frameworks::FrameworksFlags;
+use crate::commands::lifecycle::{RetryFlags, RollbackFlags, ScaleFlags, Selection, StopFlags};
+use crate::commands::login::{LoginFlags, LogoutFlags};
+use crate::commands::logs::LogsFlags;
+use crate::commands::ps::PsFlags;
+use crate::commands::reservations::ReservationsFlags;
+use crate::commands::roles::RolesFlags;
+use crate::commands::run::RunFlags;
+use crate::commands::secrets::SecretsFlags;
+use crate::commands::show::ShowFlags;
+use crate::commands::status::StatusFlags;
+use crate::commands::submit::SubmitFlags;
+use crate::commands::top::TopFlags;
+use crate::commands::ui::UiFlags;
+use crate::commands::volumes::VolumesFlags;
+use crate::commands::wait::WaitFlags;
+use crate::commands::why::WhyFlags;
+use crate::lists::ListFlags;
+
+/// Defines `Command`, and `define_subcommands`, which builds one of its variants without the others.
+#[macro_export]
+macro_rules! subcommands {
+    ($($(#[$meta:meta])* $variant:ident $(($flags:ty))? $({ $($fields:tt)* })?,)*) => {
+        #[derive(Subcommand, Debug)]
+        pub(crate) enum Command {
+            $($(#[$meta])* $variant $(($flags))? $({ $($fields)* })?,)*
+        }
+
+        /// Adds the subcommand `only` to `root`, if it is one of these. `None` adds all.
+        fn define_subcommands(root: clap::Command, only: Option<&str>) -> clap::Command {
+            let Some(name) = only else { return Command::augment_subcommands(root) };
+            $({
+                #[derive(Subcommand)]
+                #[allow(dead_code, reason = "only its definition is used")]
+                enum Only {
+                    $(#[$meta])* $variant $(($flags))? $({ $($fields)* })?,
+                }
+                if Only::has_subcommand(name) {
+                    return Only::augment_subcommands(root);
+                }
+            })*
+            root
+        }
+    };
+}
+
+subcommands! {
+    /// Start or change one service, which may have a schedule.
+    Run(Box<RunFlags>),
+    /// List services and jobs.
+    Ps(PsFlags),
+    /// Describe a stack, a service or a job.
+    Show(ShowFlags),
+    /// Wait for a job and fetch its results, or wait for a deploy.
+    Wait(WaitFlags),
+    /// Cancel a job, or scale a service or stack to 0.
+    #[command(after_help = "A service keeps its spec and its volumes. `mesos scale`, `mesos deploy` and `mesos rollback` start it again.")]
+    Stop(StopFlags),
+    /// Replace the instances of a service or stack, or requeue a job.
+    #[command(after_help = "Instances are replaced as in an upgrade. A one-off service runs again only if you name it.")]
+    Restart(Selection),
+    /// Set the number of instances of a service.
+    Scale(ScaleFlags),
+    /// Apply an earlier revision of a stack again.
+    #[command(after_help = "One-off services that have completed do not run again.")]
+    Rollback(RollbackFlags),
+    /// Continue an upgrade past its canaries, or release a held job.
+    #[command(after_help = "--force promotes canaries that are not stable yet.")]
+    Promote(Selection),
+    /// Run the failed tasks of a job again.
+    Retry(RetryFlags),
+    /// Remove a service or stack.
+    #[command(after_help = "Deletes its persistent volumes, and keeps its named volumes. A team or group with both slashes, such as /eng/,
+stands for all services below it. `mesos stop` cancels a job.")]
+    Rm(Selection),
+    /// Manage machines, teams, accounts, quota, backups and the audit log.
+    Admin(AdminFlags),
+    /// Create or update a stack from a Compose file.
+    Deploy(Box<DeployFlags>),
+    /// Queue a job or a sweep, and collect the results.
+    Submit(Box<SubmitFlags>),
+    /// List, set and remove the secrets of teams.
+    Secrets(Box<SecretsFlags>),
+    /// Show cluster health and problems.
+    Status(StatusFlags),
+    /// Show a live, full-screen view of the cluster.
+    Top(TopFlags),
+    /// Explain why something waits or has failed.
+    Why(WhyFlags),
+    /// Show past and new cluster events.
+    Events(EventsFlags),
+    /// Print the URL of the web UI.
+    Ui(UiFlags),
+    /// Run a command or shell in the container of a service or job.
+    Exec(ExecFlags),
+    /// Attach to a task's terminal.
+    Attach(AttachFlags),
+    /// Show the output of a stack, a service or a job.
+    Logs(LogsFlags),
+    /// List and print files in a task's sandbox.
+    Files(FilesFlags),
+    /// Fetch a job's results, or copy files from a sandbox.
+    Cp(CpFlags),
+    /// List, drain and reactivate agents.
+    Agents(Box<AgentsFlags>),
+    /// List and tear down frameworks.
+    #[command(alias = "framework")]
+    Frameworks(Box<FrameworksFlags>),
+    /// List tasks.
+    #[command(alias = "task")]
+    #[command(after_help = "Examples:
+  mesos tasks state:running role:eng         running tasks of a role
+  mesos tasks state:failed since:1h          tasks that failed in the last hour
+  mesos tasks show web                       details of one task
+  mesos tasks web --until=state:running --timeout=5mins
+                                             wait until all tasks named web are running")]
+    Tasks(ListFlags),
+    /// List roles, and set their weights and priorities.
+    Roles(Box<RolesFlags>),
+    /// List, add and remove resource reservations.
+    Reservations(ReservationsFlags),
+    /// Create, resize and destroy persistent volumes.
+    Volumes(VolumesFlags),
+    /// Send a raw operator API call.
+    Api(ApiFlags),
+    /// List outstanding offers.
+    #[command(after_help = "Examples:
+  mesos offers framework:spark               current offers to spark
+  mesos offers agent:a71                     current offers of one agent")]
+    Offers(ListFlags),
+    /// List, add and switch between named clusters.
+    Contexts(ContextsFlags),
+    /// Sign in to a cluster.
+    Login(LoginFlags),
+    /// Sign out, and revoke the stored token.
+    Logout(LogoutFlags),
+    /// Show what the actors of a master or agent are doing.
+    Actors(ActorsFlags),
+    /// Collect a debug bundle for troubleshooting.
+    Debug(DebugFlags),
+    /// Write man pages to a directory, for packaging.
+    #[command(hide = true)]
+    Man { dir: std::path::PathBuf },
+    /// Print a shell completion script.
+    #[command(after_help = "Examples:
+  source <(mesos completion bash)            in ~/.bashrc
+  mesos completion zsh > ~/.zfunc/_mesos     into a directory on zsh's fpath")]
+    Completion { shell: clap_complete::Shell },
+}
+
+/// The commands that `--help` describes, by group.
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Start work", &["deploy", "run", "submit"]),
+    ("Look at it", &["ps", "show", "logs", "why", "exec", "cp", "wait"]),
+    ("Change it", &["stop", "restart", "scale", "rollback", "promote", "retry", "rm"]),
+    ("The cluster", &["status", "top", "ui", "login", "secrets", "volumes"]),
+    ("Set up", &["local", "init", "join", "admin"]),
+];
+
+/// The commands that `--help` only names.
+const OTHERS: [(&str, &[&str]); 4] = [
+    ("Mesos's objects", &["agents", "frameworks", "tasks", "offers", "roles", "reservations", "events"]),
+    ("Daemons, tasks", &["master", "agent", "execute", "attach", "files", "api", "actors", "debug"]),
+    ("Slurm, demos", &["slurm", "pi", "particles", "simulate"]),
+    ("This client", &["logout", "contexts", "completion", "help"]),
+];
+
+const EXAMPLES: &str = "
+Examples:
+  mesos local                                run a cluster on this machine until Ctrl-C
+  mesos deploy compose.yaml                  start a stack
+  mesos submit --name=fit -- python fit.py   run a job
+  mesos logs -f web                          follow a service's output
+  mesos pi                                   estimate π on a temporary cluster
+
+A NAME is an ID such as /eng/shop/web or 12, a job's name, or the end of a path, such as web or shop/web. If it is ambiguous, a
+prefix chooses: stack:, service:, job: or task:. `mesos COMMAND --help` describes the flags, which can also be set in the
+environment, as MESOS_MASTER is. Every master serves the book at /docs.";
+
+/// Returns the words that run the list or the command `name`.
+pub(crate) fn path_of(name: &str) -> String {
+    match name {
+        "apps" | "jobs" | "ls" | "services" | "services or jobs" | "stacks" => "ps".to_owned(),
+        _ if AdminCommand::has_subcommand(name) || matches!(name, "masters" | "nodes") => {
+            format!("admin {name}")
+        }
+        _ => name.to_owned(),
+    }
+}
+
+/// The clap command without its subcommands.
+fn root() -> clap::Command {
+    clap::Command::new("mesos")
+        .version(env!("CARGO_PKG_VERSION"))
+        .about("Runs services and batch jobs on a cluster")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .help_template("{about}\n\n{usage-heading} {usage}{after-help}")
+}
+
+/// Builds as much of the clap command as is needed to parse arguments that start with `first`. Building the flags of all
+/// subcommands takes longer than most commands run.
+pub(crate) fn command_for(first: &str, extension: &dyn Extension) -> clap::Command {
+    let part = extension.define(define_subcommands(root(), Some(first)), Some(first));
+    if part.has_subcommands() || matches!(first, "--version" | "-V") { part } else { command(extension) }
+}
+
+/// Builds the whole clap command, with subcommands grouped in its help.
+pub fn command(extension: &dyn Extension) -> clap::Command {
+    let command = extension.define(define_subcommands(root(), None), None);
+    let mut help = String::new();
+    for (group, names) in GROUPS {
+        help.push_str(&format!("\n{group}:\n"));
+        for subcommand in names.iter().filter_map(|name| command.find_subcommand(name)) {
+            help.push_str(&format!(
+                "  {:9} {}\n",
+                subcommand.get_name(),
+                subcommand.get_about().cloned().unwrap_or_default()
+            ));
+        }
+    }
+    help.push_str("\nMore commands:\n");
+    for (group, names) in OTHERS {
+        let names = Vec::from_iter(
+            names.iter().copied().filter(|it| *it == "help" || command.find_subcommand(it).is_some()),
+        );
+        help.extend((!names.is_empty()).then(|| format!("  {group:16} {}\n", names.join(", "))));
+    }
+    command.after_help(help.trim_start().to_owned() + EXAMPLES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subcommand_is_built_without_the_others() {
+        let names = |first| {
+            command_for(first, &()).get_subcommands().map(|it| it.get_name().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(names("ps"), ["ps"]);
+        assert!(names("--version").is_empty());
+        assert_eq!(names("help").len(), command(&()).get_subcommands().count());
+    }
+}

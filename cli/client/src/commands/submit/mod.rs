@@ -1,0 +1,353 @@
+//! `mesos submit`: adds a job to the batch queue, follows it, and records its results.
+
+pub(crate) mod flags;
+mod follow;
+mod interrupt;
+mod output;
+mod results;
+mod shipping;
+mod sweep;
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::bail;
+use mesos_batch_api::{Dependency, JobRef, JobView, Output, Program, State, Submission};
+
+pub(crate) use self::flags::SubmitFlags;
+use self::follow::Follower;
+pub(crate) use self::follow::wait;
+pub(crate) use self::output::{print_output, stderr_tail};
+use self::results::{Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};
+pub use self::shipping::repair_shipments;
+pub(crate) use self::shipping::{check_retry, fetch};
+use super::jobs::describe::{overall_state, state_name};
+use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
+use crate::error::CommandError;
+use crate::logging;
+use crate::output::{counted, number, outln};
+
+pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
+    logging::start(&flags.logging_level, false);
+    let (mut submission, inputs) = flags.job()?;
+    submission.spec.name = name(&flags, &inputs)?;
+    let queue = QueueSession::of(&flags.cluster.client()?).with_timeout(MASTER_TIMEOUT);
+    if flags.dry_run {
+        complete(&queue, &flags, &mut submission)?;
+        shipping::list_input(&queue, &flags, &submission)?;
+        return Err(CommandError::DryRun.into());
+    }
+    let directory = results_directory(&submission.spec.name);
+    let is_new = !directory.exists();
+    let Some(mut results) = Results::lock(&directory)? else {
+        bail!("another process is writing results to `{}`; choose another --name", directory.display());
+    };
+    results.check(&inputs)?;
+    let indices = submission.spec.array.as_ref().map_or_else(|| (1..=1).into(), |it| it.indices.clone());
+    let request = digest(&flags, &submission, &inputs);
+    let earlier = resume(&queue, &mut results, &inputs, &request, flags.detach)?;
+    let is_single = submission.spec.array.is_none() && results.journal.succeeded.last() <= Some(1);
+    // A journal that `mesos wait` has recreated does not say which command has succeeded.
+    if earlier.is_none() && (is_single || results.journal.inputs().is_none()) {
+        results.clear()?;
+    }
+    let rest = indices.difference(&results.journal.succeeded);
+    let all = array_tasks(indices.len());
+    if rest != indices && earlier.is_none() {
+        warn_of_newer_dependencies(&queue, &flags, &directory)?;
+    }
+    if rest != indices
+        && let Some(script) = Receipt::read(&directory)?.and_then(|it| it.script).filter(Script::has_changed)
+    {
+        eprintln!(
+            "warning: {} has changed since the first results in {}; remove that directory to run all tasks with the new version",
+            script.path.display(),
+            directory.display()
+        );
+    }
+    if rest.is_empty() && earlier.is_none() {
+        let text = format!(
+            "{all} had succeeded before; remove {} to run them with the current code and environment",
+            directory.display()
+        );
+        if flags.detach {
+            // A script expects an ID.
+            let view = submitted_here(&queue, &submission.spec.name)?
+                .ok_or_else(|| CommandError::Conflict(text.clone()))?;
+            eprintln!("{text}");
+            outln!("{}", view.job.id);
+        } else {
+            outln!("{text}");
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+    if rest != indices {
+        eprintln!(
+            "{} of {all} had succeeded before, and keep the results of the code and environment of that time",
+            number((indices.len() - rest.len()) as f64)
+        );
+    }
+    let view = match earlier {
+        Some(view) => view,
+        None => {
+            if let Some(array) = &mut submission.spec.array {
+                array.indices = rest;
+            }
+            results.begin(inputs, &indices)?;
+            submit(&queue, &flags, submission, request, &results)
+                .inspect_err(|_| clean_up(&queue, &directory, is_new))?
+        }
+    };
+    if flags.detach {
+        outln!("{}", view.job.id);
+        return Ok(ExitCode::SUCCESS);
+    }
+    Follower::new(&queue, &view.job, Some(&mut results)).attend().map(ExitCode::from)
+}
+
+/// Covers all that the user has asked for. What a job inherits from the shell differs between two logins, and is left out.
+fn digest(flags: &SubmitFlags, submission: &Submission, inputs: &Inputs) -> String {
+    let (env, rlimits, submit_host) = Default::default();
+    let program = Program { env, rlimits, submit_host, umask: None, ..submission.program.clone() };
+    let choices = (&flags.after, flags.tenancy.role_of_job(), format!("{:?}", flags.shipping));
+    results::sha256(
+        serde_json::json!([submission.spec, program, submission.user, inputs, choices])
+            .to_string()
+            .as_bytes(),
+    )
+}
+
+/// Tasks that have succeeded are not run again, even if a dependency has run since.
+fn warn_of_newer_dependencies(
+    queue: &QueueSession,
+    flags: &SubmitFlags,
+    directory: &Path,
+) -> anyhow::Result<()> {
+    let Some(receipt) = Receipt::read(directory)? else { return Ok(()) };
+    for word in &flags.after {
+        // An unknown dependency is reported at the submission.
+        if let Ok(view) = queue.resolve(word).and_then(|job| queue.view(job))
+            && view.job.submitted_at > receipt.submitted_at
+        {
+            eprintln!(
+                "warning: the results in {} are older than job {word}, and do not have its output; remove them to run those tasks again",
+                directory.display()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Only the submitter writes the journal, so a dependent job cannot rely on it for the parameters of a sweep.
+fn warn_of_incomplete_journal(queue: &QueueSession, dependency: &str) {
+    let view = queue.resolve(dependency).and_then(|job| queue.view(job));
+    if let Some(directory) = view.ok().and_then(|view| results::local_directory(&view.job))
+        && let Ok(journal) = Journal::read(&directory)
+        && journal.inputs().is_some_and(|it| !it.parameters.is_empty())
+        && journal.indices().is_some_and(|it| !it.difference(&journal.succeeded).is_empty())
+    {
+        eprintln!(
+            "warning: {} is not complete yet; if this job reads the files there, \
+             run `mesos wait {dependency}` before you submit it",
+            directory.display()
+        );
+    }
+}
+
+fn array_tasks(n: u64) -> String {
+    counted(n as f64, "array task")
+}
+
+/// Returns `--name`, or else the first of `python`, `python-2`, … that has no results of other inputs.
+fn name(flags: &SubmitFlags, inputs: &Inputs) -> anyhow::Result<String> {
+    if let Some(name) = &flags.name {
+        if name.is_empty() || name.contains('/') || name.parse::<JobRef>().is_ok() {
+            bail!(CommandError::Usage(
+                "--name must not be empty, contain `/`, or look like a job ID".to_owned()
+            ));
+        }
+        return Ok(name.clone());
+    }
+    let (mut name, mut n) = (flags.program_name().to_owned(), 1);
+    while Journal::read(&results_directory(&name))?.inputs().is_some_and(|it| it != inputs) {
+        n += 1;
+        name = format!("{}-{n}", flags.program_name());
+    }
+    Ok(name)
+}
+
+/// Returns the job whose results are in the current directory under this name.
+fn submitted_here(queue: &QueueSession, name: &str) -> anyhow::Result<Option<JobView>> {
+    job_of(queue, &Receipt::read(&results_directory(name))?.unwrap_or_default())
+}
+
+/// Returns the job of a receipt, unless this cluster does not know it.
+fn job_of(queue: &QueueSession, receipt: &Receipt) -> anyhow::Result<Option<JobView>> {
+    let Some(id) = receipt.id else { return Ok(None) };
+    Ok(queue.find(id.into())?.filter(|view| receipt.is_of(&view.job)))
+}
+
+/// Returns the directory's earlier job if it is active, or has succeeded unnoticed. Otherwise collects its results.
+fn resume(
+    queue: &QueueSession,
+    results: &mut Results,
+    inputs: &Inputs,
+    request: &str,
+    detaches: bool,
+) -> anyhow::Result<Option<JobView>> {
+    let Some(receipt) = Receipt::read(&results.directory)? else { return Ok(None) };
+    let is_same = receipt.request == request;
+    let Some(view) = job_of(queue, &receipt)? else {
+        match receipt.id {
+            Some(id) if !receipt.is_collected => {
+                eprintln!("warning: this cluster does not know the earlier job {id}")
+            }
+            // The unanswered submission was another request, so its key must not be repeated.
+            None if !is_same => Receipt::new().write(&results.directory)?,
+            _ => {}
+        }
+        return Ok(None);
+    };
+    let (id, state) = (view.job.id, overall_state(&view));
+    let is_active = !state.is_terminal();
+    let is_unnoticed = state == State::Completed && !receipt.is_collected && !receipt.is_detached;
+    // A detached submission asks for a new job. Its environment or its files may differ from the earlier job's.
+    if is_same && !detaches && (is_active || is_unnoticed) {
+        eprintln!("this command was already submitted as job {id} ({})", state_name(state));
+        shipping::mention_old_copy(queue, &view.job);
+        return Ok(Some(view));
+    }
+    if is_active {
+        let directory = results.directory.display();
+        bail!(CommandError::Conflict(format!(
+            "job {id} still uses `{directory}`; choose another --name, or run `mesos stop {id}`"
+        )));
+    }
+    Follower::new(queue, &view.job, Some(results)).collect()?;
+    results.check(inputs)?;
+    Ok(None)
+}
+
+/// Adds the job's role and dependencies.
+fn complete(queue: &QueueSession, flags: &SubmitFlags, submission: &mut Submission) -> anyhow::Result<()> {
+    submission.spec.role = flags.tenancy.role_of_job();
+    for word in &flags.after {
+        if let Some(dependency) = dependency(queue, word)? {
+            warn_of_incomplete_journal(queue, word);
+            submission.spec.dependencies.push(dependency);
+        }
+    }
+    Ok(())
+}
+
+fn submit(
+    queue: &QueueSession,
+    flags: &SubmitFlags,
+    mut submission: Submission,
+    request: String,
+    results: &Results,
+) -> anyhow::Result<JobView> {
+    complete(queue, flags, &mut submission)?;
+    if let Some(script) = flags.sbatch_script() {
+        eprintln!(
+            "warning: the #SBATCH lines of {script} are ignored; pass them as flags, or use `mesos slurm sbatch`"
+        );
+    }
+    for path in
+        submission.program.volumes.iter().map(|it| &it.container_path).filter(|it| !it.starts_with('/'))
+    {
+        eprintln!("warning: `{path}` is at $MESOS_SANDBOX/{path}, not in the job's working directory");
+    }
+    follow::fetch_predecessors(queue, &submission.spec.name, &flags.shipping.outputs)?;
+    submission.program.output = Output::Directory(results.directory.display().to_string());
+    submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission)?);
+    submission.spec.array.iter().try_for_each(|it| results.clear_failed(&it.indices))?;
+    let previous = Receipt::read(&results.directory)?;
+    let resumed = previous.as_ref().filter(|_| !results.journal.succeeded.is_empty());
+    let script =
+        resumed.map_or_else(|| results.journal.inputs().and_then(Script::of), |it| it.script.clone());
+    let unanswered = previous.filter(|it| it.id.is_none());
+    let is_first_try = unanswered.is_none();
+    let receipt = unanswered.unwrap_or_else(|| Receipt { script, ..Receipt::new() });
+    let receipt = Receipt { request, outputs: flags.shipping.outputs.clone(), ..receipt };
+    receipt.write(&results.directory)?;
+    submission.key.clone_from(&receipt.key);
+    if !flags.detach {
+        interrupt::catch(queue, None)?;
+    }
+    let submitted = queue.submit(submission);
+    if is_first_try && submitted.as_ref().is_err_and(|it| !crate::queue::is_unavailable(it)) {
+        std::fs::remove_file(results.directory.join(RECEIPT))?;
+    }
+    let submitted = submitted?;
+    if !flags.detach {
+        interrupt::catch(queue, Some(submitted.id))?;
+    }
+    submitted.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let view = queue.view(submitted.id.into())?;
+    Receipt {
+        id: Some(view.job.id),
+        submitted_at: view.job.submitted_at,
+        is_detached: flags.detach,
+        ..receipt
+    }
+    .write(&results.directory)?;
+    shipping::release_unused(queue, view.job.spec.shipment.as_ref(), &results.directory)?;
+    Ok(view)
+}
+
+/// Removes what a failed submission has created, unless a receipt says that there may be a job.
+fn clean_up(queue: &QueueSession, directory: &Path, is_new: bool) {
+    if directory.join(RECEIPT).exists() {
+        return;
+    }
+    // The caller reports the submission's error. A shipment that is not released expires.
+    let _ = shipping::release_unused(&queue.with_timeout(Duration::ZERO), None, directory);
+    if is_new && let Err(error) = std::fs::remove_dir_all(directory) {
+        eprintln!("warning: cannot remove {}: {error}", directory.display());
+    }
+}
+
+/// Resolves a word of `--after`, preferring results in this directory. Returns `None` if nothing is left to wait for.
+fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Dependency>> {
+    let directory = results_directory(word);
+    let journal = Journal::read(&directory)?;
+    let Some(indices) = journal.indices() else {
+        let job = queue.resolve(word)?;
+        // Report an unknown job before the directory is uploaded.
+        queue.view(job.clone())?;
+        return Ok(Some(Dependency::AfterOk(job)));
+    };
+    let left_out = journal.left_out();
+    if !left_out.is_empty() {
+        bail!(CommandError::Conflict(format!(
+            "the tasks {left_out} of `{word}` have not succeeded, and its latest submission left them out; \
+             submit them again, or pass a job ID to depend on only that job"
+        )));
+    }
+    if indices.difference(&journal.succeeded).is_empty() {
+        // The files of its own dependencies may not be here yet.
+        let view = submitted_here(queue, word)?.filter(|it| overall_state(it) == State::Completed);
+        return Ok(view
+            .filter(|it| !it.job.spec.dependencies.is_empty())
+            .map(|it| Dependency::AfterOk(it.job.id.into())));
+    }
+    match submitted_here(queue, word)? {
+        Some(view) if !overall_state(&view).is_terminal() || overall_state(&view) == State::Completed => {
+            Ok(Some(Dependency::AfterOk(view.job.id.into())))
+        }
+        view => {
+            // The journal lacks the results that nobody has waited for.
+            let mut succeeded = journal.succeeded;
+            view.iter()
+                .filter_map(|it| it.indices.get(&State::Completed))
+                .for_each(|it| succeeded.insert_all(it));
+            let (some, all) =
+                (number(indices.intersection(&succeeded).len() as f64), array_tasks(indices.len()));
+            bail!(CommandError::Conflict(format!(
+                "only {some} of {all} of `{word}` have succeeded; run `mesos retry {word}`, or submit it again"
+            )))
+        }
+    }
+}

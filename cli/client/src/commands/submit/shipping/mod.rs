@@ -1,0 +1,152 @@
+//! The submitter's side of shipping: uploads the working directory, and fetches the files that the job wrote.
+
+mod dependencies;
+mod download;
+mod fetcher;
+mod upload;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use mesos_batch_api::{IndexSet, JobRow};
+use mesos_batch_shipping::protocol::{ArchiveName, Operation, Reply, Request, StoreError};
+use mesos_batch_shipping::{Outputs, ShipError, Transport};
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::dependencies::unfetched_ancestors;
+pub(crate) use self::download::{check_retry, fetch};
+pub(super) use self::download::{
+    has_stale_output, mention_foreign, mention_old_copy, mention_unfetched, recreate_results, release_unused,
+    runs_in_copy,
+};
+pub(super) use self::fetcher::{Fetcher, Incomplete};
+pub(super) use self::upload::{ShipFlags, list_input, prepare};
+use super::results::open_if_present;
+use crate::commands::jobs::session::QueueSession;
+use crate::output::now;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a request is repeated while the leader lacks a quorum of responsive disks.
+const RETRY_SECS: f64 = 60.0;
+/// How often a transfer reports its progress if stderr is not a terminal.
+const REPORT_SECS: f64 = 10.0;
+/// How long a repair may take before it is mentioned.
+const QUIET_SECS: f64 = 3.0;
+
+impl Transport for QueueSession {
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+    fn call(&self, request: Request) -> Result<Reply, ShipError> {
+        let deadline = now() + RETRY_SECS;
+        loop {
+            match self
+                .retry(|| self.api.post("files", &request))
+                .map_err(|error| ShipError::Transport(error.into()))?
+            {
+                Reply::Failed(StoreError::Unavailable) if now() < deadline => {
+                    std::thread::sleep(RETRY_INTERVAL)
+                }
+                reply => return Ok(reply),
+            }
+        }
+    }
+}
+
+/// Blocks until the masters have copied their shipped files to each other. Returns the masters that may still lack some.
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+pub fn repair_shipments(queue: &QueueSession) -> anyhow::Result<BTreeSet<String>> {
+    let (mut awaited, mut report_at) = (None, Some(now() + QUIET_SECS));
+    loop {
+        match queue.call(Request {
+            shipment: 0,
+            role: String::new(),
+            operation: Operation::Repair(awaited),
+        })? {
+            Reply::Repaired(lagging) => return Ok(lagging),
+            Reply::Repairing(pass) => awaited = Some(pass),
+            Reply::Failed(error) => bail!(error),
+            _ => bail!(ShipError::Corrupt),
+        }
+        if report_at.take_if(|at| now() > *at).is_some() {
+            eprintln!("waiting: the masters are copying the files of batch jobs to each other");
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+}
+
+/// Returns a [`Progress`](mesos_batch_shipping::Progress) that shows a long transfer on stderr.
+fn progress(verb: &'static str) -> impl Fn(f64) {
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {percent}%, {eta} left")
+        .expect("the template is valid");
+    let bar =
+        ProgressBar::new(1000).with_style(style).with_message(verb).with_finish(ProgressFinish::AndClear);
+    let (started, reported_at) = (now(), Cell::new(now()));
+    move |done| {
+        if bar.is_hidden() && now() > reported_at.get() + REPORT_SECS {
+            reported_at.set(now());
+            eprintln!("{verb}: {:.0}%", 100.0 * done);
+        } else if now() > started + 0.5 {
+            bar.set_position((1000.0 * done) as u64);
+        }
+    }
+}
+
+/// The content of a shipment's [marker](mesos_batch_api::Shipment::marker): what has been fetched. Workers check only that the
+/// file exists.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Marker {
+    /// The outputs of the job and of its dependencies, for an upload on demand.
+    shipped_outputs: Outputs,
+    /// Whether the results were fetched after the job had ended.
+    is_collected: bool,
+    /// The sequence numbers of the fetched results, by worker.
+    fetched: BTreeMap<u64, IndexSet>,
+    /// Their array indices, by the number of restarts and then by node.
+    attempts: BTreeMap<u32, BTreeMap<u32, IndexSet>>,
+    /// The saves that were fetched without a result of their attempt.
+    saves: BTreeSet<String>,
+}
+
+impl Marker {
+    fn has_result(&self, result: &ArchiveName) -> bool {
+        self.fetched.get(&result.worker).is_some_and(|it| it.contains(result.sequence))
+    }
+
+    /// Returns whether a result of the archive's task and node has been fetched for the attempt after `restarts` others.
+    fn has_attempt(&self, archive: &ArchiveName, restarts: u32) -> bool {
+        self.attempts
+            .get(&restarts)
+            .and_then(|it| it.get(&archive.node))
+            .is_some_and(|it| it.contains(archive.index))
+    }
+
+    fn add_result(&mut self, result: &ArchiveName) {
+        self.fetched.entry(result.worker).or_default().insert(result.sequence);
+        self.attempts
+            .entry(result.restarts)
+            .or_default()
+            .entry(result.node)
+            .or_default()
+            .insert(result.index);
+    }
+
+    /// Returns whether all files of the row's attempt have been fetched.
+    fn has_files_of(&self, row: &JobRow) -> bool {
+        let nodes = self.attempts.get(&row.restarts).into_iter().flat_map(BTreeMap::values);
+        nodes.filter(|it| it.contains(row.index.unwrap_or(1))).count() >= row.n_archives as usize
+    }
+
+    fn read(path: &Path) -> anyhow::Result<Option<Marker>> {
+        let parsed =
+            open_if_present(path)?.map(|file| serde_json::from_reader(std::io::BufReader::new(file)));
+        parsed.transpose().with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    fn write(&self, path: &Path) -> anyhow::Result<()> {
+        crate::output_file::write_durably(path, 0o666, serde_json::to_vec(self)?)
+    }
+}

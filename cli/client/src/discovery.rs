@@ -1,0 +1,109 @@
+//! Caches the masters that a context from `mesos login` has discovered, so that the context survives the failure of the
+//! masters that the user named. It also follows a rotation of the CA.
+
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use mesos_auth::authority::Anchor;
+use mesos_client::{Client, HttpClient};
+use mesos_detector::{HostPort, Masters};
+use serde::{Deserialize, Serialize};
+
+use crate::output_file;
+use crate::trust::anonymous_tls;
+use crate::trust::{Membership, current_authority};
+
+const FILE: &str = "masters.json";
+/// The longest time by which a refresh delays a command.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Serialize, Deserialize, PartialEq)]
+struct Cache {
+    /// The masters that the user named. Other seeds may belong to another cluster, so they invalidate the cache.
+    seeds: String,
+    members: Vec<String>,
+}
+
+fn read(dir: &Path) -> Option<Cache> {
+    serde_json::from_slice(&std::fs::read(dir.join(FILE)).ok()?).ok()
+}
+
+/// Returns `seeds`, followed by the other masters that are cached in `dir`. The seeds are never dropped, because they
+/// may be the only addresses that this machine can reach.
+pub(crate) fn known_masters(dir: &Path, seeds: &Masters) -> Masters {
+    let cache = read(dir).filter(|cache| cache.seeds == seeds.to_string());
+    let (Masters::Listed(listed), Some(cache)) = (seeds, cache) else { return seeds.clone() };
+    let members = cache.members.iter().filter_map(|member| member.parse::<HostPort>().ok());
+    Masters::Listed(listed.iter().cloned().chain(members.filter(|it| !listed.contains(it))).collect())
+}
+
+/// Updates the cache in `dir`, if a master answers. `http` must verify the masters' certificates.
+pub(crate) fn refresh(dir: &Path, seeds: &Masters, http: HttpClient) {
+    let known @ Masters::Listed(_) = known_masters(dir, seeds) else { return };
+    // The command itself reports an unreachable cluster.
+    let Some((members, authority)) = fetch(&known, http).filter(|(it, _)| !it.is_empty()) else { return };
+    // From now on, the thief of the old CA cannot pose as a master. A bundle is the user's own choice, and stays.
+    let file = dir.join("authority.crt");
+    let pinned = std::fs::read_to_string(&file).ok().and_then(|pem| Anchor::parse(pem).ok());
+    if let Some((new, _)) = authority.zip(pinned).filter(|(new, old)| new.fingerprint() != old.fingerprint())
+    {
+        match output_file::write_durably(&file, 0o644, new.pem()) {
+            Ok(()) => {
+                eprintln!("mesos: the cluster has a new CA, with the fingerprint {}", new.fingerprint())
+            }
+            Err(error) => eprintln!("mesos: warning: could not save the cluster's new CA: {error:#}"),
+        }
+    }
+    let cache = Cache { seeds: seeds.to_string(), members };
+    if read(dir).as_ref() != Some(&cache)
+        && let Err(error) =
+            output_file::write_durably(&dir.join(FILE), 0o644, serde_json::json!(cache).to_string())
+    {
+        eprintln!("mesos: warning: could not save the list of masters: {error:#}");
+    }
+}
+
+/// Returns whether one of `masters` has a certificate from the CA in `dir`. Sends no credentials.
+pub(crate) fn is_of_cluster(dir: &Path, masters: &Masters) -> bool {
+    if matches!(masters, Masters::ZooKeeper(_)) {
+        return false;
+    }
+    let Ok(http) = HttpClient::new().with_tls(&anonymous_tls(&dir.join("authority.crt"))) else {
+        return false;
+    };
+    // In parallel, because each dead machine takes a timeout.
+    let (sender, responses) = mpsc::channel();
+    for master in masters.hosts().unwrap_or_default() {
+        let (http, sender) = (http.clone(), sender.clone());
+        std::thread::spawn(move || sender.send(http.send(&master, "GET", "/health", "").is_ok()));
+    }
+    drop(sender);
+    responses.into_iter().any(|is_verified| is_verified)
+}
+
+/// Returns the members of the Raft group, and the leader's CA.
+fn fetch(known: &Masters, http: HttpClient) -> Option<(Vec<String>, Option<Anchor>)> {
+    let client = Client::new(known, http.clone()).ok()?.with_election_timeout(Duration::ZERO);
+    let (sender, response) = mpsc::channel();
+    let fetch = move || {
+        let Membership { masters } = client.get_json("/master/leader").ok()?;
+        sender.send((masters, client.leader().ok().and_then(|it| current_authority(&http, &it)))).ok()
+    };
+    std::thread::Builder::new().spawn(fetch).ok()?;
+    response.recv_timeout(TIMEOUT).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cache_extends_only_the_seeds_that_it_came_from() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(FILE), r#"{"seeds":"m2:1","members":["m1:1","m2:1"]}"#).unwrap();
+        let known = |seeds: &str| known_masters(dir.path(), &seeds.parse().unwrap()).to_string();
+        assert_eq!(known("m2:1"), "m2:1,m1:1");
+        assert_eq!(known("rehearsal:1"), "rehearsal:1");
+    }
+}
