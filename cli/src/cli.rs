@@ -165,10 +165,7 @@ mod tests {
             let wrong = Vec::from_iter(names.filter(|it| it.contains('_')));
             assert!(wrong.is_empty(), "{}: {wrong:?}", command.get_name());
             commands.extend(
-                command
-                    .get_subcommands()
-                    .filter(|it| !matches!(it.get_name(), "master" | "agent" | "local"))
-                    .cloned(),
+                command.get_subcommands().filter(|it| !matches!(it.get_name(), "master" | "agent")).cloned(),
             );
         }
     }

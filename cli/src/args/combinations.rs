@@ -116,7 +116,7 @@ mod tests {
         };
         for (line, expected) in [
             ("master --services_port=1", "--services_port has no effect without --services"),
-            ("local --no-services --dns_port=1", "--dns_port has no effect without --services"),
+            ("local --no-services --dns-port=1", "--dns-port has no effect without --services"),
             ("master --services=false --dns_port=1", "--dns_port has no effect without --services"),
             ("master --services --services_port=1", ""),
             ("execute --task={} --uri=x", "--uri has no effect with --task"),

@@ -53,16 +53,60 @@ impl Document {
 
     /// Returns the description as JSON.
     pub fn finish(mut self) -> Value {
+        let mut schemas = self.schemas.take_definitions(true);
+        schemas.values_mut().for_each(merge_constants);
+        name_variants(&mut schemas);
         json!({
             "openapi": "3.1.0",
             "info": {"title": "Mesos", "version": env!("CARGO_PKG_VERSION"), "description": "Stacks, jobs, logs and machines. See /docs/http-api.md."},
             "security": [{"bearer": []}, {"basic": []}, {}],
             "paths": self.paths,
             "components": {
-                "schemas": self.schemas.take_definitions(true),
+                "schemas": schemas,
                 "securitySchemes": {"basic": {"type": "http", "scheme": "basic"}, "bearer": {"type": "http", "scheme": "bearer"}},
             },
         })
+    }
+}
+
+/// Replaces the variants without fields by one `enum`, which generators support better than a `oneOf` of constants.
+fn merge_constants(schema: &mut Value) {
+    let Some(variants) = schema.get_mut("oneOf").and_then(Value::as_array_mut) else { return };
+    let (mut names, mut lines) = (Vec::new(), Vec::new());
+    for variant in variants.extract_if(.., |it| it["type"] == "string") {
+        names.extend(
+            variant.get("const").into_iter().chain(variant["enum"].as_array().into_iter().flatten()).cloned(),
+        );
+        lines.extend(
+            variant["const"]
+                .as_str()
+                .zip(variant["description"].as_str())
+                .map(|(name, text)| format!("- `{name}`: {text}")),
+        );
+    }
+    if variants.is_empty() {
+        let description =
+            format!("{}\n\n{}", schema["description"].as_str().unwrap_or_default(), lines.join("\n"));
+        *schema = json!({"type": "string", "enum": names, "description": description});
+    } else if !names.is_empty() {
+        variants.push(json!({"type": "string", "enum": names, "description": lines.join("\n")}));
+    }
+}
+
+/// Gives each variant with fields a schema of its own, such as `ChangeDeploy`. Generators name their types after it.
+fn name_variants(schemas: &mut Map<String, Value>) {
+    let mut named = Map::new();
+    for (name, schema) in schemas.iter_mut() {
+        for variant in schema.get_mut("oneOf").and_then(Value::as_array_mut).into_iter().flatten() {
+            let Some(tag) = variant["required"][0].as_str() else { continue };
+            let words = tag.split('_').filter_map(|word| word.split_at_checked(1));
+            let name = words.fold(name.clone(), |name, (first, rest)| name + &first.to_uppercase() + rest);
+            let reference = json!({"$ref": format!("#/components/schemas/{name}")});
+            named.insert(name, std::mem::replace(variant, reference));
+        }
+    }
+    for (name, schema) in named {
+        assert!(schemas.insert(name.clone(), schema).is_none(), "two schemas are named {name}");
     }
 }
 

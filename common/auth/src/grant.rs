@@ -48,7 +48,14 @@ impl Grant {
             Grant::Exec { .. } => path == "/slave(1)/exec",
             Grant::Standalone { .. } => path == "/slave(1)/api/v1",
             Grant::Log | Grant::Sandbox { .. } => {
-                matches!(path, "/files/browse" | "/files/read" | "/files/download" | "/slave(1)/api/v1")
+                matches!(
+                    path,
+                    "/files/browse"
+                        | "/files/read"
+                        | "/files/download"
+                        | "/files/search"
+                        | "/slave(1)/api/v1"
+                )
             }
         }
     }

@@ -267,11 +267,11 @@ pub struct Program {
     pub image: Option<String>,
     /// Mounted in the container on each node.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "messages")]
-    #[schemars(with = "Vec<serde_json::Value>")]
+    #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]
     pub volumes: Vec<v1::Volume>,
     /// Variables that refer to secrets. They override `env`.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "messages")]
-    #[schemars(with = "Vec<serde_json::Value>")]
+    #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]
     pub secret_env: Vec<v1::environment::Variable>,
 }
 

@@ -2,25 +2,26 @@
 
 import { render } from './vendor/preact.mjs'
 import { useEffect, useRef, useState } from './vendor/hooks.mjs'
-import { setMasters, useConnection, useDocument, useView } from './live.js'
-import { Age, Empty, Page, address, html, showShortcuts, useAddress, useKey } from './parts.js'
+import { setMasters, useConnection, useDocument, useIsOperator, useView } from './live.js'
+import { Age, Empty, Page, address, html, showShortcuts, useAddress, useKey, useSetting } from './parts.js'
 import { Keys } from './keys.js'
 import { number } from './words.js'
 import { Overview } from './pages/overview.js'
 
-const pages = [
-  [['', 'Overview', 'problems', 'o'], ['map', 'Map', '', 'm']],
-  [['apps', 'Apps', '', 'p'], ['queue', 'Batch jobs', '', 'q'], ['deployments', 'Deployments', '', 'd']],
-  [['agents', 'Agents', 'agents', 'a'], ['tasks', 'Tasks', 'tasks', 't'], ['frameworks', 'Frameworks', 'frameworks', 'f'], ['roles', 'Roles', 'roles', 'r'], ['offers', 'Offers', 'offers', 's']],
-  [['maintenance', 'Maintenance', 'machines', ''], ['masters', 'Masters', 'masters', ''], ['events', 'Events', '', 'e'], ['actors', 'Actors', '', ''], ['flags', 'Flags', '', '']],
+/** Each page is `[path, name, field of the summary, key]`. */
+const everyday = [['', 'Overview', 'problems', 'o'], ['stacks', 'Stacks', '', 'p'], ['jobs', 'Jobs', '', 'q'], ['agents', 'Agents', 'agents', 'a'], ['events', 'Events', '', 'e']]
+/** Mesos's own objects, for operators. */
+const internals = [
+  ['map', 'Map', '', 'm'], ['tasks', 'Tasks', 'tasks', 't'], ['frameworks', 'Frameworks', 'frameworks', 'f'], ['roles', 'Roles', 'roles', 'r'], ['offers', 'Offers', 'offers', 's'],
+  ['maintenance', 'Maintenance', 'machines', ''], ['masters', 'Masters', 'masters', ''], ['actors', 'Actors', '', ''], ['flags', 'Flags', '', ''],
 ]
 
 /** On a phone, these pages are links below the search field. The others are only in the menu. */
-const primary = ['', 'apps', 'queue']
+const primary = ['', 'stacks', 'jobs']
 
 /** The detail page of each list. */
-const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app', queue: 'batch-job' }
-const files = new Set([...pages.flat().map(([to]) => to), 'log', 'login', 'sandbox'])
+const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', stacks: 'stack', services: 'service', jobs: 'job' }
+const files = new Set([...[...everyday, ...internals].map(([to]) => to), 'log', 'login', 'sandbox'])
 /** The route's module in `pages/`, which is loaded lazily. */
 const fileOf = ([name = '', id]) => id && details[name] || (files.has(name) ? name : undefined)
 
@@ -55,7 +56,15 @@ const Account = ({ principal, closed, session }) => html`
   ${principal && html`<span class="muted">${principal}</span>`}
   ${session ? html`<button onClick=${signOut}>Sign out</button>` : !principal && closed.includes('readwrite') && html`<a href=${address('login')}>Sign in</a>`}`
 
-function Sidebar({ summary, path }) {
+function PageLink({ page: [to, name, count], summary, current }) {
+  return html`<a href=${address(to)} class=${primary.includes(to) ? 'primary' : undefined} aria-current=${current === to ? 'page' : undefined} onClick=${() => document.querySelector('#pages:popover-open')?.hidePopover()}>${name}
+    ${count && (count !== 'problems' || summary?.problems > 0) && html` <span class=${count === 'problems' ? 'bad' : ''}>${summary ? number(summary[count]?.length ?? summary[count]) : ''}</span>`}</a>`
+}
+
+function Sidebar({ summary, path, isOperator }) {
+  const current = path[0] === 'services' ? 'stacks' : path[0] ?? ''
+  const links = pages => pages.map(page => html`<${PageLink} page=${page} summary=${summary} current=${current} />`)
+  const [isOpen, setOpen] = useSetting('internals')
   const { live, since, error, account } = useConnection()
   const toggleTheme = useTheme()
   // `version` is the API level. An upgrade of the master reconnects, which changes `live`.
@@ -71,10 +80,10 @@ function Sidebar({ summary, path }) {
       ${summary?.trusted_networks?.length > 0 && html`<small class="trusted" role="note">Trusts ${summary.trusted_networks.join(', ')} (--trusted_networks).
         Unless authentication is required, anyone there can run tasks. Secure the cluster with mesos init.</small>`}
     </div>
-    <${Search} />
-    <nav class="pages" id="pages" popover aria-label="Pages">${pages.map(group => html`<div>${group.map(([to, name, count]) => html`
-      <a href=${address(to)} class=${primary.includes(to) ? 'primary' : undefined} aria-current=${(path[0] ?? '') === to ? 'page' : undefined} onClick=${() => document.querySelector('#pages:popover-open')?.hidePopover()}>${name}
-        ${count && (count !== 'problems' || summary?.problems > 0) && html` <span class=${count === 'problems' ? 'bad' : ''}>${summary ? number(summary[count]?.length ?? summary[count]) : ''}</span>`}</a>`)}</div>`)}
+    <${Search} isOperator=${isOperator} />
+    <nav class="pages" id="pages" popover aria-label="Pages"><div>${links(everyday)}<a href="/docs/">Docs</a></div>
+      ${isOperator && html`<details open=${Boolean(isOpen) || internals.some(([to]) => to === current)}>
+        <summary onClick=${event => { event.preventDefault(); setOpen(isOpen ? '' : 'open') }}>Mesos</summary>${links(internals)}</details>`}
       <div class="own"><button onClick=${showShortcuts}>Settings</button>${account && html`<${Account} ...${account} />`}
         ${version && html`<span class="muted">Version ${version}</span>`}</div>
     </nav>
@@ -108,8 +117,8 @@ function useWorkloads(text) {
   return found
 }
 
-/** Searches apps, jobs, agents, tasks and frameworks by name and ID. */
-function Search() {
+/** Searches stacks, services, jobs and agents by name and ID. Operators also find tasks and frameworks. */
+function Search({ isOperator }) {
   const [typed, type] = useState('')
   const [text, search] = useState('')
   const [picked, pick] = useState(0)
@@ -120,9 +129,9 @@ function Search() {
     const timer = setTimeout(() => { search(typed.trim()); pick(0) }, 100)
     return () => clearTimeout(timer)
   }, [typed])
-  const groups = kinds.map(([view, link]) => [view, useView(text ? { view, filter: text, rows: 4 * MAX_RESULTS } : undefined), link])
+  const groups = kinds.map(([view, link]) => [view, useView(text && (isOperator || view === 'agents') ? { view, filter: text, rows: 4 * MAX_RESULTS } : undefined), link])
   const workloads = useWorkloads(text)
-  const hasExactMatch = ([, links]) => links.some(([to, name]) => name === text || name.endsWith(`/${text}`) || to === `#/queue/${text}`)
+  const hasExactMatch = ([, links]) => links.some(([to, name]) => name === text || name.endsWith(`/${text}`) || to === `#/jobs/${text}`)
   const found = !text ? [] : [...workloads.groups, ...groups.map(([view, shown, link]) => [view, [...shown?.rows.values() ?? []].map(link)])]
     .sort((one, other) => hasExactMatch(other) - hasExactMatch(one))
     .flatMap(([view, links]) => topMatches(links, text).map(row => [view, ...row]))
@@ -133,7 +142,7 @@ function Search() {
     list.current.showPopover()
   }, [text])
   // A fast typist can press Enter before the results arrive.
-  const isFound = typed.trim() === text && workloads.text === text && groups.every(([, shown]) => shown?.filter === text)
+  const isFound = typed.trim() === text && workloads.text === text && groups.every(([view, shown]) => shown?.filter === text || !isOperator && view !== 'agents')
   useEffect(() => {
     if (!opens || !isFound) return
     open(false)
@@ -152,11 +161,11 @@ function Search() {
     event.preventDefault()
   }
   return html`<search class="field icon i-search">
-    <input ref=${field} type="search" aria-label="Search everything" placeholder="Find an app or job" value=${typed} onInput=${event => { type(event.target.value); open(false) }} onKeyDown=${down} />
+    <input ref=${field} type="search" aria-label="Search everything" placeholder="Find a stack or job" value=${typed} onInput=${event => { type(event.target.value); open(false) }} onKeyDown=${down} />
     <kbd>/</kbd>
     <div ref=${list} class="found" popover="manual">
       ${found.length === 0 && html`<h2>${isFound ? 'No results.' : 'Searching…'}</h2>`}
-      ${workloads.error && html`<h2>Some apps and jobs could not be searched: ${workloads.error}</h2>`}
+      ${workloads.error && html`<h2>Some stacks and jobs could not be searched: ${workloads.error}</h2>`}
       ${found.map(([view, to, name, note], n) => html`${found[n - 1]?.[0] !== view && html`<h2>${view}</h2>`}
         <a href=${to} aria-selected=${n === picked ? 'true' : undefined} onClick=${leave}>${name} <span>${note}</span></a>`)}
     </div>
@@ -190,6 +199,7 @@ function App() {
   const { path, parameters } = useAddress()
   const { needsLogin } = useConnection()
   const summary = useView({ view: 'summary' })?.document
+  const isOperator = useIsOperator()
   const [loaded, load] = useState({ '': Overview })
   useEffect(() => {
     if (!summary) return
@@ -206,9 +216,9 @@ function App() {
   }, [file, redirect])
   useEffect(() => { scrollTo(0, 0) }, [key])
   const Shown = file === undefined ? NotFound : loaded[file]
-  const main = html`<main>${Shown && !redirect && html`<${Shown} key=${key} path=${path} summary=${summary} />`}</main>`
+  const main = html`<main>${Shown && !redirect && html`<${Shown} key=${key} path=${path} summary=${summary} isOperator=${isOperator} />`}</main>`
   if (needsLogin) return main
-  return html`<${Sidebar} summary=${summary} path=${path} />${main}<${Keys} pages=${pages.flat()} /><${Announcer} summary=${summary} />`
+  return html`<${Sidebar} summary=${summary} path=${path} isOperator=${isOperator} />${main}<${Keys} pages=${isOperator ? [...everyday, ...internals] : everyday} /><${Announcer} summary=${summary} />`
 }
 
 render(html`<${App} />`, document.body)

@@ -5,7 +5,7 @@ import { address, html, press, showShortcuts, useKey, useSetting } from './parts
 
 const help = [
   ['/', 'filter this list'], ['/ /', 'search everything'], ['j k', 'next and previous row'], ['[ ]', 'previous and next page'], ['Enter', 'open the row'],
-  ['l f s', 'log, files and shell of the task'], ['w', 'why an app or a framework is waiting'], ['.', 'focus the actions'], ['Esc', 'back'], ['t', 'switch the theme'],
+  ['l f s', 'log, files and shell'], ['w', 'why a framework is waiting'], ['.', 'focus the actions'], ['Esc', 'back'], ['t', 'switch the theme'],
 ]
 
 const Setting = ({ name, on, off, children }) => {
@@ -34,7 +34,7 @@ export function Keys({ pages }) {
     }
     addEventListener('keydown', down)
     return () => removeEventListener('keydown', down)
-  }, [])
+  }, [pages.length])
   return html`<dialog id="all-keys" aria-label="Keyboard shortcuts and settings">
     <form method="dialog"><h2>Settings</h2>
       <${Setting} name="keys" on="" off="off">Single-key shortcuts<//>

@@ -163,7 +163,7 @@ export function ListPage({ view, title, path = view, columns, order, open, keyLi
   const counted = count?.matching === undefined ? '' : filter ? `${number(count.matching)} of ${number(count.total)}` : number(count.total)
   const nothing = filter
     ? html`<${Empty} title="Nothing matches this filter."><a href=${address(path)}>Show all ${plural(count?.total ?? 0, one ?? 'row')}</a><//>` : empty
-  return html`<${Page} title=${title} note=${counted} actions=${actions} command=${command ?? `mesos ${{ apps: 'ps', masters: 'admin masters' }[view] ?? view}${filter && ` ${filter.split(/\s+/).map(quoted).join(' ')}`}`}
+  return html`<${Page} title=${title} note=${counted} actions=${actions} command=${command ?? `mesos ${{ services: 'ps', masters: 'admin masters' }[view] ?? view}${filter && ` ${filter.split(/\s+/).map(quoted).join(' ')}`}`}
       keys=${[['j', 'next'], ...keys]}>
     ${before}
     <section>

@@ -98,16 +98,20 @@ function watch(query, show) {
 }
 
 /** Views that the master does not serve itself. They are polled. */
-const polledViews = { apps: '/services/v2/views/apps' }
+const polledViews = { services: '/services/v1/services' }
 const POLL_INTERVAL = 2000
 
-/** Calls `look` now, and then every two seconds while the browser tab is visible. Returns a function that stops polling. */
-export function poll(look) {
+/** The interval of a request that is not repeated. */
+export const ONCE = Infinity
+
+/** Calls `look` now, and then every `interval` ms while the browser tab is visible. Returns a function that stops polling. */
+export function poll(look, interval = POLL_INTERVAL) {
   let timer
   let isDone = false
   const next = async () => {
+    const delay = document.hidden ? POLL_INTERVAL : interval
     if (!document.hidden) await look()
-    if (!isDone) timer = setTimeout(next, POLL_INTERVAL)
+    if (!isDone && delay !== ONCE) timer = setTimeout(next, delay)
   }
   next()
   return () => { isDone = true; clearTimeout(timer) }
@@ -145,9 +149,17 @@ export function useConnection() {
   const [now, set] = useState(state)
   useEffect(() => {
     watchers.add(set)
+    set(state)
     return () => watchers.delete(set)
   }, [])
   return now
+}
+
+/** Whether the user may see Mesos's own objects, such as frameworks and offers. Without a principal, the lists decide. */
+export function useIsOperator() {
+  const { account } = useConnection()
+  const permissions = useDocument(account?.principal && '/authorized')
+  return account && (!account.principal || permissions?.actions?.includes('view_flags'))
 }
 
 /** Sets the masters to fail over to. */
@@ -161,8 +173,7 @@ export function useDocument(path, version) {
   useEffect(() => {
     if (!path) return set()
     const stop = new AbortController()
-    // Without the header, an app's version lacks its `extensions`, and a rollback to it would remove them.
-    fetch(path, { signal: stop.signal, headers: { 'Mesos-Extensions': '1' } })
+    fetch(path, { signal: stop.signal })
       .then(async response => response.ok ? set(await response.json()) : set({ error: await response.text() }))
       .catch(() => {})
     return () => stop.abort()

@@ -135,7 +135,7 @@ export function Bar({ used, allocated = 0, long, tone }) {
   return html`<span class="bar ${long ? 'long' : ''}" style=${style}></span>`
 }
 
-/** A sparkline of up to 15 minutes. The last of `values` is the current value. `most` is the top of the y axis, and may be a limit. */
+/** A sparkline of `points` intervals. The last of `values` is the current value. `most` is the top of the y axis, and may be a limit. */
 export function Plot({ values, points, most, tone, isLimit }) {
   const from = points - values.length + 1
   const y = value => (35 - 32 * Math.min(1, most > 0 ? value / most : 0)).toFixed(1)
@@ -207,7 +207,7 @@ export const NoAgents = () => html`<${Empty} title="No agents are registered.">I
 /** Quotes a word for a shell. */
 export const quoted = text => /^[\w:/.,=@%+-]*$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 
-/** The filter for the tasks and events of an app, including its terminated tasks. */
+/** The filter for the tasks and events of a service, including its terminated tasks. */
 export const ownerFilter = id => `app:${/\s/.test(id) ? `"${id}"` : id}`
 
 export function OwnerLinks({ filter }) {

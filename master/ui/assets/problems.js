@@ -1,28 +1,21 @@
-// Lists of problems: all of them on the overview, and those of one app on its page.
+// Lists of problems: all of them on the overview, and those of a stack or a service on its page.
 
 import { useEffect, useState } from './vendor/hooks.mjs'
 import { useView } from './live.js'
 import { Age, State, html } from './parts.js'
 
-/** The number of problems whose stderr is shown. Each takes several requests. */
+/** The number of problems whose stderr is shown. Each takes a request to an agent. */
 const WITH_STDERR = 5
 const LINES = 5
-const TAIL_BYTES = 4096
 
 export const rowsOf = view => [...view?.rows.entries() ?? []].sort(([a], [b]) => a - b).map(([, row]) => row)
 
-/** The conditions of apps that match `filter`, including those that are too recent to be problems. */
+/** The conditions of services that match `filter`, including those that are too recent to be problems. */
 export const useConditions = filter => rowsOf(useView({ view: 'conditions', filter, rows: 500 }))
 
-async function stderrOf({ task_id, framework_id }) {
-  const { read, sandbox } = await import('./relay.js')
-  const response = await fetch(`/views/tasks?filter=${encodeURIComponent(`id:"=${task_id}" framework_id:"=${framework_id}" state:running,finished,failed,killed`)}`)
-  const [task] = (await response.json()).rows
-  if (!task) return ''
-  const path = `${await sandbox(task)}/stderr`
-  const { size } = await read(task.agent_id, path, 0, 0)
-  const { data } = await read(task.agent_id, path, Math.max(0, size - TAIL_BYTES), TAIL_BYTES)
-  return new TextDecoder().decode(data).trimEnd().split('\n').slice(-LINES).join('\n')
+async function stderrOf({ task_id: task, framework_id: framework }) {
+  const response = await fetch(`/logs?${new URLSearchParams({ task, framework, stream: 'stderr', limit: LINES })}`)
+  return (await response.json()).lines.map(line => line.text).join('\n')
 }
 
 /** Shows nothing if the agent does not respond, or if the user may not read the sandbox. */

@@ -67,18 +67,18 @@ impl Operator {
 }
 
 fn apps(it: &mut Operator, cluster: &Cluster) {
-    it.set(&["APP", "ID"], &format!("/{TEAM}/web"));
+    it.set(&["SERVICE", "ID"], &format!("/{TEAM}/web"));
     let quick = ["--cpus=0.1", "--mem=32", "--min-healthy=0secs", "--shutdown-delay=0secs"];
     cluster.ok(&[&["run", "web"], &quick[..], &["--", "echo first; exec sleep 1000"]].concat());
     it.check("mesos ps", "web");
-    it.check("mesos show APP", "running");
-    it.check("mesos logs APP", "first");
-    it.check("mesos why APP", "web");
+    it.check("mesos show SERVICE", "running");
+    it.check("mesos logs SERVICE", "first");
+    it.check("mesos why SERVICE", "web");
     it.check("mesos why ID", "web");
-    it.repair("mesos restart APP", &[]);
+    it.repair("mesos restart SERVICE", &[]);
     cluster.ok(&["run", "--update", "web", "--canaries=1", "--", "echo second; exec sleep 1000"]);
-    it.repair("mesos promote APP", &[]);
-    it.repair("mesos rollback APP", &["--yes"]);
+    it.repair("mesos promote SERVICE", &[]);
+    it.repair("mesos rollback SERVICE", &["--yes"]);
     cluster.ok(&["run", "huge", "--no-wait", "--cpus=3.99", "--", "sleep 1000"]);
     it.check("mesos ps not:state:running", "huge");
     cluster.ok(&["rm", &format!("/{TEAM}/huge"), "--yes"]);

@@ -88,8 +88,11 @@ export class Cluster {
   }
 
   /** Runs a `mesos` subcommand, and throws if it fails. */
-  async mesos(...words) {
-    const [status] = await once(spawn(process.env.MESOS, words, { cwd: this.dir, env: { ...process.env, MESOS_MASTER: this.masters.join(',') }, stdio: ['ignore', 'ignore', 'inherit'] }), 'exit')
+  mesos = (...words) => this.mesosIn('', ...words)
+
+  /** Like `mesos`, in a subdirectory. */
+  async mesosIn(directory, ...words) {
+    const [status] = await once(spawn(process.env.MESOS, words, { cwd: join(this.dir, directory), env: { ...process.env, MESOS_MASTER: this.masters.join(',') }, stdio: ['ignore', 'ignore', 'inherit'] }), 'exit')
     if (status !== 0) throw new Error(`mesos ${words.join(' ')} exits with ${status}`)
   }
 
@@ -132,10 +135,13 @@ export async function open(browser, cluster, hash = '', { scheme = 'dark', width
   const page = await context.newPage()
   page.setDefaultTimeout(SOON)
   page.complaints = []
-  page.on('console', message => message.type() === 'error' && page.complaints.push(message.text()))
+  // This is how the overview learns that a cluster has no services.
+  const isProbe = message => message.text().includes('404') && message.location().url.includes('/services/v1/services?')
+  page.on('console', message => message.type() === 'error' && !isProbe(message) && page.complaints.push(message.text()))
   page.on('pageerror', error => page.complaints.push(String(error.stack)))
   page.on('request', request => {
-    if (!cluster.masters.includes(new URL(request.url()).host)) page.complaints.push(`asked ${request.url()}`)
+    const { host, pathname, protocol } = new URL(request.url())
+    if (protocol !== 'blob:' && !cluster.masters.includes(host) || pathname.startsWith('/services/v2')) page.complaints.push(`asked ${request.url()}`)
   })
   await page.goto(`http://${cluster.masters[0]}/${hash}`)
   if (!isAnonymous) await page.getByText('live', { exact: true }).waitFor()

@@ -31,7 +31,7 @@ const pages = () => ({
   tasks: ['#/tasks', 'Tasks'], task: [`#/tasks/${framework.id}/spark`, 'spark'], frameworks: ['#/frameworks', 'Frameworks'],
   framework: [`#/frameworks/${framework.id}`, 'spark'], why: [`#/frameworks/${framework.id}/why`, 'spark'], roles: ['#/roles', 'Roles'],
   offers: ['#/offers', 'Offers'], maintenance: ['#/maintenance', 'Maintenance'], masters: ['#/masters', 'Masters'], events: ['#/events', 'Events'], flags: ['#/flags', 'Flags'],
-  actors: ['#/actors', 'Actors'],
+  actors: ['#/actors', 'Actors'], 'no-stacks': ['#/stacks', 'Stacks'], 'no-jobs': ['#/jobs', 'Jobs'],
 })
 
 const heading = (page, name) => page.getByRole('heading', { level: 1, name, exact: true }).waitFor()
@@ -75,6 +75,7 @@ test('numbers match /state', async () => {
   const page = await open(browser, cluster, '#/agents')
   const running = state.frameworks.flatMap(framework => framework.tasks)
   await page.getByRole('link', { name: `Agents ${state.slaves.length}` }).waitFor()
+  await page.locator('summary', { hasText: 'Mesos' }).click()
   await page.getByRole('link', { name: `Tasks ${running.length}` }).waitFor()
   for (const slave of state.slaves) {
     const row = page.getByRole('row').filter({ has: page.getByRole('rowheader', { name: slave.hostname, exact: true }) })
@@ -85,19 +86,18 @@ test('numbers match /state', async () => {
 
 // To renew them: tests/e2e/ui/run target/debug/mesos shots && cp shots/pictures/* docs/pictures
 test('screenshots for the README and the book', async () => {
-  const shown = { overview: '.plot polyline[points*=" "]', tasks: 'tbody tr:nth-child(8)', agents: 'tbody tr:nth-child(6)', why: 'main table tbody tr' }
+  const shown = { tasks: 'tbody tr:nth-child(8)', agents: 'tbody tr:nth-child(6)', why: 'main table tbody tr' }
   for (const [name, drawn] of Object.entries(shown)) {
-    for (const scheme of name === 'overview' ? ['light', 'dark'] : ['light']) {
-      const page = await open(browser, cluster, pages()[name][0], { scheme, width: 1280, height: 660 })
-      await page.waitForSelector(drawn, { state: 'attached' })
-      await page.screenshot({ path: `${shots}/pictures/${name}-${scheme}.png` })
-      await page.context().close()
-    }
+    const page = await open(browser, cluster, pages()[name][0], { scheme: 'light', width: 1280, height: 660 })
+    await page.waitForSelector(drawn, { state: 'attached' })
+    await page.screenshot({ path: `${shots}/pictures/${name}-light.png` })
+    await page.context().close()
   }
 })
 
 test('pages are reachable by keyboard', async () => {
   const page = await open(browser, cluster)
+  await page.locator('summary', { hasText: 'Mesos' }).waitFor()
   for (const [key, title] of [['a', 'Agents'], ['t', 'Tasks'], ['f', 'Frameworks'], ['r', 'Roles'], ['s', 'Offers'], ['e', 'Events'], ['m', 'Map']]) {
     await page.keyboard.press('g')
     await page.keyboard.press(key)
@@ -139,8 +139,7 @@ test('pages are reachable by keyboard', async () => {
   await page.keyboard.press('t')
   await heading(page, 'a3')
   assert.ok(await settings.isHidden())
-  // The search also asks for apps, and this cluster has no services.
-  assert.deepEqual(page.complaints.filter(it => !it.includes('404')), [])
+  assert.deepEqual(page.complaints, [])
   await page.context().close()
 })
 

@@ -1,7 +1,8 @@
 // The batch queue in the web UI: reasons, the grid of a sweep, the timeline, and usage.
 
 import assert from 'node:assert/strict'
-import { mkdir } from 'node:fs/promises'
+import { execFileSync } from 'node:child_process'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { after, before, test } from 'node:test'
 import { Cluster, open, startBrowser, violationsOf } from './cluster.mjs'
 
@@ -25,10 +26,11 @@ after(async () => {
 })
 
 const pages = {
-  queue: ['#/queue', page => page.getByText(/number 1 in line.*expected/)],
-  sweep: ['#/queue/1?task=7', page => page.getByText('loss 42')],
-  timeline: ['#/queue?tab=timeline', page => page.getByRole('link', { name: /^1_7 sweep.*failed/ })],
-  usage: ['#/queue?tab=usage', page => page.getByRole('cell', { name: '1,000,001' })],
+  queue: ['#/jobs', page => page.getByText(/number 1 in line.*expected/)],
+  sweep: ['#/jobs/1?task=7', page => page.getByText('loss 42')],
+  'sweep-log': ['#/jobs/1/logs?search=LOSS+18', page => page.getByRole('listitem').filter({ hasText: /1_30.*loss 180/ })],
+  timeline: ['#/jobs?tab=timeline', page => page.getByRole('link', { name: /^1_7 sweep.*failed/ })],
+  usage: ['#/jobs?tab=usage', page => page.getByRole('cell', { name: '1,000,001' })],
 }
 
 for (const [scheme, width] of [['light', 1280], ['dark', 390]]) {
@@ -49,7 +51,7 @@ for (const [scheme, width] of [['light', 1280], ['dark', 390]]) {
 
 test('the log of a failed array task is two clicks from the overview, and other tasks one more', async () => {
   const page = await open(browser, cluster, '', { width: 390 })
-  await page.getByRole('link', { name: 'Batch jobs' }).click()
+  await page.getByRole('link', { name: 'Jobs', exact: true }).click()
   await page.getByRole('link', { name: '1 sweep' }).click()
   await page.getByText('loss 42').waitFor()
   await page.getByRole('link', { name: 'Task 12: completed' }).click()
@@ -73,11 +75,29 @@ test('the search finds a pending job, and a task links to its job', async () => 
 })
 
 test('a large sweep zooms in, and can be cancelled', async () => {
-  const page = await open(browser, cluster, '#/queue/4')
+  const page = await open(browser, cluster, '#/jobs/4')
   await page.getByRole('link', { name: 'Tasks 2501 to 5000:' }).click()
   await page.getByRole('link', { name: 'Tasks 2501 to 2507:' }).click()
   await page.getByRole('button', { name: 'Cancel…' }).click()
   await page.getByRole('button', { name: 'Cancel job' }).click()
   await page.getByRole('link', { name: 'Task 2503: cancelled' }).waitFor()
+  assert.deepEqual(page.complaints, [])
+})
+
+test('a sweep is a table of values, outcomes and files', async () => {
+  await cluster.mesos('stop', '2', '3')
+  await mkdir(`${cluster.dir}/study`)
+  await writeFile(`${cluster.dir}/study/fit`, 'echo fitting $1 with $2; echo $1 >model-$1-$2; test $1 != 0.1 || { echo the loss is NaN >&2; exit 3; }')
+  await cluster.mesosIn('study', 'submit', '--name=fit', '--detach', '--ship=always', '--grid=rate=0.001,0.01,0.1', '--grid=layers=2,4,8', '--', 'sh', 'fit', '{rate}', '{layers}')
+  const page = await open(browser, cluster, '#/jobs/5', { scheme: 'light', width: 1280, height: 800 })
+  const row = page.getByRole('row', { name: /5_8 4 0\.1 failed .* exit status 3/ })
+  await page.getByText('3 failed', { exact: true }).waitFor()
+  await page.getByRole('log').getByText('the loss is NaN').waitFor()
+  const [download] = await Promise.all([page.waitForEvent('download'), row.getByRole('button', { name: 'Download 5_8-files.tar' }).click()])
+  assert.equal(execFileSync('tar', ['-xOf', await download.path(), 'model-0.1-4']).toString(), '0.1\n')
+  await page.screenshot({ path: `${process.env.SHOTS}/pictures/sweep-light.png` })
+  assert.deepEqual((await violationsOf(page)).map(it => it.id), [])
+  await page.getByRole('link', { name: 'Show only the 3 failed' }).click()
+  await page.getByRole('link', { name: '5_1' }).waitFor({ state: 'detached' })
   assert.deepEqual(page.complaints, [])
 })

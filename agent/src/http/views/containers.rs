@@ -75,8 +75,10 @@ pub(in crate::http) fn history(agent: &mut Agent, request: Request, _ctx: &mut C
     };
     let permissions = agent.security.permissions(request.principal.clone());
     let series = agent.usage.series.get(&(framework.as_str().into(), executor.as_str().into()));
-    let may_list = permissions.allow(Action::GetEndpoint, Some("/containers"));
-    let visible = series.filter(|it| may_list && permissions.allow(Action::ViewContainer, Some(&it.user)));
+    if !permissions.allow(Action::GetEndpoint, Some("/containers")) {
+        return Response::text(StatusCode::FORBIDDEN, "Not authorized to view containers");
+    }
+    let visible = series.filter(|it| permissions.allow(Action::ViewContainer, Some(&it.user)));
     Response::json(
         serde_json::to_vec(&Vec::from_iter(visible.into_iter().flat_map(|it| &it.samples)))
             .unwrap_or_default(),

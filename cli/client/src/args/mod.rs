@@ -296,6 +296,13 @@ fn flags(command: &Command) -> BTreeMap<String, Flag> {
             ArgAction::SetFalse => Some(false),
             _ => None,
         };
+        // The negation of another flag is a value of that flag.
+        if name
+            .strip_prefix("no-")
+            .is_some_and(|name| command.get_arguments().any(|it| it.get_long() == Some(name)))
+        {
+            continue;
+        }
         let name = name.strip_prefix("no-").filter(|_| switch == Some(false)).unwrap_or(name);
         let flag = Flag {
             name: name.to_owned(),

@@ -32,16 +32,18 @@ const LIVE_INTERVAL: Duration = Duration::from_secs(1);
   mesos local --masters 3 --agents 5          masters on the ports 5050 to 5052
   mesos local --secure                        with TLS and authentication
   mesos local --port 0                        a master on a free port, which is printed
-  mesos local --masters 3 --agents 5 --chaos 7 --logging_level=ERROR
+  mesos local --masters 3 --agents 5 --chaos 7 --logging-level=ERROR
                                               kills masters and agents while it computes π
 
-Without --secure or --trusted_networks, the cluster serves only you and root, on this machine.")]
+Without --secure or --trusted-networks, the cluster serves only you and root, on this machine.")]
+// The daemons share these flags, and spell them as Apache Mesos does.
+#[command(mut_arg("trusted_networks", |it| it.long("trusted-networks")), mut_arg("allowed_hosts", |it| it.long("allowed-hosts")))]
 pub(crate) struct LocalFlags {
-    /// Number of agents. Defaults to the number in --work_dir, or 1.
+    /// Number of agents. Defaults to the number in --work-dir, or 1.
     #[arg(long = "agents", value_parser = clap::value_parser!(u16).range(1..=1000))]
     agents: Option<u16>,
     /// Number of masters. Use an odd number, since a quorum must be running. Defaults to the number in
-    /// --work_dir, or 1.
+    /// --work-dir, or 1.
     #[arg(long = "masters", value_parser = clap::value_parser!(u16).range(1..=9))]
     masters: Option<u16>,
     /// Port of the first master. Additional masters use consecutive ports. 0 picks ephemeral ports, as for
@@ -51,21 +53,21 @@ pub(crate) struct LocalFlags {
     /// IP address to listen on.
     #[arg(long = "ip", value_name = "IP", default_value = "127.0.0.1")]
     ip: std::net::IpAddr,
-    /// Run the Marathon-compatible service scheduler in the leading master.
+    /// Run the scheduler of stacks and services.
     #[arg(long = "services", default_value_t = true, action = clap::ArgAction::Set)]
     services: bool,
     /// Port of the Marathon API. Additional masters use consecutive ports. Defaults to 8080, or an ephemeral
     /// port with --port=0. The default port is released when a service publishes it.
     #[arg(long = "services-port", value_name = "PORT")]
     services_port: Option<u16>,
-    /// Unix user of new apps and jobs that name none.
+    /// Unix user of new services and jobs that name none.
     #[arg(long = "services-user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     services_user: Option<String>,
-    /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web. Additional
+    /// Serve DNS for services on this port: `web.marathon.mesos` resolves to the instances of /web. Additional
     /// masters use consecutive ports.
     #[arg(long = "dns-port", value_name = "PORT")]
     dns_port: Option<u16>,
-    /// Work directory, from which the cluster restarts with its agents, apps and data. Defaults to a temporary
+    /// Work directory, from which the cluster restarts with its agents, stacks and data. Defaults to a temporary
     /// directory that is deleted on exit, including all persistent volumes.
     #[arg(long = "work-dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
@@ -120,7 +122,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     let agents = flags.agents.or(stored_agents).unwrap_or(1);
     if let Some(stored) = stored_masters.filter(|stored| *stored != masters) {
         anyhow::bail!(
-            "the cluster in --work_dir was created with --masters={stored}. Omit --masters, or choose another directory"
+            "the cluster in --work-dir was created with --masters={stored}. Omit --masters, or choose another directory"
         );
     }
     if flags.secure && masters > 1 {

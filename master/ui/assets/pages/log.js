@@ -13,7 +13,7 @@ const TASKS_MAX = 8
 /** The hue step between tasks, in degrees. It keeps the first few colors far apart. */
 const HUE = 137
 
-/** `web.1f3c9ab2` for an instance of an app. The name of the only app is omitted. Other tasks have their name, or their ID if the name is ambiguous. */
+/** `web.1f3c9ab2` for an instance of a service. The name of the only service is omitted. Other tasks have their name, or their ID if the name is ambiguous. */
 function labelOf(row, rows) {
   if (row.app) return row.id.replace(/^(.*)\.instance-(\w{8})[\w-]*(?:\._app)?(.*)\.\d+$/, rows.every(it => it.app === row.app) ? '$2$3' : '$1.$2$3')
   return row.name && rows.every(it => it === row || it.name !== row.name) ? row.name : row.id
@@ -48,12 +48,6 @@ function Output({ shown }) {
   if (shown?.error || shown?.matching === 0) return html`<${Empty} title="There is no output.">${shown.error ?? 'No task has started recently.'}<//>`
   if (files?.length === 0) return html`<${Empty} title="There is no output.">The tasks are still starting, or their sandboxes cannot be read.<//>`
   return files && html`<section class="fill inside"><${Log} files=${files} label="Log of several tasks" /></section>`
-}
-
-/** The Logs tab of an app. */
-export function OwnerLog({ filter }) {
-  const shown = useTasks(filter)
-  return html`${shown?.matching > TASKS_MAX && html`<p class="muted">Showing <${TaskCount} filter=${filter} shown=${shown} />.</p>`}<${Output} shown=${shown} />`
 }
 
 export default () => {

@@ -1,6 +1,6 @@
-// The overview page: problems first, then cluster utilization.
+// The overview page: problems, the user's stacks and jobs, and the cluster's utilization.
 
-import { useState } from '../vendor/hooks.mjs'
+import { useEffect, useState } from '../vendor/hooks.mjs'
 import { useView } from '../live.js'
 import { Bar, NoAgents, Page, Plot, State, Ticks, html } from '../parts.js'
 import { Problems, rowsOf } from '../problems.js'
@@ -35,7 +35,10 @@ function Count({ state, filter = state, line, points, now, each = '', tone }) {
   </tr>`
 }
 
-export function Overview({ summary }) {
+export function Overview({ summary, isOperator }) {
+  // Loaded after the first paint, which shows the problems.
+  const [Mine, setMine] = useState()
+  useEffect(() => { import('../work/mine.js').then(module => setMine(() => module.default)) }, [])
   const [limit, show] = useState(PROBLEMS)
   const problems = useView({ view: 'problems', rows: limit })
   const history = useView({ view: 'history' })?.document
@@ -57,6 +60,7 @@ export function Overview({ summary }) {
     ${rows.length === 0 && summary.agents > 0 && html`<p class="problem-free">Nothing needs attention.</p>`}
     <${Problems} rows=${rows} />
     ${hidden > 0 && html`<p>${limit < PROBLEMS_MAX ? html`<button onClick=${() => show(PROBLEMS_MAX)}>Show ${number(hidden)} more</button>` : `${number(hidden)} more are not shown.`}</p>`}
+    ${Mine && html`<${Mine} />`}
     <section>
       <h2>Resources</h2>
       ${shown.length === 0 ? html`<${NoAgents} />` : html`
@@ -71,7 +75,7 @@ export function Overview({ summary }) {
         <tbody>${shown.map(name => html`<${Resource} name=${name} of=${resources[name]} line=${history[name]} points=${points} />`)}</tbody>
       </table></div>`}
     </section>
-    <section>
+    ${isOperator && html`<section>
       <h2>Tasks</h2>
       <div class="scroll"><table class="aligned">
         <thead><tr>
@@ -85,6 +89,6 @@ export function Overview({ summary }) {
           ${hasHistory && html`<${Count} state="failed" line=${history.failed_per_minute} points=${points} now=${history.failed_per_minute.at(-1) ?? 0} each=" / min" tone="bad" />`}
         </tbody>
       </table></div>
-    </section>
+    </section>`}
   <//>`
 }

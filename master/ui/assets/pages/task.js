@@ -1,13 +1,14 @@
 // Task detail page: status history, resource usage, log, files and shell.
 
 import { useDocument, useView } from '../live.js'
-import { Age, Bar, Empty, Facts, Page, Plot, State, Ticks, address, html, quoted, useNow } from '../parts.js'
+import { Age, Bar, Empty, Facts, Page, Plot, State, Ticks, address, html, quoted } from '../parts.js'
 import { Teardown } from '../actions/framework.js'
 import { Kill } from '../actions/task.js'
 import { Inside, commands, runs } from '../task/inside.js'
-import { pointsFor, useContainers } from '../usage.js'
+import { useContainers } from '../usage.js'
 import { clock, number } from '../words.js'
-import { openApp } from './apps.js'
+import { openService } from '../work/stack.js'
+import { useUsage } from '../work/usage.js'
 
 const lower = state => state.replace('TASK_', '').toLowerCase()
 
@@ -25,44 +26,44 @@ function Usage({ row, task }) {
   const inner = task.statuses.at(-1)?.container_status?.container_id?.value
   const of = containers => containers.find(it => it.id === inner) ?? containers.find(it => !it.parent)
   const { containers, line } = useContainers(row.agent_id, { framework_id: row.framework_id, executor_id: row.executor_id }, of)
-  const now = useNow()
+  const { series: [[, samples] = []], until, span, points, lineOf } = useUsage({ task: row.id, framework: row.framework_id })
   const used = line.at(-1)
   if (!containers) return
-  const points = pointsFor(line)
   const limits = { ...used?.limits }
   for (const name of ['cpus', 'mem', 'disk']) limits[name] ||= task.resources[name]
   const shown = ['cpus', 'mem', 'disk'].filter(name => used?.[name] !== undefined)
   return html`<section><h2>Usage against limits</h2>${shown.length === 0 ? html`<p class="muted">Measuring…</p>` : html`<div class="scroll"><table class="limits">
-    <thead><tr><td></td><td></td><th scope="col" class="n">Used of limit</th><th scope="col" class="over wide"><${Ticks} until=${now} span=${points * 5} /></th></tr></thead>
+    <thead><tr><td></td><td></td><th scope="col" class="n">Used of limit</th>${samples ? html`<th scope="col" class="over wide"><${Ticks} until=${until} span=${span} /></th>` : html`<td class="over wide"></td>`}</tr></thead>
     <tbody>${shown.map(name => {
       const part = limits[name] > 0 ? used[name] / limits[name] : 0
       const tone = part >= NEAR_LIMIT ? 'warn' : undefined
+      const history = samples && name !== 'disk' && lineOf(samples, name)
       return html`<tr><th scope="row">${name}</th>
         <td><${Bar} used=${Math.min(1, part)} tone=${tone} /></td>
         <td class="n">${number(used[name])} <span class="muted">${limits[name] > 0 && `of ${number(limits[name])}`} ${name !== 'cpus' && 'MB'}</span></td>
-        <td class="over wide"><${Plot} values=${line.map(it => it?.[name] ?? 0)} points=${points} most=${limits[name] || Math.max(...line.map(it => it?.[name] ?? 0))} tone=${tone} isLimit=${limits[name] > 0} /></td></tr>`
+        <td class="over wide">${history && html`<${Plot} values=${history} points=${points} most=${limits[name] || Math.max(...history)} tone=${tone} isLimit=${limits[name] > 0} />`}</td></tr>`
     })}</tbody>
   </table></div>`}</section>`
 }
 
-function Task({ framework, id, tab = 'log' }) {
+function Task({ framework, id, tab = 'log', isOperator }) {
   const row = useView({ view: 'tasks', filter: `framework_id:=${framework} id:${quotes(`=${id}`)}`, rows: 1 })?.rows.get(0)
   const documents = useDocument(`/tasks?framework_id=${encodeURIComponent(framework)}&task_id=${encodeURIComponent(id)}`, `${row?.state} ${row?.since} ${row?.health}`)
   const task = documents?.tasks?.[0]
   if (!task) return html`<${Page} title="Task" command="mesos tasks">${documents && html`<${Empty} title="No such task.">Completed tasks are removed after a while: <a href="#/tasks">all tasks</a>.<//>`}<//>`
   const state = lower(task.state)
   const batchJob = /^batch\.(\d+)\.\d+\.\d+$/.exec(id)?.[1]
-  // The framework of an app or job also runs all other apps or jobs.
+  // The framework of a service or a job also runs all others.
   const offersTeardown = row && !row.app && !batchJob
   const limits = task.limits ?? {}
   const amount = name => `${number(task.resources[name] ?? 0)}${limits[name] ? ` to ${limits[name].value === 'Infinity' ? 'no limit' : number(limits[name].value)}` : ''}`
   return html`<${Page} title=${task.name} note=${html`<${State} of=${state} />${row?.since && html` for <${Age} at=${row.since} />`}`} command=${`mesos ${commands[tab] ?? 'tasks show'} ${quoted(id)}`}
       keys=${[...tab === 'log' ? [['click', 'link a line']] : [], ['l', 'log'], ['f', 'files'], ['s', 'shell']]} actions=${html`<div class="actions end">${row && runs(row.state) && html`<${Kill} task=${row} />`}${offersTeardown && html`<${Teardown} id=${framework} name=${row.framework ?? framework} />`}</div>`}>
     <${Facts} of=${[
-      ['App', row?.app && html`<a href=${openApp({ id: row.app })}>${row.app}</a>`],
-      ['Job', batchJob && html`<a href=${address(`queue/${batchJob}`)}>Job ${batchJob}, with its output</a>`],
-      ['Framework', html`<a href=${address(`frameworks/${framework}`)}>${row?.framework ?? framework}</a>`],
-      ['Role', row?.role],
+      ['Service', row?.app && html`<a href=${openService(row.app)}>${row.app}</a>`],
+      ['Job', batchJob && html`<a href=${address(`jobs/${batchJob}`)}>Job ${batchJob}, with its output</a>`],
+      ['Framework', isOperator && html`<a href=${address(`frameworks/${framework}`)}>${row?.framework ?? framework}</a>`],
+      ['Role', isOperator && row?.role],
       ['Agent', html`<a href=${address(`agents/${task.slave_id}`)}>${row?.agent ?? task.slave_id}</a>`],
       ['CPUs', amount('cpus')], ['Mem, MB', amount('mem')], ['Disk, MB', task.resources.disk > 0 && amount('disk')], ['GPUs', task.resources.gpus > 0 && amount('gpus')],
       ['Ports', ports(task)], ['Image', task.container?.docker?.image ?? task.container?.mesos?.image?.docker?.name],
@@ -83,4 +84,4 @@ function Task({ framework, id, tab = 'log' }) {
 
 const quotes = text => /\s/.test(text) ? `"${text}"` : text
 
-export default ({ path: [, framework, id, tab] }) => html`<${Task} framework=${framework} id=${id} tab=${tab} />`
+export default ({ path: [, framework, id, tab], isOperator }) => html`<${Task} isOperator=${isOperator} framework=${framework} id=${id} tab=${tab} />`

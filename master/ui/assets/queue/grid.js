@@ -32,13 +32,13 @@ export function Grid({ view: { job, indices }, zoom, task }) {
   const cells = cellsOf(indices, ranges(zoom)[0])
   const cell = ({ first, last, state }) => {
     const label = first === last ? `Task ${first}: ${nameOfState(state)}` : `Tasks ${first} to ${last}: ${state === 'completed' ? 'all' : 'at least one'} ${nameOfState(state)}`
-    const to = address(`queue/${job.id}`, first === last ? { zoom, task: `${first}` } : { zoom: `${first}-${last}` })
+    const to = address(`jobs/${job.id}`, first === last ? { zoom, task: `${first}` } : { zoom: `${first}-${last}` })
     return html`<a key=${first} class=${toneOf(state)} href=${to} title=${label} aria-label=${label} aria-current=${first <= task && task <= last ? 'true' : undefined}></a>`
   }
   return html`<section>
     <p class="tones">${STATES.map(state => indices[state] && html`<span><i class=${toneOf(state)}></i>${number(size(indices[state]))} ${nameOfState(state)}</span>`)}
       <span class="muted">${cells[0]?.n > 1 ? `A cell is ${number(cells[0].n)} tasks. Click it to zoom in.` : 'Click a task for its log.'}</span>
-      ${zoom && html`<a class="within" href=${address(`queue/${job.id}`)}>Show all tasks</a>`}</p>
-    <nav class="sweep" aria-label="Array tasks">${cells.map(cell)}</nav>
+      ${zoom && html`<a class="within" href=${address(`jobs/${job.id}`)}>Show all tasks</a>`}</p>
+    <nav class="sweep" aria-label="Tasks">${cells.map(cell)}</nav>
   </section>`
 }

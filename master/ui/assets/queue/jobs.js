@@ -1,15 +1,15 @@
 // Queries of the batch queue, and what the pages derive from its jobs and rows.
 
 import { State, address, html } from '../parts.js'
-import { at, useService } from '../services.js'
+import { at, useApi } from '../api.js'
 import { day, number, plural, span } from '../words.js'
 
 export const EVER = '1970-01-01T00:00:00Z'
 
 /** Polls a `Query`, if there is one. */
-export const useJobs = query => useService(query && '/queue/query', query)
+export const useJobs = query => useApi(query && '/jobs/queue/query', query)
 
-export const linkTo = (job, task) => address(`queue/${job.id}`, { task: task?.toString() })
+export const linkTo = (job, task) => address(`jobs/${job.id}`, { task: task?.toString() })
 export const ownerOf = ({ owner }) => owner.principal ?? owner.user
 
 /** In the order in which a state stands for a whole array. */
@@ -31,7 +31,7 @@ export const size = text => ranges(text).reduce((sum, [first, last]) => sum + la
 
 const reasons = {
   resources: 'waiting for resources', priority: 'other jobs come first', dependency: 'waiting for other jobs', dependency_never_satisfied: 'its dependencies cannot be satisfied',
-  job_held_user: 'held', begin_time: 'waiting for its start time', job_array_task_limit: 'at its limit of running tasks', req_node_not_avail: 'its nodes are unavailable', quota: 'its role is at its quota',
+  job_held_user: 'held', begin_time: 'waiting for its start time', job_array_task_limit: 'at its limit of running tasks', req_node_not_avail: 'its nodes are unavailable', quota: 'its team is at its quota',
 }
 
 export const whyPending = row => [row.position && `number ${number(row.position)} in line`, row.message || reasons[row.reason], row.expected_start && `expected ${day(at(row.expected_start))}`].filter(Boolean).join(' · ')

@@ -2,7 +2,7 @@
 
 import { useState } from '../vendor/hooks.mjs'
 import { Ticks, address, html, useNow } from '../parts.js'
-import { at } from '../services.js'
+import { at } from '../api.js'
 import { number, plural, span } from '../words.js'
 import { linkTo, nameOfState, ownerOf, size, toneOf, useJobs } from './jobs.js'
 

@@ -45,7 +45,7 @@ function marked(text, find) {
 }
 
 /** Renders a line as a terminal would, after carriage returns and color codes. */
-function shown(line, find) {
+export function shown(line, find) {
   const last = line.replace(/\r+$/, '')
   const [plain, ...coloured] = last.slice(last.lastIndexOf('\r') + 1).replace(controlSequences, '').split('\x1b[')
   let look = { tone: '', isStrong: false }

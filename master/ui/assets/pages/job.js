@@ -1,19 +1,23 @@
-// A job of the batch queue: its request, the grid of an array, and the result and log of the job or of one task.
+// A job of the batch queue: its request, the tasks of a sweep, and the result, files and log of the job or of one task.
 
 import { useEffect, useState } from '../vendor/hooks.mjs'
-import { BatchJobActions } from '../actions/batch-job.js'
+import { JobActions } from '../actions/job.js'
 import { poll } from '../live.js'
-import { Empty, Facts, Page, address, html, useAddress } from '../parts.js'
+import { Empty, Facts, Page, Tabs, address, html, useAddress } from '../parts.js'
+import { Downloads, useArchives } from '../queue/files.js'
 import { Grid } from '../queue/grid.js'
 import { EVER, FAILURES, JobState, STATES, isActive, linkTo, nameOfState, ownerOf, ranges, requestOf, resultOf, runTime, stateOf, stateOfRow, useJobs, whyPending } from '../queue/jobs.js'
+import { Sweep } from '../queue/sweep.js'
 import { browse, nameOf } from '../relay.js'
-import { at, request } from '../services.js'
+import { at, request } from '../api.js'
 import { Log } from '../task/log.js'
 import { day, number, span } from '../words.js'
+import { Logs, logsCommand } from '../work/logs.js'
+import { Usage } from '../work/usage.js'
 
 /** A worker keeps the end of each task's output in `logs/`. */
 async function findLogs({ index = 1, nodes: [{ agent_id: agent, task_id }] }) {
-  const root = `/frameworks/${(await request('/queue/cluster')).framework_id}/executors/${task_id}/runs/latest`
+  const root = `/frameworks/${(await request('/jobs/queue/cluster')).framework_id}/executors/${task_id}/runs/latest`
   const top = await browse(agent, root)
   const files = top.some(file => nameOf(file) === 'logs') ? await browse(agent, `${root}/logs`) : []
   const names = { [`${index}.out`]: 'stdout', [`${index}.err`]: 'stderr' }
@@ -54,7 +58,7 @@ function ArrayTask({ job, index }) {
   const { reply } = useJobs({ filter: { jobs: [{ id: job.id, indices: index }] }, ended_since: EVER })
   const row = reply?.jobs[0]?.rows[0]
   if (!row) return reply && html`<${Empty} title="The history has no task ${index}." />`
-  return html`<h2>Task ${index} <${JobState} of=${stateOfRow(row)} /></h2><${Attempt} job=${job} row=${row} now=${reply.now} />`
+  return html`<section class="fill"><div class="head-of"><h2>Task ${index} <${JobState} of=${stateOfRow(row)} /></h2></div><${Attempt} job=${job} row=${row} now=${reply.now} /></section>`
 }
 
 /** The array task to show unless one is selected: the first that failed, or else the first that has started. */
@@ -63,22 +67,36 @@ function defaultTask(indices) {
   return [FAILURES, STATES.filter(state => state !== 'pending' && state !== 'cancelled')].map(first).find(Number.isFinite)?.toString()
 }
 
-export default function BatchJob({ path: [, id] }) {
-  const { zoom, task: selected } = Object.fromEntries(useAddress().parameters)
+function Results({ view, now, archives }) {
+  const { job, rows } = view
+  const place = Object.fromEntries(useAddress().parameters)
+  const usage = html`<${Usage} of=${{ job: job.id }} nameOf=${() => job.spec.name} />`
+  if (!job.spec.array) return html`${usage}<${Attempt} job=${job} row=${rows[0]} now=${now} />`
+  const task = place.task ?? (place.zoom ? undefined : defaultTask(view.indices))
+  return html`<${Grid} view=${view} zoom=${place.zoom} task=${Number(task)} />
+    <div class=${task ? 'two' : 'stack'}><${Sweep} view=${view} place=${place} selected=${Number(task)} archives=${archives} />${task && html`<${ArrayTask} key=${task} job=${job} index=${task} />`}</div>
+    ${usage}`
+}
+
+export default function Job({ path: [, id, tab] }) {
+  const { parameters } = useAddress()
   const { reply, error } = useJobs({ filter: { jobs: [{ id: Number(id) || 0 }] }, ended_since: EVER, is_summary: true })
   const view = reply?.jobs[0]
-  if (!view) return html`<${Page} title="Job ${id}" command="mesos ps">${(reply || error) && html`<${Empty} title=${reply ? 'No such job.' : 'The queue is not responding.'}>${error?.message} <a class="within" href="#/queue">All batch jobs</a><//>`}<//>`
+  const archives = useArchives(view?.job, view && `${stateOf(view)} ${JSON.stringify(view.indices)}`)
+  if (!view) return html`<${Page} title="Job ${id}" command="mesos ps">${(reply || error) && html`<${Empty} title=${reply ? 'No such job.' : 'The queue is not responding.'}>${error?.message} <a class="within" href="#/jobs">All jobs</a><//>`}<//>`
   const { job, rows } = view
-  const task = selected ?? (zoom ? undefined : defaultTask(view.indices))
   const pending = rows.find(row => stateOfRow(row) === 'pending')
-  return html`<${Page} title="Job ${job.id}: ${job.spec.name}" note=${html`<${JobState} of=${stateOf(view)} />`} actions=${html`<${BatchJobActions} view=${view} />`} command="mesos show ${job.id}">
+  const isLog = tab === 'logs'
+  return html`<${Page} title="Job ${job.id}: ${job.spec.name}" note=${html`<${JobState} of=${stateOf(view)} />`} actions=${html`<${JobActions} view=${view} />`}
+      command=${isLog ? logsCommand(`${job.id}`, parameters) : `mesos show ${job.id}`}>
     ${pending && html`<p><b>${job.spec.array ? 'Pending tasks' : 'Pending'}:</b> ${whyPending(pending)}</p>`}
     <${Facts} of=${[
-      ['User', ownerOf(job)], ['Role', job.spec.role], ['Submitted', day(at(job.submitted_at))], ['Request', requestOf(job)], ['Memory', memoryOf(job.spec.request?.memory)],
+      ['User', ownerOf(job)], ['Team', job.spec.role !== '*' && job.spec.role], ['Submitted', day(at(job.submitted_at))], ['Request', requestOf(job)], ['Memory', memoryOf(job.spec.request?.memory)],
       ['After', links(dependenciesOf(job).map(it => [`job ${it.id}`, linkTo(it)]))], ['Time limit', job.spec.time_limit_secs && span(job.spec.time_limit_secs)],
       ['Command', job.command], ['Directory', job.directory], ['Comment', job.spec.comment],
+      ['Download', !job.spec.array && archives.has(1) && html`<${Downloads} job=${job} archives=${archives.get(1)} />`],
     ]} />
-    ${job.spec.array ? html`<${Grid} view=${view} zoom=${zoom} task=${Number(task)} />${task && html`<${ArrayTask} key=${task} job=${job} index=${task} />`}`
-    : html`<${Attempt} job=${job} row=${rows[0]} now=${reply.now} />`}
+    <${Tabs} label="Job tabs" at=${isLog ? 'Logs' : 'Results'} of=${[['Results', linkTo(job)], ['Logs', `${linkTo(job)}/logs`]]} />
+    ${isLog ? html`<${Logs} of=${{ job: job.id }} />` : html`<${Results} view=${view} now=${reply.now} archives=${archives} />`}
   <//>`
 }

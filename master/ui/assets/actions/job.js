@@ -2,20 +2,20 @@
 
 import { html } from '../parts.js'
 import { isActive, stateOf } from '../queue/jobs.js'
-import { request, useCanDeploy } from '../services.js'
+import { request, useCanDeploy } from '../api.js'
 import { Change } from './change.js'
 
 const verbs = { cancel: 'stop', hold: 'stop --hold', release: 'promote', retry: 'retry' }
 const refusals = { unknown: 'The job no longer exists.', forbidden: 'The job belongs to another user.', ended: 'The job has ended.', no_requeue: 'The job cannot run again.' }
 
-export function BatchJobActions({ view }) {
+export function JobActions({ view }) {
   if (!useCanDeploy()) return
   const { id, spec } = view.job
   const state = stateOf(view)
   const change = (button, done, effect) => {
     const action = button.toLowerCase()
     const run = async () => {
-      const { refused: [refusal] } = await request('/queue/control', 'POST', { filter: { jobs: [{ id }] }, action })
+      const { refused: [refusal] } = await request('/jobs/queue/control', 'POST', { filter: { jobs: [{ id }] }, action })
       if (refusal) throw new Error(refusals[refusal[1]] ?? 'The state of the job has changed.')
       return `Job ${id} was ${done}.`
     }
