@@ -30,8 +30,6 @@ pub(crate) struct Series {
 pub(crate) struct UsageHistory {
     gauges: GaugeSet,
     pub(crate) series: BTreeMap<(FrameworkId, ExecutorId), Series>,
-    /// Whether a container without a series has started within the last interval, and not before the agent.
-    has_sampled: bool,
 }
 
 /// A container that is about to be measured.
@@ -55,7 +53,8 @@ impl UsageHistory {
         for (Measured { executor, container, user, prefix }, Usage { statistics, busy_gpus, .. }) in all {
             let cpu_secs = statistics.cpus_user_time_secs() + statistics.cpus_system_time_secs();
             let known = self.series.remove(&executor).filter(|it| it.container == container);
-            let reading = (if self.has_sampled { 0.0 } else { cpu_secs }, now - INTERVAL_SECS as f64);
+            // A new container may be older than the agent, so its first reading is only a baseline.
+            let reading = (cpu_secs, now);
             let mut series = known.unwrap_or(Series { container, user, samples: VecDeque::new(), reading });
             let (before, at) = std::mem::replace(&mut series.reading, (cpu_secs, now));
             // Without cgroups, the time of a process that has exited may be missing.
@@ -78,7 +77,6 @@ impl UsageHistory {
                 *sums.entry(name).or_default() += amount;
             }
         }
-        self.has_sampled = true;
         self.expire(time, now);
         sums
     }
@@ -158,7 +156,8 @@ mod tests {
         let mut history = UsageHistory::default();
         assert_eq!(record(&mut history, &[("a", 100.0), ("b", 100.0)], 0), Some([0.0, 10.0]));
         assert_eq!(record(&mut history, &[("a", 115.0), ("b", 107.5)], 15), Some([1.5, 10.0]));
-        assert_eq!(record(&mut history, &[("a", 130.0), ("c", 3.75)], 30), Some([1.25, 10.0]));
+        assert_eq!(record(&mut history, &[("a", 130.0), ("c", 3.75)], 30), Some([1.0, 10.0]));
+        assert_eq!(record(&mut history, &[("a", 145.0), ("c", 7.5)], 45), Some([1.25, 10.0]));
     }
 
     #[test]

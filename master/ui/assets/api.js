@@ -18,14 +18,16 @@ export async function request(path, method = 'GET', body) {
 /** Polls `path`, and returns `{ reply, error }`. Both are undefined before the first response, or without a path. A `body` is POSTed. */
 export function useApi(path, body, interval) {
   const [state, set] = useState({})
+  const key = JSON.stringify([path, body])
   useEffect(() => {
-    if (!path) return set({})
+    if (!path) return
     let isDone = false
-    const failed = error => isDone || set(({ reply }) => ({ reply: error.status < 500 ? undefined : reply, error }))
-    const stop = poll(() => request(path, body ? 'POST' : 'GET', body).then(reply => isDone || set({ reply }), failed), interval)
+    // The last reply outlasts a failover, but not a refusal.
+    const failed = error => isDone || set(old => ({ key, reply: error.status < 500 || old.key !== key ? undefined : old.reply, error }))
+    const stop = poll(() => request(path, body ? 'POST' : 'GET', body).then(reply => isDone || set({ key, reply }), failed), interval)
     return () => { isDone = true; stop() }
-  }, [path, JSON.stringify(body), interval])
-  return state
+  }, [key, interval])
+  return state.key === key ? state : {}
 }
 
 /** The query string of the parameters that have a value. */

@@ -249,9 +249,15 @@ fn job(client: &Client, id: &str, flags: &LogsFlags) -> anyhow::Result<ExitCode>
             "--follow prints all output of a job, and takes no flags that select lines".to_owned()
         ));
     }
-    if selects_lines
-        || !flags.follow && job.indices.is_none() && queue.view(job.clone())?.job.spec.array.is_some()
-    {
+    let is_sweep =
+        !flags.follow && job.indices.is_none() && queue.view(job.clone())?.job.spec.array.is_some();
+    // The nodes have only the end of the output.
+    if (flags.stdout || flags.stderr) && flags.tail.is_none() && !is_sweep {
+        let why =
+            "a job's stdout and stderr go to the same streams of this command; redirect one, or add --tail";
+        bail!(CommandError::Usage(why.to_owned()));
+    }
+    if selects_lines || is_sweep {
         return search(client, &[("job", id)], flags);
     }
     print_output(&queue, &job, flags.follow).map(|()| ExitCode::SUCCESS)

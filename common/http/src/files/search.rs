@@ -3,10 +3,11 @@
 //! With `job=12` or `job=12_3`, the logs are those that a batch worker keeps in `logs/`. Otherwise they are `stdout` and `stderr` with
 //! their rotated copies. A task controls all these files, so the bytes that are read and returned are bounded.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::ops::ControlFlow;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 use libprocess::http::{Request, Response, StatusCode};
 use libprocess::{Context, Future, Promise, quoted};
@@ -26,13 +27,17 @@ const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// The most files of a job that one search considers. A worker keeps fewer.
 const FILES_MAX: usize = 10_000;
 const WAITING_MAX: usize = 256;
+/// Keeps the searches of one sandbox from taking all places in the queue.
+const WAITING_PER_SANDBOX_MAX: usize = 8;
 
 impl Files {
     /// Searches run one at a time, so that they cannot fill the pool of blocking threads.
     pub(super) fn search(&mut self, request: Request, ctx: &mut Context<Self>) -> Future<Response> {
         let ((promise, response), is_idle) = (Promise::new(), self.searches.is_none());
         let waiting = self.searches.get_or_insert_default();
-        if waiting.len() >= WAITING_MAX {
+        let n_same =
+            waiting.iter().filter(|(it, _)| it.query.get("path") == request.query.get("path")).count();
+        if waiting.len() >= WAITING_MAX || n_same >= WAITING_PER_SANDBOX_MAX {
             return Future::ready(Response::text(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "too many searches are waiting",
@@ -98,7 +103,11 @@ fn search(
         size += serde_json::to_vec(line).map_or(0, |it| it.len());
         size <= RESPONSE_BYTES_MAX
     };
-    found.truncate(found.lines.iter().rev().take_while(fits).count());
+    let n_fitting = found.lines.iter().rev().take_while(fits).count();
+    if n_fitting < found.lines.len() {
+        found.warnings.push(format!("only the last {n_fitting} lines fit in the answer"));
+    }
+    found.truncate(n_fitting);
     Ok(found)
 }
 
@@ -118,9 +127,14 @@ impl Search<'_> {
         for (stream, name) in [(Stream::Stderr, "stderr"), (Stream::Stdout, "stdout")] {
             // One line beyond the limit shows that there are more.
             let enough = self.found.lines.len() + self.filter.limit + 1;
-            for n in (0..FILES_MAX).take_while(|_| self.filter.stream.is_none_or(|it| it == stream)) {
+            let (n_files, mut inodes) = (if self.wants(stream) { FILES_MAX } else { 0 }, BTreeSet::new());
+            for n in 0..n_files {
                 let name = if n == 0 { name.to_owned() } else { format!("{name}.{n}") };
                 let Some(file) = self.open(sandbox, &name)? else { break };
+                // A rotation in the meantime has given it the next number.
+                if file.0.metadata().is_ok_and(|it| !inodes.insert(it.ino())) {
+                    continue;
+                }
                 let index = self.open(sandbox, &index_file(&name)).ok().flatten();
                 if self
                     .file(file, index, "", stream, enough)
@@ -190,7 +204,11 @@ impl Search<'_> {
             }
             let begin = end.saturating_sub(BLOCK_BYTES);
             let mut block = vec![0; (end - begin) as usize];
-            file.read_exact_at(&mut block, begin)?;
+            match file.read_exact_at(&mut block, begin) {
+                // The task has truncated it.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
+                read => read?,
+            }
             self.bytes_left = self.bytes_left.saturating_sub(end - begin);
             // The next block has the line that begins before this one, unless that line fills the block.
             let first_break =

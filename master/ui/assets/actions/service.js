@@ -29,6 +29,7 @@ function Plan({ change }) {
     return () => clearTimeout(timer)
   }, [JSON.stringify(change)])
   const { reply, error } = useApi(APPLY, { change: settled, dry_run: true }, ONCE)
+  if (JSON.stringify(settled) !== JSON.stringify(change)) return
   if (error) return html`<p class="bad">${error.message}</p>`
   const services = Object.values(reply?.stacks ?? {}).flatMap(it => Object.entries(it.services)).filter(([, it]) => it.action !== 'unchanged')
   return reply && html`<ul class="effects">

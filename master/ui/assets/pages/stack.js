@@ -24,7 +24,7 @@ function inStartOrder(services) {
 }
 
 function Services({ stack: { id, services } }) {
-  const rows = useApi(`/services/v1/services?${query({ filter: id, rows: 1000 })}`).reply?.rows
+  const rows = useApi(`/services/v1/services?${query({ filter: `stack:${id}`, rows: 1000 })}`).reply?.rows
   const service = row => html`<tr key=${row.id}><th scope="row"><a href=${openService(row.id)}>${nameOf(row.id)}</a></th><td><${State} of=${row.state} /></td>
     <td class="use wide"><${Running} ...${row} /></td>
     <td class="wide">${services[row.id].needs.map((need, n) => html`${n > 0 && ', '}<a class="within" href=${openService(need)}>${nameOf(need)}</a>`)}</td>

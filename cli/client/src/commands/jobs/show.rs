@@ -178,6 +178,7 @@ pub(crate) fn explain(queue: &QueueSession, selected: &JobRef, is_json: bool) ->
     } else {
         String::new()
     };
+    let first_failed = indices.iter().next().filter(|_| !failed.is_empty());
     let (id, values) = (view.job.id, values(queue, view.job.id, indices)?);
     let answer = format!("Job {selected} ({}) {status}.{failed}", view.job.spec.name);
     if is_json {
@@ -187,6 +188,9 @@ pub(crate) fn explain(queue: &QueueSession, selected: &JobRef, is_json: bool) ->
     let mut text = answer + "\n";
     let verb = if selected.indices.is_some() { "has" } else { "failed with" };
     text.extend(values.iter().map(|(index, values)| format!("  {id}_{index} {verb} {values}\n")));
+    if let Some(first) = first_failed {
+        text += &format!("\nThe cause and the stderr of the first: mesos why {id}_{first}\n");
+    }
     if !stderr.is_empty() {
         text += &format!(
             "\nIts stderr ends with:\n  {}\n\nFull output: mesos logs {selected}\n",
