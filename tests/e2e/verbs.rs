@@ -190,7 +190,7 @@ fn a_command_without_an_output_of_its_own_prints_a_report_as_json() {
     shell.service("web", "exec sleep 1000");
     let report =
         |words: &[&str]| serde_json::from_str::<serde_json::Value>(&shell.cluster.run(words).stdout).unwrap();
-    let (scaled, id) = (report(&["scale", "web", "2", "--json"]), format!("/{TEAM}/web"));
+    let (scaled, id) = (report(&["scale", "--json", "web", "2"]), format!("/{TEAM}/web"));
     assert_eq!(
         (&scaled["ok"], &scaled["stacks"][&id]["outcome"]),
         (&true.into(), &"good".into()),
@@ -199,6 +199,14 @@ fn a_command_without_an_output_of_its_own_prints_a_report_as_json() {
     assert_eq!(scaled["plan"]["stacks"][&id]["services"][&id]["action"], "scale");
     let refused = report(&["rm", "nothing", "--json"]);
     assert!(refused["ok"] == false && refused["error"].as_str().unwrap().contains("nothing"), "{refused}");
+}
+
+#[test]
+fn a_job_whose_files_were_released_is_not_restarted() {
+    let shell = Shell::start();
+    shell.expect("submit --name=once --ship=always -- true", "", 0, "");
+    shell.expect("restart NAME", "once", 6, "submit it again");
+    shell.expect("why NAME", "once", 0, "succeeded");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { chmod, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -76,6 +76,20 @@ export class Cluster {
     return cluster
   }
 
+  /** A cluster with TLS and teams, in one process. `mesos` is signed in as its admin. */
+  static async startSecure() {
+    const cluster = new Cluster()
+    cluster.dir = await mkdtemp(join(tmpdir(), 'mesos-ui-'))
+    await chmod(cluster.dir, 0o755)
+    const port = await freePort()
+    Object.assign(cluster, { masters: [`127.0.0.1:${port}`], protocol: 'https', env: { HOME: cluster.dir, MESOS_MASTER: undefined } })
+    cluster.run('local', ['local', '--secure', `--port=${port}`, '--services-port=0', `--work-dir=${cluster.dir}/cluster`, '--resources=cpus:4;mem:4096'])
+    const keys = `${cluster.dir}/cluster/master-keys`
+    await until('the admin has a token', () => readFile(`${keys}/admin.token`))
+    await cluster.mesos('login', cluster.masters[0], `--ca=${keys}/authority.crt`, `--token-file=${keys}/admin.token`)
+    return cluster
+  }
+
   run(name, words) {
     const child = spawn(process.env.MESOS, [...words, '--logging_level=ERROR'], { stdio: ['ignore', 'ignore', 'inherit'] })
     this.#processes.set(name, child)
@@ -92,7 +106,7 @@ export class Cluster {
 
   /** Like `mesos`, in a subdirectory. */
   async mesosIn(directory, ...words) {
-    const [status] = await once(spawn(process.env.MESOS, words, { cwd: join(this.dir, directory), env: { ...process.env, MESOS_MASTER: this.masters.join(',') }, stdio: ['ignore', 'ignore', 'inherit'] }), 'exit')
+    const [status] = await once(spawn(process.env.MESOS, words, { cwd: join(this.dir, directory), env: { ...process.env, MESOS_MASTER: this.masters.join(','), ...this.env }, stdio: ['ignore', 'ignore', 'inherit'] }), 'exit')
     if (status !== 0) throw new Error(`mesos ${words.join(' ')} exits with ${status}`)
   }
 
@@ -131,7 +145,7 @@ export const startBrowser = () => chromium.launch({ executablePath: process.env.
 
 /** Opens a page, and collects browser errors in `page.complaints`. With `isAnonymous`, does not wait for live data. */
 export async function open(browser, cluster, hash = '', { scheme = 'dark', width = 1400, height = 900, isAnonymous = false } = {}) {
-  const context = await browser.newContext({ viewport: { width, height }, colorScheme: scheme, reducedMotion: 'reduce' })
+  const context = await browser.newContext({ viewport: { width, height }, colorScheme: scheme, reducedMotion: 'reduce', ignoreHTTPSErrors: true })
   const page = await context.newPage()
   page.setDefaultTimeout(SOON)
   page.complaints = []
@@ -143,7 +157,7 @@ export async function open(browser, cluster, hash = '', { scheme = 'dark', width
     const { host, pathname, protocol } = new URL(request.url())
     if (protocol !== 'blob:' && !cluster.masters.includes(host) || pathname.startsWith('/services/v2')) page.complaints.push(`asked ${request.url()}`)
   })
-  await page.goto(`http://${cluster.masters[0]}/${hash}`)
+  await page.goto(`${cluster.protocol ?? 'http'}://${cluster.masters[0]}/${hash}`)
   if (!isAnonymous) await page.getByText('live', { exact: true }).waitFor()
   return page
 }

@@ -304,12 +304,13 @@ fn flags(command: &Command) -> BTreeMap<String, Flag> {
             continue;
         }
         let name = name.strip_prefix("no-").filter(|_| switch == Some(false)).unwrap_or(name);
+        let boolean = switch.is_some() || has_type::<bool>(arg);
         let flag = Flag {
             name: name.to_owned(),
             switch,
-            boolean: has_type::<bool>(arg),
+            boolean,
             has_value: arg.get_num_args().is_none_or(|it| it.takes_values()),
-            takes_next: !has_type::<bool>(arg) && !arg.is_require_equals_set(),
+            takes_next: !boolean && !arg.is_require_equals_set(),
             repeatable: matches!(arg.get_action(), ArgAction::Append),
             is_list: arg.get_value_delimiter() == Some(','),
             file_url: match name {

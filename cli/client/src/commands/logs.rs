@@ -49,10 +49,10 @@ pub(crate) struct LogsFlags {
     /// Show only this many lines from the end of each stream.
     #[arg(long = "tail", value_name = "LINES")]
     tail: Option<usize>,
-    /// Skip output older than this: an age such as 10m or 2h, or a time such as 2027-01-31T12:00:00Z.
+    /// Skip output older than this: an age such as 10m or 2h, or a time such as 2027-01-31T12:00:00Z. Not for jobs.
     #[arg(long = "since", value_name = "WHEN", conflicts_with = "tail", value_parser = unix_time)]
     since: Option<f64>,
-    /// Begin each line with the time at which it was written, by the agent's clock, or with `-` if that is unknown.
+    /// Begin each line with the time at which it was written, by the agent's clock, or with `-` if that is unknown. Not for jobs.
     #[arg(short = 't', long = "timestamps", conflicts_with_all = ["agent", "leader"])]
     timestamps: bool,
     /// Show only the lines that contain this text, ignoring case: the last 1,000, or as many as --tail says.

@@ -24,11 +24,11 @@ const columns = [
   { title: 'Attributes', class: 'rest wide muted', cell: row => Object.entries(row.attributes ?? {}).map(([name, value]) => `${name}:${value}`).join(' ') },
 ]
 
-const legend = html`<p class="muted end legend"><span class="key used">used</span><span class="key offered">offered</span><span class="key">free</span></p>`
+const legend = isOperator => html`<p class="muted end legend"><span class="key used">used</span>${isOperator && html`<span class="key offered">offered</span>`}<span class="key">free</span></p>`
 
-export default function Agents() {
+export default function Agents({ isOperator }) {
   const picked = useSelection()
   return html`<${ListPage} view="agents" title="Agents" one="agent" columns=${[...picked.columns, ...columns]} order="host" open=${openAgent} keyLinks=${{ l: row => `${openAgent(row)}/log` }}
-    actions=${picked.buttons || legend} placeholder="state:active rack:r7" keys=${[['l', 'log'], ['.', 'actions']]}
+    actions=${picked.buttons || legend(isOperator)} placeholder="state:active rack:r7" keys=${[['l', 'log'], ['.', 'actions']]}
     empty=${html`<${NoAgents} />`} />`
 }

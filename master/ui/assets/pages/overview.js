@@ -45,7 +45,7 @@ export function Overview({ summary, isOperator }) {
   if (!summary || !problems || !history) return html`<${Page} title="Overview" command="mesos status" />`
   const rows = rowsOf(problems)
   const hidden = problems.matching - rows.length
-  const fresh = hidden > 0 ? 0 : rows.filter(({ since }) => since > Date.now() / 1000 - RECENT).length
+  const fresh = hidden > 0 ? 0 : rows.filter(({ since, state }) => state !== 'notice' && since > Date.now() / 1000 - RECENT).length
   const until = history.until ?? Date.now() / 1000
   // After startup, the plots grow from 1 to 3 to 15 minutes.
   const points = [12, 36, 180].find(points => history.running.length <= points + 1) ?? 180

@@ -33,7 +33,7 @@ export function Sweep({ view: { job, indices }, place, selected, archives }) {
     const row = reply?.jobs[0]?.rows.find(row => row.index === index)
     return html`<tr key=${index} aria-selected=${index === selected ? 'true' : undefined}><th scope="row"><a href=${to({ task: `${index}` })}>${job.id}_${index}</a></th>
       ${names.map(name => html`<td class="value" title=${values[index]?.[name]}>${values[index]?.[name]}</td>`)}
-      <td><${JobState} of=${state} /></td><td class="n">${runTime(row, reply?.now)}</td><td class="rest muted">${row && resultOf(job, row)}</td>
+      <td><${JobState} of=${state} /></td><td class="n">${runTime(row, reply?.now)}</td><td class="rest muted" title=${row && resultOf(job, row)}>${row && resultOf(job, row)}</td>
       <td class="n"><${Downloads} job=${job} archives=${archives.get(index)} /></td></tr>`
   }
   return html`<section>

@@ -22,6 +22,10 @@ pub(crate) fn apply(flags: &ChangeFlags, jobs: &[Object], action: Action, done: 
                 bail!(CommandError::Conflict(format!("job {job} cannot be requeued: it has succeeded")));
             }
             check_dependencies(&queue, &view, &jobs)?;
+        }
+        if matches!(action, Action::Retry)
+            || matches!(action, Action::Requeue) && overall_state(&view).is_terminal()
+        {
             submit::check_retry(&queue, &view)?;
         }
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use mesos_batch_api::{Job, JobRow, JobView, Output, Shipment, State};
+use mesos_batch_api::{Job, JobRow, JobView, Output, Shipment};
 use mesos_batch_shipping::protocol::{ArchiveName, INPUT, RELEASED, SHARED};
 use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 
@@ -100,13 +100,12 @@ pub(crate) fn mention_old_copy(queue: &QueueSession, job: &Job) {
     }
 }
 
-/// Fails if a retry could not start, or could not return its files. Otherwise says which directory it uses.
+/// Fails if a job that has ended could not start again, or could not return its files. Otherwise says which directory it uses.
 pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Result<()> {
     let (job, id) = (&view.job, view.job.id);
-    // The queue refuses to retry a success, or another user's job.
+    // The queue refuses another user's job.
     if let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output)
         && shipment.id != 0
-        && overall_state(view) != State::Completed
     {
         let (remote, original) = (Remote::new(queue, shipment.id), Path::new(&job.directory).join(name));
         let has_marker = [Path::new(name), &original].iter().any(|it| shipment.marker(it).exists());
