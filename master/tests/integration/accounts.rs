@@ -235,11 +235,13 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("GET", "/files/browse?path=/master/log", String::new(), 200),
         ("GET", "/files/read?path=/master/log&offset=0", String::new(), 200),
         ("GET", "/files/download?path=/master/log", String::new(), 200),
+        ("GET", "/files/search?path=/master/log&task=t", String::new(), 200),
     ];
     // These endpoints filter their results by permission.
     let reads = "/master/state /master/state-summary /master/slaves /master/frameworks /master/tasks /master/roles \
                  /master/weights /master/priorities /master/quota /master/maintenance/schedule /master/maintenance/status /master/authorized \
-                 /master/masters /master/views/tasks /metrics /metrics/snapshot /logging/toggle /files/debug";
+                 /master/masters /master/views/tasks /metrics /metrics/snapshot /logging/toggle /files/debug \
+                 /master/logs?stack=/a /master/usage?stack=/a";
     let reads = reads.split_whitespace().map(|path| ("GET", path, String::new(), 200, 200));
     // These are refused for other reasons.
     let others = [
