@@ -161,7 +161,7 @@ fn write_stdout(text: &str) -> bool {
     false
 }
 
-/// Like `println!`, but through [`print`], so it does not panic if stdout is closed or full.
+/// Like `println!`, but through [`print()`], so it does not panic if stdout is closed or full.
 #[macro_export]
 macro_rules! outln {
     ($($argument:tt)*) => {{
