@@ -1,12 +1,13 @@
 //! What only Linux has. Elsewhere these calls fail, so that a client that shares this crate's types compiles for macOS.
 
+#![cfg_attr(not(feature = "http"), allow(dead_code, unused_imports, reason = "much of it serves only HTTP"))]
+
 #[cfg(target_os = "linux")]
 pub(crate) use self::native::*;
 #[cfg(not(target_os = "linux"))]
 pub(crate) use self::unsupported::*;
 
 /// See sysinfo(2).
-#[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only `/system/stats.json` shows all of it"))]
 pub(crate) struct System {
     /// Over 1, 5 and 15 minutes.
     pub(crate) load: [f64; 3],
