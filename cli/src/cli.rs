@@ -5,46 +5,37 @@ use std::process::ExitCode;
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use mesos_cli::args::combinations::Rules;
 
-use crate::commands::agent::AgentFlags;
-use crate::commands::execute::ExecuteFlags;
-use crate::commands::init::InitFlags;
-use crate::commands::join::JoinFlags;
-use crate::commands::local::LocalFlags;
-use crate::commands::master::MasterFlags;
-use crate::commands::particles::ParticlesFlags;
-use crate::commands::pi::PiFlags;
-use crate::commands::simulate::SimulateFlags;
-use crate::commands::slurm::SlurmFlags;
-use crate::commands::{self, masters, nodes};
+use crate::commands::{self, *};
 use crate::{Mesos, args};
 
 mesos_cli::subcommands! {
+    |mesos: &Mesos|
     /// Create a secure cluster, with a master and an agent on this machine.
-    Init(InitFlags),
+    Init(it: init::InitFlags) => init::run(*it),
     /// Add this machine to a cluster.
-    Join(JoinFlags),
+    Join(it: join::JoinFlags) => join::run(*it),
     /// Run a master.
     #[command(version)]
-    Master(Box<MasterFlags>),
+    Master(it: master::MasterFlags) => master::run(it, mesos),
     /// Run an agent.
     #[command(version)]
-    Agent(Box<AgentFlags>),
+    Agent(it: agent::AgentFlags) => agent::run(it, mesos),
     /// Run a single-process cluster for development.
-    Local(LocalFlags),
+    Local(it: local::LocalFlags) => local::run(*it, mesos),
     /// Simulate a cluster in virtual time and report allocations.
-    Simulate(SimulateFlags),
+    Simulate(it: simulate::SimulateFlags) => simulate::run(*it),
     /// Estimate π on a cluster by Monte Carlo sampling.
-    Pi(PiFlags),
+    Pi(it: pi::PiFlags) => pi::run(*it),
     #[command(hide = true)]
-    PiExecutor,
+    PiExecutor => internal::pi_executor(),
     /// Compute where particles land, from a file of trajectories.
-    Particles(ParticlesFlags),
+    Particles(it: particles::ParticlesFlags) => particles::run(*it),
     #[command(hide = true)]
-    ParticlesExecutor,
+    ParticlesExecutor => internal::particles_executor(),
     /// Run a command as a task and stream its output.
-    Execute(Box<ExecuteFlags>),
+    Execute(it: execute::ExecuteFlags) => execute::run(*it),
     /// Run Slurm's commands, such as sbatch, or install links to them.
-    Slurm(SlurmFlags),
+    Slurm(it: slurm::SlurmFlags) => slurm::run(*it),
 }
 
 // The part of `mesos admin` that works on a machine's daemons and files. A doc comment would replace the summary of `admin`.
@@ -120,26 +111,9 @@ impl mesos_cli::Extension for Daemons<'_> {
                 }
             }),
             (name, _) => {
-                Command::has_subcommand(name).then(|| execute(Command::from_arg_matches(matches)?, self.0))
+                Command::has_subcommand(name).then(|| Command::from_arg_matches(matches)?.execute(self.0))
             }
         }
-    }
-}
-
-fn execute(command: Command, mesos: &Mesos) -> anyhow::Result<ExitCode> {
-    match command {
-        Command::Init(flags) => commands::init::run(flags),
-        Command::Join(flags) => commands::join::run(flags),
-        Command::Master(flags) => commands::master::run(flags, mesos),
-        Command::Agent(flags) => commands::agent::run(flags, mesos),
-        Command::Local(flags) => commands::local::run(flags, mesos),
-        Command::Simulate(flags) => commands::simulate::run(flags),
-        Command::Pi(flags) => commands::pi::run(flags),
-        Command::PiExecutor => commands::internal::pi_executor(),
-        Command::Particles(flags) => commands::particles::run(flags),
-        Command::ParticlesExecutor => commands::internal::particles_executor(),
-        Command::Execute(flags) => commands::execute::run(*flags),
-        Command::Slurm(flags) => commands::slurm::run(flags),
     }
 }
 
@@ -178,6 +152,21 @@ mod tests {
             commands.extend(
                 command.get_subcommands().filter(|it| !matches!(it.get_name(), "master" | "agent")).cloned(),
             );
+        }
+    }
+
+    #[test]
+    fn everyday_commands_do_not_speak_of_the_objects_of_mesos() {
+        let everyday = "deploy run submit ps show logs why exec cp wait stop restart scale rollback promote retry rm status ui login \
+                        secrets volumes local";
+        let mut mesos = crate::args::complete(command());
+        for name in everyday.split(' ') {
+            let help = mesos.find_subcommand_mut(name).unwrap().render_long_help().to_string().to_lowercase();
+            for word in
+                ["offer", "framework", "role", "executor", "reservation", "marathon", " app ", " apps "]
+            {
+                assert!(!help.contains(word), "`mesos {name} --help` has `{word}`");
+            }
         }
     }
 

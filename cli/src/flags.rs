@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::{ArgAction, Args};
 use libprocess::access::AccessPolicy;
-pub(crate) use mesos_cli::flags::{LOG_LEVELS, duration, master, masters};
+pub(crate) use mesos_cli::flags::{LOG_LEVELS, duration, master};
 use mesos_detector::HostPort;
 use serde::Serialize;
 

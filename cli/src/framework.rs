@@ -2,7 +2,6 @@
 
 use std::io::IsTerminal;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
 use std::sync::mpsc::channel;
 
 use clap::Args;
@@ -15,30 +14,20 @@ use mesos_particles::ParticlesError;
 use mesos_pi::PiError;
 use tokio::signal::unix::SignalKind;
 
-use crate::client::{self, Client, NO_ACCOUNT};
+use crate::client::{Client, ClusterFlags, NO_ACCOUNT};
 use crate::commands::{SHUTDOWN_TIMEOUT, signalled_with_notice};
 use crate::error::CommandError;
 use crate::http::{self, scheme};
 use crate::local_cluster::{Cluster, ClusterOptions};
 use crate::tenancy::TenancyFlags;
-use crate::{Mesos, flags, keys};
+use crate::{Mesos, flags};
 use mesos_cli::signals::{CANCEL, RUNNING};
 
 #[derive(Args, Debug, Clone)]
+#[command(mut_arg("master", |it| it.help("Master addresses, e.g. m1:5050,m2:5050,m3:5050. By default, starts a temporary cluster")))]
 pub(crate) struct FrameworkFlags {
-    /// Master addresses (m1:5050,m2:5050,m3:5050), or a file that lists them (file:///etc/mesos/masters). By
-    /// default, starts a temporary cluster.
-    #[arg(long = "master", value_name = "HOST:PORT,…", value_parser = flags::masters)]
-    master: Option<Masters>,
-    /// Name of the context to run on (see `mesos contexts`).
-    #[arg(long = "context", value_name = "NAME")]
-    context: Option<String>,
-    /// Directory with the cluster's CA certificate, `authority.crt`. A master's own directory signs in as an admin.
-    #[arg(long = "keys", value_name = "DIR")]
-    keys: Option<PathBuf>,
-    /// Credential file containing {"principal":"me","secret":"…"}.
-    #[arg(long = "credential", value_name = "FILE")]
-    credential: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterFlags,
     #[command(flatten)]
     pub(crate) tenancy: TenancyFlags,
     /// Minimum level logged to stderr.
@@ -50,11 +39,7 @@ impl FrameworkFlags {
     /// Returns the explicitly selected masters and loads their credentials. `None` means a temporary cluster,
     /// which needs none. The current context is ignored, so that a demo cannot run there by accident.
     pub(crate) fn masters(&self) -> anyhow::Result<Option<Masters>> {
-        if self.master.is_none() && self.context.is_none() {
-            return Ok(None);
-        }
-        keys::install_credentials(self.keys.as_deref(), self.credential.as_deref())?;
-        client::named(self.master.as_ref(), self.context.as_deref())
+        self.cluster.is_given().then(|| self.cluster.masters()).transpose()
     }
 }
 

@@ -33,7 +33,7 @@ pub use mesos_auth::extend::{Authenticator, Authorizer};
 pub use mesos_auth::gate::Access;
 pub use mesos_batch_api as batch;
 use mesos_cli::{
-    change, client, error, http, lists, logging, output, output_file, progress, queue, submitter, task_flags,
-    task_io, tenancy, terminal,
+    change, client, error, http, lists, logging, output, output_file, poll, progress, queue, submitter,
+    task_flags, task_io, tenancy, terminal,
 };
 pub use mesos_master as master;

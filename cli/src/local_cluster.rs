@@ -8,7 +8,7 @@ use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use libprocess::access::AccessPolicy;
@@ -272,15 +272,10 @@ impl Cluster {
     }
 
     /// Lets a single master answer once it has recovered, so that a script's first request does not get a 503.
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the master")]
     fn release_requests(&self) {
         let [Daemon { running: Some((node, master)), .. }] = &self.masters[..] else { return };
-        let started = Instant::now();
-        while matches!(master.serves().wait(RECOVERY_TIMEOUT), Ok(false))
-            && started.elapsed() < RECOVERY_TIMEOUT
-        {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        let is_recovering = || matches!(master.serves().wait(RECOVERY_TIMEOUT), Ok(false));
+        crate::poll::poll(RECOVERY_TIMEOUT, Duration::from_millis(1), is_recovering, |it| !it);
         node.release_requests();
     }
 

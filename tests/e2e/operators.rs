@@ -62,10 +62,10 @@ fn operator_changes_weights_quotas_reservations_and_volumes() {
         ("reservations", 0, "disk:25 (volume data)"),
         ("reservations role:eng HOST", 0, "disk:25 (volume data)"),
         ("reservations role:other", 0, ""),
-        ("reservations state:x", 2, "`state:x` is unknown"),
+        ("reservations state:x", 2, "`state:` is unknown"),
         ("volumes", 0, "data    25 MB  eng"),
         // From unreserved disk.
-        ("volumes create HOST --role=ops --disk=30 --id=logs", 0, "HOST: volume logs of 30 MB for ops"),
+        ("volumes create HOST logs --role=ops --disk=30", 0, "HOST: volume logs of 30 MB for ops"),
         (
             "volumes destroy HOST logs --yes",
             0,

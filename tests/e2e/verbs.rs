@@ -59,11 +59,11 @@ fn every_verb_takes_every_name() {
         ("cp NAME:stdout -", (0, "ready"), (0, "")),
         ("stop NAME --dry-run", (8, "1 → 0"), (8, "1: will be cancelled")),
         ("restart NAME --dry-run", (8, &id), (8, "1: will be requeued")),
-        ("promote NAME --dry-run", (8, &id), (8, "1: will be released")),
+        ("promote NAME --dry-run", (6, "has no canaries"), (8, "1: will be released")),
         ("scale NAME 2 --dry-run", (8, "1 → 2"), not_job),
         ("rollback NAME 1 --dry-run", (0, "unchanged"), not_job),
         ("rm NAME --dry-run", (8, &id), not_job),
-        ("retry NAME --dry-run", not_service, (8, "1: will be requeued")),
+        ("retry NAME --dry-run", not_service, (6, "1 cannot be requeued")),
     ] {
         for (names, (code, part)) in [(&service[..], of_service), (&job, of_job)] {
             names.iter().for_each(|name| drop(shell.expect(line, name, code, part)));
@@ -71,7 +71,7 @@ fn every_verb_takes_every_name() {
         shell.expect(line, "nothing", 3, "no stack, service or job is named `nothing`");
     }
     shell.expect("wait NAME", "db", 0, "1 running");
-    let task = shell.expect("tasks app:NAME -o name", &id, 0, "instance");
+    let task = shell.expect("tasks service:NAME -o name", &id, 0, "instance");
     shell.expect("logs NAME", &task, 0, "ready");
     shell.expect("stop NAME", &task, 2, &format!("is a task of the service {id}"));
     assert_eq!(shell.expect("ps -o name", "", 0, ""), format!("{id}\n1"));
@@ -197,8 +197,76 @@ fn a_command_without_an_output_of_its_own_prints_a_report_as_json() {
         "{scaled}"
     );
     assert_eq!(scaled["plan"]["stacks"][&id]["services"][&id]["action"], "scale");
-    let refused = report(&["rm", "nothing", "--json"]);
-    assert!(refused["ok"] == false && refused["error"].as_str().unwrap().contains("nothing"), "{refused}");
+    for verb in ["rm", "show", "why", "logs", "exec"] {
+        let refused = report(&[verb, "--json", "nothing"]);
+        assert!(
+            refused["ok"] == false && refused["error"].as_str().unwrap().contains("nothing"),
+            "{refused}"
+        );
+    }
+    assert_eq!(report(&["exec", "--json", "web", "--", "echo", "not JSON"])["ok"], true);
+    shell.expect("submit --name=once --detach -- true", "", 0, "1");
+    let mut wait = shell.cluster.command();
+    let waited = capture(wait.args(["wait", "--json", "once"]).current_dir(&shell.directory)).stdout;
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&waited).unwrap()["jobs"][0]["state"], "succeeded");
+}
+
+#[test]
+fn every_list_takes_the_same_filter_and_flags() {
+    let shell = Shell::start();
+    shell.service("web", "exec sleep 1000");
+    let admin = shell.cluster.admin();
+    let run = |line: &str| admin.run(&Vec::from_iter(line.split(' ')));
+    let host = admin.ok(&["agents", "-o", "name"]);
+    for line in [
+        format!("volumes create {host} data --disk=10 --role={TEAM}"),
+        format!("secrets set {TEAM}/key --file=/etc/passwd"),
+        format!("admin quota set {TEAM} --limit=cpus:4"),
+        format!("admin maintenance schedule {host} --from=100h"),
+        "admin queue partition short".to_owned(),
+        "admin nodes token".to_owned(),
+    ] {
+        assert_eq!(run(&line).code, Some(0), "{line}");
+    }
+    for (list, key) in [
+        ("ps", "state"),
+        ("tasks", "service"),
+        ("agents", "host"),
+        ("volumes", "id"),
+        ("reservations", "role"),
+        ("secrets", "name"),
+        ("contexts", "name"),
+        ("admin teams", "name"),
+        ("admin accounts", "name"),
+        ("admin accounts tokens", "account"),
+        ("admin quota", "role"),
+        ("admin queue", "name"),
+        ("admin maintenance", "state"),
+        ("admin audit", "outcome"),
+        ("admin nodes", "name"),
+        ("admin nodes tokens", "id"),
+        ("admin masters", "state"),
+    ] {
+        let values = |flags: &str| {
+            let output = run(&format!("{list} --json {flags}"));
+            let rows: Vec<serde_json::Value> =
+                serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{list}: {}", output.stderr));
+            Vec::from_iter(rows.iter().map(|row| row[key].as_str().unwrap().to_owned()))
+        };
+        let first =
+            values(&format!("--sort={key}")).first().unwrap_or_else(|| panic!("{list} is empty")).clone();
+        assert_eq!(values(&format!("--sort=-{key}")).last(), Some(&first), "{list}");
+        let wanted = values(&format!("{key}:={first} --until={key}:{first} --timeout=1min"));
+        assert!(!wanted.is_empty() && wanted.iter().all(|it| *it == first), "{list}: {wanted:?}");
+        assert!(!values(&format!("not:{key}:={first}")).contains(&first), "{list}");
+        let refused = run(&format!("{list} colour:red"));
+        assert!(
+            refused.code == Some(2) && refused.stderr.contains("`colour:` is unknown"),
+            "{list}: {}",
+            refused.stderr
+        );
+        assert!(run(&format!("{list} --help")).stdout.contains("--watch"), "{list}");
+    }
 }
 
 #[test]

@@ -173,31 +173,6 @@ pub(crate) fn role_of(resource: &Resource) -> Option<&str> {
     resource.reservations.last()?.role.as_deref()
 }
 
-/// An agent's hostname, its reserved resources that match the filter, and all its allocated resources.
-pub(crate) type Reserved = (String, Vec<Resource>, Vec<Resource>);
-
-/// Returns the reservations on each agent. The filter accepts `role:eng` and hostname substrings.
-pub(crate) fn reserved(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Reserved>> {
-    let filter = crate::args::without_list(filter);
-    if let Some(term) = filter.iter().find(|term| term.contains(':') && !term.starts_with("role:")) {
-        let why = format!("`{term}` is unknown; this filter accepts hostnames and role:NAME or role:NAME/");
-        return Err(CommandError::Usage(why).into());
-    }
-    let matches = |term: &str, host: &str, role: &str| match term.strip_prefix("role:") {
-        Some(above) if above.ends_with('/') => role.starts_with(above),
-        Some(wanted) => role == wanted,
-        None => host.contains(term),
-    };
-    let of = |agent: get_agents::Agent| {
-        let (host, mut reserved) = (agent.agent_info.hostname, agent.total_resources);
-        reserved.retain(|it| {
-            role_of(it).is_some_and(|role| filter.iter().all(|term| matches(term, &host, role)))
-        });
-        (host, reserved, agent.allocated_resources)
-    };
-    Ok(client.agents()?.into_iter().map(of).collect())
-}
-
 /// Builds a dynamic reservation for `role` with the user's principal.
 pub(crate) fn reservation(role: &str) -> ReservationInfo {
     ReservationInfo {
@@ -217,7 +192,6 @@ pub(crate) struct WaitFlags {
 }
 
 /// Applies an operation to an agent's resources and waits until the agent has checkpointed it.
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the agent")]
 pub(crate) fn convert<C: IntoCall>(
     client: &Client,
     agent: &Agent,
@@ -233,16 +207,10 @@ pub(crate) fn convert<C: IntoCall>(
         operation.agent_id.as_ref() == Some(&agent_id)
             && operation.latest_status.state() == OperationState::OperationPending
     };
-    for _ in 0..100 {
+    let is_done = || {
         let operations = client.ask(call::Type::GetOperations)?.get_operations.unwrap_or_default().operations;
-        if !operations.iter().any(is_pending) {
-            return Ok(());
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
-    Err(CommandError::TimedOut(format!(
-        "{} has not confirmed the operation yet; it will when it reconnects",
-        agent.host
-    ))
-    .into())
+        Ok((!operations.iter().any(is_pending)).then_some(()))
+    };
+    let why = format!("{} has not confirmed the operation yet; it will when it reconnects", agent.host);
+    Ok(crate::poll::until(std::time::Duration::from_secs(10), is_done)?.ok_or(CommandError::TimedOut(why))?)
 }

@@ -1,46 +1,26 @@
-//! The top-level subcommands. Each one's flags are defined in its module under `commands/`.
+//! The top-level subcommands. Each one's flags and code are in its module under `commands/`.
 
 use clap::Subcommand;
 
-use crate::Extension;
-use crate::commands::actors::ActorsFlags;
-use crate::commands::admin::{AdminCommand, AdminFlags};
-use crate::commands::agents::AgentsFlags;
-use crate::commands::api::ApiFlags;
-use crate::commands::attach::AttachFlags;
-use crate::commands::contexts::ContextsFlags;
-use crate::commands::cp::CpFlags;
-use crate::commands::debug::DebugFlags;
-use crate::commands::deploy::DeployFlags;
-use crate::commands::events::EventsFlags;
-use crate::commands::exec::ExecFlags;
-use crate::commands::files::FilesFlags;
-use crate::commands::frameworks::FrameworksFlags;
-use crate::commands::lifecycle::{RetryFlags, RollbackFlags, ScaleFlags, Selection, StopFlags};
-use crate::commands::login::{LoginFlags, LogoutFlags};
-use crate::commands::logs::LogsFlags;
-use crate::commands::ps::PsFlags;
-use crate::commands::reservations::ReservationsFlags;
-use crate::commands::roles::RolesFlags;
-use crate::commands::run::RunFlags;
-use crate::commands::secrets::SecretsFlags;
-use crate::commands::show::ShowFlags;
-use crate::commands::status::StatusFlags;
-use crate::commands::submit::SubmitFlags;
-use crate::commands::top::TopFlags;
-use crate::commands::ui::UiFlags;
-use crate::commands::volumes::VolumesFlags;
-use crate::commands::wait::WaitFlags;
-use crate::commands::why::WhyFlags;
-use crate::lists::ListFlags;
+use crate::commands::admin::AdminCommand;
+use crate::commands::*;
+use crate::{Extension, lists, run as entry};
 
-/// Defines `Command`, and `define_subcommands`, which builds one of its variants without the others.
+/// Defines `Command` with its `execute`, and `define_subcommands`, which builds one of its variants without the others.
 #[macro_export]
 macro_rules! subcommands {
-    ($($(#[$meta:meta])* $variant:ident $(($flags:ty))? $({ $($fields:tt)* })?,)*) => {
+    (|$context:ident: $context_type:ty| $($(#[$meta:meta])* $variant:ident $(($it:ident: $flags:ty))? $({ $field:ident: $type:ty })? => $run:expr,)*) => {
         #[derive(Subcommand, Debug)]
         pub(crate) enum Command {
-            $($(#[$meta])* $variant $(($flags))? $({ $($fields)* })?,)*
+            $($(#[$meta])* $variant $((Box<$flags>))? $({ $field: $type })?,)*
+        }
+
+        impl Command {
+            pub(crate) fn execute(self, $context: $context_type) -> anyhow::Result<std::process::ExitCode> {
+                match self {
+                    $(Command::$variant $(($it))? $({ $field })? => $run,)*
+                }
+            }
         }
 
         /// Adds the subcommand `only` to `root`, if it is one of these. `None` adds all.
@@ -50,7 +30,7 @@ macro_rules! subcommands {
                 #[derive(Subcommand)]
                 #[allow(dead_code, reason = "only its definition is used")]
                 enum Only {
-                    $(#[$meta])* $variant $(($flags))? $({ $($fields)* })?,
+                    $(#[$meta])* $variant $(($flags))? $({ $field: $type })?,
                 }
                 if Only::has_subcommand(name) {
                     return Only::augment_subcommands(root);
@@ -62,67 +42,68 @@ macro_rules! subcommands {
 }
 
 subcommands! {
+    |extension: &dyn Extension|
     /// Start or change one service, which may have a schedule.
-    Run(Box<RunFlags>),
+    Run(it: run::RunFlags) => run::run(*it),
     /// List services and jobs.
-    Ps(PsFlags),
+    Ps(it: ps::PsFlags) => ps::run(*it),
     /// Describe a stack, a service or a job.
-    Show(ShowFlags),
+    Show(it: show::ShowFlags) => show::run(*it),
     /// Wait for a job and fetch its results, or wait for a deploy.
-    Wait(WaitFlags),
+    Wait(it: wait::WaitFlags) => wait::run(*it),
     /// Cancel a job, or scale a service or stack to 0.
     #[command(after_help = "A service keeps its spec and its volumes. `mesos scale`, `mesos deploy` and `mesos rollback` start it again.")]
-    Stop(StopFlags),
+    Stop(it: lifecycle::StopFlags) => lifecycle::stop(*it),
     /// Replace the instances of a service or stack, or requeue a job.
     #[command(after_help = "Instances are replaced as in an upgrade. A one-off service runs again only if you name it.")]
-    Restart(Selection),
+    Restart(it: lifecycle::Selection) => lifecycle::restart(*it),
     /// Set the number of instances of a service.
-    Scale(ScaleFlags),
+    Scale(it: lifecycle::ScaleFlags) => lifecycle::scale(*it),
     /// Apply an earlier revision of a stack again.
     #[command(after_help = "One-off services that have completed do not run again.")]
-    Rollback(RollbackFlags),
+    Rollback(it: lifecycle::RollbackFlags) => lifecycle::rollback(*it),
     /// Continue an upgrade past its canaries, or release a held job.
     #[command(after_help = "--force promotes canaries that are not stable yet.")]
-    Promote(Selection),
+    Promote(it: lifecycle::Selection) => lifecycle::promote(*it),
     /// Run the failed tasks of a job again.
-    Retry(RetryFlags),
+    Retry(it: lifecycle::RetryFlags) => lifecycle::retry(*it),
     /// Remove a service or stack.
     #[command(after_help = "Deletes its persistent volumes, and keeps its named volumes. A team or group with both slashes, such as /eng/,
 stands for all services below it. `mesos stop` cancels a job.")]
-    Rm(Selection),
+    Rm(it: lifecycle::Selection) => lifecycle::remove(*it),
     /// Manage machines, teams, accounts, quota, backups and the audit log.
-    Admin(AdminFlags),
+    Admin(it: admin::AdminFlags) => admin::run(*it),
     /// Create or update a stack from a Compose file.
-    Deploy(Box<DeployFlags>),
+    Deploy(it: deploy::DeployFlags) => deploy::run(*it),
     /// Queue a job or a sweep, and collect the results.
-    Submit(Box<SubmitFlags>),
+    Submit(it: submit::SubmitFlags) => submit::run(*it),
     /// List, set and remove the secrets of teams.
-    Secrets(Box<SecretsFlags>),
+    Secrets(it: secrets::SecretsFlags) => secrets::run(*it),
     /// Show cluster health and problems.
-    Status(StatusFlags),
+    Status(it: status::StatusFlags) => status::run(*it),
     /// Show a live, full-screen view of the cluster.
-    Top(TopFlags),
+    Top(it: top::TopFlags) => top::run(*it),
     /// Explain why something waits or has failed.
-    Why(WhyFlags),
+    Why(it: why::WhyFlags) => why::run(*it),
     /// Show past and new cluster events.
-    Events(EventsFlags),
+    Events(it: events::EventsFlags) => events::run(*it),
     /// Print the URL of the web UI.
-    Ui(UiFlags),
+    Ui(it: ui::UiFlags) => ui::run(*it),
     /// Run a command or shell in the container of a service or job.
-    Exec(ExecFlags),
+    Exec(it: exec::ExecFlags) => exec::run(*it),
     /// Attach to a task's terminal.
-    Attach(AttachFlags),
+    Attach(it: attach::AttachFlags) => attach::run(*it),
     /// Show the output of a stack, a service or a job.
-    Logs(LogsFlags),
+    Logs(it: logs::LogsFlags) => logs::run(*it),
     /// List and print files in a task's sandbox.
-    Files(FilesFlags),
+    Files(it: files::FilesFlags) => files::run(*it),
     /// Fetch a job's results, or copy files from a sandbox.
-    Cp(CpFlags),
+    Cp(it: cp::CpFlags) => cp::run(*it),
     /// List, drain and reactivate agents.
-    Agents(Box<AgentsFlags>),
+    Agents(it: agents::AgentsFlags) => agents::run(*it),
     /// List and tear down frameworks.
     #[command(alias = "framework")]
-    Frameworks(Box<FrameworksFlags>),
+    Frameworks(it: frameworks::FrameworksFlags) => frameworks::run(*it),
     /// List tasks.
     #[command(alias = "task")]
     #[command(after_help = "Examples:
@@ -131,38 +112,38 @@ stands for all services below it. `mesos stop` cancels a job.")]
   mesos tasks show web                       details of one task
   mesos tasks web --until=state:running --timeout=5mins
                                              wait until all tasks named web are running")]
-    Tasks(ListFlags),
+    Tasks(it: lists::ListFlags) => lists::run(&lists::TASKS, *it),
     /// List roles, and set their weights and priorities.
-    Roles(Box<RolesFlags>),
+    Roles(it: roles::RolesFlags) => roles::run(*it),
     /// List, add and remove resource reservations.
-    Reservations(ReservationsFlags),
+    Reservations(it: reservations::ReservationsFlags) => reservations::run(*it),
     /// Create, resize and destroy persistent volumes.
-    Volumes(VolumesFlags),
+    Volumes(it: volumes::VolumesFlags) => volumes::run(*it),
     /// Send a raw operator API call.
-    Api(ApiFlags),
+    Api(it: api::ApiFlags) => api::run(*it),
     /// List outstanding offers.
     #[command(after_help = "Examples:
   mesos offers framework:spark               current offers to spark
   mesos offers agent:a71                     current offers of one agent")]
-    Offers(ListFlags),
+    Offers(it: lists::ListFlags) => lists::run(&lists::OFFERS, *it),
     /// List, add and switch between named clusters.
-    Contexts(ContextsFlags),
+    Contexts(it: contexts::ContextsFlags) => contexts::run(*it),
     /// Sign in to a cluster.
-    Login(LoginFlags),
+    Login(it: login::LoginFlags) => login::login(*it),
     /// Sign out, and revoke the stored token.
-    Logout(LogoutFlags),
+    Logout(it: login::LogoutFlags) => login::logout(*it),
     /// Show what the actors of a master or agent are doing.
-    Actors(ActorsFlags),
+    Actors(it: actors::ActorsFlags) => actors::run(*it),
     /// Collect a debug bundle for troubleshooting.
-    Debug(DebugFlags),
+    Debug(it: debug::DebugFlags) => debug::run(*it),
     /// Write man pages to a directory, for packaging.
     #[command(hide = true)]
-    Man { dir: std::path::PathBuf },
+    Man { dir: std::path::PathBuf } => entry::man(&dir, extension),
     /// Print a shell completion script.
     #[command(after_help = "Examples:
   source <(mesos completion bash)            in ~/.bashrc
   mesos completion zsh > ~/.zfunc/_mesos     into a directory on zsh's fpath")]
-    Completion { shell: clap_complete::Shell },
+    Completion { shell: clap_complete::Shell } => Ok(entry::completion(shell, extension)),
 }
 
 /// The commands that `--help` describes, by group.
@@ -198,6 +179,9 @@ environment, as MESOS_MASTER is. Every master serves the book at /docs.";
 pub(crate) fn path_of(name: &str) -> String {
     match name {
         "apps" | "jobs" | "ls" | "services" | "services or jobs" | "stacks" => "ps".to_owned(),
+        "audit entries" => "admin audit".to_owned(),
+        "quotas" => "admin quota".to_owned(),
+        "partitions" => "admin queue".to_owned(),
         _ if AdminCommand::has_subcommand(name) || matches!(name, "masters" | "nodes") => {
             format!("admin {name}")
         }

@@ -8,6 +8,7 @@ use clap::Args;
 use mesos_api::error::{ErrorCode, with_causes};
 use mesos_api::v1::master;
 use mesos_api::v1::master::response::get_agents;
+use mesos_api::views::Page;
 use mesos_client::{Body, Error, IntoCall, Reply};
 pub use mesos_client::{percent_encode, with_query};
 use mesos_detector::{HostPort, Masters};
@@ -17,6 +18,9 @@ use crate::error::CommandError;
 use crate::http::{self, Response};
 use crate::queue::Queue;
 use crate::{contexts, flags, trust};
+
+/// The most rows in a page of a list.
+pub(crate) const PAGE_SIZE: usize = 1000;
 
 /// Flags that select the cluster and the credentials.
 #[derive(Args, Debug, Clone, Default)]
@@ -80,22 +84,18 @@ impl ClusterFlags {
     /// Resolves the cluster's masters and loads the credentials for them.
     pub fn masters(&self) -> anyhow::Result<Masters> {
         trust::install_credentials(self.keys.as_deref(), self.credential.as_deref())?;
-        match named(self.master.as_ref(), self.context.as_deref())? {
-            Some(masters) => Ok(masters),
-            None => contexts::masters(None),
+        match (&self.master, self.context.as_deref()) {
+            (Some(_), Some(_)) => {
+                Err(CommandError::Usage("--master and --context are mutually exclusive".into()).into())
+            }
+            (Some(masters), None) => contexts::reuse_login(masters).map(|()| masters.clone()),
+            (None, name) => contexts::masters(name),
         }
     }
-}
 
-/// Returns the masters selected by `--master` or `--context`, if either is given.
-pub fn named(master: Option<&Masters>, context: Option<&str>) -> anyhow::Result<Option<Masters>> {
-    match (master, context) {
-        (Some(_), Some(_)) => {
-            Err(CommandError::Usage("--master and --context are mutually exclusive".into()).into())
-        }
-        (Some(masters), None) => contexts::reuse_login(masters).map(|()| Some(masters.clone())),
-        (None, Some(name)) => contexts::masters(Some(name)).map(Some),
-        (None, None) => Ok(None),
+    /// Returns whether `--master` or `--context` is given.
+    pub fn is_given(&self) -> bool {
+        self.master.is_some() || self.context.is_some()
     }
 }
 
@@ -159,6 +159,23 @@ impl Client {
             Error::Json { .. } => anyhow::Error::from(error).context(self.not_a_master()),
             error => classify(error),
         })
+    }
+
+    /// Returns the first `n_rows` of a list of the master, such as `agents`. An empty `sort` is the list's own order.
+    pub(crate) fn page<R: DeserializeOwned>(
+        &self,
+        list: &str,
+        filter: &str,
+        sort: &str,
+        n_rows: usize,
+    ) -> anyhow::Result<Page<R>> {
+        let query = [("filter", filter), ("sort", sort), ("rows", &n_rows.to_string())];
+        self.get_json(&with_query(&format!("/views/{list}"), &query))
+    }
+
+    /// Returns the rows of a full [page](Self::page).
+    pub(crate) fn rows<R: DeserializeOwned>(&self, list: &str, filter: &str) -> anyhow::Result<Vec<R>> {
+        Ok(self.page(list, filter, "", PAGE_SIZE)?.rows)
     }
 
     /// Deserializes a body that [`get`](Self::get) returned.

@@ -27,6 +27,7 @@ pub mod logging;
 mod names;
 pub mod output;
 pub mod output_file;
+pub mod poll;
 mod problems;
 pub mod progress;
 mod prompt;

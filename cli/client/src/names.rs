@@ -1,6 +1,6 @@
 //! Asks the master what a name stands for. See [`mesos_api::names`].
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::bail;
 use mesos_api::names::{Kind, Lookup, NameError, Object};
@@ -11,13 +11,13 @@ use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::services::Services;
 use crate::error::CommandError;
+use crate::poll::{INTERVAL, poll};
 use crate::task_io::sandbox::{self, Task};
 
 /// Before a colon, these select objects of Mesos itself.
 const MESOS_PREFIXES: [&str; 4] = ["agent", "framework", "role", "task"];
 /// How long a lookup waits for a scheduler that is starting.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the object of one of these `kinds` that `word` stands for.
 pub(crate) fn resolve(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Object> {
@@ -26,7 +26,7 @@ pub(crate) fn resolve(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Re
         && let Ok([task]) = sandbox::tasks(client, word).as_deref()
         && task.id == word
     {
-        let owner = task.app.as_ref().map(|it| format!(" of the service {it}")).unwrap_or_default();
+        let owner = task.service.as_ref().map(|it| format!(" of the service {it}")).unwrap_or_default();
         bail!(CommandError::Usage(format!(
             "`{word}` is a task{owner}, and this command takes no single task"
         )));
@@ -45,8 +45,8 @@ pub(crate) fn find(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Resul
         return Ok(None);
     }
     match ask(client, word, kinds) {
-        // `app:` is also a filter of tasks, which outlive their service.
-        Err(error) if Kind::ALL.iter().any(|it| word.starts_with(&format!("{it}:"))) => Err(error),
+        // `service:` is also a filter of tasks, which outlive their service.
+        Err(error) if word.starts_with("job:") || word.starts_with("stack:") => Err(error),
         // A client may view tasks without having access to the schedulers.
         Err(error)
             if is_missing(&error) || matches!(error.downcast_ref(), Some(CommandError::NotAllowed(_))) =>
@@ -62,14 +62,13 @@ pub(crate) fn or_unknown(error: anyhow::Error, word: &str) -> anyhow::Error {
     if !is_missing(&error) || word.contains([':', ' ']) {
         return error;
     }
-    CommandError::NotFound(format!("{}. Also, {error}", NameError::Unknown(word.to_owned()))).into()
+    CommandError::NotFound(NameError::Unknown(word.to_owned()).to_string()).into()
 }
 
 pub(crate) fn is_missing(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
 }
 
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn ask(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Object> {
     let directory = std::env::current_dir().unwrap_or_default().display().to_string();
     let (queue, lookup) = (client.queue(), Lookup { word: word.to_owned(), kinds: kinds.to_vec() });
@@ -81,21 +80,15 @@ fn ask(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Object> {
         });
     }
     let kinds = Vec::from_iter(kinds.iter().map(Kind::to_string)).join(",");
-    let (path, begin) = (
-        with_query("/find", &[("name", word), ("kinds", &kinds), ("directory", &directory)]),
-        Instant::now(),
-    );
-    loop {
-        match client.get_json(&path) {
-            Err(error)
-                if matches!(error.downcast_ref(), Some(mesos_client::Error::Api { status: 503, .. })) =>
-            {
-                anyhow::ensure!(begin.elapsed() < STARTUP_TIMEOUT, CommandError::Starting(error.to_string()));
-                std::thread::sleep(RETRY_INTERVAL);
-            }
-            result => return result,
-        }
-    }
+    let path = with_query("/find", &[("name", word), ("kinds", &kinds), ("directory", &directory)]);
+    let is_starting = |error: &anyhow::Error| {
+        matches!(error.downcast_ref(), Some(mesos_client::Error::Api { status: 503, .. }))
+    };
+    let found =
+        poll(STARTUP_TIMEOUT, INTERVAL, || client.get_json(&path), |it| !it.as_ref().is_err_and(is_starting));
+    found.map_err(
+        |error| if is_starting(&error) { CommandError::Starting(error.to_string()).into() } else { error },
+    )
 }
 
 /// Returns the filter of `mesos tasks` for a stack or a service.
@@ -104,7 +97,7 @@ pub(crate) fn task_filter(client: &Client, object: &Object) -> anyhow::Result<St
         Kind::Stack => Services::of(client).members(object)?.into_iter().map(|it| it.id).collect(),
         _ => vec![object.id.clone()],
     };
-    Ok(format!("app:{}", ids.join(",")))
+    Ok(format!("service:{}", ids.join(",")))
 }
 
 /// Splits `NAME:PATH`, where the name may have a prefix such as `job:`. Returns `None` without a path.

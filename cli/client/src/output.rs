@@ -107,6 +107,11 @@ fn styled(text: &str) -> String {
 static WRITE_ERROR: std::sync::OnceLock<std::io::Error> = std::sync::OnceLock::new();
 
 static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
+static HAS_PRINTED: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn has_printed() -> bool {
+    HAS_PRINTED.load(Ordering::Relaxed)
+}
 
 /// If `file` is stdout, sends everything that is printed from now on to stderr, so that it does not become part of the file.
 pub fn reserve_stdout_for(file: Option<&std::path::Path>) {
@@ -124,8 +129,6 @@ pub fn print(text: &str) -> bool {
 pub(crate) struct Captured {
     pub(crate) text: String,
     pub(crate) fields: serde_json::Map<String, serde_json::Value>,
-    /// Whether the text also goes to stderr.
-    echoes: bool,
 }
 
 static CAPTURED: Mutex<Option<Captured>> = Mutex::new(None);
@@ -134,9 +137,9 @@ pub(crate) fn captured() -> MutexGuard<'static, Option<Captured>> {
     CAPTURED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs a command for `--json` or `--watch`.
-pub(crate) fn capture<T>(echoes: bool, run: impl FnOnce() -> T) -> (T, Captured) {
-    *captured() = Some(Captured { echoes, ..Captured::default() });
+/// Runs a command for `--json`. What it prints also goes to stderr.
+pub(crate) fn capture<T>(run: impl FnOnce() -> T) -> (T, Captured) {
+    *captured() = Some(Captured::default());
     (run(), captured().take().unwrap_or_default())
 }
 
@@ -148,11 +151,11 @@ pub(crate) fn record(name: &str, value: &impl serde::Serialize) {
 fn write_stdout(text: &str) -> bool {
     if let Some(captured) = captured().as_mut() {
         captured.text += text;
-        return !captured.echoes || std::io::stderr().write_all(text.as_bytes()).is_ok();
     }
-    if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
+    if captured().is_some() || IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
         return std::io::stderr().write_all(text.as_bytes()).is_ok();
     }
+    HAS_PRINTED.store(true, Ordering::Relaxed);
     let mut out = std::io::stdout().lock();
     let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush()) else { return true };
     if error.kind() != std::io::ErrorKind::BrokenPipe {

@@ -1,7 +1,7 @@
 //! Fetches and formats the master's problems, for `mesos status` and `mesos why`.
 
 use mesos_api::logs::Logs;
-use mesos_api::views::{Page, ProblemRow};
+use mesos_api::views::ProblemRow;
 
 use crate::client::{Client, with_query};
 use crate::output::{now, span};
@@ -14,19 +14,9 @@ const LINE_MAX: usize = 300;
 
 pub(crate) type Problem = ProblemRow<'static>;
 
-/// Returns the rows of the view `problems` or `conditions` that match `filter`.
-pub(crate) fn list(client: &Client, view: &str, filter: &str) -> anyhow::Result<Vec<Problem>> {
-    Ok(client
-        .get_json::<Page<Problem>>(&with_query(
-            &format!("/views/{view}"),
-            &[("filter", filter), ("rows", "1000")],
-        ))?
-        .rows)
-}
-
 /// Returns the conditions of one service.
 pub(crate) fn conditions_of(client: &Client, service: &str) -> anyhow::Result<Vec<Problem>> {
-    list(client, "conditions", &format!("workload:\"=app:{service}\""))
+    client.rows("conditions", &format!("service:\"={service}\""))
 }
 
 /// Returns the problem's description and detail, without its time.

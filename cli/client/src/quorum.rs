@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use libprocess::interfaces::external_ips;
@@ -68,25 +68,16 @@ struct Member {
 
 /// Retries `attempt` until its result is `good`, no master responds, access is denied, or the timeout
 /// expires.
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for an election")]
 pub fn retry<T>(
-    mut attempt: impl FnMut() -> anyhow::Result<T>,
+    attempt: impl FnMut() -> anyhow::Result<T>,
     mut good: impl FnMut(&T) -> bool,
 ) -> anyhow::Result<T> {
-    let deadline = Instant::now() + ELECTION_TIMEOUT;
-    loop {
-        let result = attempt();
-        let done = match &result {
-            Ok(value) => good(value),
-            Err(error) => {
-                matches!(error.downcast_ref(), Some(CommandError::NoAnswer(_) | CommandError::NotAllowed(_)))
-            }
-        };
-        if done || Instant::now() > deadline {
-            return result;
+    crate::poll::poll(ELECTION_TIMEOUT, RETRY_INTERVAL, attempt, |result| match result {
+        Ok(value) => good(value),
+        Err(error) => {
+            matches!(error.downcast_ref(), Some(CommandError::NoAnswer(_) | CommandError::NotAllowed(_)))
         }
-        std::thread::sleep(RETRY_INTERVAL);
-    }
+    })
 }
 
 pub fn group(masters: &[HostPort]) -> anyhow::Result<Group> {
@@ -196,7 +187,7 @@ fn is_without_group(response: &Response) -> bool {
 fn table(mut group: Group) -> String {
     group.masters.sort_by(|a, b| a.master.cmp(&b.master));
     let last = group.masters.iter().filter_map(|it| it.matched).max();
-    let mut rows = vec![["MASTER", "ROLE", "BEHIND", "LAST_SEEN"].map(str::to_owned)];
+    let mut rows = Vec::new();
     for member in &group.masters {
         let role = match (member.leader, member.voter) {
             (true, _) => "leader",
@@ -206,14 +197,10 @@ fn table(mut group: Group) -> String {
         let behind = member.matched.zip(last).map(|(at, last)| last.saturating_sub(at).to_string());
         let heard = member.heard_ms_ago.map(|ms| format!("{:.1} s ago", ms as f64 / 1000.0));
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-        rows.push([member.master.clone(), role.to_owned(), or_dash(behind), or_dash(heard)]);
+        rows.push(vec![member.master.clone(), role.to_owned(), or_dash(behind), or_dash(heard)]);
     }
-    let width = |n: usize| rows.iter().map(|row| row[n].chars().count()).max().unwrap_or(0);
-    let (first, second, third) = (width(0), width(1), width(2));
-    let lines = rows.iter().map(|[master, role, behind, heard]| {
-        format!("{master:first$}  {role:second$}  {behind:third$}  {heard}").trim_end().to_owned() + "\n"
-    });
-    format!("{}term {}\n", lines.collect::<String>(), group.term)
+    let heads = ["MASTER", "ROLE", "BEHIND", "LAST_SEEN"].map(|it| (it, false));
+    format!("{}term {}\n", crate::output::Rows::new(heads.to_vec(), true).lines(&rows), group.term)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use clap::FromArgMatches;
 use mesos_driver::run::NoMaster;
 
 use crate::args::combinations::Rules;
-use crate::{args, cli, commands, lists, logging, output, signals};
+use crate::{args, cli, logging, output, signals};
 
 /// Adds commands to those of this crate. `()` adds none.
 pub trait Extension {
@@ -53,7 +53,7 @@ fn run(extension: &dyn Extension) -> ExitCode {
         args::run_with(&matches, || {
             extension
                 .run(&matches)
-                .unwrap_or_else(|| execute(cli::Command::from_arg_matches(&matches)?, extension))
+                .unwrap_or_else(|| cli::Command::from_arg_matches(&matches)?.execute(extension))
         })
         .map_err(Failure::Failed)
     };
@@ -131,60 +131,16 @@ fn parse(extension: &dyn Extension) -> Result<clap::ArgMatches, Failure> {
     Ok(matches)
 }
 
-fn execute(command: cli::Command, extension: &dyn Extension) -> anyhow::Result<ExitCode> {
-    use cli::Command;
-    match command {
-        Command::Run(flags) => commands::run::run(*flags),
-        Command::Ps(flags) => commands::ps::run(flags),
-        Command::Show(flags) => commands::show::run(flags),
-        Command::Wait(flags) => commands::wait::run(flags),
-        Command::Stop(flags) => commands::lifecycle::stop(flags),
-        Command::Restart(flags) => commands::lifecycle::restart(flags),
-        Command::Scale(flags) => commands::lifecycle::scale(flags),
-        Command::Rollback(flags) => commands::lifecycle::rollback(flags),
-        Command::Promote(flags) => commands::lifecycle::promote(flags),
-        Command::Retry(flags) => commands::lifecycle::retry(flags),
-        Command::Rm(flags) => commands::lifecycle::remove(flags),
-        Command::Admin(flags) => commands::admin::run(flags),
-        Command::Deploy(flags) => commands::deploy::run(*flags),
-        Command::Submit(flags) => commands::submit::run(*flags),
-        Command::Status(flags) => commands::status::run(flags),
-        Command::Top(flags) => commands::top::run(flags),
-        Command::Why(flags) => commands::why::run(flags),
-        Command::Ui(flags) => commands::ui::run(flags),
-        Command::Exec(flags) => commands::exec::run(flags),
-        Command::Attach(flags) => commands::attach::run(flags),
-        Command::Logs(flags) => commands::logs::run(flags),
-        Command::Files(flags) => commands::files::run(flags),
-        Command::Cp(flags) => commands::cp::run(flags),
-        Command::Actors(flags) => commands::actors::run(flags),
-        Command::Debug(flags) => commands::debug::run(flags),
-        Command::Man { dir } => man(&dir, extension),
-        Command::Events(flags) => commands::events::run(flags),
-        Command::Agents(flags) => commands::agents::run(*flags),
-        Command::Frameworks(flags) => commands::frameworks::run(*flags),
-        Command::Tasks(flags) => lists::run(&lists::TASKS, flags),
-        Command::Roles(flags) => commands::roles::run(*flags),
-        Command::Offers(flags) => lists::run(&lists::OFFERS, flags),
-        Command::Reservations(flags) => commands::reservations::run(flags),
-        Command::Secrets(flags) => commands::secrets::run(*flags),
-        Command::Volumes(flags) => commands::volumes::run(flags),
-        Command::Api(flags) => commands::api::run(flags),
-        Command::Login(flags) => commands::login::login(flags),
-        Command::Logout(flags) => commands::login::logout(flags),
-        Command::Contexts(flags) => commands::contexts::run(flags),
-        Command::Completion { shell } => {
-            // Generate into a buffer, because clap_complete panics on write errors.
-            let mut text = Vec::new();
-            clap_complete::generate(shell, &mut args::complete(cli::command(extension)), "mesos", &mut text);
-            output::print(&String::from_utf8_lossy(&text));
-            Ok(ExitCode::SUCCESS)
-        }
-    }
+pub(crate) fn completion(shell: clap_complete::Shell, extension: &dyn Extension) -> ExitCode {
+    // Generate into a buffer, because clap_complete panics on write errors.
+    let mut text = Vec::new();
+    clap_complete::generate(shell, &mut args::complete(cli::command(extension)), "mesos", &mut text);
+    output::print(&String::from_utf8_lossy(&text));
+    ExitCode::SUCCESS
 }
 
 /// Writes a man page for each command.
-fn man(dir: &Path, extension: &dyn Extension) -> anyhow::Result<ExitCode> {
+pub(crate) fn man(dir: &Path, extension: &dyn Extension) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(dir)?;
     clap_mangen::generate_to(args::complete(cli::command(extension)), dir)
         .with_context(|| format!("could not write to `{}`", dir.display()))?;

@@ -1,19 +1,13 @@
 //! The default role and user of the tasks that a command launches. In a managed cluster, they follow from the account's
 //! default team.
 
-use std::time::Duration;
-
 use clap::Args;
 use mesos_auth::directory::teams::TeamRow;
 use mesos_detector::Masters;
 
 use crate::client::Client;
 use crate::error::CommandError;
-use crate::http;
-
-/// How long to wait for a master. The same as a framework's timeout for its first registration.
-const MASTER_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+use crate::{http, poll};
 
 #[derive(Args, Debug, Clone)]
 pub struct TenancyFlags {
@@ -80,21 +74,8 @@ fn if_managed<T>(response: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
     })
 }
 
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn wait_for_teams(client: &Client) -> anyhow::Result<Option<Vec<TeamRow>>> {
-    let (started, mut has_reported) = (std::time::Instant::now(), false);
-    loop {
-        match teams(client) {
-            Err(error)
-                if matches!(error.downcast_ref(), Some(CommandError::NoAnswer(_)))
-                    && started.elapsed() < MASTER_TIMEOUT =>
-            {
-                if !std::mem::replace(&mut has_reported, true) {
-                    eprintln!("waiting: {error}");
-                }
-                std::thread::sleep(RETRY_INTERVAL);
-            }
-            result => return result,
-        }
-    }
+    let notice =
+        |error: &anyhow::Error| crate::queue::is_unavailable(error).then(|| format!("waiting: {error}"));
+    poll::retry(poll::OUTAGE_TIMEOUT, notice, || teams(client))
 }

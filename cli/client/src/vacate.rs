@@ -1,7 +1,7 @@
 //! Follows the instances of services as they leave agents, before a drain or maintenance. See [`mesos_api::vacate`].
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mesos_api::v1::master::call;
 use mesos_api::v1::{Resource, Task};
@@ -9,6 +9,7 @@ use mesos_api::v1::{Resource, Task};
 use crate::change::{Agent, counted, has_id, hosts};
 use crate::client::Client;
 use crate::output::span;
+use crate::poll::poll;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const APPS_SHOWN_MAX: usize = 20;
@@ -120,19 +121,12 @@ pub(crate) fn announce(agents: &[Agent], n_tasks: usize) {
 }
 
 /// Waits until no movable task is left on `agents`, or until `limit` has passed.
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 pub(crate) fn wait(client: &Client, agents: &[Agent], limit: Duration) -> anyhow::Result<()> {
-    let started = Instant::now();
-    while let left @ 1.. = movable_tasks(client, agents)? {
-        if started.elapsed() >= limit {
-            let (tasks, limit) = (counted(left as f64, "task"), span(limit.as_secs_f64()));
-            eprintln!(
-                "{}: {tasks} of services did not move within {limit}, and will be killed",
-                hosts(agents)
-            );
-            break;
-        }
-        std::thread::sleep(POLL_INTERVAL);
+    if let left @ 1.. =
+        poll(limit, POLL_INTERVAL, || movable_tasks(client, agents), |it| !matches!(it, Ok(1..)))?
+    {
+        let (tasks, limit) = (counted(left as f64, "task"), span(limit.as_secs_f64()));
+        eprintln!("{}: {tasks} of services did not move within {limit}, and will be killed", hosts(agents));
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ pub(crate) mod slurm;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use libprocess::access::AccessPolicy;
 use libprocess::{Future, Node, NodeBuilder, Promise, Tls, Version};
@@ -55,23 +55,14 @@ pub(crate) fn start_node(builder: NodeBuilder, access: &AccessPolicy) -> anyhow:
 }
 
 /// Starts a node, retrying for up to `timeout` while its port is in use.
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the system")]
 pub(crate) fn when_port_is_free<T>(
     timeout: Duration,
     start: impl Fn() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let deadline = Instant::now() + timeout;
     let is_in_use = |error: &anyhow::Error| {
         error.root_cause().downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::AddrInUse)
     };
-    loop {
-        match start() {
-            Err(error) if is_in_use(&error) && Instant::now() < deadline => {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            started => return started,
-        }
-    }
+    crate::poll::poll(timeout, Duration::from_millis(20), start, |it| !it.as_ref().is_err_and(is_in_use))
 }
 
 /// Blocks until the future resolves. Returns `None` if it was abandoned.

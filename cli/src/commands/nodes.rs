@@ -12,7 +12,7 @@ use crate::change::ChangeFlags;
 use crate::client::{Client, ClusterFlags, percent_encode};
 use crate::error::CommandError;
 use crate::keys::enroll::send_to_any;
-use crate::lists::{List, OutputFlags, column, print_all};
+use crate::lists::{List, ListFlags, column};
 use crate::output::{now, outln, span};
 use crate::setup::daemon::Daemon;
 use crate::setup::layout::LayoutFlags;
@@ -21,10 +21,6 @@ use crate::setup::token::JoinToken;
 use crate::{flags, http};
 
 static NODES: List<NodeRow> = List {
-    view: "nodes",
-    name: "name",
-    key: &["name"],
-    name_fields: &["name"],
     columns: &[
         column("HOST", |row| row.hostname.clone()),
         column("ADDRESS", |row| row.address.clone()),
@@ -37,19 +33,17 @@ static NODES: List<NodeRow> = List {
         }),
         column("NAME", |row| row.name.clone()),
     ],
+    ..List::of("nodes", &["name", "hostname", "address"])
 };
 
 static TOKENS: List<JoinTokenRow> = List {
-    view: "join tokens",
-    name: "id",
-    key: &["id"],
-    name_fields: &["id"],
     columns: &[
         column("ID", |row| row.id.clone()),
         column("ROLE", |row| row.role.to_string()),
         column("VALID", |row| time_left(row.expires_at)),
         column("CREATOR", |row| row.creator.clone().unwrap_or_default()),
     ],
+    ..List::of("join tokens", &["id"])
 };
 
 fn time_left(expires_at: u64) -> String {
@@ -58,7 +52,7 @@ fn time_left(expires_at: u64) -> String {
 }
 
 #[derive(Args, Debug, Clone)]
-#[command(args_conflicts_with_subcommands = true)]
+#[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
   mesos admin nodes                                the masters and agents that have joined
   mesos admin nodes token                          a token for `mesos join`
@@ -71,21 +65,11 @@ pub(crate) struct NodesFlags {
     #[command(subcommand)]
     command: Option<NodesCommand>,
     #[command(flatten)]
-    list: NodeListFlags,
-}
-
-#[derive(Args, Debug, Clone)]
-struct NodeListFlags {
-    #[command(flatten)]
-    form: OutputFlags,
-    #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
 enum NodesCommand {
-    /// List the nodes (the default).
-    List(NodeListFlags),
     /// Create a token for `mesos join`, and print it. It admits any number of machines until it expires.
     Token {
         /// What may join. A token for masters gives access to the cluster's keys.
@@ -101,7 +85,7 @@ enum NodesCommand {
         cluster: ClusterFlags,
     },
     /// List the valid join tokens.
-    Tokens(NodeListFlags),
+    Tokens(ListFlags),
     /// Revoke a join token. Machines that have joined are not affected.
     Revoke {
         /// The token, or its ID from `mesos admin nodes tokens`.
@@ -140,13 +124,12 @@ enum NodesCommand {
 }
 
 pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
-    match flags.command.unwrap_or(NodesCommand::List(flags.list)) {
-        NodesCommand::List(list) => {
-            print_all(&NODES, &nodes(&list.cluster.client()?)?, &list.form);
-        }
+    let Some(command) = flags.command else {
+        return flags.list.print(&NODES, nodes).map(|()| ExitCode::SUCCESS);
+    };
+    match command {
         NodesCommand::Tokens(list) => {
-            let rows: Vec<JoinTokenRow> = list.cluster.client()?.get_json("/master/nodes/tokens")?;
-            print_all(&TOKENS, &rows, &list.form);
+            list.print(&TOKENS, |client| client.get_json("/master/nodes/tokens"))?
         }
         NodesCommand::Token { role, lifetime, hosts, cluster } => {
             if role == NodeRole::Master && !hosts.is_empty() {

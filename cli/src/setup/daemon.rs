@@ -261,19 +261,12 @@ impl Daemon {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for a daemon")]
 fn poll(
-    mut is_done: impl FnMut() -> anyhow::Result<bool>,
+    is_done: impl FnMut() -> anyhow::Result<bool>,
     timed_out: impl FnOnce() -> CommandError,
 ) -> anyhow::Result<()> {
-    let start = Instant::now();
-    while !is_done()? {
-        if start.elapsed() > TIMEOUT {
-            return Err(timed_out().into());
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(())
+    let is_done = crate::poll::poll(TIMEOUT, POLL_INTERVAL, is_done, |it| !matches!(it, Ok(false)))?;
+    if is_done { Ok(()) } else { Err(timed_out().into()) }
 }
 
 fn systemctl(verb: &str, unit: &str) -> anyhow::Result<()> {

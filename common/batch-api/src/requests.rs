@@ -135,12 +135,14 @@ pub struct Control {
     pub action: Action,
     /// [`Controlled::next`] of the previous page.
     pub from: Option<JobId>,
+    /// Only reports what would be changed and refused.
+    pub dry_run: bool,
 }
 
 impl Control {
     /// Starts with the first page.
     pub fn new(filter: Filter, action: Action) -> Control {
-        Control { filter, action, from: None }
+        Control { filter, action, from: None, dry_run: false }
     }
 }
 
@@ -215,8 +217,10 @@ pub enum Refusal {
     Ended,
     /// The action does not apply in the job's state.
     WrongState,
-    /// The job cannot be requeued.
+    /// The job cannot be requeued: it forbids that, its program has expired, or its files have been released.
     NoRequeue,
+    /// A job that it depends on has failed, and is not retried by the same request.
+    DependencyFailed,
 }
 
 /// Waits up to a few seconds for a job to change.

@@ -201,7 +201,7 @@ impl<'a> Row<'a> for &'a Event {
         name: Text = Cow::from(&*row.name);
         state: Text = Cow::from(row.state);
         reason: Text = non_empty(&row.reason);
-        app: Text = app_of(&row.id).filter(|_| !row.is_forged).map(Cow::from);
+        service: Text = app_of(&row.id).filter(|_| !row.is_forged).map(Cow::from);
         framework: Text = non_empty(&row.framework);
         role: Texts = (!row.roles.is_empty()).then(|| row.roles.iter().map(Cow::from).collect::<Vec<_>>());
         agent: Text = non_empty(&row.agent);

@@ -11,7 +11,6 @@
 
 mod error;
 mod events;
-mod filter;
 mod history;
 mod limited;
 mod problems;
@@ -31,9 +30,9 @@ use std::sync::Arc;
 
 use error::QueryError;
 use events::Events;
-use filter::Filter;
 use history::History;
 use mesos_allocator::explain::RoleTree;
+use mesos_api::filter::Filter;
 use mesos_http::json::Object;
 use mesos_registry::{Entries, MemberStatus};
 use problems::{ProblemRow, ProblemStartTimes, conditions, problems};

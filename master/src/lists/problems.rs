@@ -66,8 +66,8 @@ pub(super) struct Problem {
     see: &'static str,
     /// The CLI command that shows details.
     command: String,
-    /// The affected app, such as `app:/web`.
-    workload: Option<String>,
+    /// The affected service, such as `/web`.
+    service: Option<String>,
     /// The task whose stderr may show the cause.
     task: Option<(FrameworkId, String)>,
 }
@@ -86,7 +86,7 @@ impl Problem {
             link: String::new(),
             see: "",
             command: String::new(),
-            workload: None,
+            service: None,
             task: None,
         }
     }
@@ -148,10 +148,10 @@ pub(super) fn gauges(seen: &ViewSnapshot) -> BTreeMap<String, f64> {
         false => format!("master/problems/{}", kind.name()),
     };
     let mut gauges: BTreeMap<_, _> = Kind::ALL.iter().map(|kind| (name(*kind), 0.0)).collect();
-    for Problem { kind, state, workload, .. } in problems(seen) {
+    for Problem { kind, state, service, .. } in problems(seen) {
         if state != views::ProblemRow::PAST {
             *gauges.entry(name(kind)).or_default() += 1.0;
-            let service = workload.as_deref().and_then(|it| it.strip_prefix("app:")).map(segment);
+            let service = service.as_deref().map(segment);
             gauges.extend(service.map(|it| (format!("services/{it}/problems/{}", kind.name()), 1.0)));
         }
     }
@@ -742,7 +742,7 @@ impl<'a> Row<'a> for ProblemRow<'a> {
         command: Text = Cow::from(&*row.0.command);
         kind: Text = Cow::from(row.0.kind.name());
         runbook: Text = Cow::from(row.0.kind.runbook());
-        workload: Text = row.0.workload.as_deref().map(Cow::from);
+        service: Text = row.0.service.as_deref().map(Cow::from);
         task_id: Text = row.0.task.as_ref().map(|(_, task)| Cow::from(task.as_str()));
         framework_id: Text = row.0.task.as_ref().map(|(framework, _)| Cow::from(framework.as_str()));
     });

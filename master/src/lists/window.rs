@@ -5,9 +5,10 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::ops::Range;
 
+use mesos_api::filter::{Filter, sort_order};
+
 use super::error::QueryError;
-use super::filter::Filter;
-use super::value::{Row, Value};
+use super::value::{Filtered, Row, Value};
 
 /// Maximum number of rows in one window.
 pub(crate) const ROWS_MAX: usize = 1000;
@@ -59,14 +60,7 @@ impl Query {
         now: f64,
         has_attribute: impl Fn(&str) -> bool,
     ) -> Result<Window, QueryError> {
-        if let Some(key) = self.filter.attributes::<R>().find(|key| !R::HAS_ATTRIBUTES || !has_attribute(key))
-        {
-            return Err(QueryError::UnknownFilterKey {
-                key: key.to_owned(),
-                columns: R::COLUMNS,
-                has_attributes: R::HAS_ATTRIBUTES,
-            });
-        }
+        self.filter.check(R::COLUMNS, R::HAS_ATTRIBUTES.then_some(&has_attribute))?;
         if let Some(state) = self.filter.unknown_state(R::STATE_NAMES) {
             return Err(QueryError::UnknownState { state: state.to_owned(), states: R::STATE_NAMES });
         }
@@ -84,7 +78,8 @@ impl Query {
         };
         let mut kept: Vec<(Value<'a>, R)> = Vec::new();
         let mut last = None;
-        let mut list = list.inspect(|_| total += 1).filter(|row| self.filter.matches_row(row, now)).fuse();
+        let mut list =
+            list.inspect(|_| total += 1).filter(|row| self.filter.matches(&Filtered(row), now)).fuse();
         let (mut rows, mut batch) = (Vec::new(), Vec::new());
         loop {
             rows.extend(list.by_ref().take(BATCH_ROWS));
@@ -126,11 +121,7 @@ impl Query {
 
     fn order<'a, R: Row<'a>>(&self) -> Result<(&'static str, bool), QueryError> {
         let sort = if self.sort.is_empty() { R::ORDER } else { &self.sort };
-        let (name, descending) = sort.strip_prefix('-').map_or((sort, false), |name| (name, true));
-        let column = R::COLUMNS.iter().find(|column| **column == name);
-        let column = column
-            .ok_or_else(|| QueryError::UnknownSortColumn { column: name.to_owned(), columns: R::COLUMNS })?;
-        Ok((column, descending))
+        Ok(sort_order(sort, R::COLUMNS)?)
     }
 }
 

@@ -208,7 +208,7 @@ export const NoAgents = () => html`<${Empty} title="No agents are registered.">I
 export const quoted = text => /^[\w:/.,=@%+-]*$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 
 /** The filter for the tasks and events of a service, including its terminated tasks. */
-export const ownerFilter = id => `app:${/\s/.test(id) ? `"${id}"` : id}`
+export const ownerFilter = id => `service:${/\s/.test(id) ? `"${id}"` : id}`
 
 export function OwnerLinks({ filter }) {
   const link = (page, text) => html`<a class="within" href=${address(page, { filter })}>${text}</a>`

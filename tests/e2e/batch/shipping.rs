@@ -289,9 +289,9 @@ fn a_job_whose_files_were_released_is_not_retried() {
     let output =
         run("for name in a a b; do mesos submit --ship=always --name=$name -- false >&2 || true; done
         mesos retry 1 2>&1 | grep -o 'taken over'
-        mesos cp 3 --release >&2; mesos retry 3 2>&1 | grep -o 'no longer have'
+        mesos cp 3 --release >&2; mesos retry 3 2>&1 | grep -o 'no longer has'
         mesos retry 2");
-    assert_eq!(output, "taken over\nno longer have\n2: requeued\n");
+    assert_eq!(output, "taken over\nno longer has\n2: requeued\n");
 }
 
 #[test]

@@ -120,7 +120,7 @@ fn a_detached_job_is_managed_by_its_id_or_name() {
     eventually(SOON, "the worker's task fails with its job", || {
         capture(&mut shell.command("tasks")).into_trimmed().1.contains("the job exited with status 42")
     });
-    shell.expect("retry 2", 6, "it depends on job 1, which has not succeeded");
+    shell.expect("retry 2", 6, "a job that it depends on has failed");
     shell.expect("logs 1", 0, "small");
     shell.write("fixed", "");
     shell.expect("retry 1", 0, "1: requeued");

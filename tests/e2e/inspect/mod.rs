@@ -126,7 +126,7 @@ fn errors_say_what_to_do_and_have_their_exit_codes() {
         ),
         (&["tasks", "stat:failed"], 2, "`stat:` is unknown; a filter has words, and id:, name:"),
         (&["tasks", "--sort=wait"], 2, "`wait` is not a column; sort by one of id"),
-        (&["why", "spark"], 3, "no framework or agent is called `spark`"),
+        (&["why", "spark"], 3, "no stack, service or job is named `spark`"),
         (&["agents", "--until=state:drained", "--timeout=10ms"], 7, "0 of 1 agents match `state:drained`"),
         (&["agents", "--context=prod", "--master=m1:5050"], 2, "are mutually exclusive"),
         (&["agent", "list"], 2, "`mesos agents` lists them"),
@@ -286,7 +286,7 @@ fn contexts_name_clusters() {
     let address = cluster.address();
     assert_eq!(
         run(&["contexts", "add", "test", "--master", &address]),
-        (Some(0), format!("*  test  {address}\n"))
+        (Some(0), format!("   CONTEXT  MASTERS\n*  test     {address}\n"))
     );
     assert_eq!(run(&["contexts", "add", "prod", "--master", "m1:5050"]).0, Some(0));
     assert!(run(&["agents"]).1.contains("active"), "the first context is chosen");

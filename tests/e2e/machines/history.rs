@@ -21,13 +21,14 @@ fn an_app_names_its_tasks() {
         "",
     );
     for (words, expected) in [
-        (&["tasks", "app:shop/web"][..], "running"),
-        (&["tasks", "show", "app:/shop/web"], "has 2 tasks"),
-        (&["logs", "app:/shop/"], "hello"),
-        (&["files", "app:/shop/web"], "stderr"),
-        (&["cp", "app:/shop/web:stdout", "-"], "hello"),
-        (&["exec", "-i=false", "app:/shop/web", "--", "cat", "stdout"], "hello"),
-        (&["tasks", "app:web"], "no tasks match"),
+        (&["tasks", "service:shop/web"][..], "running"),
+        (&["tasks", "show", "service:/shop/web"], "has 2 tasks"),
+        (&["logs", "service:/shop/"], "hello"),
+        (&["files", "service:/shop/web"], "stderr"),
+        (&["cp", "service:/shop/web:stdout", "-"], "hello"),
+        (&["exec", "-i=false", "service:/shop/web", "--", "cat", "stdout"], "hello"),
+        (&["tasks", "service:web"], "running"),
+        (&["tasks", "service:/web"], "no tasks match"),
     ] {
         wait_for_output(&cluster, words, expected);
     }
@@ -38,10 +39,10 @@ fn a_failure_that_nobody_watched_is_in_the_history() {
     let cluster = Local::start(&["--resources=cpus:4;mem:2048"]);
     wait_for_output(&cluster, &["run", "mail", "--cron=@yearly", "--", "echo bounced; exit 3"], "mail");
     wait_for_output(&cluster, &["run", "mail"], "mail");
-    wait_for_output(&cluster, &["tasks", "app:mail"], "failed");
-    wait_for_output(&cluster, &["files", "app:mail:stdout"], "bounced");
-    let events = wait_for_output(&cluster, &["events", "--since=1h", "app:mail"], "status 3");
-    for expected in ["app:/mail", "staging", "has no earlier events"] {
+    wait_for_output(&cluster, &["tasks", "service:mail"], "failed");
+    wait_for_output(&cluster, &["files", "service:mail:stdout"], "bounced");
+    let events = wait_for_output(&cluster, &["events", "--since=1h", "service:mail"], "status 3");
+    for expected in ["/mail", "staging", "has no earlier events"] {
         assert!(events.contains(expected), "{events}");
     }
 }

@@ -139,7 +139,7 @@ fn an_agent_keeps_its_id_and_volumes_on_a_changed_machine() {
     it.boot(1, 100);
     let report = wait_for_problem(&it.masters(), "The reservations on a1 no longer fit");
     assert!(report.contains("mem:28 for the role marathon"), "{report}");
-    eventually(SOON, "`why` has the cause", || it.run(&["why", "app:/db"]).contains("no longer fit"));
+    eventually(SOON, "`why` has the cause", || it.run(&["why", "service:/db"]).contains("no longer fit"));
     it.power_off();
     it.boot(2, 508);
     let task = wait_for_database(it.port, it.dir.path(), 2);
@@ -227,7 +227,7 @@ fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
     eventually(SOON, "the app has a new instance", || database_task(it.port)["host"] == "a2");
     wait_for_database(it.port, it.dir.path(), 1);
     wait_for_problem(&it.masters(), "/db lost its data on a1");
-    assert!(it.run(&["why", "app:/db"]).contains("lost its data on a1"));
+    assert!(it.run(&["why", "service:/db"]).contains("lost its data on a1"));
     it.run(&["restart", "/db", "--yes"]);
     wait_for_no_problems(&it.masters());
     let volumes = fs::read_dir(it.dir.path().join("agent/volumes/roles/marathon")).expect("a directory");

@@ -74,7 +74,7 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
         cluster.wait_for_agents(1);
         wait_for_problem(&cluster.address(), "A restore awaits your review");
     }
-    for command in [&["ps"][..], &["show", "web"], &["why", "app:web"]] {
+    for command in [&["ps"][..], &["show", "web"], &["why", "service:web"]] {
         let output = run(port, &dir, command, 0);
         assert!(output.contains("unknown") && !output.contains(" running"), "{output}");
     }
@@ -117,7 +117,7 @@ fn the_outcome_and_the_log_of_a_scheduled_run_survive_a_restart() {
     cluster.masters[0].kill();
     cluster.masters[0] = start();
     wait_for_problem(&cluster.address(), "stderr: bounced");
-    assert!(run(port, &dir, &["logs", "app:mail"], 0).contains("bounced"));
+    assert!(run(port, &dir, &["logs", "service:mail"], 0).contains("bounced"));
     run(port, &dir, &["run", "--update", "mail", "--", "true"], 0);
     run(port, &dir, &["run", "mail"], 0);
     wait_for_no_problems(&cluster.address());

@@ -64,12 +64,14 @@ fn status_names_apps_with_their_causes_until_they_are_repaired() {
         let status = wait_for_problem(&masters, text);
         assert!(!status.contains("marathon"), "{status}");
     }
-    for (subject, text) in
-        [("app:checkout", "no database"), ("app:search", "needs 640 CPUs"), ("app:backup", "no tape")]
-    {
+    for (subject, text) in [
+        ("service:checkout", "no database"),
+        ("service:search", "needs 640 CPUs"),
+        ("service:backup", "no tape"),
+    ] {
         eventually(SOON, text, || it.run(&["why", subject]).contains(text));
     }
-    for (filter, code) in [("app:search", 8), ("app:/search", 8), ("app:backup", 8)] {
+    for (filter, code) in [("service:search", 8), ("service:/search", 8), ("service:backup", 8)] {
         let output = it.cluster.run(&["status", filter]);
         assert!(output.code == Some(code) && !output.stdout.contains("/cart"), "{filter}: {output:?}");
     }
@@ -84,10 +86,12 @@ fn status_names_apps_with_their_causes_until_they_are_repaired() {
 fn status_rejects_a_workload_that_does_not_exist() {
     let it = Fixture::start();
     it.create(json!({"id": "shop/web", "instances": 0, "cmd": "true"}));
-    for filter in ["app:shop/web", "app:=/shop/web", "app:shop/", "app:Sh*", "not:app:typo"] {
+    for filter in
+        ["service:shop/web", "service:=/shop/web", "service:shop/", "service:Sh*", "not:service:typo"]
+    {
         it.run(&["status", filter]);
     }
-    for filter in ["app:typo", "app:shop/web,typo"] {
+    for filter in ["service:typo", "service:shop/web,typo"] {
         let output = it.cluster.run(&["status", filter]);
         assert!(output.code == Some(3) && output.stderr.contains("`typo`"), "{filter}: {output:?}");
     }
@@ -149,7 +153,7 @@ fn nothing_is_running_on_a_silent_agent() {
     });
     it.cluster.agents[0].signal("-STOP");
     wait_for_problem(&masters, "Service /web is on an absent agent  0 of 1 up");
-    for command in [&["ps"][..], &["tasks"], &["why", "app:web"], &["why", "task:web"]] {
+    for command in [&["ps"][..], &["tasks"], &["why", "service:web"], &["why", "task:web"]] {
         let output = it.run(command);
         assert!(!output.contains("running"), "{command:?}: {output}");
     }

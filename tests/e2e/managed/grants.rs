@@ -15,8 +15,8 @@ fn a_token_opens_one_object_of_one_agent() {
     let get = |path: &str| serde_json::from_str::<Value>(&master(path, &admin.token).1).unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     admin.ok(&["run", "web", "--", "echo marker; sleep 1000"]);
-    eventually(SOON, "the log is relayed", || admin.run(&["logs", "app:web"]).stdout.contains("marker"));
-    assert_eq!(admin.ok(&["exec", "-i=false", "app:web", "--", "echo", "inside"]), "inside");
+    eventually(SOON, "the log is relayed", || admin.run(&["logs", "service:web"]).stdout.contains("marker"));
+    assert_eq!(admin.ok(&["exec", "-i=false", "service:web", "--", "echo", "inside"]), "inside");
 
     let tasks = get("/tasks");
     let [agent, framework, task] = ["slave_id", "framework_id", "id"].map(|it| text(&tasks["tasks"][0][it]));

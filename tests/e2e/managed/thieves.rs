@@ -294,7 +294,9 @@ fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
     eventually_is(SOON, "the same tasks run", before, tasks);
     assert!(execute.try_wait().unwrap().is_none());
     execute.kill().and_then(|()| execute.wait()).unwrap();
-    eventually(SOON, "logs are relayed", || alice.run(&["logs", "app:/eng/web"]).stdout.contains("started"));
+    eventually(SOON, "logs are relayed", || {
+        alice.run(&["logs", "service:/eng/web"]).stdout.contains("started")
+    });
     let pinned = cluster.dir.path().join("people/alice/mesos/login-alice/authority.crt");
     assert_eq!(fs::read_to_string(pinned).unwrap(), new_ca.pem());
     let nested = format!("{} slurm squeue -h -o %i", binary().display());

@@ -174,7 +174,7 @@ fn the_commands_of_a_member_run_in_the_team_without_flags() {
         eventually(SOON, task, || alice.run(&["logs", task]).stdout.contains("as-the-team"));
     }
 
-    let (id, owner) = ("ops_db.instance-1f3c9ab2-77de-4d61-9e0f-000000000000._app.1", "app:/ops/db");
+    let (id, owner) = ("ops_db.instance-1f3c9ab2-77de-4d61-9e0f-000000000000._app.1", "service:/ops/db");
     let resources = [("cpus", 0.1), ("mem", 128.0)]
         .map(|(name, value)| json!({"name": name, "type": "SCALAR", "scalar": {"value": value}}));
     let forged = json!({"name": "ops.report", "task_id": {"value": id}, "resources": resources, "command": {"value": "true"}});

@@ -274,7 +274,7 @@ test('a service links to its logs and past events, and its task page offers no t
   assert.ok(await line.evaluate(it => it.isConnected))
   await page.goBack()
   await page.getByRole('link', { name: 'events', exact: true }).click()
-  await page.getByRole('row', { name: /staging/ }).getByRole('link', { name: 'app:/greeter' }).first().click()
+  await page.getByRole('row', { name: /staging/ }).getByRole('link', { name: '/greeter' }).first().click()
   await page.getByRole('button', { name: 'Kill…' }).waitFor()
   assert.equal(await page.getByRole('button', { name: /Tear down/ }).count(), 0)
   await page.screenshot({ path: `${shots}/app-task.png` })

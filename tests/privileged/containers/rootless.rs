@@ -133,7 +133,7 @@ fn a_server_switches_users_publishes_its_port_and_keeps_its_volume() {
     assert_eq!(code, Some(0), "{output}");
     eventually_is(SOON, "the second start", "hello\nhello\n".to_owned(), page);
     let script = "id -u; stat -c %u /data; umount /data 2>/dev/null || echo confined";
-    let inside = laptop.run(&["exec", "-i=false", "app:web", "--", "sh", "-c", script]);
+    let inside = laptop.run(&["exec", "-i=false", "service:web", "--", "sh", "-c", script]);
     assert_eq!(inside.stdout, "0\n999\nconfined\n", "{}", inside.stderr);
     let (code, output) = laptop.run(&["rm", "web", "--yes"]).into_combined();
     assert_eq!(code, Some(0), "{output}");
@@ -195,7 +195,7 @@ fn exec_enters_an_app_on_the_bridge() {
     assert_eq!(code, Some(0), "{output}");
     let script = "id -u; wget -Y off -qO- http://127.0.0.1:8000/";
     eventually_is(SOON, "the user and the page", "999\nhello\n".to_owned(), || {
-        laptop.run(&["exec", "-i=false", "app:db", "--", "sh", "-c", script]).stdout
+        laptop.run(&["exec", "-i=false", "service:db", "--", "sh", "-c", script]).stdout
     });
     laptop.stop_and_delete();
 }

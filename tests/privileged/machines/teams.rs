@@ -58,8 +58,15 @@ impl Site {
 
 /// Runs a script in a service of [`TEAM`]. Returns its output if it succeeds.
 fn exec(person: &Person, service: &str, script: &str) -> Option<String> {
-    let output =
-        person.run(&["exec", &format!("app:/{TEAM}/{service}"), "--", "/bin/busybox", "sh", "-ec", script]);
+    let output = person.run(&[
+        "exec",
+        &format!("service:/{TEAM}/{service}"),
+        "--",
+        "/bin/busybox",
+        "sh",
+        "-ec",
+        script,
+    ]);
     assert!(output.code != Some(125), "{script}: {output:?}");
     (output.code == Some(0)).then(|| output.stdout.trim().to_owned())
 }
@@ -201,7 +208,7 @@ fn services_reach_what_their_networks_allow() {
     }
     let fetch = format!("timeout 5 wget -qO- http://{}/name", address("shop/app"));
     assert_eq!(
-        other.run(&["exec", "app:/ops/blog/web", "--", "/bin/busybox", "sh", "-c", &fetch]).code,
+        other.run(&["exec", "service:/ops/blog/web", "--", "/bin/busybox", "sh", "-c", &fetch]).code,
         Some(1)
     );
     // Neither the bridge address nor a route of its own is a way out.

@@ -1,36 +1,31 @@
-//! The flags that every command has, unless it defines them itself: `--json`, and `--watch` for a list.
+//! `--json`, which every command has.
 
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use crate::output::{WatchFrame, capture, outln, watch};
+use crate::output::{capture, has_printed, outln};
 
 const JSON: &str = "json_report";
-const WATCH: &str = "watch_by_polling";
-/// The commands that run until they are stopped, or whose stdout is a stream of something else.
-#[rustfmt::skip]
-const STREAMING: &[&str] = &["agent", "api", "attach", "completion", "exec", "execute", "export", "files", "local", "master", "slurm", "top"];
+/// The commands without a result: they run until they are stopped, or write an archive or a script. Slurm's have their own flags.
+const WITHOUT: &[&str] = &["agent", "attach", "completion", "export", "local", "master", "slurm", "top"];
 
-/// Adds the flags to `command` and its subcommands.
+/// Adds the flag to `command` and its subcommands, unless they define it themselves.
 pub(super) fn add(command: Command) -> Command {
-    if STREAMING.contains(&command.get_name()) {
+    if WITHOUT.contains(&command.get_name()) {
         return command;
     }
-    let has = |name| command.get_arguments().any(|it| it.get_long() == Some(name));
-    let json = Arg::new(JSON)
-        .long("json")
-        .help("Print the result as one JSON object. The usual output goes to stderr");
-    let watch = Arg::new(WATCH).short('w').long("watch").help("Keep running and print changes");
+    let json = Arg::new(JSON).long("json").action(ArgAction::SetTrue);
     let only_groups = command.has_subcommands() && command.get_arguments().next().is_none();
-    let missing = [
-        (!only_groups && !has("json")).then_some(json),
-        (has("no-header") && !has("watch")).then_some(watch),
-    ];
-    command.args(missing.into_iter().flatten().map(|it| it.action(ArgAction::SetTrue))).mut_subcommands(add)
+    let lacks = !only_groups && command.get_arguments().all(|it| it.get_long() != Some("json"));
+    command
+        .args(
+            lacks.then(|| json.help("Print the result as one JSON object. The usual output goes to stderr")),
+        )
+        .mut_subcommands(add)
 }
 
-/// Calls `run` as these flags say.
+/// Calls `run`. With `--json`, stdout always gets JSON: what the command prints itself, or else a report.
 pub(crate) fn run_with(
     matches: &ArgMatches,
     run: impl Fn() -> anyhow::Result<ExitCode>,
@@ -39,28 +34,16 @@ pub(crate) fn run_with(
         std::iter::successors(Some(matches), |it| Some(it.subcommand()?.1))
             .any(|it| matches!(it.try_get_one(id), Ok(Some(&true))))
     };
-    if is_set(WATCH) {
-        let mut earlier = String::new();
-        return watch(|| {
-            let (result, captured) = capture(false, &run);
-            let whole = result.map(|_| captured.text)?;
-            let delta = if std::mem::replace(&mut earlier, whole.clone()) == whole {
-                String::new()
-            } else {
-                whole.clone()
-            };
-            Ok(WatchFrame { whole, delta })
-        });
+    let (result, mut report) = if is_set(JSON) { capture(run) } else { (run(), Default::default()) };
+    if is_set(JSON) || is_set("json") && result.is_err() && !has_printed() {
+        report
+            .fields
+            .insert("ok".to_owned(), result.as_ref().is_ok_and(|it| *it == ExitCode::SUCCESS).into());
+        report.fields.insert("output".to_owned(), report.text.lines().collect());
+        report
+            .fields
+            .extend(result.as_ref().err().map(|error| ("error".to_owned(), format!("{error:#}").into())));
+        outln!("{}", serde_json::Value::Object(report.fields));
     }
-    if !is_set(JSON) {
-        return run();
-    }
-    let (result, mut report) = capture(true, run);
-    report.fields.insert("ok".to_owned(), result.as_ref().is_ok_and(|it| *it == ExitCode::SUCCESS).into());
-    report.fields.insert("output".to_owned(), report.text.lines().collect());
-    report
-        .fields
-        .extend(result.as_ref().err().map(|error| ("error".to_owned(), format!("{error:#}").into())));
-    outln!("{}", serde_json::Value::Object(report.fields));
     result
 }

@@ -13,61 +13,26 @@ const VERBS: &[&str] = &[
     "terminate", "trigger", "uncordon", "undo", "unreserve", "update", "upgrade", "wait", "watch", "wipe",
 ];
 
-const REMOVES: &[&str] = &["del", "delete", "destroy", "drop", "purge", "remove", "rm", "unreserve"];
-const STOPS: &[&str] =
-    &["abort", "cancel", "end", "evict", "kill", "pause", "shutdown", "stop", "suspend", "terminate"];
-const CREATES: &[&str] = &["add", "create", "launch", "new", "reserve", "run", "submit"];
-const NO_KILL: &str =
-    "only its framework can kill a task: see `mesos stop`, `mesos restart` and `mesos frameworks teardown`";
-
-/// Hints, as (command or `None` for any, verbs, text).
-const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
-    (Some("ps"), VERBS, "`mesos --help` lists the commands"),
-    (Some("tasks"), REMOVES, NO_KILL),
-    (Some("tasks"), STOPS, NO_KILL),
-    (Some("tasks"), CREATES, "use `mesos execute`"),
-    (Some("agents"), REMOVES, "use `mesos agents gone AGENT`"),
-    (Some("agents"), STOPS, "use `mesos agents drain AGENT`"),
-    (Some("frameworks"), REMOVES, "use `mesos frameworks teardown FRAMEWORK`"),
-    (Some("frameworks"), STOPS, "use `mesos frameworks teardown FRAMEWORK`"),
-    (Some("secrets"), &["get", "inspect", "show"], "only tasks receive the value of a secret"),
-    (Some("volumes"), REMOVES, "use `mesos volumes destroy AGENT VOLUME`"),
-    (None, &["log", "logs"], "use `mesos logs`"),
+/// Hints, for commands whose own subcommands would mislead.
+const ADVICE: [(&str, &str); 3] = [
+    ("ps", "`mesos --help` lists the commands"),
+    (
+        "tasks",
+        "only its framework can change a task: see `mesos stop`, `mesos restart` and `mesos frameworks teardown`",
+    ),
+    ("secrets", "it has set and remove, and only tasks receive the value of a secret"),
 ];
 
-/// Commands that accept `list FILTER`. `SHOWS` has the commands that accept `show NAME`.
-const LISTS: &[&str] = &[
-    "admin masters",
-    "agents",
-    "events",
-    "frameworks",
-    "offers",
-    "ps",
-    "reservations",
-    "roles",
-    "secrets",
-    "tasks",
-    "volumes",
-];
+/// The commands that accept `show NAME`.
 const SHOWS: &[&str] = &["admin masters", "agents", "events", "frameworks", "offers", "roles", "tasks"];
 
 /// A filter contains a word that looks like a subcommand.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum VerbError {
-    #[error("`mesos {command}` has no command `{verb}`; {advice}{}", filter_hint(command, verb))]
-    Unknown { command: String, verb: String, advice: String },
-    #[error(
-        "`{verb}` must come first and needs a name: `mesos {command} {verb} …`{}",
-        filter_hint(command, verb)
-    )]
-    Misplaced { command: String, verb: String },
-}
-
-fn filter_hint(command: &str, verb: &str) -> String {
-    match LISTS.contains(&command) {
-        true => format!(". To filter by this word: `mesos {command} list {verb}`"),
-        false => String::new(),
-    }
+    #[error("`mesos {command}` has no command `{verb}`; {advice}{hint}")]
+    Unknown { command: String, verb: String, advice: String, hint: String },
+    #[error("`{verb}` must come first and needs a name: `mesos {command} {verb} …`{hint}")]
+    Misplaced { command: String, verb: String, hint: String },
 }
 
 /// Strips a leading `list` or `ls` from a filter.
@@ -88,19 +53,25 @@ pub(super) fn filter_of(matches: &ArgMatches) -> Vec<&str> {
 pub(super) fn check(name: &str, command: &Command, matches: &ArgMatches) -> Result<(), VerbError> {
     let words = filter_of(matches);
     let is_show = |word: &str| matches!(word, "show" | "inspect") && SHOWS.contains(&name);
-    let is_list = LISTS.contains(&name) && without_list(&words).len() < words.len();
-    if is_list || matches!(words[..], [first, _, ..] if is_show(first)) {
+    let is_list = command.get_arguments().any(|it| it.get_id() == "until");
+    let has_list = is_list && without_list(&words).len() < words.len();
+    // The audit log is searched for verbs.
+    if has_list || name == "admin audit" || matches!(words[..], [first, _, ..] if is_show(first)) {
         return Ok(());
     }
     let is_verb =
         |word: &&&str| VERBS.contains(&&*word.to_lowercase()) || command.find_subcommand(word).is_some();
     let Some(verb) = words.iter().find(is_verb) else { return Ok(()) };
+    let hint =
+        if is_list { format!(". To filter by this word: `mesos {name} list {verb}`") } else { String::new() };
     if is_show(verb) || command.find_subcommand(verb).is_some() {
-        return Err(VerbError::Misplaced { command: name.to_owned(), verb: (*verb).to_owned() });
+        return Err(VerbError::Misplaced { command: name.to_owned(), verb: (*verb).to_owned(), hint });
     }
-    let advice = ADVICE.iter().find(|(of, verbs, _)| of.is_none_or(|of| of == name) && verbs.contains(verb));
-    let advice = advice.map_or_else(|| overview(name, command), |(.., advice)| (*advice).to_owned());
-    Err(VerbError::Unknown { command: name.to_owned(), verb: (*verb).to_owned(), advice })
+    let advice = ADVICE
+        .iter()
+        .find(|(of, _)| *of == name)
+        .map_or_else(|| overview(name, command), |(_, it)| (*it).to_owned());
+    Err(VerbError::Unknown { command: name.to_owned(), verb: (*verb).to_owned(), advice, hint })
 }
 
 fn overview(name: &str, command: &Command) -> String {
@@ -146,19 +117,18 @@ mod tests {
                 // The first argument of `mesos ui` selects the page.
                 let line =
                     if name == "ui" { format!("ui tasks {verb}") } else { format!("{name} {verb} web") };
-                assert!(checked(&line).is_err(), "{line}");
+                assert_eq!(checked(&line).is_err(), name != "admin audit", "{line}");
             }
             n_checked += 1;
         }
-        // `admin masters` is not a client command.
-        assert!(n_checked >= LISTS.len() - 1);
+        assert!(n_checked >= 20, "{n_checked}");
     }
 
     #[test]
     fn the_error_names_the_right_command_and_the_way_to_filter() {
         assert_eq!(
             checked("agents rm a1").unwrap_err().to_string(),
-            "`mesos agents` has no command `rm`; use `mesos agents gone AGENT`. To filter by this word: `mesos agents list rm`"
+            "`mesos agents` has no command `rm`; it has show, drain, deactivate, reactivate, gone. To filter by this word: `mesos agents list rm`"
         );
         for line in ["agents a1 drain", "agents -o json drain a1", "tasks show"] {
             assert!(matches!(checked(line), Err(VerbError::Misplaced { .. })), "{line}");

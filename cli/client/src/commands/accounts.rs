@@ -19,7 +19,7 @@ use rand::distr::{Alphanumeric, SampleString};
 use crate::change::ChangeFlags;
 use crate::client::{Client, ClusterFlags, percent_encode};
 use crate::error::CommandError;
-use crate::lists::{List, OutputFlags, column, print_all};
+use crate::lists::{List, ListFlags, column};
 use crate::output::{now, outln, span};
 use crate::{http, prompt};
 
@@ -27,10 +27,6 @@ use crate::{http, prompt};
 const PASSWORD_LEN: usize = 20;
 
 static ACCOUNTS: List<AccountRow> = List {
-    view: "accounts",
-    name: "name",
-    key: &["name"],
-    name_fields: &["name"],
     columns: &[
         column("NAME", |row| row.name.clone()),
         column("ADMIN", |row| if row.admin { "yes" } else { "no" }.to_owned()),
@@ -40,13 +36,10 @@ static ACCOUNTS: List<AccountRow> = List {
             teams.chain(row.monitor.then(|| "all (monitor)".to_owned())).collect::<Vec<_>>().join(", ")
         }),
     ],
+    ..List::of("accounts", &["name"])
 };
 
 static TOKENS: List<TokenRow> = List {
-    view: "tokens",
-    name: "id",
-    key: &["id"],
-    name_fields: &["id"],
     columns: &[
         column("ID", |row| row.id.clone()),
         column("ACCOUNT", |row| row.account.clone()),
@@ -54,11 +47,13 @@ static TOKENS: List<TokenRow> = List {
         column("AGE", |row| span((now() - row.created_at as f64).max(0.0))),
         column("EXPIRES IN", |row| span((row.expires_at as f64 - now()).max(0.0))),
     ],
+    ..List::of("tokens", &["id", "account"])
 };
 
 #[derive(Args, Debug, Clone)]
-#[command(args_conflicts_with_subcommands = true)]
+#[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
+  mesos admin accounts teams:eng                   a team's accounts; only cluster admins see those of others
   mesos admin accounts add alice --team eng        prints her password and her login command
   mesos admin accounts password                    change your own password
   mesos admin accounts add ci --team eng --tokens-only
@@ -71,23 +66,13 @@ pub(crate) struct AccountsFlags {
     #[command(subcommand)]
     command: Option<AccountsCommand>,
     #[command(flatten)]
-    form: OutputFlags,
-    #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
 enum AccountsCommand {
     /// Create an account. Unless you give a password, prints a random one.
     Add(AddFlags),
-    /// List the accounts. Only cluster admins see other accounts than their own.
-    #[command(alias = "ls")]
-    List {
-        #[command(flatten)]
-        form: OutputFlags,
-        #[command(flatten)]
-        cluster: ClusterFlags,
-    },
     /// Remove an account, revoke its tokens, and disconnect its clients.
     Remove {
         name: String,
@@ -120,15 +105,8 @@ enum AccountsCommand {
         #[command(flatten)]
         cluster: ClusterFlags,
     },
-    /// List tokens and login sessions, without their secrets.
-    Tokens {
-        /// List only the tokens of this account.
-        name: Option<String>,
-        #[command(flatten)]
-        form: OutputFlags,
-        #[command(flatten)]
-        cluster: ClusterFlags,
-    },
+    /// List tokens and login sessions, without their secrets. `account:NAME` selects those of one account.
+    Tokens(ListFlags),
     /// Revoke a token or a login session, and disconnect its clients.
     Revoke {
         /// The ID from `mesos admin accounts tokens`, or the token itself.
@@ -168,12 +146,10 @@ struct AddFlags {
     change: ChangeFlags,
 }
 
-pub(crate) fn run(AccountsFlags { command, form, cluster }: AccountsFlags) -> anyhow::Result<ExitCode> {
-    match command.unwrap_or(AccountsCommand::List { form, cluster }) {
+pub(crate) fn run(AccountsFlags { command, list }: AccountsFlags) -> anyhow::Result<ExitCode> {
+    let Some(command) = command else { return list.print(&ACCOUNTS, accounts).map(|()| ExitCode::SUCCESS) };
+    match command {
         AccountsCommand::Add(flags) => add(flags)?,
-        AccountsCommand::List { form, cluster } => {
-            print_all(&ACCOUNTS, &accounts(&cluster.client()?)?, &form)
-        }
         AccountsCommand::Remove { name, flags } => {
             let client = flags.client()?;
             check_exists(&client, &name)?;
@@ -207,15 +183,7 @@ pub(crate) fn run(AccountsFlags { command, form, cluster }: AccountsFlags) -> an
             )?)?;
             outln!("{}", issued.token);
         }
-        AccountsCommand::Tokens { name, form, cluster } => {
-            let client = cluster.client()?;
-            let mut tokens: Vec<TokenRow> = client.get_json("/tokens")?;
-            if let Some(name) = name {
-                check_exists(&client, &name)?;
-                tokens.retain(|token| token.account == name);
-            }
-            print_all(&TOKENS, &tokens, &form);
-        }
+        AccountsCommand::Tokens(list) => list.print(&TOKENS, |client| client.get_json("/tokens"))?,
         AccountsCommand::Revoke { id, flags } => {
             let (client, id) =
                 (flags.client()?, AccountToken::parse(&id).map_or(id.as_str(), |token| token.id));

@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use libprocess::inspect::{Activity, FlowActivity};
+use mesos_api::views::AgentRow;
 use mesos_client::HttpClient;
 use mesos_detector::HostPort;
-use serde::Deserialize;
 
-use crate::client::{Client, ClusterFlags, classify, percent_encode, with_query};
+use crate::client::{Client, ClusterFlags, classify, percent_encode};
 use crate::error::CommandError;
 use crate::output::{Rows, number, outln, print};
 use crate::{flags, http};
@@ -104,20 +104,7 @@ fn find_node(
     node: &str,
     (path, relayed): Endpoint,
 ) -> anyhow::Result<(HttpClient, HostPort, String)> {
-    #[derive(Deserialize)]
-    struct Agents {
-        rows: Vec<Agent>,
-    }
-    #[derive(Deserialize)]
-    struct Agent {
-        id: String,
-        #[serde(default)]
-        host: String,
-        address: Option<String>,
-    }
-    let list = |filter| {
-        client.get_json::<Agents>(&with_query("/views/agents", &[("filter", filter), ("rows", "1000")]))
-    };
+    let list = |filter| client.rows::<AgentRow<'_>>("agents", filter);
     let of_agent = |id: &str, address: HostPort| {
         anyhow::Ok(if client.needs_relay() {
             (http::client(), client.leader()?, format!("/relay/agents/{}/{relayed}", percent_encode(id)))
@@ -128,16 +115,16 @@ fn find_node(
     if node.contains(':') {
         // A daemon can be inspected by its address even if no master leads.
         let (address, agents) = (node.parse()?, list(""));
-        let agent =
-            agents.ok().and_then(|it| it.rows.into_iter().find(|it| it.address.as_deref() == Some(node)));
+        let agent = agents.ok().and_then(|it| it.into_iter().find(|it| it.address.as_deref() == Some(node)));
         return match agent {
             Some(agent) => of_agent(&agent.id, address),
             None => Ok((http::client(), address, path.to_owned())),
         };
     }
-    let mut agents = list(node)?.rows;
-    if agents.iter().any(|agent| agent.id == node || agent.host == node) {
-        agents.retain(|agent| agent.id == node || agent.host == node);
+    let mut agents = list(node)?;
+    let is_named = |agent: &AgentRow<'_>| agent.id == node || agent.host.as_deref() == Some(node);
+    if agents.iter().any(is_named) {
+        agents.retain(is_named);
     } else {
         let (leader, actor) = (client.leader()?, format!("/relay/actors/{}", percent_encode(node)));
         if !matches!(http::client().open(&leader, &actor), Err(mesos_client::Error::Api { status: 404, .. }))

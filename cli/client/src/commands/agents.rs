@@ -10,18 +10,16 @@ use mesos_api::protobuf;
 use mesos_api::v1::AgentId;
 use mesos_api::v1::master::call;
 use mesos_client::IntoCall;
-use serde::Deserialize;
 
 use crate::change::{Agent, ChangeFlags, counted, has_id, hosts, task_count, volume_id};
-use crate::client::{Client, with_query};
+use crate::client::Client;
 use crate::error::CommandError;
 use crate::lists::ListFlags;
 use crate::output::{outln, span};
+use crate::task_io::sandbox::{TERMINAL_STATES, Task};
 use crate::vacate::Impact;
 use crate::{flags, lists, vacate};
 
-/// How often draining agents are polled.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// With more busy agents than this, the affected frameworks are not counted.
 const QUERIED_AGENTS_MAX: usize = 50;
 
@@ -143,14 +141,6 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
 
 /// Summarizes the agents' workload, e.g. `31 tasks of 3 frameworks`.
 fn describe_workload(client: &Client, agents: &[Agent]) -> anyhow::Result<String> {
-    #[derive(Deserialize)]
-    struct Tasks {
-        rows: Vec<Task>,
-    }
-    #[derive(Deserialize)]
-    struct Task {
-        framework_id: String,
-    }
     let tasks = task_count(agents);
     let busy: Vec<_> = agents.iter().filter(|agent| agent.tasks > 0.0).collect();
     if busy.is_empty()
@@ -161,11 +151,9 @@ fn describe_workload(client: &Client, agents: &[Agent]) -> anyhow::Result<String
     }
     let mut frameworks = BTreeSet::new();
     for agent in busy {
-        let ended = "finished,failed,killed,error,lost,dropped,unreachable,gone,unknown";
-        let filter = format!("agent_id:={} not:state:{ended}", agent.id);
-        let found: Tasks =
-            client.get_json(&with_query("/views/tasks", &[("filter", &filter), ("rows", "1000")]))?;
-        frameworks.extend(found.rows.into_iter().map(|task| task.framework_id));
+        let tasks: Vec<Task> = client
+            .rows("tasks", &format!("agent_id:={} not:state:{TERMINAL_STATES},unreachable", agent.id))?;
+        frameworks.extend(tasks.into_iter().map(|task| task.framework_id));
     }
     Ok(format!("{tasks} of {}", counted(frameworks.len() as f64, "framework")))
 }
@@ -201,16 +189,6 @@ fn describe_unknown_loss(host: &str, kept: &[&str]) -> String {
     )
 }
 
-/// Fetches an agent's current state. `None` if it is no longer listed.
-fn current_state(client: &Client, id: &str) -> anyhow::Result<Option<Agent>> {
-    #[derive(Deserialize)]
-    struct Agents {
-        rows: Vec<Agent>,
-    }
-    let found: Agents = client.get_json(&with_query("/views/agents", &[("filter", &format!("id:={id}"))]))?;
-    Ok(found.rows.into_iter().next())
-}
-
 /// Shows the number of remaining tasks until all agents are drained.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Result<ExitCode> {
@@ -219,7 +197,7 @@ fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Resu
     while !agents.is_empty() {
         let (mut waiting, mut empty, mut left) = (Vec::new(), Vec::new(), 0.0);
         for agent in agents {
-            match current_state(client, &agent.id)? {
+            match client.rows::<Agent>("agents", &format!("id:={}", agent.id))?.pop() {
                 Some(now) if now.state == "active" => {
                     return Err(
                         CommandError::Conflict(format!("{}: the drain was cancelled", now.host)).into()
@@ -253,7 +231,7 @@ fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Resu
         }
         agents = waiting;
         if !agents.is_empty() {
-            std::thread::sleep(POLL_INTERVAL);
+            std::thread::sleep(crate::poll::INTERVAL);
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -63,6 +63,7 @@ pub(crate) fn run(flags: ApiFlags) -> anyhow::Result<ExitCode> {
     if is_query || body.is_some() {
         let reply = body.and_then(|body| serde_json::from_str::<Value>(&body).ok());
         let reply = reply.filter(|reply| reply.get("type").is_some()).ok_or_else(|| client.not_a_master())?;
+        crate::output::record("response", &reply);
         print(&format!("{}\n", serde_json::to_string_pretty(&reply)?));
     }
     Ok(ExitCode::SUCCESS)

@@ -1,30 +1,32 @@
 //! `mesos admin audit`: merges the audit logs of all masters.
 
+use std::cell::Cell;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use mesos_api::Timestamp;
 use mesos_api::error::ErrorCode;
-use mesos_api::views::{MasterRow, Page};
-use mesos_api::{Timestamp, json};
+use mesos_api::views::MasterRow;
 use mesos_auth::audit::{Entry, LIMIT_MAX, Outcome};
 
-use crate::client::{Client, ClusterFlags, classify, with_query};
-use crate::output::{Rows, now, outln};
+use crate::args::without_list;
+use crate::client::{Client, classify, with_query};
+use crate::lists::{List, ListFlags, column};
+use crate::output::now;
 use crate::{flags, http};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos admin audit                                the latest 100 entries
-  mesos admin audit /eng/web                       who changed an app
+  mesos admin audit /eng/web                       who changed a service
   mesos admin audit exec --account=alice           the shells that one person opened
   mesos admin audit --outcome=denied --since=1h -o jsonl
 
+The first word of FILTER and the flags search the whole log. Other terms narrow the entries that this finds.
 Each master records the requests that it served. If one does not respond, the command prints the rest and fails.")]
 pub(crate) struct AuditFlags {
-    /// Show only entries with this action, or whose object contains this text.
-    text: Option<String>,
     /// Show only the entries of this account.
     #[arg(long, value_name = "NAME")]
     account: Option<String>,
@@ -37,15 +39,21 @@ pub(crate) struct AuditFlags {
     /// Show at most this many of the latest entries.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..LIMIT_MAX as i64))]
     limit: u32,
-    /// Print a JSON array, or one JSON object per line.
-    #[arg(short = 'o', long, value_name = "FORMAT", value_parser = ["json", "jsonl"])]
-    output: Option<String>,
-    /// The same as --output=json.
-    #[arg(long = "json", conflicts_with = "output")]
-    json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
+
+static ENTRIES: List<Entry> = List {
+    columns: &[
+        column("TIME", |it| it.time.to_string()),
+        column("ACCOUNT", |it| it.account.as_deref().unwrap_or("-").to_owned()),
+        column("ADDRESS", |it| it.address.map_or("-".to_owned(), |it| it.to_string())),
+        column("OUTCOME", |it| it.outcome.name()),
+        column("ACTION", |it| it.action.clone()),
+        column("OBJECT", |it| it.object.clone()),
+    ],
+    ..List::of("audit entries", &["object", "action"])
+};
 
 pub(crate) fn run(flags: AuditFlags) -> anyhow::Result<ExitCode> {
     let since = flags.since.map(|it| Timestamp(((now() - it.as_secs_f64()) * 1000.0) as u64).to_string());
@@ -55,37 +63,30 @@ pub(crate) fn run(flags: AuditFlags) -> anyhow::Result<ExitCode> {
         ("since", since),
         ("account", flags.account),
         ("outcome", flags.outcome.map(Outcome::name)),
-        ("text", flags.text),
+        ("text", without_list(&flags.list.rows.filter).iter().find(|it| !it.contains(':')).cloned()),
     ];
     let query: Vec<_> = query.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
-    let (client, path) = (flags.cluster.client()?, with_query("/audit", &query));
-    let masters: Page<MasterRow<'_>> = client.get_json("/views/masters")?;
-    let mut entries = read(&client, &client.leader()?.to_string(), &path)?;
-    let mut code = ExitCode::SUCCESS;
-    for standby in masters.rows.iter().filter(|it| it.state != "leader") {
-        match read(&client, &standby.host, &path) {
-            Ok(more) => entries.extend(more),
-            Err(error) => {
-                eprintln!("mesos: the entries of {} are missing: {error:#}", standby.host);
-                code = ExitCode::FAILURE;
+    let (path, code, is_cut) = (with_query("/audit", &query), Cell::new(ExitCode::SUCCESS), Cell::new(false));
+    flags.list.print(&ENTRIES, |client| {
+        let mut entries = read(client, &client.leader()?.to_string(), &path)?;
+        for standby in client.rows::<MasterRow<'_>>("masters", "not:state:leader")? {
+            match read(client, &standby.host, &path) {
+                Ok(more) => entries.extend(more),
+                Err(error) => {
+                    eprintln!("mesos: the entries of {} are missing: {error:#}", standby.host);
+                    code.set(ExitCode::FAILURE);
+                }
             }
         }
-    }
-    entries.sort_by_key(|entry| entry.time);
-    let (earlier, entries) = entries.split_at(entries.len().saturating_sub(flags.limit as usize));
-    if !earlier.is_empty() {
-        eprintln!("mesos: there are earlier entries; raise --limit to see them");
-    }
-    match flags.output.as_deref().or(flags.json.then_some("json")) {
-        Some("json") => outln!("{}", json::to_string(entries)),
-        Some(_) => entries.iter().for_each(|entry| outln!("{}", json::to_string(entry))),
-        None => {
-            let heads = ["TIME", "ACCOUNT", "ADDRESS", "OUTCOME", "ACTION", "OBJECT"].map(|it| (it, false));
-            let rows: Vec<_> = entries.iter().map(row).collect();
-            outln!("{}", Rows::new(heads.to_vec(), true).lines(&rows).trim_end());
+        entries.sort_by_key(|entry| entry.time);
+        if entries.drain(..entries.len().saturating_sub(flags.limit as usize)).len() > 0
+            && !is_cut.replace(true)
+        {
+            eprintln!("mesos: there are earlier entries; raise --limit to see them");
         }
-    }
-    Ok(code)
+        Ok(entries)
+    })?;
+    Ok(code.get())
 }
 
 fn read(client: &Client, master: &str, path: &str) -> anyhow::Result<Vec<Entry>> {
@@ -95,15 +96,4 @@ fn read(client: &Client, master: &str, path: &str) -> anyhow::Result<Vec<Entry>>
         "{master} keeps no audit log, because it does not authenticate clients; `mesos init` creates a cluster that does"
     );
     client.parse(&response.into_ok_body().map_err(classify).context("could not read the audit log")?)
-}
-
-fn row(entry: &Entry) -> Vec<String> {
-    vec![
-        entry.time.to_string(),
-        entry.account.as_deref().unwrap_or("-").to_owned(),
-        entry.address.map_or("-".to_owned(), |it| it.to_string()),
-        entry.outcome.name(),
-        entry.action.clone(),
-        entry.object.clone(),
-    ]
 }

@@ -8,9 +8,19 @@ use clap::{Args, Subcommand};
 use crate::contexts::{Cluster, Config, color, context_name};
 use crate::error::CommandError;
 use crate::flags;
-use crate::output::{Rows, print};
+use crate::lists::{List, RowFlags, column, fields, lines_of, text};
+
+static CONTEXTS: List = List {
+    columns: &[
+        column("", |row| if row["is_current"] == true { "*" } else { "" }.to_owned()),
+        column("CONTEXT", |row| text(row, "name")),
+        column("MASTERS", |row| text(row, "master")),
+    ],
+    ..List::of("contexts", &["name", "master"])
+};
 
 #[derive(Args, Debug, Clone)]
+#[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
   mesos contexts add prod --master m1:5050,m2:5050,m3:5050
   mesos contexts add prod --master m1:5050 --principal alice --secret-file ~/.prod
@@ -24,6 +34,8 @@ Contexts are stored in ~/.config/mesos/config.toml, which only you can read.")]
 pub(crate) struct ContextsFlags {
     #[command(subcommand)]
     command: Option<ContextsCommand>,
+    #[command(flatten)]
+    list: RowFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
@@ -67,11 +79,7 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
     let _lock = flags.command.is_some().then(Config::lock).transpose()?;
     let mut config = Config::read()?;
     match flags.command {
-        None => {
-            if config.contexts.is_empty() {
-                eprintln!("no contexts; add one with `mesos contexts add NAME --master HOST:PORT`");
-            }
-        }
+        None => {}
         Some(ContextsCommand::Add {
             name,
             master,
@@ -135,12 +143,15 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
         }
     }
     let row = |(name, cluster): (&String, &Cluster)| {
-        let chosen = if config.context.as_ref() == Some(name) { "*" } else { "" };
-        vec![chosen.to_owned(), name.clone(), cluster.master.clone()]
+        fields(
+            &serde_json::json!({ "name": name, "master": cluster.master, "is_current": config.context.as_ref() == Some(name) }),
+        )
     };
-    let rows: Vec<_> = config.contexts.iter().map(row).collect();
-    if !rows.is_empty() {
-        print(&Rows::new(vec![("", false); 3], false).lines(&rows));
-    }
+    flags.list.print(
+        &CONTEXTS,
+        &[],
+        || Ok(config.contexts.iter().map(row).collect()),
+        |rows, form| lines_of(&CONTEXTS, rows, form),
+    )?;
     Ok(ExitCode::SUCCESS)
 }

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use anyhow::{Context, ensure};
 use clap::Args;
 
-use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
+use super::jobs::session::QueueSession;
 use super::submit;
 use crate::change::confirm;
 use crate::client::ClusterFlags;
@@ -52,19 +52,15 @@ pub(crate) struct CpFlags {
 pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
     let Some((task, path)) = split_path(&client, &flags.from) else {
-        submit::fetch(
-            &QueueSession::of(&client).with_timeout(MASTER_TIMEOUT),
-            &flags.from,
-            flags.to,
-            flags.release,
-        )
-        .map_err(|error| match error.downcast_ref() {
-            Some(CommandError::Usage(why)) => {
-                CommandError::Usage(format!("{why}. For one file, write NAME:PATH, such as web:stdout"))
-                    .into()
-            }
-            _ => error,
-        })?;
+        submit::fetch(&QueueSession::patient(&client), &flags.from, flags.to, flags.release).map_err(
+            |error| match error.downcast_ref() {
+                Some(CommandError::Usage(why)) => {
+                    CommandError::Usage(format!("{why}. For one file, write NAME:PATH, such as web:stdout"))
+                        .into()
+                }
+                _ => error,
+            },
+        )?;
         return Ok(ExitCode::SUCCESS);
     };
     let Some(to) = flags.to.filter(|_| !flags.release) else {

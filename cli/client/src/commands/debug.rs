@@ -11,9 +11,9 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use mesos_api::views::{AgentRow, FrameworkRow};
 use mesos_client::{Error, HttpClient};
 use mesos_detector::HostPort;
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::client::{Client, ClusterFlags, percent_encode, with_query};
@@ -63,7 +63,7 @@ The bundle contains the cluster state, flags, metrics before and after, the mess
 why frameworks get no offers, log tails, and the latest events. Secrets and environments are omitted, but it names hosts,
 tasks and commands. A daemon that does not respond is skipped. Anything that could not be collected is listed in `missing.txt`.")]
 pub(crate) struct DebugFlags {
-    /// Agents to include, as a `mesos agents` filter, or app:NAME. Agents that are not active are picked first.
+    /// Agents to include, as a `mesos agents` filter, or service:NAME. Agents that are not active are picked first.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
     /// How long to record events.
@@ -77,23 +77,6 @@ pub(crate) struct DebugFlags {
     out: Option<PathBuf>,
     #[command(flatten)]
     cluster: ClusterFlags,
-}
-
-#[derive(Deserialize)]
-struct Rows<T> {
-    rows: Vec<T>,
-}
-
-#[derive(Deserialize)]
-struct Agent {
-    id: String,
-    state: String,
-    address: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Framework {
-    id: String,
 }
 
 /// A daemon to collect from.
@@ -145,8 +128,8 @@ pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
     agents.iter().for_each(|agent| archive.collect(agent, &AGENT_ENDPOINTS));
     let leader = Daemon { folder: "cluster".to_owned(), ..of_master(&leader) };
     archive.collect(&leader, &LEADER_ENDPOINTS);
-    let asked = with_query("/views/frameworks", &[("filter", "not:state:ended"), ("rows", "1000")]);
-    for framework in client.get_json::<Rows<Framework>>(&asked)?.rows.iter().take(EXPLAINED_MAX) {
+    for framework in client.page::<FrameworkRow<'_>>("frameworks", "not:state:ended", "", EXPLAINED_MAX)?.rows
+    {
         let id = &framework.id;
         let (name, asked) = (format!("why-{id}"), format!("/views/why?of={}", percent_encode(id)));
         archive.collect(&leader, &[(&*name, &*asked)]);
@@ -187,15 +170,13 @@ fn agents(client: &Client, filter: &str, n: usize) -> anyhow::Result<Vec<Daemon>
         let ids: Vec<_> = ids.iter().take(n).map(|id| format!("={id}")).collect();
         return agents(client, &format!("id:{}", ids.join(",")), n);
     }
-    let mut found = client
-        .get_json::<Rows<Agent>>(&with_query("/views/agents", &[("filter", filter), ("rows", "1000")]))?
-        .rows;
+    let mut found: Vec<AgentRow<'_>> = client.rows("agents", filter)?;
     if found.is_empty() && !filter.is_empty() {
         return Err(crate::error::CommandError::NotFound(format!("no agents match `{filter}`")).into());
     }
     found.sort_by_key(|agent| agent.state == "active");
     let relay = client.needs_relay().then(|| client.leader()).transpose()?;
-    let daemon = |agent: Agent| {
+    let daemon = |agent: AgentRow<'_>| {
         let address = agent.address?.parse().ok()?;
         let folder = format!("agent-{}", agent.id);
         Some(match relay.clone() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use mesos_api::views::{EventRow, OTHER_EVENTS_MAX, Page, Summary, TASK_EVENTS_MAX};
 
-use crate::client::{Client, with_query};
+use crate::client::Client;
 use crate::flags;
 use crate::lists::{self, EVENTS, ListFlags};
 use crate::output::{now, span};
@@ -14,7 +14,7 @@ use crate::output::{now, span};
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos events                               recent events, then new events until Ctrl-C
-  mesos events --since=1h app:web            what happened to an app in the last hour
+  mesos events --since=1h service:web        what happened to a service in the last hour
   mesos events role:eng state:failed         task failures in one role
   mesos events agent:a71 -o jsonl            one JSON object per line
 
@@ -29,26 +29,26 @@ pub(crate) struct EventsFlags {
 
 pub(crate) fn run(EventsFlags { since, mut list }: EventsFlags) -> anyhow::Result<ExitCode> {
     let Some(period) = since else {
-        list.watch = true;
+        list.rows.watch = true;
         return lists::run(&EVENTS, list);
     };
     let client = list.cluster.client()?;
     warn_if_incomplete(&client, period)?;
     let mut term = format!("since:{}s", period.as_secs_f64().ceil());
     // Select by sequence number, or the pages would shift as events leave the period.
-    if !list.watch
+    if !list.rows.watch
         && let Some(first) = oldest(&client, &term)?.rows.first()
     {
         term = format!("not:n:<{}", first.n);
     }
-    list.filter.push(term);
-    list.sort.get_or_insert_with(|| "n".to_owned());
+    list.rows.filter.push(term);
+    list.rows.sort.get_or_insert_with(|| "n".to_owned());
     lists::run(&EVENTS, list)
 }
 
 /// Returns a page with only the oldest matching event.
 fn oldest(client: &Client, filter: &str) -> anyhow::Result<Page<EventRow<'static>>> {
-    client.get_json(&with_query("/views/events", &[("filter", filter), ("sort", "n"), ("rows", "1")]))
+    client.page("events", filter, "n", 1)
 }
 
 /// Says so if the history is shorter than `period`, because a gap would look like a quiet cluster.

@@ -8,9 +8,25 @@ use clap::Args;
 
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
+use crate::lists::{List, OutputFlags, age, amount, column, lines_of};
 use crate::names::{sandbox_task, split_path};
-use crate::output::{Rows, now, number, print, span};
+use crate::output::{number, print};
+use crate::task_io::sandbox::File;
 use crate::terminal::TaskOutput;
+
+static FILES: List<File> = List {
+    columns: &[
+        column("MODE", |it| it.mode.clone()),
+        column("USER", |it| it.uid.clone()),
+        amount("SIZE", |it| number(it.size as f64)),
+        column("AGE", |it| age(Some(it.mtime))),
+        column("NAME", |it| {
+            it.path.rsplit('/').next().unwrap_or_default().to_owned()
+                + if it.mode.starts_with('d') { "/" } else { "" }
+        }),
+    ],
+    ..List::of("files", &["path"])
+};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -24,6 +40,8 @@ pub(crate) struct FilesFlags {
     #[arg(value_name = "TASK[:PATH]")]
     file: String,
     #[command(flatten)]
+    form: OutputFlags,
+    #[command(flatten)]
     cluster: ClusterFlags,
 }
 
@@ -32,26 +50,17 @@ pub(crate) fn run(flags: FilesFlags) -> anyhow::Result<ExitCode> {
     let (task, path) = split_path(&client, &flags.file).unwrap_or((&flags.file, ""));
     let task = sandbox_task(&client, task)?;
     let sandbox = task.sandbox(&client)?;
-    let files = sandbox.list(path)?.filter(|files| !files.is_empty());
-    if let Some(files) = files {
-        let heads = vec![("MODE", false), ("USER", false), ("SIZE", true), ("AGE", false), ("NAME", false)];
-        let row = |file: &crate::task_io::sandbox::File| {
-            let name = file.path.rsplit('/').next().unwrap_or_default();
-            let name = if file.mode.starts_with('d') { format!("{name}/") } else { name.to_owned() };
-            vec![
-                file.mode.clone(),
-                file.uid.clone(),
-                number(file.size as f64),
-                span(now() - file.mtime),
-                name,
-            ]
-        };
-        print(&Rows::new(heads, true).lines(&files.iter().map(row).collect::<Vec<_>>()));
+    if let Some(files) = sandbox.list(path)?.filter(|files| !files.is_empty()) {
+        print(&lines_of(&FILES, &files, &flags.form));
         return Ok(ExitCode::SUCCESS);
     }
     let Some(mut file) = sandbox.open(path)? else {
         return Err(CommandError::NotFound(format!("task {} has no file `{path}`", task.id)).into());
     };
+    anyhow::ensure!(
+        flags.form.is_table(),
+        CommandError::Usage(format!("`{path}` is a file, which has no other format"))
+    );
     match std::io::copy(&mut file, &mut TaskOutput::Stdout)
         .and_then(|_| std::io::Write::flush(&mut std::io::stdout()))
     {

@@ -4,16 +4,18 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use mesos_api::v1::master::call;
-use serde::Deserialize;
+use mesos_api::views::FrameworkRow;
 
 use crate::change::{ChangeFlags, may_hide_tasks, visible_tasks};
 use crate::lists;
-use crate::lists::{ListFlags, find_all};
+use crate::lists::{ListFlags, find_all, or_empty};
+use crate::output::outln;
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
   mesos frameworks state:disconnected        list disconnected frameworks
+  mesos why spark                            why it gets no offers; `mesos why spark a2` for one agent
   mesos frameworks teardown spark            remove a framework and kill its tasks
   mesos frameworks teardown state:disconnected --dry-run
                                              show what would be killed")]
@@ -36,33 +38,19 @@ enum FrameworksCommand {
     },
 }
 
-#[derive(Deserialize)]
-struct Framework {
-    id: String,
-    #[serde(default)]
-    name: String,
-    #[serde(default)]
-    tasks: f64,
-}
-
 pub(crate) fn run(flags: FrameworksFlags) -> anyhow::Result<ExitCode> {
     let Some(FrameworksCommand::Teardown { names, flags }) = flags.change else {
         return lists::run(&lists::FRAMEWORKS, flags.list);
     };
     let client = flags.client()?;
-    let frameworks: Vec<Framework> = find_all(&lists::FRAMEWORKS, &client, &names, "not:state:ended")?;
-    let named: Vec<_> = frameworks.iter().map(|it| &*it.name).collect();
+    let frameworks: Vec<FrameworkRow<'_>> = find_all(&lists::FRAMEWORKS, &client, &names, "not:state:ended")?;
+    let named: Vec<_> = frameworks.iter().map(|it| or_empty(&it.name)).collect();
     let may_hide_tasks = may_hide_tasks(&client)?;
-    let tasks = visible_tasks(frameworks.iter().map(|it| it.tasks).sum(), may_hide_tasks);
+    let tasks = visible_tasks(frameworks.iter().map(|it| it.tasks as f64).sum(), may_hide_tasks);
     flags.confirm(&format!("{}: {tasks} will be killed", named.join(", ")), true)?;
-    for framework in frameworks {
-        client.call(call::Teardown { framework_id: framework.id.into() })?;
-        let ended = format!(
-            "{}: torn down, with {}\n",
-            framework.name,
-            visible_tasks(framework.tasks, may_hide_tasks)
-        );
-        crate::output::print(&ended);
+    for (framework, name) in frameworks.iter().zip(named) {
+        client.call(call::Teardown { framework_id: (&*framework.id).into() })?;
+        outln!("{name}: torn down, with {}", visible_tasks(framework.tasks as f64, may_hide_tasks));
     }
     Ok(ExitCode::SUCCESS)
 }

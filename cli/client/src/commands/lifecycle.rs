@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Args;
 use mesos_api::names::Kind::{self, Job, Service, Stack};
 use mesos_api::names::Object;
@@ -159,6 +159,12 @@ pub(crate) fn promote(selection: Selection) -> anyhow::Result<ExitCode> {
         Selected::Services(objects) => selection.services(&objects, "promote", |it| it.state == "canary")?,
     };
     let go = &selection.go;
+    for id in ids.iter().filter(|_| go.change.dry_run && !go.force) {
+        ensure!(
+            go.services()?.row(id)?.state == "canary",
+            CommandError::Conflict(format!("{id} has no canaries to promote"))
+        );
+    }
     go.change.confirm(&format!("{}: the old instances will be replaced", ids.join(", ")), false)?;
     let (services, mut plans) = (go.services()?, Vec::new());
     for id in ids {

@@ -18,12 +18,10 @@ use crate::client::{Client, ClusterFlags, with_query};
 use crate::error::CommandError;
 use crate::names;
 use crate::output::outln;
+use crate::poll::{INTERVAL, retry_during_outage};
 use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES, merge, timestamp};
-use crate::task_io::retry_during_outage;
 use crate::task_io::sandbox::{ROWS, Sandbox, Task, crashed, is_workload, tasks};
 
-/// Polling interval while there is no new output.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long denied reads are retried. A new leader denies them until the task's agent has reregistered.
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -151,7 +149,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 ));
             }
             _ if !std::mem::replace(&mut has_waited, true) => eprintln!("no task matches yet; waiting"),
-            _ => std::thread::sleep(POLL_INTERVAL),
+            _ => std::thread::sleep(INTERVAL),
         }
     };
     if found.len() >= ROWS {
@@ -225,7 +223,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 }
             }
             if !all.is_empty() {
-                std::thread::sleep(POLL_INTERVAL);
+                std::thread::sleep(INTERVAL);
             }
         }
     }
@@ -326,7 +324,7 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         if !flags.follow {
             return Ok(ExitCode::SUCCESS);
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(INTERVAL);
     }
 }
 
@@ -358,7 +356,7 @@ impl FollowedTask {
             none => none.insert(Output::new(self.task.sandbox(client)?, files)),
         };
         (output.label, output.is_merged) =
-            (has_label.then(|| source(self.task.app.as_deref(), &self.task.id)), has_label);
+            (has_label.then(|| source(self.task.service.as_deref(), &self.task.id)), has_label);
         output.has_timestamps = has_timestamps;
         output.read(self.begin)
     }

@@ -12,39 +12,32 @@ use mesos_batch_api::{
 
 use super::submit::flags::{time_limit, whole_secs};
 use crate::change::ChangeFlags;
-use crate::client::ClusterFlags;
 use crate::error::CommandError;
-use crate::lists::{List, OutputFlags, amount, column, print_all};
-use crate::output::{counted, now, outln, span};
+use crate::lists::{List, ListFlags, OutputFlags, amount, column, lines_of};
+use crate::output::{counted, now, outln, print, span};
 
 static PARTITIONS: List<Partition> = List {
-    view: "partitions",
-    name: "name",
-    key: &["name"],
-    name_fields: &["name"],
     columns: &[
         column("PARTITION", |it| it.name.clone() + if it.is_default { " (default)" } else { "" }),
         column("NODES", |it| if it.nodes.is_empty() { "all".to_owned() } else { hostlist::fold(&it.nodes) }),
         amount("DEFAULT TIME", |it| time(it.default_time_secs)),
         amount("MAX TIME", |it| time(it.max_time_secs)),
     ],
+    ..List::of("partitions", &["name"])
 };
 
 static USAGE: List<AccountedUsage> = List {
-    view: "usage",
-    name: "user",
-    key: &["role", "user"],
-    name_fields: &["user"],
     columns: &[
         column("TEAM", |it| it.role.clone()),
         column("USER", |it| it.user.clone()),
         amount("CPU HOURS", |it| format!("{:.2}", it.cpu_hours)),
         amount("GPU HOURS", |it| format!("{:.2}", it.gpu_hours)),
     ],
+    ..List::of("usage", &["user", "role"])
 };
 
 #[derive(Args, Debug, Clone)]
-#[command(args_conflicts_with_subcommands = true)]
+#[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
   mesos admin queue                                list the partitions and limits
   mesos admin queue partition gpu --nodes='g[1-4]' --default-time=1hrs --max-time=2days
@@ -54,9 +47,7 @@ pub(crate) struct QueueFlags {
     #[command(subcommand)]
     command: Option<QueueCommand>,
     #[command(flatten)]
-    form: OutputFlags,
-    #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
@@ -107,9 +98,7 @@ enum QueueCommand {
         #[arg(long, value_name = "YYYY-MM-DD")]
         to: Option<Date>,
         #[command(flatten)]
-        form: OutputFlags,
-        #[command(flatten)]
-        cluster: ClusterFlags,
+        list: ListFlags,
     },
 }
 
@@ -124,10 +113,10 @@ struct PartitionFlags {
     is_default: bool,
     /// Time limit of a job that has none, such as 1hrs, or `none`. Without it, such a job gets the maximum.
     #[arg(long = "default-time", value_name = "DURATION", value_parser = secs)]
-    default_time: Option<u64>,
+    default_time_secs: Option<u64>,
     /// Highest time limit of a job, such as 2days, or `none`.
     #[arg(long = "max-time", value_name = "DURATION", value_parser = secs)]
-    max_time: Option<u64>,
+    max_time_secs: Option<u64>,
     #[command(flatten)]
     flags: ChangeFlags,
 }
@@ -146,32 +135,30 @@ fn time(secs: Option<u64>) -> String {
     secs.map_or("–".to_owned(), |it| span(it as f64))
 }
 
-pub(crate) fn run(QueueFlags { command, form, cluster }: QueueFlags) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(QueueFlags { command, list }: QueueFlags) -> anyhow::Result<ExitCode> {
     let (change, flags) = match command {
-        None => return Ok(print_policy(&cluster.client()?.queue().cluster()?.policy, &form)),
-        Some(QueueCommand::Usage { from, to, form, cluster }) => {
-            return print_usage(from, to, &form, &cluster);
+        None if list.is_plain() => {
+            return Ok(print_policy(&list.cluster.client()?.queue().cluster()?.policy));
+        }
+        None => {
+            return list
+                .print(&PARTITIONS, |it| Ok(it.queue().cluster()?.policy.partitions))
+                .map(|()| ExitCode::SUCCESS);
+        }
+        Some(QueueCommand::Usage { from, to, list }) => {
+            return print_usage(from, to, &list).map(|()| ExitCode::SUCCESS);
         }
         Some(QueueCommand::Partition(PartitionFlags {
             name,
             nodes,
             is_default,
-            default_time,
-            max_time,
+            default_time_secs,
+            max_time_secs,
             flags,
         })) => {
-            let (is_default, default_time_secs, max_time_secs) =
-                (is_default.then_some(true), default_time, max_time);
-            (
-                PolicyChange::SetPartition(PartitionUpdate {
-                    name,
-                    nodes,
-                    is_default,
-                    default_time_secs,
-                    max_time_secs,
-                }),
-                flags,
-            )
+            let is_default = is_default.then_some(true);
+            let update = PartitionUpdate { name, nodes, is_default, default_time_secs, max_time_secs };
+            (PolicyChange::SetPartition(update), flags)
         }
         Some(QueueCommand::RemovePartition { name, flags }) => (PolicyChange::RemovePartition(name), flags),
         Some(QueueCommand::Limit { user, cpus, gpus, flags }) => {
@@ -184,54 +171,47 @@ pub(crate) fn run(QueueFlags { command, form, cluster }: QueueFlags) -> anyhow::
     };
     let queue = flags.client()?.queue();
     if flags.dry_run {
-        print_policy(&queue.cluster()?.policy.changed(change)?, &form);
+        print_policy(&queue.cluster()?.policy.changed(change)?);
         return Err(CommandError::DryRun.into());
     }
-    Ok(print_policy(&queue.change_policy(&change)?, &form))
+    Ok(print_policy(&queue.change_policy(&change)?))
 }
 
-fn print_policy(policy: &Policy, form: &OutputFlags) -> ExitCode {
-    print_all(&PARTITIONS, &policy.partitions, form);
-    if form.output().is_none() {
-        outln!("\nJobs without GPUs leave {} for each GPU.", counted(policy.cpus_per_gpu.into(), "CPU"));
-        for (user, UserLimit { cpus, gpus }) in &policy.user_limits {
-            let amounts = [(cpus, "CPU"), (gpus, "GPU")]
-                .into_iter()
-                .filter_map(|(n, what)| Some(counted((*n)?.into(), what)));
-            let user = if user == Policy::ANY_USER { "a user without another limit" } else { user };
-            outln!("The jobs of {user} hold at most {}.", Vec::from_iter(amounts).join(" and "));
-        }
-        for (team, n_bytes) in &policy.file_limits {
-            outln!("The shipped files of the team {team} take at most {}.", Bytes(*n_bytes));
-        }
+fn print_policy(policy: &Policy) -> ExitCode {
+    print(&lines_of(&PARTITIONS, &policy.partitions, &OutputFlags::default()));
+    outln!("\nJobs without GPUs leave {} for each GPU.", counted(policy.cpus_per_gpu.into(), "CPU"));
+    for (user, UserLimit { cpus, gpus }) in &policy.user_limits {
+        let amounts = [(cpus, "CPU"), (gpus, "GPU")]
+            .into_iter()
+            .filter_map(|(n, what)| Some(counted((*n)?.into(), what)));
+        let user = if user == Policy::ANY_USER { "a user without another limit" } else { user };
+        outln!("The jobs of {user} hold at most {}.", Vec::from_iter(amounts).join(" and "));
+    }
+    for (team, n_bytes) in &policy.file_limits {
+        outln!("The shipped files of the team {team} take at most {}.", Bytes(*n_bytes));
     }
     ExitCode::SUCCESS
 }
 
-fn print_usage(
-    from: Option<Date>,
-    to: Option<Date>,
-    form: &OutputFlags,
-    cluster: &ClusterFlags,
-) -> anyhow::Result<ExitCode> {
+fn print_usage(from: Option<Date>, to: Option<Date>, list: &ListFlags) -> anyhow::Result<()> {
     let to =
         to.unwrap_or(jiff::Timestamp::from_second(now() as i64)?.to_zoned(jiff::tz::TimeZone::UTC).date());
     let from = from.unwrap_or(to.first_of_month());
     anyhow::ensure!(from <= to, CommandError::Usage(format!("--from is after {to}")));
     let day = |it: Date| u64::try_from((it - date(1970, 1, 1)).get_days()).unwrap_or(0);
-    let users = cluster.client()?.queue().accounting(day(from)..=day(to))?;
     eprintln!("from {from} to {to}, in UTC");
-    let mut rows = Vec::new();
-    for team in users.chunk_by(|a, b| a.role.split('/').next() == b.role.split('/').next()) {
-        rows.extend_from_slice(team);
-        // A program would count the hours twice.
-        rows.extend((team.len() > 1 && form.output().is_none()).then(|| AccountedUsage {
-            role: team[0].role.split('/').next().unwrap_or_default().to_owned(),
-            user: "(total)".to_owned(),
-            cpu_hours: team.iter().map(|it| it.cpu_hours).sum(),
-            gpu_hours: team.iter().map(|it| it.gpu_hours).sum(),
-        }));
-    }
-    print_all(&USAGE, &rows, form);
-    Ok(ExitCode::SUCCESS)
+    list.print(&USAGE, |client| {
+        let (users, mut rows) = (client.queue().accounting(day(from)..=day(to))?, Vec::new());
+        for team in users.chunk_by(|a, b| a.role.split('/').next() == b.role.split('/').next()) {
+            rows.extend_from_slice(team);
+            // A program would count the hours twice.
+            rows.extend((team.len() > 1 && list.is_plain()).then(|| AccountedUsage {
+                role: team[0].role.split('/').next().unwrap_or_default().to_owned(),
+                user: "(total)".to_owned(),
+                cpu_hours: team.iter().map(|it| it.cpu_hours).sum(),
+                gpu_hours: team.iter().map(|it| it.gpu_hours).sum(),
+            }));
+        }
+        Ok(rows)
+    })
 }

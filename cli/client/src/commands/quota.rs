@@ -8,30 +8,27 @@ use mesos_api::error::ErrorCode;
 use mesos_api::v1::master::call;
 use mesos_api::v1::quota::QuotaConfig;
 use mesos_api::v1::value::Scalar;
-use serde::Deserialize;
+use mesos_api::views::RoleRow;
 use serde_json::{Value, json};
 
 use crate::change::{ChangeFlags, resources};
-use crate::client::{Client, ClusterFlags, with_query};
+use crate::client::Client;
 use crate::error::CommandError;
-use crate::lists::{List, Object, OutputFlags, column, print_all, text};
+use crate::lists::{List, ListFlags, Object, column, fields, text};
 use crate::output::{number, outln, shell_word};
 
 static QUOTAS: List = List {
-    view: "quotas",
-    name: "role",
-    key: &["role"],
-    name_fields: &["role"],
     columns: &[
         column("ROLE", |row| text(row, "role")),
         column("GUARANTEED", |row| shown(row.get("guaranteed"))),
         column("LIMIT", |row| shown(row.get("limits"))),
         column("HELD", |row| shown(row.get("held"))),
     ],
+    ..List::of("quotas", &["role"])
 };
 
 #[derive(Args, Debug, Clone)]
-#[command(args_conflicts_with_subcommands = true)]
+#[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
   mesos admin quota set eng --guarantee 'cpus:100;mem:200000' --limit cpus:200
   mesos admin quota set eng --limit cpus:300       other resources keep their values
@@ -40,9 +37,7 @@ pub(crate) struct QuotaFlags {
     #[command(subcommand)]
     change: Option<QuotaCommand>,
     #[command(flatten)]
-    form: OutputFlags,
-    #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
@@ -74,21 +69,7 @@ type Amounts = BTreeMap<String, Scalar>;
 
 pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
     match flags.change {
-        None => {
-            let client = flags.cluster.client()?;
-            let held = held(&client)?;
-            let row = |quota: QuotaConfig| {
-                let amounts = |all: &Amounts| all.iter().map(|(name, it)| (name.clone(), it.value)).collect();
-                let (guaranteed, limits): (BTreeMap<_, _>, BTreeMap<_, _>) =
-                    (amounts(&quota.guarantees), amounts(&quota.limits));
-                let held = held.get(&quota.role);
-                let row =
-                    json!({ "role": quota.role, "guaranteed": guaranteed, "limits": limits, "held": held });
-                row.as_object().cloned().unwrap_or_default()
-            };
-            let rows: Vec<Object> = quotas(&client)?.into_iter().map(row).collect();
-            print_all(&QUOTAS, &rows, &flags.form);
-        }
+        None => flags.list.print(&QUOTAS, rows)?,
         Some(QuotaCommand::Set { role, guarantee, limit, force, flags }) => {
             if guarantee.is_none() && limit.is_none() {
                 let why = "nothing to set: pass --guarantee, --limit, or both".to_owned();
@@ -185,20 +166,25 @@ fn quotas(client: &Client) -> anyhow::Result<Vec<QuotaConfig>> {
     Ok(client.ask(call::Type::GetQuota)?.get_quota.unwrap_or_default().status.configs)
 }
 
+fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
+    let held = held(client)?;
+    let amounts =
+        |all: &Amounts| Object::from_iter(all.iter().map(|(name, it)| (name.clone(), it.value.into())));
+    let row = |it: QuotaConfig| {
+        fields(
+            &json!({ "role": it.role, "guaranteed": amounts(&it.guarantees), "limits": amounts(&it.limits), "held": held.get(&it.role) }),
+        )
+    };
+    Ok(quotas(client)?.into_iter().map(row).collect())
+}
+
 /// Returns the resources allocated or offered to each role.
 fn held(client: &Client) -> anyhow::Result<BTreeMap<String, Value>> {
-    #[derive(Deserialize)]
-    struct Roles {
-        rows: Vec<Role>,
-    }
-    #[derive(Deserialize)]
-    struct Role {
-        name: String,
-        #[serde(default)]
-        held: Value,
-    }
-    let roles: Roles = client.get_json(&with_query("/views/roles", &[("rows", "1000")]))?;
-    Ok(roles.rows.into_iter().map(|role| (role.name, role.held)).collect())
+    Ok(client
+        .rows::<RoleRow<'_>>("roles", "")?
+        .into_iter()
+        .map(|it| (it.name.into_owned(), json!(it.held)))
+        .collect())
 }
 
 /// `cpus:100; mem:200,000`

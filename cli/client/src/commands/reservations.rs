@@ -9,12 +9,12 @@ use mesos_api::v1::master::call;
 use serde_json::json;
 
 use crate::change::{
-    Agent, ChangeFlags, WaitFlags, convert, hosts, reservation, reserved, resources, resources_of, role_of,
-    scalar, volume_id,
+    Agent, ChangeFlags, WaitFlags, convert, hosts, reservation, resources, resources_of, role_of, scalar,
+    volume_id,
 };
-use crate::client::{Client, ClusterFlags};
+use crate::client::Client;
 use crate::error::CommandError;
-use crate::lists::{List, Object, OutputFlags, amount, column, float, print_filtered, text};
+use crate::lists::{List, ListFlags, Object, amount, column, fields, float, text};
 use crate::output::{number, outln};
 
 #[derive(Args, Debug, Clone)]
@@ -26,13 +26,8 @@ use crate::output::{number, outln};
 pub(crate) struct ReservationsFlags {
     #[command(subcommand)]
     change: Option<ReservationsCommand>,
-    /// Filter by role (role:eng, or role:eng/ for its subroles) or by hostname substring.
-    #[arg(value_name = "FILTER")]
-    filter: Vec<String>,
     #[command(flatten)]
-    form: OutputFlags,
-    #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
@@ -61,10 +56,6 @@ struct ReservationArgs {
 }
 
 static RESERVATIONS: List = List {
-    view: "reservations",
-    name: "host",
-    key: &["host", "role"],
-    name_fields: &["host"],
     columns: &[
         column("HOST", |row| text(row, "host")),
         column("ROLE", |row| text(row, "role")),
@@ -72,16 +63,12 @@ static RESERVATIONS: List = List {
         column("BY", |row| text(row, "by")),
         amount("USED", |row| format!("{:.0} %", 100.0 * float(row, "used"))),
     ],
+    ..List::of("reservations", &["host", "role"])
 };
 
 pub(crate) fn run(flags: ReservationsFlags) -> anyhow::Result<ExitCode> {
     match flags.change {
-        None => print_filtered(
-            &RESERVATIONS,
-            &rows(&flags.cluster.client()?, &flags.filter)?,
-            &flags.filter,
-            &flags.form,
-        )?,
+        None => flags.list.print(&RESERVATIONS, rows)?,
         Some(ReservationsCommand::Add(it)) => {
             let (client, agents, mut reserved) = it.read()?;
             let (resources, role) = (&it.resources, &it.role);
@@ -148,11 +135,11 @@ impl ReservationArgs {
 }
 
 /// Returns one row per agent, role and principal.
-fn rows(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Object>> {
+fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
     let mut rows = Vec::new();
-    for (host, resources, allocated) in reserved(client, filter)? {
+    for agent in client.agents()? {
         let mut by_role: BTreeMap<(&str, &str), Vec<&Resource>> = BTreeMap::new();
-        for resource in &resources {
+        for resource in &agent.total_resources {
             let Some(role) = role_of(resource) else { continue };
             let by = resource.reservations.last().map_or("", |it| it.principal());
             by_role.entry((role, by)).or_default().push(resource);
@@ -171,11 +158,11 @@ fn rows(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Object>> {
                         && other.reservations == it.reservations
                         && volume_id(other) == volume_id(it)
                 };
-                allocated.iter().filter(same).map(scalar).sum::<f64>() / scalar(it).max(f64::MIN_POSITIVE)
+                agent.allocated_resources.iter().filter(same).map(scalar).sum::<f64>()
+                    / scalar(it).max(f64::MIN_POSITIVE)
             });
             let used = used.fold(0.0, f64::max);
-            let row = json!({ "host": host, "role": role, "resources": text, "by": by, "used": used });
-            rows.push(row.as_object().cloned().unwrap_or_default());
+            rows.push(fields(&json!({ "host": agent.agent_info.hostname, "role": role, "resources": text, "by": by, "used": used })));
         }
     }
     Ok(rows)

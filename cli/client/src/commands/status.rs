@@ -3,16 +3,18 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::ensure;
 use clap::Args;
 use mesos_api::views::{FrameworkRow, Page, ResourceUsage, Summary};
 
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::commands::services::Services;
 use crate::error::CommandError;
-use crate::lists::{joined, or_empty};
+use crate::lists::{JsonFlags, joined, or_empty};
 use crate::output::{WatchFrame, counted, now, number, print, span, watch, wrapped};
 use crate::problems::{self, Problem, facts};
 use crate::quorum::explain_no_leader;
+use crate::task_io::sandbox::is_workload;
 
 /// The exit code if there are problems.
 const EXIT_PROBLEMS: u8 = 8;
@@ -32,15 +34,11 @@ Exits with 3 if the filter names a service that does not exist.
 Notices, and events that are more than a minute old, are listed with `-`, and do not count.
 Right after an election, the answer can take up to 15 seconds.")]
 pub(crate) struct StatusFlags {
-    /// Filter problems by words and terms such as app:web, state:unreachable or not:state:failed.
+    /// Filter problems by words and terms such as service:web, state:unreachable or not:state:failed.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
-    /// Print the master's response as JSON.
-    #[arg(short = 'o', long = "output", value_name = "FORMAT", value_parser = ["json", "jsonl"])]
-    output: Option<String>,
-    /// The same as --output=json.
-    #[arg(long = "json", conflicts_with = "output")]
-    json: bool,
+    #[command(flatten)]
+    form: JsonFlags,
     /// Keep running. In a pipe, print a line when a problem appears and when it is resolved.
     #[arg(short = 'w', long = "watch")]
     watch: bool,
@@ -50,8 +48,8 @@ pub(crate) struct StatusFlags {
 
 pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
-    let filter = joined(&flags.filter.iter().map(String::as_str).collect::<Vec<_>>());
-    let is_json = flags.json || flags.output.is_some();
+    let filter = joined(&flags.filter);
+    let is_json = flags.form.is_json();
     if flags.watch {
         let mut known = Vec::new();
         return watch(|| {
@@ -63,41 +61,29 @@ pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
         });
     }
     let report = Report::settled(&client, &filter).map_err(|error| explain_no_leader(&client, error))?;
-    check_workloads(&client, &filter, &report.found)?;
+    if report.current().is_empty() {
+        check_services(&client, &flags.filter)?;
+    }
     print(&report.text(&client, is_json)?);
     Ok(if report.current().is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
 }
 
 /// Fails if `filter` names a service that does not exist, and so would appear to be healthy.
-fn check_workloads(client: &Client, filter: &str, problems: &[Problem]) -> anyhow::Result<()> {
-    for term in filter.replace('"', "").split_whitespace() {
-        let Some(names) = term.strip_prefix("app:") else { continue };
-        for name in names.split(',') {
-            if name.is_empty() {
-                return Err(CommandError::Usage(format!("`{term}` needs a name, as in `app:web`")).into());
-            }
-            let mut reported = problems.iter().filter_map(|it| it.workload.as_deref()?.split_once(':'));
-            if !reported.any(|(_, id)| selects(name, id))
-                && !Services::of(client).rows("")?.iter().any(|it| selects(name, &it.id))
-            {
-                let why = format!("no service `{name}`; use the full ID, such as /shop/web");
-                return Err(CommandError::NotFound(why).into());
-            }
-        }
+fn check_services(client: &Client, filter: &[String]) -> anyhow::Result<()> {
+    for name in filter
+        .iter()
+        .filter(|it| is_workload(it))
+        .filter_map(|it| it.split_once(':'))
+        .flat_map(|(_, it)| it.split(','))
+    {
+        ensure!(
+            !name.is_empty(),
+            CommandError::Usage("`service:` needs a name, as in `service:web`".to_owned())
+        );
+        let is_known = !Services::of(client).rows(&format!("id:{name}"))?.is_empty();
+        ensure!(is_known, CommandError::NotFound(format!("no service `{name}`; `mesos ps` lists them")));
     }
     Ok(())
-}
-
-/// Returns whether a filter value such as `web`, `=/web`, `shop/` or `w*` selects `id` in the master's views.
-fn selects(value: &str, id: &str) -> bool {
-    let is_absolute = value.trim_start_matches('=').starts_with('/');
-    let id = if is_absolute { id } else { id.trim_start_matches('/') };
-    let (value, id) = (value.to_ascii_lowercase(), id.to_ascii_lowercase());
-    match value.strip_prefix('=') {
-        Some(exact) => id == exact,
-        None if value.ends_with(['*', '/']) => id.starts_with(value.strip_suffix('*').unwrap_or(&value)),
-        None => id == value,
-    }
 }
 
 /// The master's summary and problems responses.
@@ -168,9 +154,7 @@ fn changes(before: &[Problem], now: &[Problem]) -> String {
 /// Formats a short status: agent and task counts, utilization, and the frameworks with the largest shares.
 pub fn live(client: &Client) -> anyhow::Result<String> {
     let summary: Summary = client.get_json("/views/summary")?;
-    let asked =
-        with_query("/views/frameworks", &[("filter", "state:connected"), ("sort", "-share"), ("rows", "5")]);
-    let frameworks: Page<FrameworkRow<'_>> = client.get_json(&asked)?;
+    let frameworks: Page<FrameworkRow<'_>> = client.page("frameworks", "state:connected", "-share", 5)?;
     let used = summary.resources.by_name().into_iter().take(2).filter_map(utilization);
     let counts = [format!("agents {}", summary.agents), format!("tasks {}", number(summary.tasks as f64))];
     let mut lines = vec![counts.into_iter().chain(used).collect::<Vec<_>>().join("  ·  ")];

@@ -8,14 +8,10 @@ use mesos_auth::directory::teams::{Level, TeamChange, TeamError, TeamRow, check_
 use crate::change::ChangeFlags;
 use crate::client::{Client, ClusterFlags};
 use crate::error::CommandError;
-use crate::lists::{List, OutputFlags, column, print_all};
-use crate::output::outln;
+use crate::lists::{List, ListFlags, OutputFlags, column, lines_of};
+use crate::output::{outln, print};
 
 static TEAMS: List<TeamRow> = List {
-    view: "teams",
-    name: "name",
-    key: &["name"],
-    name_fields: &["name"],
     columns: &[
         column("TEAM", |team| team.name.clone()),
         column("DEFAULT", |team| if team.is_default { "*" } else { "" }.to_owned()),
@@ -23,14 +19,16 @@ static TEAMS: List<TeamRow> = List {
         column("USERS", |team| joined(&team.users)),
         column("PRIVILEGES", |team| joined(&team.privileges)),
     ],
+    ..List::of("teams", &["name"])
 };
 
 #[derive(Args, Debug, Clone)]
-#[command(args_conflicts_with_subcommands = true)]
+#[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
-  mesos admin teams add eng                        owns the role eng, the apps /eng/… and the jobs eng.…
+  mesos admin teams                                your teams; a cluster admin sees all
+  mesos admin teams add eng                        it owns the stacks /eng/…, and its members' jobs
   mesos admin teams set-member eng alice
-  mesos admin teams use eng                        as alice: my apps and jobs go to eng
+  mesos admin teams use eng                        as alice: my services and jobs go to eng
   mesos admin teams set-member eng bob --level=viewer
   mesos admin teams allow eng host-path=/data      let the team's tasks mount /data
   mesos admin teams allow eng user=postgres        let the team's tasks run as postgres")]
@@ -38,29 +36,20 @@ pub(crate) struct TeamsFlags {
     #[command(subcommand)]
     command: Option<TeamsCommand>,
     #[command(flatten)]
-    read: ReadFlags,
-}
-
-#[derive(Args, Debug, Clone)]
-struct ReadFlags {
-    #[command(flatten)]
-    form: OutputFlags,
-    #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
 enum TeamsCommand {
-    /// List your teams. A cluster admin sees all teams.
-    #[command(alias = "ls")]
-    List(ReadFlags),
     /// Show a team's members, Unix users and privileges.
     Show {
         team: String,
         #[command(flatten)]
-        read: ReadFlags,
+        form: OutputFlags,
+        #[command(flatten)]
+        cluster: ClusterFlags,
     },
-    /// Choose the team that gets your apps, stacks and jobs if a command names none. Nobody else can change it.
+    /// Choose the team that gets your services, stacks and jobs if a command names none. Nobody else can change it.
     Use {
         #[arg(required_unless_present = "none")]
         team: Option<String>,
@@ -128,9 +117,11 @@ pub(super) fn mention_workloads(account: &str) {
 }
 
 pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
-    match flags.command.unwrap_or(TeamsCommand::List(flags.read)) {
-        TeamsCommand::List(read) => print_all(&TEAMS, &teams(&read.cluster.client()?)?, &read.form),
-        TeamsCommand::Show { team, read } => show(find(&read.cluster.client()?, &team)?, &read.form),
+    let Some(command) = flags.command else {
+        return flags.list.print(&TEAMS, teams).map(|()| ExitCode::SUCCESS);
+    };
+    match command {
+        TeamsCommand::Show { team, form, cluster } => show(find(&cluster.client()?, &team)?, &form),
         TeamsCommand::Use { team, cluster, .. } => {
             cluster.client()?.request("POST", "/team", &team)?;
             match team {
@@ -202,7 +193,8 @@ fn find(client: &Client, name: &str) -> anyhow::Result<TeamRow> {
 
 fn show(team: TeamRow, form: &OutputFlags) {
     if form.output().is_some() {
-        return print_all(&TEAMS, &[team], form);
+        print(&lines_of(&TEAMS, &[team], form));
+        return;
     }
     let members: Vec<_> =
         team.members.iter().map(|(account, level)| format!("{account} ({level})")).collect();

@@ -22,7 +22,7 @@ const PAGES: [&str; 14] = [
   mesos ui tasks state:failed      http://m2:5050/#/tasks?filter=state:failed
   xdg-open $(mesos ui)")]
 pub(crate) struct UiFlags {
-    /// A stack, a service or a job; or a page: stacks, jobs, agents, events, tasks, frameworks, roles, offers, map.
+    /// A stack, a service or a job; or a page: stacks, jobs, agents, events, map, or a list of Mesos's objects, such as tasks.
     #[arg(value_name = "NAME")]
     page: Option<String>,
     /// Filter for the page's list.

@@ -8,16 +8,15 @@ use clap::Args;
 use mesos_api::names::Kind;
 use mesos_batch_api::JobRef;
 
-use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
+use super::jobs::session::QueueSession;
+use super::jobs::show::row;
 use super::services::{Services, follow};
 use super::submit;
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
 use crate::names;
-use crate::output::outln;
-use crate::task_io::retry_during_outage;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+use crate::output::{captured, outln, record};
+use crate::poll::{INTERVAL, poll, retry_during_outage};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -35,7 +34,7 @@ pub(crate) struct WaitFlags {
 }
 
 pub(crate) fn run(flags: WaitFlags) -> anyhow::Result<ExitCode> {
-    let queue = QueueSession::of(&flags.cluster.client()?).with_timeout(MASTER_TIMEOUT);
+    let queue = QueueSession::patient(&flags.cluster.client()?);
     let objects = queue.retry(|| names::resolve_all(&queue.master, &flags.names, Kind::ALL))?;
     let (jobs, others): (Vec<_>, Vec<_>) = objects.into_iter().partition(|it| it.kind == Kind::Job);
     let mut views = Vec::new();
@@ -48,6 +47,15 @@ pub(crate) fn run(flags: WaitFlags) -> anyhow::Result<ExitCode> {
     }
     let codes: Vec<u8> =
         views.iter().map(|it| submit::wait(&queue, &it.job)).collect::<anyhow::Result<_>>()?;
+    if captured().is_some() {
+        record(
+            "jobs",
+            &views
+                .iter()
+                .map(|it| Ok(row(&queue.view(it.job.id.into())?)))
+                .collect::<anyhow::Result<Vec<_>>>()?,
+        );
+    }
     let services = Services::of(&queue.master);
     for object in others {
         follow::follow(&services, &follow::latest(&services, &object.id)?, Duration::MAX)?;
@@ -59,21 +67,15 @@ pub(crate) fn run(flags: WaitFlags) -> anyhow::Result<ExitCode> {
 }
 
 /// Fails unless the active run, or else the last one, succeeds.
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn wait_for_run(services: &Services, id: &str) -> anyhow::Result<()> {
-    loop {
-        let status = retry_during_outage(|| services.row(id))?
+    let status = || {
+        retry_during_outage(|| services.row(id))?
             .schedule
-            .with_context(|| format!("{id} was changed or removed"))?;
-        if !status.is_active {
-            let last = status
-                .runs
-                .last()
-                .with_context(|| format!("{id} has not run yet; `mesos run {id}` starts it"))?;
-            ensure!(!last.has_failed, "the run of {id} failed; see `mesos logs {id}`");
-            outln!("{id}: the run finished");
-            return Ok(());
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+            .with_context(|| format!("{id} was changed or removed"))
+    };
+    let runs = poll(Duration::MAX, INTERVAL, status, |it| !it.as_ref().is_ok_and(|it| it.is_active))?.runs;
+    let last = runs.last().with_context(|| format!("{id} has not run yet; `mesos run {id}` starts it"))?;
+    ensure!(!last.has_failed, "the run of {id} failed; see `mesos logs {id}`");
+    outln!("{id}: the run finished");
+    Ok(())
 }

@@ -42,6 +42,13 @@ pub struct List<R: 'static = Object> {
     pub name_fields: &'static [&'static str],
 }
 
+impl<R> List<R> {
+    /// Returns a list without columns, whose rows are named by the first of `name_fields`.
+    pub const fn of(view: &'static str, name_fields: &'static [&'static str]) -> List<R> {
+        List { view, columns: &[], name: name_fields[0], key: name_fields, name_fields }
+    }
+}
+
 pub(crate) static AGENTS: List<AgentRow<'static>> = List {
     view: "agents",
     name: "host",
@@ -104,10 +111,6 @@ pub(crate) static FRAMEWORKS: List<FrameworkRow<'static>> = List {
 };
 
 pub(crate) static ROLES: List<RoleRow<'static>> = List {
-    view: "roles",
-    name: "name",
-    key: &["name"],
-    name_fields: &["name"],
     columns: &[
         column("ROLE", |row| row.name.to_string()),
         amount("PRIORITY", |row| number(row.priority)),
@@ -117,13 +120,10 @@ pub(crate) static ROLES: List<RoleRow<'static>> = List {
         column("CPUS HELD/GUARANTEED/LIMIT", |row| quota(row, "cpus")),
         wide(column("MEM", |row| quota(row, "mem"))),
     ],
+    ..List::of("roles", &["name"])
 };
 
 pub(crate) static OFFERS: List<OfferRow<'static>> = List {
-    view: "offers",
-    name: "id",
-    key: &["id"],
-    name_fields: &["id"],
     columns: &[
         column("FRAMEWORK", |row| or_empty(&row.framework)),
         column("ROLE", |row| or_empty(&row.role)),
@@ -133,6 +133,7 @@ pub(crate) static OFFERS: List<OfferRow<'static>> = List {
         amount("MEM", |row| megabytes(row.mem)),
         column("ID", |row| id_suffix(&row.id)),
     ],
+    ..List::of("offers", &["id"])
 };
 
 pub(crate) static EVENTS: List<EventRow<'static>> = List {
@@ -143,10 +144,7 @@ pub(crate) static EVENTS: List<EventRow<'static>> = List {
     columns: &[
         column("AGE", |row| age(Some(row.at))),
         column("WHAT", |row| row.kind.to_string()),
-        column("NAME", |row| match &row.app {
-            Some(app) => format!("app:{app}"),
-            None => row.name.to_string(),
-        }),
+        column("NAME", |row| row.service.as_ref().unwrap_or(&row.name).to_string()),
         column("STATE", |row| row.state.to_string()),
         column("FRAMEWORK", |row| or_empty(&row.framework)),
         column("HOST", |row| or_empty(&row.agent)),
@@ -157,10 +155,6 @@ pub(crate) static EVENTS: List<EventRow<'static>> = List {
 };
 
 pub static MASTERS: List<MasterRow<'static>> = List {
-    view: "masters",
-    name: "host",
-    key: &["host"],
-    name_fields: &["host"],
     columns: &[
         column("MASTER", |row| row.host.to_string()),
         column("STATE", |row| row.state.to_string()),
@@ -170,6 +164,7 @@ pub static MASTERS: List<MasterRow<'static>> = List {
             None => "–".to_owned(),
         }),
     ],
+    ..List::of("masters", &["host"])
 };
 
 pub(crate) fn text(row: &Object, name: &str) -> String {

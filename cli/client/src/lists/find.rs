@@ -5,16 +5,15 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::columns::{Object, text};
-use super::{List, PAGE_SIZE, joined};
-use crate::client::{Client, with_query};
+use super::{List, joined};
+use crate::client::{Client, PAGE_SIZE};
 use crate::error::CommandError;
 
 /// Maximum number of candidates listed in an error message.
 const CANDIDATES_MAX: usize = 10;
 
 fn query<R>(list: &List<R>, client: &Client, filter: &str, rows: usize) -> anyhow::Result<Page<Object>> {
-    let view = format!("/views/{}", list.view);
-    client.get_json(&with_query(&view, &[("filter", filter), ("rows", &rows.to_string())]))
+    client.page(list.view, filter, "", rows)
 }
 
 /// Finds the only row that matches `filter` and has this name, hostname, ID, ID prefix or ID suffix.
@@ -92,7 +91,7 @@ pub(crate) fn find_all<T: DeserializeOwned>(
         if let Some(word) = words.iter().find(is_open) {
             return Err(CommandError::Usage(format!("`{word}` has no value")).into());
         }
-        let wanted = joined(&words.iter().map(String::as_str).collect::<Vec<_>>());
+        let wanted = joined(words);
         let found = query(list, client, &format!("{wanted} {filter}"), PAGE_SIZE)?;
         if found.matching == 0 {
             let why = format!("no {} match `{wanted}`", list.view);

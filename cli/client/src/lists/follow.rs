@@ -1,24 +1,19 @@
-//! Implements `--watch` and `--until` for lists.
+//! Implements `--watch` for the master's lists, which it streams.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
-use mesos_api::views::{Page, PageUpdate};
+use mesos_api::views::PageUpdate;
 use serde_json::Value;
 
 use super::columns::{fields, text};
-use super::{List, ListFlags, PAGE_SIZE, Printer, ViewRow};
-use crate::client::{Client, with_query};
+use super::{List, Printer, RowFlags, ViewRow};
+use crate::client::{Client, PAGE_SIZE, with_query};
 use crate::error::CommandError;
-use crate::output::{Screen, span};
+use crate::output::Screen;
 
-/// Polling interval of `--until`.
-const UNTIL_INTERVAL: Duration = Duration::from_millis(300);
-/// Delay before `--watch` reconnects to the leader.
-const RECONNECT_INTERVAL: Duration = Duration::from_millis(300);
 /// Maximum number of IDs in one filter.
 const IDS_MAX: usize = 15;
 
@@ -60,11 +55,7 @@ fn changed_outside<R: ViewRow>(
     let mut changed = Vec::new();
     for ids in ids.chunks(IDS_MAX) {
         let filter = format!("{column}:\"{}\"", ids.join(","));
-        let asked = with_query(
-            &format!("/views/{}", list.view),
-            &[("filter", &filter), ("rows", &PAGE_SIZE.to_string())],
-        );
-        let rows = client.get_json::<Page<R>>(&asked)?.rows.into_iter();
+        let rows = client.rows::<R>(list.view, &filter)?.into_iter();
         changed.extend(rows.filter(|row| left.remove(&id(row, list.key)).is_some_and(|old| old != *row)));
     }
     Ok(changed)
@@ -82,7 +73,7 @@ pub(crate) fn watch<R: ViewRow>(
     list: &'static List<R>,
     client: &Client,
     filter: &str,
-    flags: &ListFlags,
+    flags: &RowFlags,
 ) -> anyhow::Result<ExitCode> {
     let redraws = std::io::stdout().is_terminal()
         && matches!(flags.form.output(), None | Some("wide"))
@@ -97,7 +88,7 @@ pub(crate) fn watch<R: ViewRow>(
         &[("filter", filter), ("sort", sort), ("rows", &n_rows.to_string())],
     );
     let (mut shown, mut screen) = (WatchedRows(BTreeMap::new()), Screen::default());
-    let mut printer = Printer::new(list, &flags.form);
+    let mut printer = Printer::new(list, &flags.form.streamed());
     let table = |shown: &WatchedRows<R>| {
         Printer::new(list, &flags.form).table(&shown.0.values().cloned().collect::<Vec<_>>())
     };
@@ -144,39 +135,7 @@ pub(crate) fn watch<R: ViewRow>(
                 eprint!("{problem}");
             }
         }
-        std::thread::sleep(RECONNECT_INTERVAL);
-    }
-}
-
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-pub(crate) fn wait_until<R: ViewRow>(
-    list: &List<R>,
-    client: &Client,
-    filter: &str,
-    until: &str,
-    timeout: Option<Duration>,
-) -> anyhow::Result<()> {
-    let begin = Instant::now();
-    let count = |filter: &str| -> anyhow::Result<usize> {
-        let view = format!("/views/{}", list.view);
-        client
-            .get_json::<Page<R>>(&with_query(&view, &[("filter", filter), ("rows", "0")]))
-            .map(|window| window.matching)
-    };
-    loop {
-        let (all, done) = (count(filter)?, count(&format!("{filter} {until}"))?);
-        if all > 0 && all == done {
-            return Ok(());
-        }
-        if timeout.is_some_and(|timeout| begin.elapsed() > timeout) {
-            let why = format!(
-                "{done} of {all} {} match `{until}` after {}",
-                list.view,
-                span(begin.elapsed().as_secs_f64())
-            );
-            return Err(CommandError::TimedOut(why).into());
-        }
-        std::thread::sleep(UNTIL_INTERVAL);
+        std::thread::sleep(crate::poll::INTERVAL);
     }
 }
 

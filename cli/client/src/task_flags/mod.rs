@@ -34,7 +34,7 @@ pub struct TaskFlags {
     /// Set an environment variable. Repeatable. Also accepts a JSON object of strings.
     #[arg(short = 'e', long = "env", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = variables)]
     env: Vec<BTreeMap<String, String>>,
-    /// Mount a directory of the agent: /srv/data:/data, or /srv/data:/data:ro for read-only. Repeatable. An app can also
+    /// Mount a directory of the agent: /srv/data:/data, or /srv/data:/data:ro for read-only. Repeatable. A service can also
     /// have a persistent volume: data:/data, or data:/data:size=10G.
     #[arg(long = "volume", alias = "volumes", value_name = "SOURCE:TARGET", action = ArgAction::Append)]
     pub(crate) volumes: Vec<VolumeFlag>,

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context;
+use mesos_api::names::Kind;
 use mesos_api::v1::{agent, master};
+use mesos_api::views::AgentRow;
 use mesos_client::{Body, Error};
 use mesos_detector::HostPort;
 use serde::Deserialize;
@@ -19,37 +21,22 @@ use crate::task_io::session::Endpoint;
 /// Maximum number of tasks that one command handles.
 pub(crate) const ROWS: usize = 100;
 const CRASHES_MAX: usize = 5;
-const TERMINAL_STATES: &str = "finished,failed,killed,error,lost,dropped,gone,unknown";
+pub(crate) const TERMINAL_STATES: &str = "finished,failed,killed,error,lost,dropped,gone,unknown";
 const NOT_A_FILE: &str = "invalid READ_FILE response";
 
 /// A row of the master's tasks view.
 #[derive(Deserialize, Debug, Clone, PartialEq)]
 pub struct Task {
     pub(crate) id: String,
-    #[serde(default)]
-    pub(crate) name: String,
     /// The ID of its service.
     #[serde(default)]
-    pub(crate) app: Option<String>,
+    pub(crate) service: Option<String>,
     pub(crate) state: String,
     #[serde(default)]
     pub(crate) reason: String,
     pub(crate) framework_id: String,
-    /// The agent's hostname.
-    #[serde(default)]
-    agent: Option<String>,
     pub(crate) agent_id: String,
     executor_id: String,
-}
-
-#[derive(Deserialize)]
-struct Rows<T> {
-    rows: Vec<T>,
-}
-
-#[derive(Deserialize)]
-struct Agent {
-    address: Option<String>,
 }
 
 /// The `/slaves` response, which Apache Mesos masters also serve.
@@ -64,93 +51,62 @@ struct ClassicAgent {
     pid: String,
 }
 
-/// Returns whether `word` names the tasks of an app, as `app:web` does.
-pub(crate) fn is_workload(word: &str) -> bool {
-    word.starts_with("app:")
+/// Returns whether `filter` selects the tasks of services, as `service:web` does.
+pub(crate) fn is_workload(filter: &str) -> bool {
+    filter.split_once(':').is_some_and(|(key, _)| Kind::parse(key) == Some(Kind::Service))
 }
 
-/// Returns the matching active tasks, or else the most recent terminated one. For an app whose tasks
+/// Returns the filters that the name of a task may stand for: its ID or name, else a service that may have been removed, else the
+/// beginning of an ID. That has to include the first dot, or `web` would select `web2`.
+pub(crate) fn name_filters(name: &str) -> [Vec<String>; 3] {
+    let (exact, service) =
+        (vec![format!("id:\"={name}\""), format!("name:\"={name}\"")], vec![format!("service:\"{name}\"")]);
+    let beginning = vec![format!("id:\"{name}{}*\"", if name.contains('.') { "" } else { "." })];
+    // Any framework can choose the name of its task.
+    if name.starts_with('/') { [service, exact, beginning] } else { [exact, service, beginning] }
+}
+
+/// Returns the active tasks that a name or a filter selects, or else the most recent terminated one. For a service whose tasks
 /// are all still starting, returns both, because a crash loop leaves its output in the terminated task.
-pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> {
-    let page = |filter: &str| -> anyhow::Result<Vec<Task>> {
-        let asked = with_query(
-            "/views/tasks",
-            &[("filter", filter), ("sort", "-since"), ("rows", &ROWS.to_string())],
-        );
-        Ok(client.get_json::<Rows<Task>>(&asked)?.rows)
-    };
-    if is_workload(filter) {
-        // The master ignores a term without a value, which would select every task.
-        if let Some(word) = filter.split(' ').find(|word| word.ends_with(':')) {
-            return Err(CommandError::Usage(format!("`{word}` needs a name, as in `{word}web`")).into());
-        }
-        let mut tasks = page(&format!("{filter} not:state:{TERMINAL_STATES}"))?;
-        if tasks.iter().all(Task::is_starting) {
-            let terminated = page(&format!("{filter} state:{TERMINAL_STATES}"))?;
-            tasks.extend(terminated.into_iter().next());
-        }
-        tasks.reverse();
-        return Ok(tasks);
+pub(crate) fn tasks(client: &Client, wanted: &str) -> anyhow::Result<Vec<Task>> {
+    // The master ignores a term without a value, which would select every task.
+    if let Some(word) = wanted.split(' ').find(|word| word.ends_with(':')) {
+        return Err(CommandError::Usage(format!("`{word}` needs a name, as in `{word}web`")).into());
     }
-    // The ID of an app wins over a task's name, which any framework can choose.
-    if filter.starts_with('/') {
-        let instances = tasks(client, &format!("app:{filter}"))?;
-        if !instances.is_empty() {
-            return Ok(instances);
-        }
-    }
-    let mut tasks = page(filter)?;
-    // The page is full of substring matches, so better matches may be on a later page.
-    if tasks.len() == ROWS && !filter.contains([':', '"', ',']) {
-        for narrower in
-            [format!("id:\"={filter}\""), format!("name:\"={filter}\""), format!("id:\"{filter}*\"")]
-        {
-            let found = page(&narrower)?;
-            if !found.is_empty() {
-                tasks = found;
-                break;
+    let (terms, words): (Vec<_>, Vec<_>) =
+        wanted.split(' ').partition(|it| it.contains(':') || wanted.contains('"'));
+    for names in
+        if words.is_empty() { vec![vec![String::new()]] } else { name_filters(&words.join(" ")).into() }
+    {
+        let find = |states: &str, n: usize| {
+            let mut tasks = Vec::new();
+            for name in &names {
+                let mut found =
+                    latest(client, &format!("{name} {} {states}:{TERMINAL_STATES}", terms.join(" ")), n)?;
+                found.retain(|it| !tasks.contains(it));
+                tasks.extend(found);
             }
+            anyhow::Ok(tasks)
+        };
+        let mut tasks = find("not:state", ROWS)?;
+        if tasks.iter().all(|it| it.is_starting() && it.service.is_some()) {
+            tasks.splice(..0, find("state", 1)?.pop());
+        }
+        if !tasks.is_empty() {
+            return Ok(tasks);
         }
     }
-    retain_best_matches(&mut tasks, filter);
-    if tasks.iter().any(|task| !task.has_ended()) {
-        tasks.retain(|task| !task.has_ended());
-    } else {
-        tasks.truncate(1);
-    }
-    tasks.reverse();
-    Ok(tasks)
+    Ok(Vec::new())
 }
 
-/// Returns the latest failed tasks that match, oldest first.
+/// Returns the latest failed tasks that match.
 pub(crate) fn crashed(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> {
-    let query = [
-        ("filter", &*format!("{filter} state:failed")),
-        ("sort", "-since"),
-        ("rows", &CRASHES_MAX.to_string()),
-    ];
-    Ok(client.get_json::<Rows<Task>>(&with_query("/views/tasks", &query))?.rows.into_iter().rev().collect())
+    latest(client, &format!("{filter} state:failed"), CRASHES_MAX)
 }
 
-/// Narrows the master's substring matches for the bare words of `filter`. An exact name or ID wins over partial matches.
-fn retain_best_matches(tasks: &mut Vec<Task>, filter: &str) {
-    let unquoted = filter.split('"').step_by(2).flat_map(str::split_whitespace);
-    // A name may contain spaces.
-    let is_name = tasks.iter().any(|task| task.is_named(filter));
-    let words: Vec<&str> =
-        if is_name { vec![filter] } else { unquoted.filter(|word| !word.contains(':')).collect() };
-    for word in words {
-        let is_exact = tasks.iter().any(|task| task.is_named(word));
-        tasks.retain(|task| if is_exact { task.is_named(word) } else { task.matches_partially(word) });
-    }
-}
-
-/// Returns the tasks whose ID starts with `id`, exact matches first.
-fn with_id(client: &Client, id: &str, filter: &str) -> anyhow::Result<Vec<Task>> {
-    let filter = format!("id:{} {filter}", quoted(id));
-    Ok(client
-        .get_json::<Rows<Task>>(&with_query("/views/tasks", &[("filter", &filter), ("sort", "id")]))?
-        .rows)
+/// Returns the `n` matching tasks that have changed last, oldest first.
+fn latest(client: &Client, filter: &str, n: usize) -> anyhow::Result<Vec<Task>> {
+    Ok(client.page("tasks", filter, "-since", n)?.rows.into_iter().rev().collect())
 }
 
 /// Finds the only task that matches.
@@ -158,33 +114,20 @@ pub(crate) fn one(client: &Client, wanted: &str) -> anyhow::Result<Task> {
     only(tasks(client, wanted)?, wanted, "task")
 }
 
-/// Returns the only task in `found`. The instances of an app are interchangeable, so the first running
+/// Returns the only task in `found`. The instances of a service are interchangeable, so the first running
 /// instance stands for all of them.
 pub(crate) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Result<Task> {
     match &found[..] {
-        [task] => {
-            let is_abbreviated =
-                task.id.strip_prefix(wanted).is_some_and(|rest| !rest.is_empty() && !rest.starts_with('.'));
-            if is_abbreviated && task.name != wanted {
-                eprintln!("mesos: `{wanted}` is the beginning of task {}", task.id);
-            }
-            Ok(found.remove(0))
-        }
+        [_] => Ok(found.remove(0)),
         [] => {
             let why = format!("no {what} matches `{wanted}`; `mesos tasks` lists them");
             Err(CommandError::NotFound(why).into())
         }
-        several
-            if (is_workload(wanted) || wanted.starts_with('/'))
-                && several.iter().all(|task| task.name == several[0].name) =>
+        several @ [Task { service: Some(service), .. }, ..]
+            if several.iter().all(|it| it.service == several[0].service) =>
         {
             let chosen = several.iter().position(|task| task.state == "running").unwrap_or(0);
-            eprintln!(
-                "mesos: {} has {} tasks; using {}",
-                wanted.trim_start_matches("app:"),
-                several.len(),
-                several[chosen].id
-            );
+            eprintln!("mesos: {service} has {} tasks; using {}", several.len(), several[chosen].id);
             Ok(found.remove(chosen))
         }
         several => {
@@ -198,33 +141,12 @@ pub(crate) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Re
 impl Task {
     /// Describes a task that this process launched.
     pub fn running(id: String, framework_id: String, agent_id: String, executor_id: String) -> Task {
-        let (name, state, reason) = (id.clone(), "running".to_owned(), String::new());
-        Task { id, name, app: None, state, reason, framework_id, agent: None, agent_id, executor_id }
-    }
-
-    fn is_named(&self, name: &str) -> bool {
-        self.name == name || self.id == name
-    }
-
-    /// Returns whether `word` is a prefix of the ID, its end after a `-`, a component of the name (`web` in `web.shop`), the
-    /// state or the hostname. The middle of an ID does not count, because it is often a random UUID. A prefix must include
-    /// the app name before an ID's first dot, or `web` would select `web2` once `web` is removed.
-    fn matches_partially(&self, word: &str) -> bool {
-        let (id, word) = (self.id.to_ascii_lowercase(), word.to_ascii_lowercase());
-        let is_word = |text: &str| text.eq_ignore_ascii_case(&word);
-        let host = self.agent.as_deref().unwrap_or_default();
-        id.starts_with(&word) && word.len() >= id.find('.').unwrap_or(0)
-            || id.ends_with(&format!("-{word}"))
-            || self.name.split(['.', ' ']).any(is_word)
-            || [self.name.as_str(), self.state.as_str(), host].into_iter().any(is_word)
-            || host.split('.').next().is_some_and(is_word)
+        let (state, reason) = ("running".to_owned(), String::new());
+        Task { id, service: None, state, reason, framework_id, agent_id, executor_id }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        !matches!(
-            self.state.as_str(),
-            "staging" | "starting" | "running" | "killing" | "disconnected" | "unreachable"
-        )
+        TERMINAL_STATES.split(',').any(|it| it == self.state)
     }
 
     /// Returns a cluster-wide unique key. Task IDs are unique only within a framework.
@@ -234,7 +156,8 @@ impl Task {
 
     /// Fetches the task's current state. `None` if the master no longer lists it.
     pub(crate) fn now(&self, client: &Client) -> anyhow::Result<Option<Task>> {
-        let rows = with_id(client, &self.id, &format!("framework_id:{}", self.framework_id))?;
+        let rows: Vec<Task> =
+            client.rows("tasks", &format!("id:\"={}\" framework_id:={}", self.id, self.framework_id))?;
         Ok(rows.into_iter().find(|task| task.id == self.id))
     }
 
@@ -264,8 +187,7 @@ impl Task {
     }
 
     fn agent(&self, client: &Client) -> anyhow::Result<HostPort> {
-        let asked = with_query("/views/agents", &[("filter", &format!("id:={}", self.agent_id))]);
-        let agent = client.get_json::<Rows<Agent>>(&asked)?.rows.into_iter().next();
+        let agent = client.rows::<AgentRow<'_>>("agents", &format!("id:={}", self.agent_id))?.pop();
         let address = agent.and_then(|agent| agent.address);
         let address = address.ok_or_else(|| {
             CommandError::NotFound(format!(
@@ -310,11 +232,6 @@ impl Task {
     }
 }
 
-/// Quotes a value for use in a filter.
-fn quoted(text: &str) -> String {
-    format!("\"{text}\"")
-}
-
 /// A directory on an agent or on the leading master.
 #[derive(Debug, Clone)]
 pub struct Sandbox {
@@ -334,7 +251,7 @@ enum Source {
     Direct(HostPort),
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, serde::Serialize)]
 pub(crate) struct File {
     pub(crate) path: String,
     pub(crate) size: u64,
@@ -451,27 +368,5 @@ fn not_found_as_none<T>(answer: anyhow::Result<T>) -> anyhow::Result<Option<T>> 
         Ok(answer) => Ok(Some(answer)),
         Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(None),
         Err(error) => Err(error),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_exact_name_wins_and_the_middle_of_an_id_never_matches() {
-        let matching = |filter: &str| {
-            let mut tasks = Vec::new();
-            for (name, id) in
-                [("e2", "e2.1f"), ("e22", "e22.7a"), ("cnt.shop", "shop_cnt.instance-ae2650c-77de")]
-            {
-                let task = Task::running(id.to_owned(), String::new(), String::new(), String::new());
-                tasks.push(Task { name: name.to_owned(), ..task });
-            }
-            retain_best_matches(&mut tasks, filter);
-            tasks.into_iter().map(|task| task.name).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(["e2", "e2 role:eng", "e", "e22.7", "ae26"].map(matching), ["e2", "e2", "", "e22", ""]);
-        assert_eq!(["cnt", "77de"].map(matching), ["cnt.shop"; 2]);
     }
 }

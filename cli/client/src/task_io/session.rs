@@ -143,6 +143,7 @@ pub fn exec_session(
     }
     let mut out: Box<dyn Write> = match options.pipe.take() {
         Some(pipe) => Box::new(std::fs::File::from(pipe)),
+        None if crate::output::captured().is_some() => Box::new(std::io::stderr()),
         None => Box::new(std::io::stdout()),
     };
     let mut code = None;

@@ -11,10 +11,9 @@ use mesos_batch::execute::Event;
 
 use crate::client::Client;
 use crate::output::now;
+use crate::poll::retry_during_outage;
 use crate::task_io::session::SessionRefused;
-use crate::task_io::{
-    Output, SessionOptions, StartAt, TASK_OUTPUT_FILES, Task, exec_session, retry_during_outage,
-};
+use crate::task_io::{Output, SessionOptions, StartAt, TASK_OUTPUT_FILES, Task, exec_session};
 
 /// How often the output of running tasks is read.
 const READ_INTERVAL: Duration = Duration::from_millis(200);

@@ -56,14 +56,14 @@ pub(crate) struct LocalFlags {
     /// Run the scheduler of stacks and services.
     #[arg(long = "services", default_value_t = true, action = clap::ArgAction::Set)]
     services: bool,
-    /// Port of the Marathon API. Additional masters use consecutive ports. Defaults to 8080, or an ephemeral
+    /// Port of the API for older clients (docs/migration.md). Additional masters use consecutive ports. Defaults to 8080, or an ephemeral
     /// port with --port=0. The default port is released when a service publishes it.
     #[arg(long = "services-port", value_name = "PORT")]
     services_port: Option<u16>,
     /// Unix user of new services and jobs that name none.
     #[arg(long = "services-user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     services_user: Option<String>,
-    /// Serve DNS for services on this port: `web.marathon.mesos` resolves to the instances of /web. Additional
+    /// Serve the names of services over DNS on this port, for programs outside the cluster. Additional
     /// masters use consecutive ports.
     #[arg(long = "dns-port", value_name = "PORT")]
     dns_port: Option<u16>,

@@ -67,12 +67,6 @@ struct MemberArgs {
 
 #[derive(Subcommand, Debug, Clone)]
 enum MastersCommand {
-    /// List the masters (the default).
-    #[command(hide = true)]
-    List {
-        #[command(flatten)]
-        cluster: ClusterFlags,
-    },
     /// Add a running master. It becomes a voter once it has caught up on the log.
     Add(MemberArgs),
     /// Remove a master, transferring leadership first if it leads. Requires a quorum of the remaining
@@ -163,7 +157,6 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
         // The plain list queries each master directly, so that it can explain why there is no leader.
         None if flags.list.is_plain() => return list(flags.list.cluster.client()?.masters()),
         None => return lists::run(&lists::MASTERS, flags.list),
-        Some(MastersCommand::List { cluster }) => return list(cluster.client()?.masters()),
         Some(MastersCommand::Backup { file, cluster }) => return backup::save(&cluster.client()?, &file),
         Some(MastersCommand::Diff { cluster }) => return review::diff(&cluster.client()?),
         Some(MastersCommand::Accept { force, change }) => return review::accept(&change, force),

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use libprocess::Upid;
@@ -58,23 +58,16 @@ pub(super) fn diff(client: &Client) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(CommandError::DryRun.exit_code()))
 }
 
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for agents")]
 pub(super) fn accept(flags: &ChangeFlags, force: bool) -> anyhow::Result<ExitCode> {
-    let (client, deadline) = (flags.client()?, Instant::now() + AGENTS_TIMEOUT);
+    let client = flags.client()?;
     let is_blocked = |review: &Review| {
         !force && !flags.dry_run && review.differences.iter().any(|it| it.consequence == Consequence::Unknown)
     };
-    let shown = loop {
-        match Review::fetch(&client)? {
-            Some(review) if is_blocked(&review) && Instant::now() < deadline => {
-                std::thread::sleep(POLL_INTERVAL)
-            }
-            Some(review) => break review,
-            None => {
-                outln!("{NOT_PENDING}");
-                return Ok(ExitCode::SUCCESS);
-            }
-        }
+    let is_final = |it: &anyhow::Result<_>| !matches!(it, Ok(Some(review)) if is_blocked(review));
+    let Some(shown) = crate::poll::poll(AGENTS_TIMEOUT, POLL_INTERVAL, || Review::fetch(&client), is_final)?
+    else {
+        outln!("{NOT_PENDING}");
+        return Ok(ExitCode::SUCCESS);
     };
     shown.print();
     if is_blocked(&shown) {

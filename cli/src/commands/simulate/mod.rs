@@ -14,7 +14,7 @@ use mesos_simulate::{FrameworkOutcome, Outcome, convert, fairness, mean, quantil
 
 use crate::output::{self, Rows, outln};
 use crate::output_file;
-use crate::progress::RunProgress;
+use crate::progress::StderrProgress;
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, arg_required_else_help = true)]
@@ -106,11 +106,16 @@ fn simulate(flags: &SimulateFlags) -> anyhow::Result<()> {
             runs.push((label(flags, path, &changes), Scenario::read(path, &changes)?));
         }
     }
-    let mut progress = RunProgress::new(runs.len());
+    /// The resolution of the progress of one run.
+    const STEPS: u64 = 1000;
+    let (mut progress, n_steps) = (StderrProgress::new("steps"), STEPS * runs.len() as u64);
     let mut outcomes = Vec::new();
     for (label, scenario) in runs {
-        progress.next(&label);
-        let outcome = mesos_simulate::run(&scenario, &mut |at| progress.changed(at.now, at.done))?;
+        let before = STEPS * outcomes.len() as u64;
+        let outcome = mesos_simulate::run(&scenario, &mut |at| {
+            let detail = format!("{:.1} h simulated  {label}", at.now.as_secs_f64() / 3600.0);
+            progress.set(before + (at.done * STEPS as f64) as u64, n_steps, detail);
+        })?;
         outcomes.push((label, outcome));
     }
     drop(progress);

@@ -89,7 +89,7 @@ pub struct TaskRow<'a> {
     pub name: Option<Cow<'a, str>>,
     /// The service that the task belongs to, such as `/shop/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub app: Option<Cow<'a, str>>,
+    pub service: Option<Cow<'a, str>>,
     /// The task state in lower case without its prefix, such as `running`. `TASK_GONE_BY_OPERATOR` is `gone`.
     /// An active task is `disconnected` while its agent is.
     pub state: Cow<'a, str>,
@@ -308,9 +308,9 @@ pub struct ProblemRow<'a> {
     /// The runbook's page and anchor, relative to the documentation.
     #[serde(default)]
     pub runbook: Cow<'a, str>,
-    /// The affected app, as an argument of `mesos why`, such as `app:/shop/web`.
+    /// The affected service, such as `/shop/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub workload: Option<Cow<'a, str>>,
+    pub service: Option<Cow<'a, str>>,
     /// The task whose stderr may show the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_id: Option<Cow<'a, str>>,
@@ -351,7 +351,7 @@ pub struct EventRow<'a> {
     pub reason: Option<Cow<'a, str>>,
     /// The service that the task belongs to, such as `/shop/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub app: Option<Cow<'a, str>>,
+    pub service: Option<Cow<'a, str>>,
     /// Name of the task's framework.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub framework: Option<Cow<'a, str>>,

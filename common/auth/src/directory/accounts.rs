@@ -198,7 +198,7 @@ pub enum AccountError {
         "`{0}` is the name of a removed account, whose stored state, jobs and files the new one would own; choose another name, or pass --reuse-name if it is for the same person or program"
     )]
     Removed(String),
-    #[error("there is no account `{}`; see `mesos admin accounts list`", quoted(.0))]
+    #[error("there is no account `{}`; see `mesos admin accounts`", quoted(.0))]
     NoAccount(String),
     #[error("there is no team `{}`; create it with `mesos admin teams add`", quoted(.0))]
     NoTeam(String),

@@ -90,13 +90,17 @@ impl JobScheduler {
         ok(&BTreeMap::from_iter(indices.iter().take(VALUES_MAX).map(|index| (index, sweep.values(index)))))
     }
 
-    fn files(&self, Call { identity, request, .. }: &Call) -> Handled {
+    fn files(&mut self, Call { identity, request, .. }: &Call) -> Handled {
         identity.check_may_submit()?;
         let (namespace, mut request): (_, protocol::Request) =
             (identity.shipping_namespace(), parse_strictly(&request.body)?);
         let role = std::mem::take(&mut request.role);
         if request.operation.is_charged() {
             request.role = identity.role_for(&JobSpec { role, ..JobSpec::default() })?;
+        }
+        if matches!(&request.operation, protocol::Operation::PutRecord(name, _) if name == protocol::RELEASED)
+        {
+            self.queue.release_shipment(identity.name(), request.shipment);
         }
         let reply = match identity.job_token() {
             Some(_) => self.access_shipment_as_job(namespace, request),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::Signal;
 use mesos_batch_api::{
-    Action, Control, Controlled, Filter, IndexSet, JobId, Query, Refusal, SignalTarget, State, Update,
+    Action, Control, Controlled, Dependency, Filter, IndexSet, JobId, JobRef, JobSpec, Query, Refusal,
+    SignalTarget, State, Update,
 };
 
 use super::dependencies::Change;
@@ -51,6 +52,9 @@ impl Queue {
         let mut result = Controlled { next: selection.next, ..Controlled::default() };
         let targets = self.targets(selection, control, caller, &mut result.refused);
         self.check_action(&control.action, targets.iter().map(|(id, _)| *id), caller)?;
+        if control.dry_run {
+            return Ok(Controlled { changed: targets.into_iter().map(|(id, _)| id).collect(), ..result });
+        }
         for (id, indices) in targets {
             match &control.action {
                 Action::Hold => self.hold(id, &indices, now),
@@ -111,7 +115,7 @@ impl Queue {
             } else if !(caller.may_change)(found.job()) {
                 refused.push((id, Refusal::Forbidden));
             } else if restarts
-                && (found.job().spec.no_requeue || !self.has_program(id))
+                && (found.job().spec.no_requeue || !self.has_program(id) || self.programs.is_released(id))
                 && !indices.is_empty()
             {
                 refused.push((id, Refusal::NoRequeue));
@@ -119,11 +123,27 @@ impl Queue {
                 refused.push((id, Refusal::Ended));
             } else if indices.is_empty() || self.is_unsupported(id, action, only.is_some()) {
                 refused.push((id, Refusal::WrongState));
+            } else if *action == Action::Retry && self.lacks_dependency(&found.job().spec, &targets) {
+                refused.push((id, Refusal::DependencyFailed));
             } else {
                 targets.push((id, indices));
             }
         }
         targets
+    }
+
+    /// Returns whether a job would be cancelled again at once, because a job that it needs has failed, and is not `retried` too.
+    fn lacks_dependency(&self, spec: &JobSpec, retried: &[(JobId, IndexSet)]) -> bool {
+        let has_failed = |id: JobId| {
+            let states = self.find(id).map(|it| self.indices(&it)).unwrap_or_default();
+            let states =
+                Vec::from_iter(states.into_iter().filter(|(_, it)| !it.is_empty()).map(|(it, _)| it));
+            states.iter().all(|it| it.is_terminal()) && states.iter().any(|it| *it != State::Completed)
+        };
+        let is_lacking = |it: &Dependency| matches!(it, Dependency::AfterOk(JobRef { id, indices: None }) if has_failed(*id) && retried.iter().all(|(it, _)| it != id));
+        spec.cancels_on_failed_dependency
+            && !spec.needs_any_dependency
+            && spec.dependencies.iter().any(is_lacking)
     }
 
     /// Returns the tasks that are placed in none of these `partitions`, unless that list is empty.

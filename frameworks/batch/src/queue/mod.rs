@@ -203,6 +203,11 @@ impl Queue {
         self.program_ref(id).is_some()
     }
 
+    /// Notes that an owner has released a shipment. The ended job that had it can then not be requeued.
+    pub fn release_shipment(&mut self, owner: &str, shipment: u64) {
+        self.programs.release(owner, shipment);
+    }
+
     fn program_ref(&self, id: JobId) -> Option<&programs::ProgramRef> {
         self.jobs.get(&id).map_or_else(|| self.programs.retained(id), |record| Some(&record.program))
     }

@@ -61,6 +61,11 @@ pub(super) struct Retained {
     pub(super) restarts: Counts,
     pub(super) expires_at: Timestamp,
     pub(super) lifetime_secs: u64,
+    /// The ID of the job's shipment.
+    pub(super) shipment: Option<u64>,
+    /// Whether the owner has released that shipment, without which the job cannot start.
+    #[serde(default)]
+    pub(super) is_released: bool,
 }
 
 /// The blobs that some jobs refer to.
@@ -164,6 +169,20 @@ impl Programs {
 
     pub(super) fn retained(&self, id: JobId) -> Option<&ProgramRef> {
         self.retained.get(&id).map(|retained| &retained.program)
+    }
+
+    pub(super) fn is_released(&self, id: JobId) -> bool {
+        self.retained.get(&id).is_some_and(|it| it.is_released)
+    }
+
+    /// Marks the owner's ended jobs that have this shipment.
+    pub(super) fn release(&mut self, owner: &str, shipment: u64) {
+        for (_, id) in self.accounts.get(owner).into_iter().flat_map(|it| &it.expiries) {
+            if let Some(retained) = self.retained.get_mut(id).filter(|it| it.shipment == Some(shipment)) {
+                retained.is_released = true;
+                self.dirty_retained.insert(*id);
+            }
+        }
     }
 
     /// Keeps the program of a job that has ended, in place of the job's reference.

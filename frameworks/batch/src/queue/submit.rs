@@ -167,7 +167,10 @@ impl Queue {
         let lifetime_secs = if is_final { COMPLETED_RETENTION_SECS } else { FAILED_RETENTION_SECS };
         let expires_at = now.after_secs(lifetime_secs);
         let owner = job.owner.name().to_owned();
-        self.programs.retain(id, Retained { owner, program, restarts, expires_at, lifetime_secs }, now);
+        let shipment = job.spec.shipment.as_ref().map(|it| it.id);
+        let retained =
+            Retained { owner, program, restarts, expires_at, lifetime_secs, shipment, is_released: false };
+        self.programs.retain(id, retained, now);
         self.remember_key(&job, &key);
         self.wake_singleton(&job);
         self.history.close(job, ended, key, now);

@@ -64,9 +64,8 @@ fn team_of(app: &str) -> Option<&str> {
 fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> Problem {
     let WorkloadProblem { app, condition, summary, .. } = reported;
     let segment = |id: &str| id.replace('%', "%25").replace('/', "%2F").replace('?', "%3F");
-    let workload = format!("app:{app}");
     Problem {
-        key: format!("{} {workload}", condition.name()),
+        key: format!("{} {app}", condition.name()),
         state: match condition {
             Condition::Crashing
             | Condition::CheckFailing
@@ -87,7 +86,7 @@ fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> 
         see: "Service",
         command: format!("mesos why {}", shell_word(app)),
         kind: Kind::Workload(*condition),
-        workload: Some(workload),
+        service: Some(app.clone()),
         task: reported.task_id.clone().map(|task| (framework.clone(), task)),
     }
 }

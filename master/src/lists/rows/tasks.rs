@@ -99,7 +99,7 @@ impl<'a> Row<'a> for TaskRow<'a> {
     columns!(row => views::TaskRow<'a> {
         id: Text = Cow::from(row.task.task_id.as_str());
         name: Text = non_empty(&row.task.brief().name);
-        app: Text = app_of(row.task.task_id.as_str()).filter(|_| !row.is_forged()).map(Cow::from);
+        service: Text = app_of(row.task.task_id.as_str()).filter(|_| !row.is_forged()).map(Cow::from);
         state: Text = Cow::from(if row.is_disconnected() { "disconnected" } else { state_name(row.task.state()) });
         since: Time = time(row.task.brief().since);
         started: Time = time(row.task.brief().started);

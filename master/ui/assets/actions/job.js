@@ -6,7 +6,7 @@ import { request, useCanDeploy } from '../api.js'
 import { Change } from './change.js'
 
 const verbs = { cancel: 'stop', hold: 'stop --hold', release: 'promote', retry: 'retry' }
-const refusals = { unknown: 'The job no longer exists.', forbidden: 'The job belongs to another user.', ended: 'The job has ended.', no_requeue: 'The job cannot run again.' }
+const refusals = { unknown: 'The job no longer exists.', forbidden: 'The job belongs to another user.', ended: 'The job has ended.', no_requeue: 'The job cannot run again; submit it again.', dependency_failed: 'A job that it depends on has failed; retry that one first.' }
 
 export function JobActions({ view }) {
   if (!useCanDeploy()) return

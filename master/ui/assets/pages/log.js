@@ -15,7 +15,7 @@ const HUE = 137
 
 /** `web.1f3c9ab2` for an instance of a service. The name of the only service is omitted. Other tasks have their name, or their ID if the name is ambiguous. */
 function labelOf(row, rows) {
-  if (row.app) return row.id.replace(/^(.*)\.instance-(\w{8})[\w-]*(?:\._app)?(.*)\.\d+$/, rows.every(it => it.app === row.app) ? '$2$3' : '$1.$2$3')
+  if (row.service) return row.id.replace(/^(.*)\.instance-(\w{8})[\w-]*(?:\._app)?(.*)\.\d+$/, rows.every(it => it.service === row.service) ? '$2$3' : '$1.$2$3')
   return row.name && rows.every(it => it === row || it.name !== row.name) ? row.name : row.id
 }
 

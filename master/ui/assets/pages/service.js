@@ -55,7 +55,7 @@ export default function Service({ path: [, id, tab] }) {
   const { reply: detail, error } = useApi(pathOf('services', id))
   const { reply: stack, error: stackError } = useApi(detail && pathOf('stacks', detail.service.stack))
   const { reply: specs } = useApi(stack && `${pathOf('specs', stack.id)}?revision=${stack.history.at(-1).number}`, undefined, ONCE)
-  const conditions = useConditions(`workload:"=app:${id}"`)
+  const conditions = useConditions(`service:"=${id}"`)
   useKey('l', () => { location.hash = openService(id, 'logs') })
   if (!detail || !stack) return absent(id, 'service', error ?? stackError)
   const [name, Shown] = Object.hasOwn(tabs, tab) ? tabs[tab] : tabs.instances

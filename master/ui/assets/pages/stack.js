@@ -49,7 +49,7 @@ const tabs = { services: ['Services', Services], logs: ['Logs', Logs], source: [
 export default function Stack({ path: [, id, tab] }) {
   const { parameters } = useAddress()
   const { reply: stack, error } = useApi(pathOf('stacks', id))
-  const conditions = useConditions('').filter(it => stack?.services[it.workload?.replace(/^app:/, '')])
+  const conditions = useConditions('').filter(it => stack?.services[it.service])
   useKey('l', () => { location.hash = openStack(id, 'logs') })
   if (!stack) return absent(id, 'stack', error)
   const [name, Shown] = Object.hasOwn(tabs, tab) ? tabs[tab] : tabs.services

@@ -54,13 +54,13 @@ function Task({ framework, id, tab = 'log', isOperator }) {
   const state = lower(task.state)
   const batchJob = /^batch\.(\d+)\.\d+\.\d+$/.exec(id)?.[1]
   // The framework of a service or a job also runs all others.
-  const offersTeardown = row && !row.app && !batchJob
+  const offersTeardown = row && !row.service && !batchJob
   const limits = task.limits ?? {}
   const amount = name => `${number(task.resources[name] ?? 0)}${limits[name] ? ` to ${limits[name].value === 'Infinity' ? 'no limit' : number(limits[name].value)}` : ''}`
   return html`<${Page} title=${task.name} note=${html`<${State} of=${state} />${row?.since && html` for <${Age} at=${row.since} />`}`} command=${`mesos ${commands[tab] ?? 'tasks show'} ${quoted(id)}`}
       keys=${[...tab === 'log' ? [['click', 'link a line']] : [], ['l', 'log'], ['f', 'files'], ['s', 'shell']]} actions=${html`<div class="actions end">${row && runs(row.state) && html`<${Kill} task=${row} />`}${offersTeardown && html`<${Teardown} id=${framework} name=${row.framework ?? framework} />`}</div>`}>
     <${Facts} of=${[
-      ['Service', row?.app && html`<a href=${openService(row.app)}>${row.app}</a>`],
+      ['Service', row?.service && html`<a href=${openService(row.service)}>${row.service}</a>`],
       ['Job', batchJob && html`<a href=${address(`jobs/${batchJob}`)}>Job ${batchJob}, with its output</a>`],
       ['Framework', isOperator && html`<a href=${address(`frameworks/${framework}`)}>${row?.framework ?? framework}</a>`],
       ['Role', isOperator && row?.role],

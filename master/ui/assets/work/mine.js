@@ -17,7 +17,7 @@ function Stacks() {
   const { reply, error } = useApi('/services/v1/services?rows=1000')
   const conditions = useConditions('')
   if (!reply) return error && error.status !== 404 && html`<p class="bad">${error.message}</p>`
-  const rank = row => conditions.some(it => it.workload === `app:${row.id}` && it.state !== 'past') ? -2 : CALM.indexOf(row.state)
+  const rank = row => conditions.some(it => it.service === row.id && it.state !== 'past') ? -2 : CALM.indexOf(row.state)
   const stacks = [...Map.groupBy(reply.rows.toSorted((one, other) => rank(one) - rank(other)), row => row.stack)]
   const sum = (rows, field) => rows.reduce((sum, row) => sum + row[field], 0)
   return html`<section><div class="head-of"><h2>Stacks</h2>${stacks.length > STACKS && html`<a href="#/stacks">${number(stacks.length - STACKS)} more</a>`}</div>

@@ -20,7 +20,7 @@ export const Urls = ({ of }) => of.map((url, n) => html`${n > 0 && ', '}<a class
 
 /** The first of `conditions` that is about a service, or else `children`. */
 export function Trouble({ id, conditions, children }) {
-  const problem = conditions.find(it => it.workload === `app:${id}` && it.state !== 'past')
+  const problem = conditions.find(it => it.service === id && it.state !== 'past')
   if (!problem) return children
   const text = `${problem.what.replace(/^\S+ \S+ (is )?/, '')}${problem.detail ? `: ${problem.detail}` : ''}`
   return html`<span class=${problem.state === 'warning' ? 'warn' : 'bad'} title=${text}>${text}</span>`

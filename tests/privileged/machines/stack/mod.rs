@@ -96,7 +96,7 @@ fn a_stack_loses_no_request() {
         assert_eq!(output.code, Some(0), "{output:?}");
     };
     let machines_of = |service: &str| -> Vec<usize> {
-        let listed = member.ok(&["tasks", &format!("app:/{TEAM}/shop/{service}"), "state:running"]);
+        let listed = member.ok(&["tasks", &format!("service:/{TEAM}/shop/{service}"), "state:running"]);
         let words = listed.split_whitespace();
         let mut machines =
             Vec::from_iter(words.filter_map(|word| ["m1", "m2", "m3"].iter().position(|it| *it == word)));

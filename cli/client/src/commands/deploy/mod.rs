@@ -24,14 +24,13 @@ use crate::output::counted;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos deploy                               the Compose file of this directory, as the apps /STACK/SERVICE
+  mesos deploy                               the Compose file of this directory, as the services /STACK/SERVICE
   mesos deploy compose.yaml prod.yaml        the second file overrides the first
   mesos deploy --build                       first build and push the images of services with `build`
   mesos deploy --dry-run                     print the plan without applying it
   mesos deploy --prune                       also remove the stack's services that are not in the file
-  mesos deploy web.json                      an app, or a list of apps, in Marathon's format
+  mesos deploy web.json                      services in JSON, such as an export of another scheduler (docs/migration.md)
   mesos deploy shop/                         a directory's Compose file, or else all of its JSON files
-  curl old:8080/v2/groups | mesos deploy -   import apps from Marathon
 
 Applies the files as the next revision of their stack (docs/rollbacks.md), and waits until that has ended. Exits with 0 if it is good
 or its canaries await promotion, 1 if it has failed or a service is down, 2 if a definition is invalid, 6 if another revision takes its place, 7 if it takes longer than --timeout, and 8 if
@@ -44,8 +43,8 @@ pub(crate) struct DeployFlags {
     /// --prune=/shop, or `/` for all groups. Named volumes are kept; the volumes of each instance are deleted.
     #[arg(long = "prune", value_name = "GROUP", num_args = 0..=1, require_equals = true)]
     prune: Option<Option<String>>,
-    /// What to do with new apps that have volumes under another scheduler, such as Marathon: skip them, or create them. Their
-    /// persistent volumes start empty. By default, nothing is deployed if there are such apps.
+    /// For JSON files: what to do with new services that have volumes under another scheduler: skip them, or create them. Their
+    /// persistent volumes start empty. By default, nothing is deployed if there are any.
     #[arg(long = "stateful", value_name = "CHOICE", value_enum)]
     stateful: Option<Stateful>,
     #[command(flatten)]

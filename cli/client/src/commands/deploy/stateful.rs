@@ -9,7 +9,7 @@ use mesos_services::stacks::{Action, Plan};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::change::{reserved, volume_id};
+use crate::change::volume_id;
 use crate::client::Client;
 use crate::error::CommandError;
 use crate::output::megabytes;
@@ -96,22 +96,15 @@ fn volumes_of_marathon(client: &Client) -> Vec<(String, String)> {
         let mut labels = volume.reservations.iter().flat_map(|it| &it.labels).flat_map(|it| &it.labels);
         labels.any(|label| label.key == "marathon_framework_id")
     };
-    // With --service, the masters may be out of reach.
-    let agents = reserved(&client.clone().without_leader_wait(), &[]).unwrap_or_else(|error| {
+    let agents = client.agents().unwrap_or_else(|error| {
         eprintln!("warning: could not check whether Marathon has volumes of the new apps: {error}");
         Vec::new()
     });
-    let mut found = Vec::new();
-    for (host, resources, _) in agents {
-        found.extend(
-            resources
-                .iter()
-                .filter(is_marathons)
-                .filter_map(volume_id)
-                .map(|id| (host.clone(), id.to_owned())),
-        );
-    }
-    found
+    let of_agents = agents.iter().map(|agent| {
+        let ids = agent.total_resources.iter().filter(is_marathons).filter_map(volume_id);
+        ids.map(|id| (agent.agent_info.hostname.clone(), id.to_owned()))
+    });
+    of_agents.flatten().collect()
 }
 
 /// Applies the user's choice to the apps that have `hazards`.

@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use mesos_api::names::Object;
-use mesos_batch_api::{Action, Dependency, JobRef, JobView, Refusal, State};
+use mesos_batch_api::{Action, Control, Filter, JobRef, Refusal};
 
 use super::describe::overall_state;
 use super::session::QueueSession;
@@ -17,53 +17,27 @@ pub(crate) fn apply(flags: &ChangeFlags, jobs: &[Object], action: Action, done: 
     let jobs = jobs.iter().map(|it| it.id.parse()).collect::<Result<Vec<JobRef>, _>>()?;
     for job in &jobs {
         let view = queue.view(job.clone())?;
-        if matches!(action, Action::Retry) {
-            if overall_state(&view) == State::Completed {
-                bail!(CommandError::Conflict(format!("job {job} cannot be requeued: it has succeeded")));
-            }
-            check_dependencies(&queue, &view, &jobs)?;
-        }
         if matches!(action, Action::Retry)
             || matches!(action, Action::Requeue) && overall_state(&view).is_terminal()
         {
             submit::check_retry(&queue, &view)?;
         }
     }
-    let ids = Vec::from_iter(jobs.iter().map(JobRef::to_string));
-    flags.confirm(&format!("{}: will be {done}", ids.join(", ")), false)?;
-    let outcome = queue.control(jobs.clone(), action)?;
+    let control = Control::new(Filter { jobs: jobs.clone(), ..Filter::default() }, action);
+    let outcome = queue.api.control(&Control { dry_run: flags.dry_run, ..control })?;
     crate::output::record("jobs", &outcome);
     let refused = outcome.refused;
     for job in jobs.iter().filter(|job| refused.iter().all(|(id, _)| *id != job.id)) {
-        outln!("{job}: {done}");
+        outln!("{job}: {}{done}", if flags.dry_run { "will be " } else { "" });
     }
     let lines = refused.iter().map(|(id, why)| format!("job {id} cannot be {done}: {}", refusal(*why)));
     let why = lines.collect::<Vec<_>>().join("; ");
     match refused.first() {
+        None if flags.dry_run => bail!(CommandError::DryRun),
         None => Ok(()),
         Some((_, Refusal::Forbidden)) => bail!(CommandError::NotAllowed(why)),
         Some(_) => bail!(CommandError::Conflict(why)),
     }
-}
-
-/// Fails if the queue would cancel the job again at once. `retried` are all jobs of the command.
-fn check_dependencies(queue: &QueueSession, view: &JobView, retried: &[JobRef]) -> anyhow::Result<()> {
-    let (id, spec) = (view.job.id, &view.job.spec);
-    for dependency in spec.dependencies.iter().filter(|_| spec.cancels_on_failed_dependency) {
-        if let Dependency::AfterOk(JobRef { id: needed, indices: None }) = dependency
-            && !spec.needs_any_dependency
-            && retried.iter().all(|it| it.id != *needed)
-            && let Some(state) = queue.find((*needed).into())?.as_ref().map(overall_state)
-            && state.is_terminal()
-            && state != State::Completed
-        {
-            bail!(CommandError::Conflict(format!(
-                "job {id} cannot be requeued: it depends on job {needed}, which has not succeeded; \
-                 submit it again, or retry both jobs in one command if job {needed} has not been replaced"
-            )));
-        }
-    }
-    Ok(())
 }
 
 fn refusal(refusal: Refusal) -> &'static str {
@@ -72,6 +46,11 @@ fn refusal(refusal: Refusal) -> &'static str {
         Refusal::Forbidden => "it belongs to another user",
         Refusal::Ended => "it has ended",
         Refusal::WrongState => "its state does not allow that (`mesos show`)",
-        Refusal::NoRequeue => "the queue cannot run it again; submit it again",
+        Refusal::NoRequeue => {
+            "the queue no longer has its program or its files, or it forbids that; submit it again"
+        }
+        Refusal::DependencyFailed => {
+            "a job that it depends on has failed; retry both in one command, or submit it again"
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Reads and controls the jobs of the queue, and waits out outages of the masters.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mesos_api::Timestamp;
 use mesos_api::names::Kind;
@@ -12,15 +12,12 @@ use mesos_batch_api::{
 
 use crate::client::Client;
 use crate::error::CommandError;
-use crate::names;
+use crate::{names, poll};
 
 /// How many of the jobs that have ended are listed by default.
 const ENDED_LISTED: usize = 20;
 /// The number of latest rows among which they are looked for.
 const ENDED_SEARCHED: usize = 500;
-/// How long `mesos submit` and `mesos wait` wait for a master before they know of a job.
-pub(crate) const MASTER_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A command's use of the queue.
 #[derive(Clone)]
@@ -50,25 +47,22 @@ impl QueueSession {
         QueueSession { master: master.clone(), api: master.queue(), timeout: Duration::ZERO }
     }
 
+    /// Like [`of`](Self::of), for a command that waits for a master.
+    pub(crate) fn patient(master: &Client) -> QueueSession {
+        QueueSession::of(master).with_timeout(poll::OUTAGE_TIMEOUT)
+    }
+
     pub(crate) fn with_timeout(&self, timeout: Duration) -> QueueSession {
         QueueSession { timeout, ..self.clone() }
     }
 
     /// Repeats an idempotent request until the queue responds or the timeout passes.
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
     pub(crate) fn retry<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let (started, mut has_reported) = (Instant::now(), false);
-        loop {
-            match request() {
-                Err(error) if crate::queue::is_unavailable(&error) && started.elapsed() < self.timeout => {
-                    if !std::mem::replace(&mut has_reported, true) {
-                        eprintln!("waiting: {error:#}");
-                    }
-                    std::thread::sleep(RETRY_INTERVAL);
-                }
-                result => return result,
-            }
-        }
+        poll::retry(
+            self.timeout,
+            |error| crate::queue::is_unavailable(error).then(|| format!("waiting: {error:#}")),
+            request,
+        )
     }
 
     /// The submission must have a key.

@@ -15,7 +15,7 @@ use crate::output::{Rows, megabytes, now, number, outln, print, seconds, span};
 const VALUES_MAX: usize = 10;
 
 /// A row of `mesos ps`. Times are in Unix seconds.
-#[derive(Serialize)]
+#[derive(Clone, Default, Serialize)]
 pub(crate) struct JobRow {
     id: String,
     name: String,
@@ -30,10 +30,6 @@ pub(crate) struct JobRow {
 }
 
 pub(crate) static JOBS: List<JobRow> = List {
-    view: "jobs",
-    name: "id",
-    key: &["id"],
-    name_fields: &["name"],
     columns: &[
         amount("JOB", |row| row.id.clone()),
         column("NAME", |row| row.name.clone()),
@@ -42,6 +38,7 @@ pub(crate) static JOBS: List<JobRow> = List {
         amount("AGE", |row| span(now() - row.submitted)),
         column("DETAIL", |row| row.detail.clone()),
     ],
+    ..List::of("jobs", &["id", "name"])
 };
 
 pub(crate) fn row(view: &JobView) -> JobRow {
@@ -189,7 +186,8 @@ pub(crate) fn explain(queue: &QueueSession, selected: &JobRef, is_json: bool) ->
     let verb = if selected.indices.is_some() { "has" } else { "failed with" };
     text.extend(values.iter().map(|(index, values)| format!("  {id}_{index} {verb} {values}\n")));
     if let Some(first) = first_failed {
-        text += &format!("\nThe cause and the stderr of the first: mesos why {id}_{first}\n");
+        text +=
+            &format!("\n{}", explain(queue, &JobRef { id, indices: Some((first..=first).into()) }, false)?);
     }
     if !stderr.is_empty() {
         text += &format!(

@@ -5,7 +5,6 @@
 
 mod downtime;
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -15,32 +14,29 @@ use mesos_api::v1::MachineId;
 use mesos_api::v1::allocator::{InverseOfferStatus, inverse_offer_status};
 use mesos_api::v1::maintenance::{Schedule, Window};
 use mesos_api::v1::master::call;
-use serde::Deserialize;
+use mesos_api::views::FrameworkRow;
 use serde_json::json;
 
 use crate::change::{Agent, ChangeFlags, has_id, hosts, task_count};
-use crate::client::{Client, ClusterFlags, with_query};
+use crate::client::Client;
 use crate::commands::maintenance::downtime::{Downtime, start};
 use crate::error::CommandError;
-use crate::lists::{List, Object, OutputFlags, column, print_all, text};
+use crate::lists::{List, ListFlags, Object, column, fields, text};
 use crate::output::outln;
 use crate::{flags, vacate};
 
 static WINDOWS: List = List {
-    view: "maintenance",
-    name: "hosts",
-    key: &["window", "state"],
-    name_fields: &["hosts"],
     columns: &[
         column("WINDOW", |row| text(row, "window")),
         column("STATE", |row| text(row, "state")),
         column("HOSTS", |row| text(row, "hosts")),
         column("FRAMEWORKS SAY", |row| text(row, "answers")),
     ],
+    ..List::of("maintenance", &["hosts"])
 };
 
 #[derive(Args, Debug, Clone)]
-#[command(args_conflicts_with_subcommands = true)]
+#[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
   mesos admin maintenance schedule a71 a72 --from 'sat 02:00' --for 4h
   mesos admin maintenance schedule rack:r7 --from '2026-12-24 02:00' --for 4h
@@ -51,9 +47,7 @@ pub(crate) struct MaintenanceFlags {
     #[command(subcommand)]
     change: Option<MaintenanceCommand>,
     #[command(flatten)]
-    form: OutputFlags,
-    #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
@@ -94,8 +88,7 @@ struct Hosts {
 
 pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
     let Some(change) = flags.change else {
-        print_all(&WINDOWS, &rows(&flags.cluster.client()?)?, &flags.form);
-        return Ok(ExitCode::SUCCESS);
+        return flags.list.print(&WINDOWS, rows).map(|()| ExitCode::SUCCESS);
     };
     match change {
         MaintenanceCommand::Schedule { hosts: named, from, long } => {
@@ -269,28 +262,11 @@ impl Hosts {
     }
 }
 
-/// Returns framework names keyed by ID.
-fn names(client: &Client) -> anyhow::Result<BTreeMap<String, String>> {
-    #[derive(Deserialize)]
-    struct Frameworks {
-        rows: Vec<Framework>,
-    }
-    #[derive(Deserialize)]
-    struct Framework {
-        id: String,
-        #[serde(default)]
-        name: String,
-    }
-    let asked = with_query("/views/frameworks", &[("filter", "not:state:ended"), ("rows", "1000")]);
-    let found: Frameworks = client.get_json(&asked)?;
-    Ok(found.rows.into_iter().map(|it| (it.id, it.name)).collect())
-}
-
 /// Returns one row per window, machine state and set of inverse offer responses.
 fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
     let status =
         client.ask(call::Type::GetMaintenanceStatus)?.get_maintenance_status.unwrap_or_default().status;
-    let names = names(client)?;
+    let frameworks: Vec<FrameworkRow<'_>> = client.rows("frameworks", "not:state:ended")?;
     let is_down = |id: &MachineId| status.down_machines.contains(id);
     let answers = |id: &MachineId| {
         let statuses = status.draining_machines.iter().filter(|it| it.id == *id).flat_map(|it| &it.statuses);
@@ -301,7 +277,10 @@ fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
                 inverse_offer_status::Status::Decline => "declines",
                 inverse_offer_status::Status::Unknown => "has not answered",
             };
-            format!("{} {answer}", names.get(id).map_or(id, String::as_str))
+            format!(
+                "{} {answer}",
+                frameworks.iter().find(|it| it.id == id).and_then(|it| it.name.as_deref()).unwrap_or(id)
+            )
         };
         statuses.map(say).collect::<Vec<_>>().join(", ")
     };
@@ -320,11 +299,8 @@ fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
             }
         }
     }
-    let mut out = Vec::new();
-    for ((window, state, answers), hosts) in rows {
-        let hosts = hosts.join(", ");
-        let row = json!({ "window": window, "state": state, "hosts": hosts, "answers": answers });
-        out.extend(row.as_object().cloned());
-    }
-    Ok(out)
+    let row = |((window, state, answers), hosts): Row<'_>| {
+        fields(&json!({ "window": window, "state": state, "hosts": hosts.join(", "), "answers": answers }))
+    };
+    Ok(rows.into_iter().map(row).collect())
 }

@@ -15,18 +15,16 @@ use mesos_services::stacks::{Apply, Change};
 
 pub(crate) use self::references::SecretReferenceFlags;
 use super::services::{DeploymentFlags, Services, request};
-use crate::args::without_list;
 use crate::change::ChangeFlags;
-use crate::client::ClusterFlags;
 use crate::error::CommandError;
-use crate::lists::{List, OutputFlags, column, print_filtered};
+use crate::lists::{List, ListFlags, column};
 use crate::output::{now, outln, span};
 use crate::prompt;
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
-  mesos secrets list                         list the secrets of your teams
+  mesos secrets                              list the secrets of your teams
   mesos secrets set eng/db                   prompt for the value, or read it from stdin
   mesos secrets set eng/tls --file key.pem --roll
                                              also restart the services that use it
@@ -36,13 +34,8 @@ Only tasks receive the value of a secret; see --secret-env and --secret-mount in
 pub(crate) struct SecretsFlags {
     #[command(subcommand)]
     change: Option<SecretsCommand>,
-    /// Only list secrets whose names contain these words.
-    #[arg(value_name = "FILTER")]
-    filter: Vec<String>,
     #[command(flatten)]
-    form: OutputFlags,
-    #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
@@ -73,26 +66,17 @@ struct SetFlags {
 }
 
 static SECRETS: List<SecretRow> = List {
-    view: "secrets",
-    name: "name",
-    key: &["name"],
-    name_fields: &["name"],
     columns: &[
         column("NAME", |row| row.name.clone()),
         column("UPDATED", |row| format!("{} ago", span(now() - row.updated_at as f64))),
         column("BY", |row| row.updated_by.clone()),
     ],
+    ..List::of("secrets", &["name"])
 };
 
 pub(crate) fn run(flags: SecretsFlags) -> anyhow::Result<ExitCode> {
     match flags.change {
-        None => {
-            let mut rows: Vec<SecretRow> = flags.cluster.client()?.get_json("/secrets")?;
-            rows.retain(|row| {
-                without_list(&flags.filter).iter().all(|word| row.name.contains(word.as_str()))
-            });
-            print_filtered(&SECRETS, &rows, &flags.filter, &flags.form)?;
-        }
+        None => flags.list.print(&SECRETS, |client| client.get_json("/secrets"))?,
         Some(SecretsCommand::Set(flags)) => return set(&flags),
         Some(SecretsCommand::Remove { name, change }) => {
             let client = change.client()?;

@@ -1,7 +1,5 @@
 //! Client for the service scheduler's APIs.
 
-use std::time::Duration;
-
 use anyhow::Context;
 use mesos_api::error::ErrorCode;
 use mesos_api::names::{Kind, Object};
@@ -12,15 +10,12 @@ use mesos_services::stacks::{Apply, Plan, StackSpecs, StackStatus};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::client::{Client, known, percent_encode, with_query};
+use crate::client::{Client, PAGE_SIZE, known, percent_encode, with_query};
 use crate::error::CommandError;
 use crate::http;
+use crate::names::STARTUP_TIMEOUT;
+use crate::poll::{INTERVAL, poll};
 
-/// Retry count for a scheduler that is still starting.
-const STARTUP_RETRIES: usize = 40;
-const STARTUP_RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Rows per request.
-const PAGE_SIZE: usize = 1000;
 /// The context of an error for a successful response that the scheduler would not send.
 pub(crate) const NOT_A_SCHEDULER: &str =
     "unexpected response; check that the server is a Mesos master with --services";
@@ -86,22 +81,20 @@ impl Services {
 
     /// Returns the rows of a service, or of the services of a stack.
     pub(crate) fn members(&self, object: &Object) -> anyhow::Result<Vec<ServiceRow>> {
-        self.rows(&format!("{}{}", if object.kind == Kind::Stack { "stack:" } else { "id:=" }, object.id))
+        self.rows(&format!("{}{}", if object.kind == Kind::Stack { "stack:=" } else { "id:=" }, object.id))
     }
 
     /// Returns null for an empty response. Retries while the scheduler is starting, which is safe because it rejects requests
     /// without applying them.
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
     fn send(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
-        for _ in 0..STARTUP_RETRIES {
-            match self.send_once(method, path, body) {
-                Err(error) if matches!(error.downcast_ref(), Some(CommandError::Starting(_))) => {
-                    std::thread::sleep(STARTUP_RETRY_INTERVAL);
-                }
-                reply => return reply,
-            }
-        }
-        self.send_once(method, path, body)
+        let is_starting =
+            |error: &anyhow::Error| matches!(error.downcast_ref(), Some(CommandError::Starting(_)));
+        poll(
+            STARTUP_TIMEOUT,
+            INTERVAL,
+            || self.send_once(method, path, body),
+            |it| !it.as_ref().is_err_and(is_starting),
+        )
     }
 
     fn send_once(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {

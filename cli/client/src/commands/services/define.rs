@@ -1,4 +1,4 @@
-//! Flags that define an app.
+//! Flags that define a service.
 
 use clap::{ArgAction, Args};
 use mesos_services::spec::{
@@ -19,15 +19,15 @@ pub(crate) struct DefinitionFlags {
     #[arg(long = "containerizer", value_parser = ["mesos", "docker"], requires = "image")]
     containerizer: Option<String>,
     /// Port to expose, optionally named: 80 or http:80. Repeatable. With host networking this is the service
-    /// port for load balancers, and the app must listen on $PORT0, $PORT1 and so on. With container
-    /// networking the app listens on this port, and $PORT0 is the host port mapped to it.
+    /// port for load balancers, and the service must listen on $PORT0, $PORT1 and so on. With container
+    /// networking the service listens on this port, and $PORT0 is the host port mapped to it.
     #[arg(long = "port", value_name = "[NAME:]PORT", action = ArgAction::Append, value_parser = port)]
     ports: Vec<Port>,
     /// Publish a port on every agent: 8000, or 8000:80 if the container listens on 80. Connections reach a ready
-    /// instance. With host networking the app must listen on $PORT0. Repeatable.
+    /// instance. With host networking the service must listen on $PORT0. Repeatable.
     #[arg(short = 'p', long = "publish", value_name = "PORT[:TARGET]", action = ArgAction::Append)]
     publish: Vec<PublishFlag>,
-    /// Remove the app's published ports.
+    /// Remove the service's published ports.
     #[arg(long = "unpublish", conflicts_with = "publish")]
     unpublish: bool,
     /// Network: host, bridge, or a network name. Defaults to bridge if there is an image and a port,
@@ -58,7 +58,7 @@ pub(crate) struct DefinitionFlags {
     /// Never let an instance overlap with its replacement: stop it first, and also when its machine loses the masters for a minute.
     #[arg(long = "at-most-once", action = ArgAction::Set)]
     at_most_once: Option<bool>,
-    /// Time zone for --cron, such as Europe/Berlin. Defaults to UTC, or to the app's current time zone.
+    /// Time zone for --cron, such as Europe/Berlin. Defaults to UTC, or to the service's current time zone.
     #[arg(long = "time-zone", value_name = "ZONE")]
     time_zone: Option<String>,
 }
@@ -69,7 +69,7 @@ struct Port {
     number: u16,
 }
 
-/// An invalid value of a flag that describes an app.
+/// An invalid value of a flag that describes a service.
 #[derive(Debug, thiserror::Error)]
 enum FlagError {
     #[error("`{text}` is not a port; expected 80 or http:80")]

@@ -1,10 +1,9 @@
 //! Waits until the scheduler says how revisions have ended, and shows their progress meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use mesos_services::stacks::{Action, Cause, Phase, Plan, ServicePlan, StackPlan, StackStatus};
 
 use super::api::Services;
@@ -13,7 +12,6 @@ use crate::error::CommandError;
 use crate::names::is_missing;
 use crate::output::{outln, span};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a service may make no progress before the reason is shown.
 const STALL_THRESHOLD: Duration = Duration::from_secs(3);
 /// The maximum number of services that are shown, and of unfinished stacks that are polled, at once.
@@ -43,7 +41,7 @@ pub(crate) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
             let why = format!("timed out after {after}; the scheduler continues:\n{state}{back}");
             return Err(CommandError::TimedOut(why).into());
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(crate::poll::INTERVAL);
     }
     drop(shown);
     crate::output::record("stacks", &ended);
@@ -143,7 +141,7 @@ fn poll<'a>(
 /// One progress line per service on stderr. On a terminal the lines are redrawn in place; otherwise each is
 /// printed when it changes.
 struct Progress {
-    bar: Option<ProgressBar>,
+    bar: ProgressBar,
     lines: BTreeMap<String, String>,
     /// Each service's last state, and when it entered that state.
     states: BTreeMap<String, (String, Instant)>,
@@ -151,11 +149,7 @@ struct Progress {
 
 impl Progress {
     fn new() -> Progress {
-        let bar = std::io::stderr().is_terminal().then(ProgressBar::new_spinner);
-        if let (Some(bar), Ok(style)) = (&bar, ProgressStyle::with_template("{msg}")) {
-            bar.set_style(style);
-        }
-        Progress { bar, lines: BTreeMap::new(), states: BTreeMap::new() }
+        Progress { bar: crate::progress::bar("{msg}"), lines: BTreeMap::new(), states: BTreeMap::new() }
     }
 
     /// Drops the lines of all services not in `ids`.
@@ -183,7 +177,7 @@ impl Progress {
 
     fn set(&mut self, id: &str, line: String) {
         let is_new = self.lines.get(id) != Some(&line);
-        if is_new && self.bar.is_none() {
+        if is_new && self.bar.is_hidden() {
             eprintln!("{line}");
         }
         self.lines.insert(id.to_owned(), line);
@@ -194,16 +188,6 @@ impl Progress {
     }
 
     fn draw(&self) {
-        if let Some(bar) = &self.bar {
-            bar.set_message(crate::terminal::escaped(&self.text()).into_owned());
-        }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
-        }
+        self.bar.set_message(crate::terminal::escaped(&self.text()).into_owned());
     }
 }

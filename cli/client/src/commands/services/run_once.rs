@@ -17,7 +17,6 @@ use super::why;
 use crate::commands::logs;
 use crate::error::CommandError;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
 /// How many milliseconds a parent has to close an empty pipe.
 const EOF_WAIT_MS: u16 = 2000;
@@ -56,7 +55,7 @@ fn may_have_input() -> bool {
 
 fn attend(services: &Services, id: &str, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     wait_until_started(services, id, go.timeout)?;
-    let shown = logs::follow(go.change.cluster().clone(), format!("app:{id}"));
+    let shown = logs::follow(go.change.cluster().clone(), format!("service:{id}"));
     match wait_until(services, id, Duration::MAX, |it| it.outcome.is_some())?.outcome {
         Some(Outcome::Good) => shown,
         Some(Outcome::Failed { failure, .. }) => {
@@ -88,20 +87,16 @@ pub(crate) fn wait_until_started(
     })
 }
 
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn wait_until(
     services: &Services,
     id: &str,
     timeout: Duration,
     mut holds: impl FnMut(&StackStatus) -> bool,
 ) -> anyhow::Result<StackStatus> {
-    let begin = Instant::now();
-    while begin.elapsed() < timeout {
-        match services.stack(id, Some(1)) {
-            Ok(status) if holds(&status) => return Ok(status),
-            Err(error) if !is_transient(&error) => return Err(error),
-            _ => std::thread::sleep(POLL_INTERVAL),
-        }
-    }
-    Err(CommandError::TimedOut(format!("{id} did not start in time; see `mesos status`")).into())
+    let status = crate::poll::until(timeout, || match services.stack(id, Some(1)) {
+        Err(error) if !is_transient(&error) => Err(error),
+        status => Ok(status.ok().filter(&mut holds)),
+    });
+    Ok(status?
+        .ok_or_else(|| CommandError::TimedOut(format!("{id} did not start in time; see `mesos status`")))?)
 }

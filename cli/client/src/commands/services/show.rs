@@ -16,10 +16,6 @@ const REVISIONS: usize = 5;
 const SKEW_SECS: f64 = 60.0;
 
 pub(crate) static SERVICES: List<ServiceRow> = List {
-    view: "services",
-    name: "id",
-    key: &["id"],
-    name_fields: &["id"],
     columns: &[
         column("SERVICE", |row| row.id.clone()),
         column("STATE", |row| row.state.clone()),
@@ -32,6 +28,7 @@ pub(crate) static SERVICES: List<ServiceRow> = List {
         column("CHANGED", |row| age(Some(row.since))),
         column("RUNS", runs),
     ],
+    ..List::of("services", &["id"])
 };
 
 /// Formats the number of running instances, or `?` if it is unknown.

@@ -20,7 +20,7 @@ pub(crate) fn explain(services: &Services, id: &str, is_json: bool) -> anyhow::R
         detail.instances.iter().filter(|it| it.since.is_none()).map(|it| format!("#/agents/{}", it.agent_id)),
     );
     if !stopped.is_empty() {
-        let shortfalls = crate::problems::list(&services.client, "problems", "kind:=reservation_shortfall")?;
+        let shortfalls = services.client.rows::<Problem>("problems", "kind:=reservation_shortfall")?;
         problems
             .extend(shortfalls.into_iter().filter(|problem| stopped.iter().any(|it| *it == problem.link)));
     }

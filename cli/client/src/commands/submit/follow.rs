@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use mesos_batch_api::{IndexSet, Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
 use mesos_batch_shipping::is_results_directory;
-use mesos_driver::run::{ProgressCounters, ProgressObserver};
+use mesos_driver::run::ProgressObserver;
 
 use super::output::LiveOutput;
 use super::results::{Journal, Receipt, Results, local_directory, results_directory};
@@ -325,13 +325,9 @@ impl Display {
             self.note(&format!("job {} {}", self.id, describe::status(row)));
         }
         if let Some(bar) = &mut self.bar {
-            bar.changed(&ProgressCounters {
-                done: progress.counts.iter().filter(|(state, _)| state.is_terminal()).map(|(_, n)| n).sum(),
-                total: progress.counts.values().sum(),
-                executors: n_running,
-                tasks_running: n_running,
-                ..ProgressCounters::default()
-            });
+            let n_ended =
+                progress.counts.iter().filter(|(state, _)| state.is_terminal()).map(|(_, n)| n).sum();
+            bar.set(n_ended, progress.counts.values().sum(), format!("{n_running} running"));
         }
     }
 }

@@ -23,7 +23,7 @@ use self::results::{Inputs, Journal, RECEIPT, Receipt, Results, Script, results_
 pub use self::shipping::repair_shipments;
 pub(crate) use self::shipping::{check_retry, fetch};
 use super::jobs::describe::{overall_state, state_name};
-use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
+use super::jobs::session::QueueSession;
 use crate::error::CommandError;
 use crate::logging;
 use crate::output::{counted, number, outln};
@@ -32,7 +32,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     logging::start(&flags.logging_level, false);
     let (mut submission, inputs) = flags.job()?;
     submission.spec.name = name(&flags, &inputs)?;
-    let queue = QueueSession::of(&flags.cluster.client()?).with_timeout(MASTER_TIMEOUT);
+    let queue = QueueSession::patient(&flags.cluster.client()?);
     if flags.dry_run {
         complete(&queue, &flags, &mut submission)?;
         shipping::list_input(&queue, &flags, &submission)?;
@@ -99,6 +99,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
                 .inspect_err(|_| clean_up(&queue, &directory, is_new))?
         }
     };
+    crate::output::record("id", &view.job.id);
     if flags.detach {
         outln!("{}", view.job.id);
         return Ok(ExitCode::SUCCESS);

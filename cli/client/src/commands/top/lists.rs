@@ -1,109 +1,66 @@
 //! Columns and sort orders of the lists in `mesos top`.
 
-use mesos_api::views::{AgentRow, FrameworkRow, Page, RoleRow, TaskRow};
-use serde::de::DeserializeOwned;
+use mesos_api::views::AgentRow;
 
 use crate::client::Client;
-use crate::lists::{or_empty, percent};
-use crate::output::{megabytes, number};
+use crate::lists::{self, FRAMEWORKS, Object, ROLES, TASKS, ViewRow, amount, column, fields, or_empty};
+use crate::output::number;
 
 const BAR: usize = 10;
+const ROWS_MAX: usize = 500;
 
 pub(crate) struct List {
     pub view: &'static str,
-    pub(crate) heads: &'static [&'static str],
-    pub(crate) widths: &'static [u16],
     pub(crate) orders: &'static [&'static str],
-    /// Requests a page of the list from the given path.
-    pub(crate) fetch: fn(&Client, &str) -> anyhow::Result<Vec<Entry>>,
+    /// Takes a filter and a sort order.
+    pub(crate) fetch: fn(&Client, &str, &str) -> anyhow::Result<Table>,
 }
 
-/// A row of one of the lists.
-pub(crate) enum Entry {
-    Agent(AgentRow<'static>),
-    Task(TaskRow<'static>),
-    Framework(FrameworkRow<'static>),
-    Role(RoleRow<'static>),
+#[derive(Default)]
+pub(crate) struct Table {
+    pub(crate) heads: Vec<String>,
+    /// The cells and the fields of each row.
+    pub(crate) rows: Vec<(Vec<String>, Object)>,
 }
 
-fn fetch<R: DeserializeOwned>(
-    client: &Client,
-    path: &str,
-    entry: fn(R) -> Entry,
-) -> anyhow::Result<Vec<Entry>> {
-    Ok(client.get_json::<Page<R>>(path)?.rows.into_iter().map(entry).collect())
-}
-
-pub(crate) static LISTS: [List; 4] = [
-    List {
-        view: "agents",
-        heads: &["HOST", "STATE", "TASKS", "CPU USED/HELD/ALL", "MEM USED/HELD/ALL"],
-        widths: &[20, 11, 5, 24, 28],
-        orders: &["host", "-tasks", "-cpus_used", "-mem_used", "state"],
-        fetch: |client, path| fetch(client, path, Entry::Agent),
-    },
-    List {
-        view: "tasks",
-        heads: &["STATE", "NAME", "HOST", "CPUS", "MEM", "FRAMEWORK", "REASON"],
-        widths: &[11, 28, 16, 5, 8, 18, 24],
-        orders: &["-since", "name", "-cpus", "-mem", "framework"],
-        fetch: |client, path| fetch(client, path, Entry::Task),
-    },
-    List {
-        view: "frameworks",
-        heads: &["NAME", "STATE", "TASKS", "CPUS", "MEM", "SHARE"],
-        widths: &[28, 13, 6, 7, 10, 7],
-        orders: &["name", "-tasks", "-cpus", "-share", "state"],
-        fetch: |client, path| fetch(client, path, Entry::Framework),
-    },
-    List {
-        view: "roles",
-        heads: &["ROLE", "WEIGHT", "SHARE", "FRAMEWORKS"],
-        widths: &[32, 7, 7, 10],
-        orders: &["name", "-share", "-weight"],
-        fetch: |client, path| fetch(client, path, Entry::Role),
-    },
-];
-
-impl Entry {
-    /// One cell for each of [`List::heads`].
-    pub(crate) fn cells(&self) -> Vec<String> {
-        match self {
-            Entry::Agent(row) => vec![
-                or_empty(&row.host),
-                row.state.to_string(),
-                number(row.tasks as f64),
-                bar("cpus", [row.cpus_used, row.cpus_offered, row.cpus]),
-                bar("mem", [row.mem_used, row.mem_offered, row.mem]),
-            ],
-            Entry::Task(row) => vec![
-                row.state.to_string(),
-                or_empty(&row.name),
-                or_empty(&row.agent),
-                number(row.cpus),
-                megabytes(row.mem),
-                or_empty(&row.framework),
-                or_empty(&row.reason),
-            ],
-            Entry::Framework(row) => vec![
-                or_empty(&row.name),
-                row.state.to_string(),
-                number(row.tasks as f64),
-                number(row.cpus),
-                megabytes(row.mem),
-                percent(row.share),
-            ],
-            Entry::Role(row) => {
-                vec![
-                    row.name.to_string(),
-                    number(row.weight),
-                    percent(row.share),
-                    number(row.frameworks as f64),
-                ]
-            }
+impl Table {
+    pub(crate) fn of<R: ViewRow>(list: &lists::List<R>, rows: &[R]) -> Table {
+        let columns = || list.columns.iter().filter(|it| !it.wide && it.head.0 != "ID");
+        let row = |row: &R| (columns().map(|it| (it.cell)(row)).collect(), fields(row));
+        Table {
+            heads: columns().map(|it| it.head.0.to_owned()).collect(),
+            rows: rows.iter().map(row).collect(),
         }
     }
 }
+
+fn fetch<R: ViewRow>(
+    list: &lists::List<R>,
+    client: &Client,
+    filter: &str,
+    sort: &str,
+) -> anyhow::Result<Table> {
+    Ok(Table::of(list, &client.page(list.view, filter, sort, ROWS_MAX)?.rows))
+}
+
+pub(crate) static AGENTS: lists::List<AgentRow<'static>> = lists::List {
+    columns: &[
+        column("HOST", |row| or_empty(&row.host)),
+        column("STATE", |row| row.state.to_string()),
+        amount("TASKS", |row| number(row.tasks as f64)),
+        column("CPU USED/HELD/ALL", |row| bar("cpus", [row.cpus_used, row.cpus_offered, row.cpus])),
+        column("MEM USED/HELD/ALL", |row| bar("mem", [row.mem_used, row.mem_offered, row.mem])),
+    ],
+    ..lists::List::of("agents", &["host"])
+};
+
+#[rustfmt::skip]
+pub(crate) static LISTS: [List; 4] = [
+    List { view: "agents", orders: &["host", "-tasks", "-cpus_used", "-mem_used", "state"], fetch: |it, filter, sort| fetch(&AGENTS, it, filter, sort) },
+    List { view: "tasks", orders: &["-since", "name", "-cpus", "-mem", "framework"], fetch: |it, filter, sort| fetch(&TASKS, it, filter, sort) },
+    List { view: "frameworks", orders: &["name", "-tasks", "-cpus", "-share", "state"], fetch: |it, filter, sort| fetch(&FRAMEWORKS, it, filter, sort) },
+    List { view: "roles", orders: &["name", "-share", "-weight"], fetch: |it, filter, sort| fetch(&ROLES, it, filter, sort) },
+];
 
 /// Formats used, used plus offered, and total as `██████▒▒░░  19/28/32`.
 fn bar(name: &str, amounts: [Option<f64>; 3]) -> String {

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use clap::Args;
 use crossterm::event::{Event, KeyCode, KeyEventKind, KeyModifiers};
-use lists::{Entry, LISTS};
+use lists::{LISTS, Table};
 use mesos_api::views::{History, Summary};
 use tokio::signal::unix::{SignalKind, signal};
 use view::{KeyAction, View};
 
 use super::why::{full_text, why};
-use crate::client::{Client, ClusterFlags, with_query};
+use crate::client::{Client, ClusterFlags};
 use crate::output::outln;
 
 /// How often the master is polled.
@@ -53,7 +53,7 @@ type TopQuery = (usize, usize, String);
 /// The result of one poll of the master.
 struct TopSnapshot {
     summary: Summary,
-    rows: Vec<Entry>,
+    list: Table,
     failed_per_minute: f64,
 }
 
@@ -162,10 +162,8 @@ fn poll_master(client: &Client, wants: &Receiver<TopQuery>, answers: &Sender<any
 fn fetch(client: &Client, (list, order, filter): &TopQuery) -> anyhow::Result<TopSnapshot> {
     let list = &LISTS[*list];
     let sort = list.orders[order % list.orders.len()];
-    let asked =
-        with_query(&format!("/views/{}", list.view), &[("filter", filter), ("sort", sort), ("rows", "500")]);
     let summary = client.get_json("/views/summary")?;
     let history: History = client.get_json("/views/history")?;
     let failed = history.failed_per_minute.last().copied().unwrap_or_default();
-    Ok(TopSnapshot { summary, rows: (list.fetch)(client, &asked)?, failed_per_minute: failed as f64 })
+    Ok(TopSnapshot { summary, list: (list.fetch)(client, filter, sort)?, failed_per_minute: failed as f64 })
 }

@@ -10,14 +10,17 @@ use ratatui::style::{Modifier, Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table, TableState, Wrap};
 
-use super::lists::{Entry, LISTS, filled};
+use super::lists::{self, LISTS, filled};
 use super::{TopQuery, TopSnapshot};
-use crate::lists::{joined, or_empty};
+use crate::lists::{joined, or_empty, text};
 use crate::output::number;
 use crate::task_io::sandbox::is_workload;
 
 /// Number of polls over which the task growth rate is averaged.
 const RATE_SAMPLES: usize = 10;
+
+/// In characters.
+const WIDTH_MAX: usize = 40;
 
 const KEYS: &str = "1-4 lists  / filter  o order  w why  l log  s shell  f files  d drain  q quit";
 
@@ -41,7 +44,7 @@ pub(crate) struct View {
     shows_help: bool,
     table: TableState,
     summary: Summary,
-    rows: Vec<Entry>,
+    shown: lists::Table,
     failed_per_minute: f64,
     /// (time, task count) of the most recent polls.
     tasks: VecDeque<(f64, f64)>,
@@ -54,10 +57,10 @@ impl View {
     /// Creates the initial view from an optional list name followed by a filter.
     pub(crate) fn of(words: &[String]) -> View {
         let list = LISTS.iter().position(|list| words.first().is_some_and(|word| word == list.view));
-        let filter: Vec<_> = words.iter().skip(usize::from(list.is_some())).map(String::as_str).collect();
+        let filter = &words[usize::from(list.is_some())..];
         let names_tasks = filter.iter().any(|word| is_workload(word));
         let list = list.or_else(|| LISTS.iter().position(|list| names_tasks && list.view == "tasks"));
-        View { list: list.unwrap_or(0), filter: joined(&filter), ..View::default() }
+        View { list: list.unwrap_or(0), filter: joined(filter), ..View::default() }
     }
 
     pub(crate) fn wanted(&self) -> TopQuery {
@@ -66,12 +69,12 @@ impl View {
 
     pub(crate) fn take(&mut self, answer: anyhow::Result<TopSnapshot>, now: f64) {
         match answer {
-            Ok(TopSnapshot { summary, rows, failed_per_minute }) => {
+            Ok(TopSnapshot { summary, list, failed_per_minute }) => {
                 self.tasks.push_back((now, summary.tasks as f64));
                 if self.tasks.len() > RATE_SAMPLES {
                     self.tasks.pop_front();
                 }
-                (self.summary, self.rows, self.failed_per_minute) = (summary, rows, failed_per_minute);
+                (self.summary, self.shown, self.failed_per_minute) = (summary, list, failed_per_minute);
                 self.problem.clear();
             }
             Err(error) => self.problem = format!("{error:#}"),
@@ -97,7 +100,7 @@ impl View {
             KeyCode::Char('q') => return KeyAction::Quit,
             KeyCode::Char(digit @ '1'..='4') => {
                 self.list = digit as usize - '1' as usize;
-                (self.order, self.filter, self.rows) = (0, String::new(), Vec::new());
+                (self.order, self.filter, self.shown) = (0, String::new(), lists::Table::default());
                 self.table = TableState::default();
             }
             KeyCode::Char('/') => self.is_editing_filter = true,
@@ -113,21 +116,21 @@ impl View {
 
     /// Returns a key's action for the selected row, or for the first row if none is selected.
     fn act(&self, key: char) -> KeyAction {
-        let Some(row) = self.rows.get(self.table.selected().unwrap_or(0)) else { return KeyAction::Nothing };
+        let Some((_, row)) = self.shown.rows.get(self.table.selected().unwrap_or(0)) else {
+            return KeyAction::Nothing;
+        };
         let run = |words: &[&str]| KeyAction::Run(words.iter().map(|word| (*word).to_owned()).collect());
-        match (row, key) {
-            (Entry::Agent(agent), 'w') => KeyAction::Why(agent.id.to_string()),
-            (Entry::Framework(framework), 'w') => KeyAction::Why(framework.id.to_string()),
-            (Entry::Task(task), 'w') => KeyAction::Why(task.framework_id.to_string()),
-            (Entry::Role(role), 'w') => KeyAction::Why(format!("role:{}", role.name)),
-            (Entry::Agent(agent), 'l') => run(&["logs", "--tail=1000", &format!("--agent={}", agent.id)]),
-            (Entry::Agent(agent), 'd') => run(&["agents", "drain", &agent.id]),
-            (Entry::Task(task), 'l') => run(&["logs", "-f", &format!("id:={}", task.id)]),
-            (Entry::Task(task), 's') => run(&["exec", &task.id]),
-            (Entry::Task(task), 'f') => run(&["files", &task.id]),
-            (Entry::Framework(framework), 'l') => {
-                run(&["logs", "-f", &format!("framework_id:={}", framework.id)])
-            }
+        let id = text(row, "id");
+        match (LISTS[self.list].view, key) {
+            ("agents" | "frameworks", 'w') => KeyAction::Why(id),
+            ("tasks", 'w') => KeyAction::Why(text(row, "framework_id")),
+            ("roles", 'w') => KeyAction::Why(format!("role:{}", text(row, "name"))),
+            ("agents", 'l') => run(&["logs", "--tail=1000", &format!("--agent={id}")]),
+            ("agents", 'd') => run(&["agents", "drain", &id]),
+            ("tasks", 'l') => run(&["logs", "-f", &format!("id:={id}")]),
+            ("tasks", 's') => run(&["exec", &id]),
+            ("tasks", 'f') => run(&["files", &id]),
+            ("frameworks", 'l') => run(&["logs", "-f", &format!("framework_id:={id}")]),
             _ => KeyAction::Nothing,
         }
     }
@@ -160,7 +163,7 @@ impl View {
     }
 
     fn tabs(&self) -> Line<'static> {
-        let tab = |(n, list): (usize, &super::lists::List)| {
+        let tab = |(n, list): (usize, &lists::List)| {
             let name = Span::raw(format!(" {} {} ", n + 1, list.view));
             if n == self.list { name.reversed() } else { name }
         };
@@ -173,16 +176,21 @@ impl View {
     }
 
     fn draw_list(&mut self, frame: &mut Frame<'_>, body: Rect) {
-        let list = &LISTS[self.list];
-        let rows = self.rows.iter().map(|row| {
-            let cells = row.cells().into_iter().map(|cell| {
-                let is_bad = matches!(&*cell, "failed" | "lost" | "error" | "unreachable" | "disconnected");
+        let lists::Table { heads, rows: all } = &self.shown;
+        let rows = all.iter().map(|(cells, _)| {
+            let cells = cells.iter().map(String::as_str).map(|cell| {
+                let is_bad = matches!(cell, "failed" | "lost" | "error" | "unreachable" | "disconnected");
                 if is_bad { Cell::from(cell).red() } else { Cell::from(cell) }
             });
             Row::new(cells)
         });
-        let widths = list.widths.iter().map(|width| Constraint::Max(*width));
-        let heads = Row::new(list.heads.iter().copied()).style(Style::new().add_modifier(Modifier::DIM));
+        let width = |n: usize| {
+            all.iter().map(|(cells, _)| &cells[n]).chain([&heads[n]]).map(|it| it.chars().count()).max()
+        };
+        let widths =
+            (0..heads.len()).map(|n| Constraint::Max(width(n).unwrap_or(0).min(WIDTH_MAX) as u16 + 1));
+        let heads =
+            Row::new(heads.iter().map(String::as_str)).style(Style::new().add_modifier(Modifier::DIM));
         let table = Table::new(rows, widths).header(heads).row_highlight_style(Style::new().reversed());
         frame.render_stateful_widget(table, body, &mut self.table);
     }
@@ -242,8 +250,8 @@ mod tests {
                 ResourceUsage { total: 4.0, used: 2.0, offered: 1.0, ..Default::default() };
             let row = r#"{"id":"S0","host":"a71","state":"active","tasks":31,"cpus":32,"cpus_used":16,"cpus_offered":8,
                 "mem":128000,"mem_used":0,"attributes":{}}"#;
-            let rows = vec![Entry::Agent(serde_json::from_str(row).unwrap())];
-            let seen = TopSnapshot { summary, rows, failed_per_minute: 3.0 };
+            let list = lists::Table::of(&lists::AGENTS, &[serde_json::from_str(row).unwrap()]);
+            let seen = TopSnapshot { summary, list, failed_per_minute: 3.0 };
             view.take(Ok(seen), now);
         }
         let text = screen(&mut view);
@@ -276,8 +284,10 @@ mod tests {
     fn keys_act_on_the_chosen_row() {
         let mut view = View::default();
         assert_eq!(view.press(KeyCode::Char('d')), KeyAction::Nothing, "there is no agent");
-        view.rows =
-            ["S0", "S1"].map(|id| Entry::Agent(AgentRow { id: id.into(), ..AgentRow::default() })).into();
+        view.shown = lists::Table::of(
+            &lists::AGENTS,
+            &["S0", "S1"].map(|id| AgentRow { id: id.into(), ..AgentRow::default() }),
+        );
         view.table.select(Some(1));
         assert_eq!(view.press(KeyCode::Char('w')), KeyAction::Why("S1".to_owned()));
         let drain = ["agents", "drain", "S1"].map(str::to_owned).to_vec();

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::{HumanBytes, ProgressBar};
 use mesos_api::built_in::volume::{EXPORT, IMPORT};
 use mesos_api::names::Kind;
 use mesos_services::stacks::Change;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::change::Agent;
 use crate::client::with_query;
@@ -42,7 +42,7 @@ pub(super) fn export(flags: &CopyFlags) -> anyhow::Result<()> {
     ensure!(!std::io::stdout().is_terminal(), usage("add `> FILE.tar`, or a pipe"));
     let mut copy = VolumeCopy::start(flags, "it will be written to stdout", false)?;
     let source = copy.hold(Change::OpenVolume { volume: copy.volume.clone() })?;
-    let size = source.stream(EXPORT, None, progress()?)?;
+    let size = source.stream(EXPORT, None, progress())?;
     eprintln!("{}: exported {size}", copy.volume);
     Ok(())
 }
@@ -51,15 +51,14 @@ pub(super) fn import(flags: &CopyFlags) -> anyhow::Result<()> {
     ensure!(!std::io::stdin().is_terminal(), usage("add `< FILE.tar`, or a pipe"));
     let mut copy = VolumeCopy::start(flags, "its contents will be replaced", true)?;
     let destination = copy.hold(Change::OpenDestination { volume: copy.volume.clone(), host: None })?;
-    let size = destination.stream(IMPORT, None, progress()?).context(UNCHANGED)?;
+    let size = destination.stream(IMPORT, None, progress()).context(UNCHANGED)?;
     copy.commit(&destination)?;
     eprintln!("{}: imported {size}", copy.volume);
     Ok(())
 }
 
 pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
-    let agent = find(&AGENTS, &flags.go.change.client()?, agent, "")?;
-    let Agent { host, .. } = serde_json::from_value(Value::Object(agent))?;
+    let Agent { host, .. } = find(&AGENTS, &flags.go.change.client()?, agent, "")?;
     let mut copy = VolumeCopy::start(flags, &format!("it will move to {host}"), false)?;
     let volume = copy.volume.clone();
     let destination =
@@ -68,7 +67,7 @@ pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
     let (reader, writer) = std::io::pipe()?;
     let export =
         std::thread::spawn(move || source.stream(EXPORT, Some(writer.into()), ProgressBar::hidden()));
-    let imported = destination.stream(IMPORT, Some(reader.into()), progress()?);
+    let imported = destination.stream(IMPORT, Some(reader.into()), progress());
     let size = imported.context(UNCHANGED)?;
     export.join().map_err(|_| anyhow!("the export has panicked"))??;
     copy.commit(&destination)?;
@@ -76,8 +75,8 @@ pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn progress() -> anyhow::Result<ProgressBar> {
-    Ok(ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{bytes}  {bytes_per_sec}")?))
+fn progress() -> ProgressBar {
+    crate::progress::bar("{bytes}  {bytes_per_sec}")
 }
 
 /// A copy in progress. Dropping it removes its one-off services.
@@ -132,7 +131,7 @@ impl<'a> VolumeCopy<'a> {
             .map(|it| it.outcome.is_some())
             .or_else(|it| if is_missing(&it) { Ok(true) } else { Err(it) })?;
         ensure!(!has_ended, "{id} has failed; see `mesos logs {id}`");
-        let task = running(&self.services.client, &format!("app:{id}"))?;
+        let task = running(&self.services.client, &format!("service:{id}"))?;
         let endpoints = task.endpoints(&self.services.client)?;
         Ok(Holder { endpoints, framework_id: task.framework_id, task_id: task.id })
     }

@@ -4,7 +4,7 @@ mod copy;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use mesos_api::v1::master::call;
@@ -12,37 +12,32 @@ use mesos_api::v1::resource::disk_info::Persistence;
 use mesos_api::v1::resource::{DiskInfo, ReservationInfo};
 use mesos_api::v1::value::{self, Scalar};
 use mesos_api::v1::{Resource, Volume, volume};
-use mesos_api::views::Page;
 use mesos_services::spec::parse_persistence_id;
 use mesos_services::stacks::VolumeState;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::copy::CopyFlags;
 use super::services::api::Services;
 use crate::change::{
-    Agent, ChangeFlags, WaitFlags, convert, has_id, reservation, reserved, resources_of, role_of, scalar,
-    volume_id,
+    Agent, ChangeFlags, WaitFlags, convert, has_id, reservation, resources_of, role_of, scalar, volume_id,
 };
-use crate::client::{Client, ClusterFlags, with_query};
+use crate::client::{Client, with_query};
 use crate::error::CommandError;
-use crate::lists::{AGENTS, List, Object, OutputFlags, amount, column, find, float, print_filtered, text};
+use crate::lists::{AGENTS, List, ListFlags, Object, amount, column, fields, find, float, text};
 use crate::output::{counted, megabytes, number, outln};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 static VOLUMES: List = List {
-    view: "volumes",
-    name: "id",
-    key: &["host", "id"],
-    name_fields: &["id"],
     columns: &[
         column("HOST", |row| text(row, "host")),
         column("VOLUME", |row| text(row, "id")),
         amount("SIZE", |row| megabytes(float(row, "mb"))),
-        column("ROLE", |row| text(row, "role")),
+        column("TEAM", |row| text(row, "role")),
         column("STACK", |row| text(row, "stack")),
         column("STATE", |row| text(row, "state")),
     ],
+    ..List::of("volumes", &["id", "host"])
 };
 
 #[derive(Args, Debug, Clone)]
@@ -51,38 +46,29 @@ static VOLUMES: List = List {
   mesos volumes export shop/data > data.tar
   mesos volumes import shop/data --yes < data.tar
   mesos volumes move shop/data m2
-  mesos volumes create a71 data --disk 5000 --role eng
   mesos volumes grow a71 data 1000
   mesos volumes destroy a71 data
-  mesos volumes role:eng                     list a role's volumes")]
+  mesos volumes stack:shop                   list a stack's volumes")]
 pub(crate) struct VolumesFlags {
     #[command(subcommand)]
     change: Option<VolumesCommand>,
-    /// Filter by role (role:eng, or role:eng/ for its subroles) or by hostname substring.
-    #[arg(value_name = "FILTER")]
-    filter: Vec<String>,
     #[command(flatten)]
-    form: OutputFlags,
-    #[command(flatten)]
-    cluster: ClusterFlags,
+    list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
 enum VolumesCommand {
-    /// Create a persistent volume for a role. Reserves disk space if the role has too little.
+    /// Create a persistent volume by hand. Stacks create their own.
     Create {
         #[command(flatten)]
         agent: AgentArgs,
         /// Volume ID on this agent.
-        #[arg(value_name = "VOLUME", required_unless_present = "id")]
-        name: Option<String>,
-        /// Volume ID, as an alternative to the positional argument.
-        #[arg(long = "id", value_name = "VOLUME", conflicts_with = "name")]
-        id: Option<String>,
+        #[arg(value_name = "VOLUME")]
+        id: String,
         /// Size in MB.
         #[arg(long = "disk", value_name = "MB")]
         disk: f64,
-        /// Role whose tasks can use the volume.
+        /// Role whose tasks can use the volume. Disk space is reserved if it has too little.
         #[arg(long = "role")]
         role: String,
         /// Mount path, relative to the task's sandbox.
@@ -146,11 +132,10 @@ struct VolumeArgs {
 
 pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
     let Some(change) = flags.change else {
-        let client = flags.cluster.client()?;
-        print_filtered(&VOLUMES, &rows(&client, &flags.filter)?, &flags.filter, &flags.form)?;
+        flags.list.print(&VOLUMES, rows)?;
         // The master does not know the resources of these agents. Apache Mesos has no views.
         let filter = "state:unreachable,recovering,removed";
-        let absent = client.get_json::<Page<Agent>>(&with_query("/views/agents", &[("filter", filter)]));
+        let absent = flags.list.cluster.client()?.page::<Agent>("agents", filter, "", 0);
         if let Some(absent) = absent.ok().filter(|it| it.matching > 0) {
             let agents = counted(absent.matching as f64, "absent agent");
             eprintln!("any volumes on {agents} are not listed; see `mesos agents {filter}`");
@@ -158,9 +143,8 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
     match change {
-        VolumesCommand::Create { agent: on, name, id, disk, role, path } => {
+        VolumesCommand::Create { agent: on, id, disk, role, path } => {
             let (client, agent) = on.find()?;
-            let id = name.or(id).unwrap_or_default();
             let text = format!("{}: volume {id} of {} MB for {role}", agent.host, number(disk));
             on.flags.confirm(&text, false)?;
             // Reuse an existing reservation for the role, even another principal's, if it is large enough.
@@ -254,17 +238,17 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn rows(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Object>> {
+fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
     // Without the scheduler, the state is unknown.
     let states: BTreeMap<String, VolumeState> =
         Services::of(client).ask("GET", "/v1/volumes").unwrap_or_default();
     let mut rows = Vec::new();
-    for (host, resources, _) in reserved(client, filter)? {
-        for volume in &resources {
+    for agent in client.agents()? {
+        for volume in &agent.total_resources {
             let Some(id) = volume_id(volume) else { continue };
             let stack = parse_persistence_id(id).map(|(stack, _)| stack.to_string());
-            let row = json!({ "host": host, "id": id, "stack": stack, "state": states.get(id), "mb": scalar(volume), "role": role_of(volume) });
-            rows.extend(row.as_object().cloned());
+            let row = json!({ "host": agent.agent_info.hostname, "id": id, "stack": stack, "state": states.get(id), "mb": scalar(volume), "role": role_of(volume) });
+            rows.push(fields(&row));
         }
     }
     Ok(rows)
@@ -273,8 +257,7 @@ fn rows(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Object>> {
 impl AgentArgs {
     fn find(&self) -> anyhow::Result<(Client, Agent)> {
         let client = self.flags.client()?;
-        let agent = find(&AGENTS, &client, &self.agent, "")?;
-        Ok((client, serde_json::from_value(Value::Object(agent))?))
+        find(&AGENTS, &client, &self.agent, "").map(|agent| (client, agent))
     }
 }
 
@@ -315,20 +298,13 @@ fn release(client: &Client, path: &str) -> anyhow::Result<bool> {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn await_release(client: &Client, agent: &Agent, id: &str, path: &str) -> anyhow::Result<()> {
-    let deadline = Instant::now() + RELEASE_TIMEOUT;
-    while release(client, path)? {
-        if Instant::now() > deadline {
-            let why = format!(
-                "{} has not destroyed volume {id} yet; it will once it is connected and no task uses the volume",
-                agent.host
-            );
-            return Err(CommandError::TimedOut(why).into());
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
+    let why = format!(
+        "{} has not destroyed volume {id} yet; it will once it is connected and no task uses the volume",
+        agent.host
+    );
+    Ok(crate::poll::until(RELEASE_TIMEOUT, || Ok((!release(client, path)?).then_some(())))?
+        .ok_or(CommandError::TimedOut(why))?)
 }
 
 fn is_free_disk(resource: &Resource) -> bool {

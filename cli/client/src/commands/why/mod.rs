@@ -12,6 +12,7 @@ use super::jobs::session::QueueSession;
 use super::services::Services;
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::error::CommandError;
+use crate::lists::JsonFlags;
 use crate::names::{self, is_missing, or_unknown};
 use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
 
@@ -23,22 +24,17 @@ use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
   mesos why web -w                 print the explanation whenever it changes, until Ctrl-C
   mesos why 'cpus:64;mem:1024'     whether any machine has room for such a task
   mesos why a31                    why the machine a31 is not used
-  mesos why spark a2               for a framework of Apache Mesos: why it gets no offers of a2; also role:eng
 
 Exits with 0 whenever it prints an explanation, even one that reports a problem.")]
 pub(crate) struct WhyFlags {
-    /// A stack, a service or a job; else a framework, an agent or a task; or a request such as `cpus:64;mem:1024`.
+    /// A stack, a service or a job; else a machine, a task or another object of Mesos; or a request such as `cpus:64;mem:1024`.
     #[arg(value_name = "NAME")]
     of: String,
-    /// Consider only this agent.
+    /// Consider only this machine, for one of Mesos's objects.
     #[arg(value_name = "AGENT")]
     on: Option<String>,
-    /// Print the master's response as JSON.
-    #[arg(short = 'o', long = "output", value_name = "FORMAT", value_parser = ["json", "jsonl"])]
-    output: Option<String>,
-    /// The same as --output=json.
-    #[arg(long = "json", conflicts_with = "output")]
-    json: bool,
+    #[command(flatten)]
+    form: JsonFlags,
     /// Keep running. In a pipe, print a line whenever the explanation changes.
     #[arg(short = 'w', long = "watch")]
     watch: bool,
@@ -106,7 +102,7 @@ fn explain_work(client: &Client, object: &Object, is_json: bool) -> anyhow::Resu
 
 pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
-    let ask = || explain(&client, &flags.of, flags.on.as_deref(), flags.json || flags.output.is_some());
+    let ask = || explain(&client, &flags.of, flags.on.as_deref(), flags.form.is_json());
     if flags.watch {
         let mut known = String::new();
         return watch(|| {

@@ -1,12 +1,13 @@
 //! `mesos why TASK`: prints a task's state, the reason, and the tail of its stderr.
 
-use mesos_api::views::{Page, TaskRow};
+use mesos_api::views::TaskRow;
 use serde_json::json;
 
-use crate::client::{Client, with_query};
-use crate::lists::{TASKS, age};
+use crate::client::Client;
+use crate::lists::age;
 use crate::output::{shell_word, wrapped};
 use crate::problems::stderr_of;
+use crate::task_io::sandbox::name_filters;
 
 /// Returns the full text and a one-line summary, or `None` if no task has this name or ID.
 pub(crate) fn explain(
@@ -40,8 +41,9 @@ pub(crate) fn explain(
     if !stderr.is_empty() {
         whole.push_str(&format!("\nIts stderr ends with:\n  {}\n", stderr.join("\n  ")));
     }
-    let namesakes = with_query("/views/tasks", &[("filter", &format!("id:=\"{id}\"")), ("rows", "1")]);
-    if let n @ 2.. = client.get_json::<Page<TaskRow<'static>>>(&namesakes).map_or(0, |page| page.matching) {
+    if let n @ 2.. =
+        client.page::<TaskRow<'_>>("tasks", &format!("id:=\"{id}\""), "", 0).map_or(0, |it| it.matching)
+    {
         let (framework, word) = (&task.framework_id, shell_word(&format!("id:={id}")));
         whole.push_str(&format!("\n{n} tasks have this ID, and `mesos tasks {word}` lists them. This one belongs to framework {framework}.\n"));
     }
@@ -52,14 +54,11 @@ pub(crate) fn explain(
 /// Finds the latest failed task with this name, or else the latest task. A scheduler may already have
 /// replaced the failed one. A later task of another framework belongs to a later run of the program, and comes first.
 fn find(client: &Client, name: &str) -> anyhow::Result<Option<TaskRow<'static>>> {
-    if name.is_empty() {
-        return Ok(None);
-    }
-    for key in TASKS.name_fields {
+    for filter in name_filters(name).concat() {
         let latest = |states: &str| {
-            let filter = format!("{key}:\"{name}\" {states}");
-            let asked = with_query("/views/tasks", &[("filter", &filter), ("sort", "-since"), ("rows", "1")]);
-            anyhow::Ok(client.get_json::<Page<TaskRow<'static>>>(&asked)?.rows.pop())
+            anyhow::Ok(
+                client.page::<TaskRow<'_>>("tasks", &format!("{filter} {states}"), "-since", 1)?.rows.pop(),
+            )
         };
         let Some(failed) = latest("state:failed,error,lost,dropped,gone")? else {
             match latest("")? {

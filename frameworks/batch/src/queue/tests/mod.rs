@@ -129,6 +129,24 @@ fn only_failed_tasks_are_retried() {
 }
 
 #[test]
+fn a_job_whose_files_are_released_is_not_retried_even_after_a_failover() {
+    let mut cluster = Cluster::new(0);
+    let shipped =
+        |spec: &mut JobSpec| spec.shipment = Some(mesos_batch_api::Shipment { id: 7, ..Default::default() });
+    let id = cluster.submit(with(job(1, 1), shipped));
+    cluster.control(id, Action::Cancel);
+    cluster.drain();
+    let owner = cluster.queue.find(id).unwrap().job().owner.name().to_owned();
+    cluster.queue.release_shipment("another", 7);
+    cluster.queue.release_shipment(&owner, 8);
+    assert!(!cluster.queue.programs.is_released(id));
+    cluster.queue.release_shipment(&owner, 7);
+    cluster.run(1);
+    cluster.fail_over();
+    assert_eq!(cluster.control(id, Action::Retry).refused, [(id, Refusal::NoRequeue)]);
+}
+
+#[test]
 fn a_task_that_is_being_cancelled_can_be_retried_but_not_requeued() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(job(3000, 0));

@@ -1,12 +1,11 @@
 //! Lists services, describes their instances, and lists what a [name](mesos_api::names) could mean.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_api::filter::{Filter, FilterError, JsonRow, sort_json, sort_order};
 use mesos_api::names::{Candidate, Kind, Match, Object};
-use mesos_api::row_filter::matches;
 use mesos_api::views::{Facet, Page};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::api::{ApiError, ApiResult, Call, ok};
 use crate::core::{Instance, ManagedService, Phase, Services, Task, Timestamp};
@@ -17,9 +16,9 @@ use crate::stacks;
 
 const ROWS: usize = 100;
 const ROWS_MAX: usize = 1000;
-/// The maximum number of terms in a filter.
-const TERMS_MAX: usize = 64;
-const COLUMNS: [&str; 9] = ["id", "state", "instances", "running", "healthy", "cpus", "mem", "runs", "since"];
+/// The fields of a [`ServiceRow`] by which it can be filtered and sorted.
+const COLUMNS: &[&str] =
+    &["id", "stack", "state", "instances", "running", "healthy", "cpus", "mem", "runs", "secrets", "since"];
 
 impl Call<'_, '_> {
     pub(super) fn service_detail(&self, id: &PathId) -> ApiResult {
@@ -56,37 +55,22 @@ impl Call<'_, '_> {
 
     pub(super) fn service_rows(&self) -> ApiResult {
         let of = |name: &str| self.request.query.get(name).map(String::as_str).unwrap_or_default();
-        let filter: Vec<_> = of("filter").split_whitespace().collect();
-        if filter.len() > TERMS_MAX {
-            return Err(ApiError::new(400, format!("a filter has at most {TERMS_MAX} terms")));
-        }
-        // Validate the filter even if there are no services.
-        matches(&Map::new(), &filter).map_err(|why| ApiError::new(400, why.to_string()))?;
-        let column = of("sort").trim_start_matches('-');
-        if !column.is_empty() && !COLUMNS.contains(&column) {
-            return Err(ApiError::new(
-                400,
-                format!("the parameter `sort` must be one of {}", COLUMNS.join(", ")),
-            ));
-        }
+        let refuse = |why: FilterError| ApiError::new(400, why.to_string());
+        let filter = Filter::parse(of("filter")).map_err(refuse)?;
+        filter.check(COLUMNS, None).map_err(refuse)?;
+        let order =
+            sort_order(if of("sort").is_empty() { "id" } else { of("sort") }, COLUMNS).map_err(refuse)?;
         let apps = self.visible().filter(|(_, managed)| !managed.is_being_deleted);
         let (mut total, mut rows) = (0, Vec::new());
         for (id, managed) in apps {
             total += 1;
             let row = serde_json::to_value(row(self.scheduler, id, managed, self.now));
             let Ok(Value::Object(row)) = row else { continue };
-            if matches(&row, &filter).map_err(|why| ApiError::new(400, why.to_string()))? {
+            if filter.matches(&JsonRow(&row, &["id"]), self.now.0 as f64 / 1000.0) {
                 rows.push(row);
             }
         }
-        if !column.is_empty() {
-            // The sort is stable, so equal rows stay in ID order.
-            let is_descending = of("sort").starts_with('-');
-            rows.sort_by(|one, other| {
-                let order = compare(one.get(column), other.get(column));
-                if is_descending { order.reverse() } else { order }
-            });
-        }
+        sort_json(&mut rows, order, |it| it);
         let matching = rows.len();
         let mut facets: BTreeMap<&str, usize> = BTreeMap::new();
         for state in rows.iter().filter_map(|row| row["state"].as_str()) {
@@ -215,14 +199,4 @@ fn runs(ServiceSpec { template, .. }: &ServiceSpec) -> String {
     // `mesos show` has the digest.
     let image = template.image.as_ref().and_then(|it| it.name.split('@').next()).map(str::to_owned);
     image.or_else(|| template.process.command.as_ref().map(ToString::to_string)).unwrap_or_default()
-}
-
-fn compare(one: Option<&Value>, other: Option<&Value>) -> Ordering {
-    match (one, other) {
-        (Some(Value::String(one)), Some(Value::String(other))) => one.cmp(other),
-        (one, other) => {
-            let number = |value: Option<&Value>| value.and_then(Value::as_f64).unwrap_or(-1.0);
-            number(one).total_cmp(&number(other))
-        }
-    }
 }

@@ -115,7 +115,7 @@ pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Resul
             |why| CommandError::Conflict(format!("job {id} cannot be requeued: {why}; submit it again"));
         if is_replaced {
             bail!(refusal(format!("a later job has taken over `{name}`")));
-        } else if is_lost && !has_marker || remote.has(RELEASED)? {
+        } else if is_lost && !has_marker {
             bail!(refusal(LOST.to_owned()));
         } else if is_lost {
             eprintln!(

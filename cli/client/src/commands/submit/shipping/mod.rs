@@ -11,7 +11,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use mesos_batch_api::{IndexSet, JobRow};
 use mesos_batch_shipping::protocol::{ArchiveName, Operation, Reply, Request, StoreError};
 use mesos_batch_shipping::{Outputs, ShipError, Transport};
@@ -28,30 +27,21 @@ pub(super) use self::upload::{ShipFlags, list_input, prepare};
 use super::results::open_if_present;
 use crate::commands::jobs::session::QueueSession;
 use crate::output::now;
+use crate::poll::{OUTAGE_TIMEOUT, poll};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a request is repeated while the leader lacks a quorum of responsive disks.
-const RETRY_SECS: f64 = 60.0;
 /// How often a transfer reports its progress if stderr is not a terminal.
 const REPORT_SECS: f64 = 10.0;
 /// How long a repair may take before it is mentioned.
 const QUIET_SECS: f64 = 3.0;
 
 impl Transport for QueueSession {
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
     fn call(&self, request: Request) -> Result<Reply, ShipError> {
-        let deadline = now() + RETRY_SECS;
-        loop {
-            match self
-                .retry(|| self.api.post("files", &request))
-                .map_err(|error| ShipError::Transport(error.into()))?
-            {
-                Reply::Failed(StoreError::Unavailable) if now() < deadline => {
-                    std::thread::sleep(RETRY_INTERVAL)
-                }
-                reply => return Ok(reply),
-            }
-        }
+        let send = || self.retry(|| self.api.post("files", &request));
+        poll(OUTAGE_TIMEOUT, RETRY_INTERVAL, send, |it| {
+            !matches!(it, Ok(Reply::Failed(StoreError::Unavailable)))
+        })
+        .map_err(|error| ShipError::Transport(error.into()))
     }
 }
 
@@ -79,10 +69,8 @@ pub fn repair_shipments(queue: &QueueSession) -> anyhow::Result<BTreeSet<String>
 
 /// Returns a [`Progress`](mesos_batch_shipping::Progress) that shows a long transfer on stderr.
 fn progress(verb: &'static str) -> impl Fn(f64) {
-    let style = ProgressStyle::with_template("{msg} {wide_bar} {percent}%, {eta} left")
-        .expect("the template is valid");
-    let bar =
-        ProgressBar::new(1000).with_style(style).with_message(verb).with_finish(ProgressFinish::AndClear);
+    let bar = crate::progress::bar("{msg} {wide_bar} {percent}%, {eta} left").with_message(verb);
+    bar.set_length(1000);
     let (started, reported_at) = (now(), Cell::new(now()));
     move |done| {
         if bar.is_hidden() && now() > reported_at.get() + REPORT_SECS {
