@@ -1,5 +1,6 @@
 //! Every verb, on every kind of object, under every spelling of its name.
 
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use mesos_testkit::{Cluster, SOON, TEAM, capture, eventually, get};
@@ -117,7 +118,7 @@ fn a_stack_is_shown_logged_stopped_and_removed_as_one() {
         shell.expect("promote NAME", name, 6, "nothing to promote");
     }
     shell.expect("stop NAME --yes", "shop", 0, "");
-    assert_eq!(shell.expect("ps state:suspended -o name", "", 0, "").lines().count(), 2);
+    assert_eq!(shell.expect("ps state:stopped -o name", "", 0, "").lines().count(), 2);
     shell.expect("rollback NAME --yes", "shop", 0, "/shop/b: 1 running");
     shell.expect("rm NAME --yes", "shop", 0, "/shop/b: removed");
 }
@@ -167,7 +168,10 @@ fn a_search_covers_rotated_files_and_every_task_of_a_sweep() {
     shell.expect("logs NAME --grep=haystack", "web", 3, "no line was found");
     shell.expect("logs NAME --json --tail=1 --stdout", "web", 0, r#""text":"20000""#);
 
-    assert_eq!(shell.run(&["submit", "--name=fit", "--array=1-11", "--", "echo loss {}"]).0, 0);
+    assert_eq!(
+        shell.run(&["submit", "--name=fit", "--array=1-11", "--at-once=1", "--", "echo loss {}"]).0,
+        0
+    );
     assert_eq!(shell.expect("logs NAME --tail=2", "fit", 0, ""), "1_10 | loss 10\n1_11 | loss 11");
     assert_eq!(shell.expect("logs NAME", "fit", 0, "1_1 | loss 1").lines().count(), 11);
 }
@@ -293,4 +297,56 @@ fn the_runbook_of_a_problem_opens() {
     let link = format!("see http://127.0.0.1:{}/docs/runbooks.md#an-app-crashes", cluster.port);
     eventually(SOON, "the problem has a link", || cluster.run(&["why", "web"]).stdout.contains(&link));
     assert!(get(cluster.port, "/docs/runbooks.md").unwrap().1.contains("id=\"an-app-crashes\""));
+}
+
+#[test]
+fn the_tasks_of_a_sweep_are_merged_by_time() {
+    let shell = Shell::start();
+    let turns = "if [ {} = 1 ]; then echo a; sleep 0.1; touch 1; until [ -e 2 ]; do sleep 0.1; done; echo c; \
+                 else until [ -e 1 ]; do sleep 0.1; done; echo b; sleep 0.1; touch 2; fi";
+    let chdir = format!("--chdir={}", shell.directory.path().display());
+    assert_eq!(shell.run(&["submit", "--name=turns", "--array=1-2", "--cpus=0.1", &chdir, "--", turns]).0, 0);
+    assert_eq!(shell.expect("logs turns --since=1h", "", 0, ""), "1_1 | a\n1_2 | b\n1_1 | c");
+}
+
+#[test]
+fn logs_take_several_names_and_follow_a_crash_loop() {
+    let shell = Shell::start();
+    shell.service("web", "echo served; exec sleep 1000");
+    shell.service("db", "echo stored; exec sleep 1000");
+    eventually(SOON, "both have written", || shell.run(&["logs", "web", "db"]).1.lines().count() == 2);
+    assert_eq!(shell.run(&["run", "loop", "--cpus=0.1", "--no-wait", "--", "echo crash; exit 1"]).0, 0);
+    let mut command = shell.cluster.command();
+    let mut follower = command.args(["logs", "-f", "loop"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines();
+    assert_eq!(lines.by_ref().take(3).filter(|it| it.as_ref().unwrap().ends_with("crash")).count(), 3);
+    shell.expect("stop loop --yes", "", 0, "");
+    lines.for_each(drop);
+    assert!(follower.wait().unwrap().success(), "it ends with the service");
+}
+
+#[test]
+fn what_is_said_of_a_job_is_so() {
+    let shell = Shell::start();
+    shell.expect("submit --dry-run --cpus=64 -- true", "", 2, "");
+    shell.expect("submit --dry-run -- true", "", 8, "");
+    assert_ne!(shell.run(&["submit", "--name=slow", "--time=1s", "--", "sleep", "1000"]).0, 0);
+    shell.expect("ps state:failed", "", 0, "timed out");
+    shell.expect("ps state:faild", "", 2, "is not a valid state");
+    let lingers = "trap 'sleep 1; exit' TERM; echo ready; while :; do sleep 0.1; done";
+    assert_eq!(shell.run(&["submit", "--name=long", "-d", "--", lingers]).0, 0);
+    eventually(SOON, "it runs", || shell.run(&["logs", "long"]).1.contains("ready"));
+    shell.expect("stop long", "", 0, "cancelled");
+    assert_eq!(shell.expect("ps long state:cancelled -o name", "", 0, ""), "2");
+}
+
+#[test]
+fn an_output_that_was_edited_here_is_kept() {
+    let shell = Shell::start();
+    let submit = ["submit", "--name=fit", "-d", "--ship=always", "--output=model", "--", "echo job > model"];
+    assert_eq!(shell.run(&submit).0, 0);
+    std::fs::write(shell.directory.path().join("model"), "mine").unwrap();
+    shell.expect("wait fit", "", 0, "is kept as fit.results/replaced/model");
+    let read = |name: &str| std::fs::read_to_string(shell.directory.path().join(name)).unwrap();
+    assert_eq!([read("model"), read("fit.results/replaced/model")], ["job\n", "mine"]);
 }

@@ -5,6 +5,7 @@
 
 use std::io::{BufRead, IsTerminal, Write};
 
+use anyhow::bail;
 use clap::{ArgAction, Args};
 use mesos_api::resources::Resources;
 use mesos_api::v1::master::call;
@@ -114,7 +115,7 @@ impl ChangeFlags {
 /// Prompts for confirmation. Without a terminal, fails with a hint to pass `--yes`.
 pub fn confirm(label: &str, plan: &str) -> anyhow::Result<()> {
     if !std::io::stdin().is_terminal() {
-        return Err(CommandError::Usage(format!("{plan}; pass --yes to confirm")).into());
+        bail!(CommandError::Usage(format!("{plan}; pass --yes to confirm")));
     }
     // The label is the user's own, and has a color.
     std::io::stderr().write_all(label.as_bytes())?;

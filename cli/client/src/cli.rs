@@ -189,6 +189,23 @@ pub(crate) fn path_of(name: &str) -> String {
     }
 }
 
+/// Returns the command for a word of another tool, or for a misspelling.
+pub(crate) fn meant_by(word: &str, mesos: &clap::Command) -> Option<String> {
+    let name = match word {
+        "cancel" | "kill" => "stop",
+        "delete" | "down" | "remove" => "rm",
+        "apply" | "start" | "up" | "update" => "deploy",
+        "describe" | "history" | "inspect" => "show",
+        "sacct" | "sbatch" | "scancel" | "sinfo" | "squeue" | "srun" => return Some(format!("slurm {word}")),
+        _ if path_of(word) != word => word,
+        _ => mesos_services::nearest_match(
+            word,
+            mesos.get_subcommands().filter(|it| !it.is_hide_set()).map(clap::Command::get_name),
+        )?,
+    };
+    Some(path_of(name))
+}
+
 /// The clap command without its subcommands.
 fn root() -> clap::Command {
     clap::Command::new("mesos")
@@ -233,6 +250,13 @@ pub fn command(extension: &dyn Extension) -> clap::Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tip_names_a_related_command_or_none() {
+        let tips =
+            ["cancel", "teams", "lgos", "evacuate"].map(|it| meant_by(it, &command(&())).unwrap_or_default());
+        assert_eq!(tips, ["stop", "admin teams", "logs", ""]);
+    }
 
     #[test]
     fn a_subcommand_is_built_without_the_others() {

@@ -91,12 +91,15 @@ fn ask(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Object> {
     )
 }
 
-/// Returns the filter of `mesos tasks` for a stack or a service.
-pub(crate) fn task_filter(client: &Client, object: &Object) -> anyhow::Result<String> {
-    let ids = match object.kind {
-        Kind::Stack => Services::of(client).members(object)?.into_iter().map(|it| it.id).collect(),
-        _ => vec![object.id.clone()],
-    };
+/// Returns the filter of `mesos tasks` for stacks and services.
+pub(crate) fn task_filter(client: &Client, objects: &[Object]) -> anyhow::Result<String> {
+    let mut ids = Vec::new();
+    for object in objects {
+        match object.kind {
+            Kind::Stack => ids.extend(Services::of(client).members(object)?.into_iter().map(|it| it.id)),
+            _ => ids.push(object.id.clone()),
+        }
+    }
     Ok(format!("service:{}", ids.join(",")))
 }
 
@@ -118,7 +121,7 @@ pub(crate) fn containers(client: &Client, word: &str) -> anyhow::Result<String> 
     let job: JobRef = match find(client, word, &[Kind::Service, Kind::Job])? {
         None => return Ok(word.strip_prefix("task:").unwrap_or(word).to_owned()),
         Some(Object { kind: Kind::Job, id }) => id.parse()?,
-        Some(service) => return task_filter(client, &service),
+        Some(service) => return task_filter(client, &[service]),
     };
     let (view, row) = QueueSession::of(client).one_task(&job)?;
     match row.nodes.first() {

@@ -10,7 +10,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// Returns a bar with this template of `indicatif`, which is hidden without a terminal, and cleared when it is dropped.
 pub fn bar(template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    ProgressBar::new(0).with_style(style.progress_chars("━╸ ")).with_finish(ProgressFinish::AndClear)
+    ProgressBar::no_length().with_style(style.progress_chars("━╸ ")).with_finish(ProgressFinish::AndClear)
 }
 
 pub struct StderrProgress {

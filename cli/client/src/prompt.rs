@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use crossterm::terminal::{disable_raw_mode, enable_raw_mode};
 
@@ -26,10 +26,7 @@ pub(crate) fn password(prompt: &str, flag: &str, file: Option<&Path>) -> anyhow:
         return secret_file(file);
     }
     if !std::io::stdin().is_terminal() {
-        return Err(CommandError::Usage(format!(
-            "there is no terminal to ask for the password; pass {flag} FILE"
-        ))
-        .into());
+        bail!(CommandError::Usage(format!("there is no terminal to ask for the password; pass {flag} FILE")));
     }
     // In raw mode Ctrl-C is a key and not a signal, so the terminal is always restored.
     enable_raw_mode()?;
@@ -47,7 +44,7 @@ fn read_hidden_line() -> anyhow::Result<String> {
         match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
             (KeyCode::Enter, _) | (KeyCode::Char('j'), true) => return Ok(line),
             (KeyCode::Char('c' | 'd'), true) => {
-                return Err(CommandError::Usage("nothing was changed".to_owned()).into());
+                bail!(CommandError::Usage("nothing was changed".to_owned()));
             }
             (KeyCode::Char('u'), true) => line.clear(),
             (KeyCode::Backspace, _) | (KeyCode::Char('h'), true) => _ = line.pop(),

@@ -58,20 +58,12 @@ impl Queue {
         Queue(self.0.with_connect_timeout(timeout))
     }
 
-    pub fn submit(&self, spec: JobSpec, program: Program) -> anyhow::Result<Submitted> {
-        self.submit_as(spec, program, None)
-    }
-
-    /// Submits a job that runs as `user`, or by default as the submitter.
     #[expect(clippy::disallowed_methods, reason = "not an actor")]
-    pub(crate) fn submit_as(
-        &self,
-        spec: JobSpec,
-        program: Program,
-        user: Option<String>,
-    ) -> anyhow::Result<Submitted> {
+    pub fn submit(&self, spec: JobSpec, program: Program) -> anyhow::Result<Submitted> {
         let (key, client_user) = (format!("{:x}", rand::random::<u128>()), mesos_driver::user());
-        self.0.submit(&Submission { key, spec, program, client_user, user }).map_err(classify)
+        self.0
+            .submit(&Submission { key, spec, program, client_user, ..Submission::default() })
+            .map_err(classify)
     }
 
     /// See [`QueueClient::has_job_token`].

@@ -174,7 +174,7 @@ pub fn request(
         }
     }
     if answers.is_empty() {
-        return Err(CommandError::NoAnswer(failures).into());
+        bail!(CommandError::NoAnswer(failures));
     }
     let in_group = |answer: &anyhow::Result<Response>| answer.as_ref().is_ok_and(|it| !is_without_group(it));
     answers.swap_remove(answers.iter().position(in_group).unwrap_or(0))

@@ -98,8 +98,13 @@ fn parse(extension: &dyn Extension) -> Result<clap::ArgMatches, Failure> {
             format!("`mesos {daemon}` runs one; `mesos {}` lists them", cli::path_of(&format!("{daemon}s")));
         return Err(Failure::Usage(command.error(clap::error::ErrorKind::InvalidSubcommand, text)));
     }
-    if let Some(name) = given.get(1).filter(|it| cli::path_of(it) != **it) {
-        let text = format!("there is no command `{name}`; did you mean `mesos {}`?", cli::path_of(name));
+    if let Some(name) = given
+        .get(1)
+        .filter(|it| !it.starts_with('-') && *it != "help" && command.find_subcommand(it).is_none())
+    {
+        let tip = cli::meant_by(name, &command)
+            .map_or("see `mesos --help`".to_owned(), |it| format!("did you mean `mesos {it}`?"));
+        let text = format!("there is no command `{name}`; {tip}");
         return Err(Failure::Usage(command.error(clap::error::ErrorKind::InvalidSubcommand, text)));
     }
     // No Mesos variable has a non-UTF-8 value, so skip those.
@@ -157,7 +162,9 @@ fn report(error: &anyhow::Error) -> ExitCode {
     let mut text = format!("mesos: {error}\n");
     text.extend(error.chain().skip(1).map(|cause| format!("  because: {cause}\n")));
     logging::finish(&crate::book::with_links(&text));
-    if error.chain().any(|cause| cause.is::<NoMaster>()) {
+    if error.chain().any(|cause| {
+        cause.is::<NoMaster>() || matches!(cause.downcast_ref(), Some(mesos_client::Error::NoLeader(_)))
+    }) {
         return ExitCode::from(NO_MASTER);
     }
     error

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use mesos_auth::directory::nodes::NodeRole::{Agent, Master};
 use mesos_detector::Masters;
@@ -44,7 +44,7 @@ pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
             "this machine is one of the masters in {listed}. After a restore, list only this master there, and delete \
              `masters.learned` beside it; otherwise see docs/secure.md#convert-an-existing-cluster"
         );
-        return Err(CommandError::Conflict(why).into());
+        bail!(CommandError::Conflict(why));
     }
     // The master of an interrupted `mesos init` may be writing to its registry.
     let is_resumed = keys.has_certificate() && Daemon::new(&setup.layout, Master).is_configured();

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Args;
 use mesos_auth::directory::nodes::NodeCredential;
 use mesos_auth::directory::nodes::NodeRole::{Agent, Master};
@@ -49,7 +49,7 @@ pub(crate) fn run(flags: JoinFlags) -> anyhow::Result<ExitCode> {
             "`{}` has the registry of an earlier master; move it away",
             setup.layout.work_dir(Master).display()
         );
-        return Err(CommandError::Conflict(why).into());
+        bail!(CommandError::Conflict(why));
     }
     keys.write("authority.crt", &authority)?;
     keys.ensure_private_key()?;

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::bail;
 use clap::{ArgAction, Args, Subcommand};
 use mesos_auth::directory::nodes::{
     JoinTokenRow, NodeRole, NodeRow, NodeState, RotationStatus, join_token_id,
@@ -134,7 +135,7 @@ pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
         NodesCommand::Token { role, lifetime, hosts, cluster } => {
             if role == NodeRole::Master && !hosts.is_empty() {
                 let why = "--host has no effect on masters, which take further names from --allowed_hosts";
-                return Err(CommandError::Usage(why.to_owned()).into());
+                bail!(CommandError::Usage(why.to_owned()));
             }
             let leader = cluster.client()?.leader()?;
             outln!("{}", JoinToken::create(&http::client(), &[leader], role, lifetime, hosts)?);
@@ -195,11 +196,10 @@ fn rotate_keys(change: &ChangeFlags, timeout: Duration) -> anyhow::Result<()> {
         let more = if left.len() > 8 { format!(" and {} more", left.len() - 8) } else { String::new() };
         let left = left[..left.len().min(8)].join(", ") + &more;
         if started.elapsed() > timeout {
-            return Err(CommandError::TimedOut(format!(
+            bail!(CommandError::TimedOut(format!(
                 "the keys are rotated, but {left} did not take them over. An agent that is down does so when it starts; \
                  `mesos admin nodes remove` locks it out instead"
-            ))
-            .into());
+            )));
         }
         if left != shown {
             eprintln!("waiting for {left}");
@@ -256,7 +256,7 @@ fn daemons(flags: &LayoutFlags) -> anyhow::Result<Vec<(NodeRole, Daemon)>> {
             "`mesos init` and `mesos join` have set up nothing in `{}`; use the same user and --dir as for them",
             layout.config_dir().display()
         );
-        return Err(CommandError::NotFound(why).into());
+        bail!(CommandError::NotFound(why));
     }
     Ok(daemons)
 }

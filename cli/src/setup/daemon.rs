@@ -171,7 +171,7 @@ impl Daemon {
                 "this {} was removed from the cluster{tasks}; to join again, run `mesos admin nodes leave` first",
                 self.role
             );
-            return Err(CommandError::NotAllowed(why).into());
+            bail!(CommandError::NotAllowed(why));
         }
         Ok(())
     }

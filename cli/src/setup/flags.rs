@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use anyhow::bail;
 use clap::{ArgAction, Args};
 use mesos_auth::directory::nodes::NodeRole;
 
@@ -111,7 +112,7 @@ impl SetupFlags {
                 file.display(),
                 variable(flag)
             );
-            return Err(CommandError::Conflict(why).into());
+            bail!(CommandError::Conflict(why));
         }
         Ok(settings)
     }

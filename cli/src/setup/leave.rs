@@ -48,7 +48,7 @@ pub(crate) fn run(flags: LeaveFlags) -> anyhow::Result<()> {
             "`{}` has no keys of a cluster; use the same user and --dir as for `mesos join`",
             layout.config_dir().display()
         );
-        return Err(CommandError::NotFound(why).into());
+        bail!(CommandError::NotFound(why));
     }
     let masters = (!flags.force).then(|| reach(&layout, has(Master))).transpose()?;
     if !flags.yes {
@@ -84,7 +84,7 @@ fn reach(layout: &Layout, has_master: bool) -> anyhow::Result<Vec<HostPort>> {
     let masters = ask().context("the cluster must answer; --force leaves without telling it")?;
     if has_master && own_entry(layout, &masters)?.is_some() && masters.len() == 1 {
         let why = "this is the cluster's only master; add another with `mesos join --master`, or pass --force to end the cluster";
-        return Err(CommandError::Conflict(why.to_owned()).into());
+        bail!(CommandError::Conflict(why.to_owned()));
     }
     Ok(masters)
 }

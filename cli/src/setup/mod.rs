@@ -17,7 +17,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use daemon::Daemon;
 use flags::SetupFlags;
 use layout::Layout;
@@ -64,12 +64,11 @@ impl Setup {
         lock.try_lock().context("another `mesos init` or `mesos join` is running")?;
         let layout = flags.layout.layout()?;
         if roles.iter().all(|role| layout.keys(*role).has_joined()) {
-            return Err(CommandError::AlreadyExists(format!(
+            bail!(CommandError::AlreadyExists(format!(
                 "this machine already belongs to a cluster, with its keys in `{}`. `mesos admin nodes start` starts its daemons, and \
                  `mesos admin nodes token` lets other machines join. To start over, run `mesos admin nodes leave`",
                 dir.display()
-            ))
-            .into());
+            )));
         }
         for &role in roles {
             flags.settings(&layout, role)?;
@@ -94,7 +93,7 @@ impl Setup {
                 "`{}` is not a valid hostname; pass a name such as --hostname=m1.example.org",
                 names.hostname
             );
-            return Err(CommandError::Usage(why).into());
+            bail!(CommandError::Usage(why));
         }
         Ok(Setup { layout, names, flags, _lock: lock })
     }
@@ -107,7 +106,7 @@ impl Setup {
                     "`{}` has the keys of another cluster; to leave it, run `mesos admin nodes leave`",
                     keys.dir().display()
                 );
-                return Err(CommandError::Conflict(why).into());
+                bail!(CommandError::Conflict(why));
             }
         }
         Ok(())

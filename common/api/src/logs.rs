@@ -130,7 +130,7 @@ impl LineFilter {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Logs {
-    /// Oldest first. The lines of a job have no time, and are in the order of its tasks.
+    /// Oldest first.
     pub lines: Vec<LogLine>,
     /// Whether earlier lines match too.
     pub has_more: bool,

@@ -37,6 +37,8 @@ pub struct Submission {
     pub client_user: String,
     /// Asks to run as this user. The submission is refused unless the client may.
     pub user: Option<String>,
+    /// Only checks the job. The response then has the ID 0.
+    pub dry_run: bool,
 }
 
 /// The job is durable.

@@ -75,7 +75,8 @@ pub struct ServiceRow {
     pub id: String,
     /// The ID of its stack.
     pub stack: String,
-    /// `unknown`, `canary`, `failed`, `blocked`, `crashing`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
+    /// `unknown`, `canary`, `failed`, `blocked`, `scheduled`, `finished`, `crashing`, `waiting`, `deploying`, `stopped`, `disconnected`,
+    /// `unreachable`, `starting`, `unhealthy` or `running`.
     pub state: String,
     /// The progress of one instance that waits for its image, such as `pulling nginx:1: 12.0 of 72.3 MB, 1 of 7 layers`.
     #[serde(skip_serializing_if = "Option::is_none")]

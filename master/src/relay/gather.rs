@@ -258,10 +258,6 @@ fn merge_logs(answers: Answers<Logs>, warning: Option<String>, limit: usize) -> 
             Err(Missing::Failed(why)) => push_once(&mut merged.errors, format!("{host}: {why}")),
         }
     }
-    // The lines of a job have no time.
-    merged
-        .lines
-        .sort_by_cached_key(|it| it.source.rsplit_once('_').and_then(|(_, index)| index.parse::<u32>().ok()));
     merged.truncate(limit);
     merged
 }

@@ -122,7 +122,7 @@ export function press(event) {
 const icons = {
   connected: 'running', leader: 'running', elected: 'running', killing: 'draining', starting: 'staging', standby: 'staging', recovering: 'staging', joining: 'staging',
   disconnected: 'unreachable', lost: 'failed', error: 'failed', dropped: 'failed', gone: 'unreachable', ended: 'finished', drained: 'deactivated',
-  planned: 'draining', down: 'deactivated', up: 'running', unknown: 'staging', waiting: 'staging', deploying: 'staging', canary: 'staging', paused: 'warning', blocked: 'warning', suspended: 'deactivated', scheduled: 'deactivated', crashing: 'failed',
+  planned: 'draining', down: 'deactivated', up: 'running', unknown: 'staging', waiting: 'staging', deploying: 'staging', canary: 'staging', paused: 'warning', blocked: 'warning', stopped: 'deactivated', scheduled: 'deactivated', crashing: 'failed',
   succeeded: 'finished', new: 'deactivated', past: 'deactivated', notice: 'deactivated', removed: 'deactivated',
   pending: 'staging', completing: 'draining', completed: 'finished', cancelled: 'killed', timeout: 'failed', node_fail: 'unreachable', out_of_memory: 'failed',
 }

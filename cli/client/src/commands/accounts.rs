@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use libprocess::Time;
 use mesos_api::flag;
@@ -244,7 +244,7 @@ fn set_password(
         .transpose()?;
     let password = prompt::password(&format!("New password of {name}"), "--password-file", file)?;
     if file.is_none() && password != prompt::password("Repeat the new password", "--password-file", None)? {
-        return Err(CommandError::Usage("the passwords differ; nothing was changed".to_owned()).into());
+        bail!(CommandError::Usage("the passwords differ; nothing was changed".to_owned()));
     }
     client.request("POST", &(path_of(name) + "/password"), &NewPassword { password, current })?;
     outln!("changed the password of {name}, and signed out its other sessions");

@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use clap::{ArgAction, Args, Subcommand};
 use mesos_api::protobuf;
 use mesos_api::v1::AgentId;
@@ -28,6 +29,7 @@ const QUERIED_AGENTS_MAX: usize = 50;
 #[command(after_help = "Examples:
   mesos agents rack:r7                       the agents of a rack
   mesos agents show a71                      details of one agent
+  mesos why a71                              why it is not used
   mesos agents drain a71 --grace=10mins      move its services, then kill its other tasks
   mesos agents drain rack:r7 --dry-run       show what would be killed
   mesos agents reactivate a71                offer its resources again, or cancel its drain")]
@@ -149,12 +151,10 @@ fn describe_workload(client: &Client, agents: &[Agent]) -> anyhow::Result<String
     {
         return Ok(tasks);
     }
-    let mut frameworks = BTreeSet::new();
-    for agent in busy {
-        let tasks: Vec<Task> = client
-            .rows("tasks", &format!("agent_id:={} not:state:{TERMINAL_STATES},unreachable", agent.id))?;
-        frameworks.extend(tasks.into_iter().map(|task| task.framework_id));
-    }
+    let ids = Vec::from_iter(busy.iter().map(|it| format!("={}", it.id))).join(",");
+    let active: Vec<Task> =
+        client.rows("tasks", &format!("agent_id:{ids} not:state:{TERMINAL_STATES},unreachable"))?;
+    let frameworks = BTreeSet::from_iter(active.into_iter().map(|it| it.framework_id));
     Ok(format!("{tasks} of {}", counted(frameworks.len() as f64, "framework")))
 }
 
@@ -199,9 +199,7 @@ fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Resu
         for agent in agents {
             match client.rows::<Agent>("agents", &format!("id:={}", agent.id))?.pop() {
                 Some(now) if now.state == "active" => {
-                    return Err(
-                        CommandError::Conflict(format!("{}: the drain was cancelled", now.host)).into()
-                    );
+                    bail!(CommandError::Conflict(format!("{}: the drain was cancelled", now.host)));
                 }
                 Some(now) if !matches!(&*now.state, "drained" | "gone") => {
                     left += now.tasks;

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Args;
 use mesos_api::v1::master::{Call, call};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ pub(crate) struct ApiFlags {
 pub(crate) fn run(flags: ApiFlags) -> anyhow::Result<ExitCode> {
     if call::Type::from_str_name(&flags.call).is_none() {
         let why = format!("the master has no call `{}`; calls have names such as GET_AGENTS", flags.call);
-        return Err(CommandError::Usage(why).into());
+        bail!(CommandError::Usage(why));
     }
     let part = match flags.part.as_deref() {
         Some("-") => {

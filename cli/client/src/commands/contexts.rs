@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::bail;
 use clap::{Args, Subcommand};
 
 use crate::contexts::{Cluster, Config, color, context_name};
@@ -91,9 +92,7 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
             registry,
         }) => {
             let Some(master) = master.or_else(|| Some(config.contexts.get(&name)?.master.clone())) else {
-                return Err(
-                    CommandError::Usage(format!("there is no context {name} yet; pass --master")).into()
-                );
+                bail!(CommandError::Usage(format!("there is no context {name} yet; pass --master")));
             };
             flags::masters(&master)?;
             // Later commands may run in another directory.
@@ -114,7 +113,7 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
                 if let Some(missing) = files.into_iter().flatten().find(|file| !file.exists()) {
                     let why =
                         format!("`{}` does not exist; the context {name} is unchanged", missing.display());
-                    return Err(CommandError::Usage(why).into());
+                    bail!(CommandError::Usage(why));
                 }
                 if cluster.principal.is_some() || cluster.token_file.is_some() {
                     eprintln!("replacing the credential of the context {name}");

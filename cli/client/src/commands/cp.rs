@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 
 use super::jobs::session::QueueSession;
@@ -64,10 +64,9 @@ pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
     let Some(to) = flags.to.filter(|_| !flags.release) else {
-        return Err(CommandError::Usage(
+        bail!(CommandError::Usage(
             "NAME:PATH needs a destination, such as `.`, and takes no --release".to_owned(),
-        )
-        .into());
+        ));
     };
     let task = sandbox_task(&client, task)?;
     let sandbox = task.sandbox(&client)?;

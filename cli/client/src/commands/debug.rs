@@ -165,14 +165,14 @@ fn agents(client: &Client, filter: &str, n: usize) -> anyhow::Result<Vec<Daemon>
     if is_workload(filter) {
         let ids: BTreeSet<_> = tasks(client, filter)?.into_iter().map(|task| task.agent_id).collect();
         if ids.is_empty() {
-            return Err(crate::error::CommandError::NotFound(format!("no task matches `{filter}`")).into());
+            bail!(crate::error::CommandError::NotFound(format!("no task matches `{filter}`")));
         }
         let ids: Vec<_> = ids.iter().take(n).map(|id| format!("={id}")).collect();
         return agents(client, &format!("id:{}", ids.join(",")), n);
     }
     let mut found: Vec<AgentRow<'_>> = client.rows("agents", filter)?;
     if found.is_empty() && !filter.is_empty() {
-        return Err(crate::error::CommandError::NotFound(format!("no agents match `{filter}`")).into());
+        bail!(crate::error::CommandError::NotFound(format!("no agents match `{filter}`")));
     }
     found.sort_by_key(|agent| agent.state == "active");
     let relay = client.needs_relay().then(|| client.leader()).transpose()?;

@@ -3,6 +3,7 @@
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use anyhow::bail;
 use clap::{ArgAction, Args};
 use serde_json::json;
 
@@ -85,7 +86,7 @@ pub(crate) fn running(client: &Client, word: &str) -> anyhow::Result<Task> {
         && (wanted != word || is_workload(wanted))
     {
         let why = format!("{word} has no running task; `mesos logs {word}` shows its last output");
-        return Err(CommandError::NotFound(why).into());
+        bail!(CommandError::NotFound(why));
     }
     found.retain(|task| !task.has_ended());
     only(found, wanted, "running task").map_err(|error| names::or_unknown(error, wanted))

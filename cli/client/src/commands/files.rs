@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Args;
 
 use crate::client::ClusterFlags;
@@ -55,7 +55,7 @@ pub(crate) fn run(flags: FilesFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let Some(mut file) = sandbox.open(path)? else {
-        return Err(CommandError::NotFound(format!("task {} has no file `{path}`", task.id)).into());
+        bail!(CommandError::NotFound(format!("task {} has no file `{path}`", task.id)));
     };
     anyhow::ensure!(
         flags.form.is_table(),

@@ -112,7 +112,8 @@ impl Selection {
         if self.go.force {
             bail!(CommandError::Usage("--force has no effect for a job".to_owned()));
         }
-        control::apply(&self.go.change, jobs, action, done).map(|()| ExitCode::SUCCESS)
+        control::apply(&self.go.change, jobs, action, done, self.go.wait.then_some(self.go.timeout))
+            .map(|()| ExitCode::SUCCESS)
     }
 }
 
@@ -177,7 +178,7 @@ pub(crate) fn promote(selection: Selection) -> anyhow::Result<ExitCode> {
 
 pub(crate) fn retry(RetryFlags { names, change }: RetryFlags) -> anyhow::Result<ExitCode> {
     let jobs = resolve_all(&change.client()?, &names, &[Job])?;
-    control::apply(&change, &jobs, Action::Retry, "requeued").map(|()| ExitCode::SUCCESS)
+    control::apply(&change, &jobs, Action::Retry, "requeued", None).map(|()| ExitCode::SUCCESS)
 }
 
 pub(crate) fn remove(selection: Selection) -> anyhow::Result<ExitCode> {

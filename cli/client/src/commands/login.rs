@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use clap::Args;
 use mesos_auth::AccountToken;
 use mesos_auth::authority::fingerprint;
@@ -148,7 +148,7 @@ fn trusted_ca(flags: &LoginFlags, masters: &Masters, known: Option<&Cluster>) ->
             fingerprint(&pem)?
         );
         if !std::io::stdin().is_terminal() {
-            return Err(CommandError::Usage(format!("{question}, then pass it as --fingerprint")).into());
+            bail!(CommandError::Usage(format!("{question}, then pass it as --fingerprint")));
         }
         change::confirm("", &question)?;
     }
@@ -163,11 +163,10 @@ fn ca_of(cluster: &Cluster) -> Option<String> {
 fn checked_token(file: &Path, masters: &Masters, http: HttpClient) -> anyhow::Result<String> {
     let token = prompt::secret_file(file)?.trim().to_owned();
     if AccountToken::parse(&token).is_none() {
-        return Err(CommandError::Usage(format!(
+        bail!(CommandError::Usage(format!(
             "`{}` does not contain a token from `mesos admin accounts token`",
             file.display()
-        ))
-        .into());
+        )));
     }
     Client::with_http(masters, http.with_authorization(format!("Bearer {token}")))?.get("/tokens")?;
     Ok(token)

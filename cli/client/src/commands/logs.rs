@@ -13,6 +13,7 @@ use mesos_api::names::{Kind, Object};
 use mesos_batch_api::JobRef;
 
 use super::jobs::session::QueueSession;
+use super::services::Services;
 use super::submit::print_output;
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::error::CommandError;
@@ -38,19 +39,19 @@ const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
 Includes the last five instances that crashed. With several instances, each line begins with a short name, and `!` marks stderr.
 Daemon logs are available if daemons run with --log_dir or --external_log_file. Exits with 3 if there is no such name, log or match.")]
 pub(crate) struct LogsFlags {
-    /// A stack, a service, a job, a task, or a filter of `mesos tasks`.
+    /// Stacks and services; or one job, one task, or a filter of `mesos tasks`.
     #[arg(value_name = "NAME", required_unless_present_any = ["agent", "leader"])]
     tasks: Vec<String>,
-    /// Follow the output until the tasks exit. Waits for tasks that do not exist yet, and picks up new ones.
+    /// Follow the output until the job or task ends, or the service stops. Picks up new instances.
     #[arg(short = 'f', long = "follow")]
     follow: bool,
     /// Show only this many lines from the end of each stream.
     #[arg(long = "tail", value_name = "LINES")]
     tail: Option<usize>,
-    /// Skip output older than this: an age such as 10m or 2h, or a time such as 2027-01-31T12:00:00Z. Not for jobs.
+    /// Skip output older than this: an age such as 10m or 2h, or a time such as 2027-01-31T12:00:00Z.
     #[arg(long = "since", value_name = "WHEN", conflicts_with = "tail", value_parser = unix_time)]
     since: Option<f64>,
-    /// Begin each line with the time at which it was written, by the agent's clock, or with `-` if that is unknown. Not for jobs.
+    /// Begin each line with the time at which it was written, by the agent's clock, or with `-` if that is unknown.
     #[arg(short = 't', long = "timestamps", conflicts_with_all = ["agent", "leader"])]
     timestamps: bool,
     /// Show only the lines that contain this text, ignoring case: the last 1,000, or as many as --tail says.
@@ -105,6 +106,7 @@ struct FollowedTask {
     is_earlier: bool,
     /// Whether a read has failed for good.
     has_failed: bool,
+    has_warned: bool,
     /// Whether the next read is the final one.
     is_last: bool,
     /// Since when reads have been denied.
@@ -118,24 +120,38 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         return daemon(&client, &flags);
     }
     let (word, mut has_waited) = (flags.tasks.join(" "), false);
+    // Several words are names if the first one is, and otherwise a filter.
+    let objects = || match (names::find(&client, &flags.tasks[0], Kind::ALL)?, &flags.tasks[..]) {
+        (Some(_), [_, more @ ..]) if !more.is_empty() => {
+            names::resolve_all(&client, &flags.tasks, &[Kind::Stack, Kind::Service])
+        }
+        (object, words) => Ok(Vec::from_iter(object.filter(|_| words.len() == 1))),
+    };
     if flags.grep.is_some() || flags.json {
-        return match names::find(&client, &word, Kind::ALL)? {
-            Some(Object { kind, id }) => search(&client, &[(&kind.to_string(), &id)], &flags),
-            None => names::sandbox_task(&client, &word)
+        return match &objects()?[..] {
+            [Object { kind, id }] => search(&client, &[(&kind.to_string(), id)], &flags),
+            [] => names::sandbox_task(&client, &word)
                 .and_then(|it| search(&client, &[("task", &it.id), ("framework", &it.framework_id)], &flags)),
+            _ => bail!(CommandError::Usage(
+                "--grep and --json take one name, such as that of the stack".to_owned()
+            )),
         };
     }
-    let (filter, found) = loop {
+    let (filter, found, is_of_services) = loop {
         let look = || {
-            let object = names::find(&client, &word, Kind::ALL)?;
-            let filter = object.as_ref().map(|it| names::task_filter(&client, it)).transpose()?;
-            let filter = filter.unwrap_or_else(|| word.strip_prefix("task:").unwrap_or(&word).to_owned());
-            let is_job = object.as_ref().is_some_and(|it| it.kind == Kind::Job);
-            Ok((object, if is_job { Vec::new() } else { tasks(&client, &filter)? }, filter))
+            let objects = objects()?;
+            let filter = match &objects[..] {
+                [] => word.strip_prefix("task:").unwrap_or(&word).to_owned(),
+                [Object { kind: Kind::Job, .. }] => {
+                    return Ok((objects.into_iter().next(), Vec::new(), String::new()));
+                }
+                services => names::task_filter(&client, services)?,
+            };
+            Ok((objects.into_iter().next(), tasks(&client, &filter)?, filter))
         };
         match if has_waited { retry_during_outage(look) } else { look() }? {
             (Some(Object { kind: Kind::Job, id }), ..) => return job(&client, &id, &flags),
-            (_, found, filter) if !found.is_empty() => break (filter, found),
+            (object, found, filter) if !found.is_empty() => break (filter, found, object.is_some()),
             (Some(object), ..) if !flags.follow => {
                 bail!(CommandError::NotFound(format!(
                     "{object} has no instance yet; see `mesos why {}`",
@@ -166,10 +182,20 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     );
     all.extend(found.into_iter().map(|task| FollowedTask::new(task, flags.begin())));
     let (mut is_first, mut gone, mut failure) = (true, Vec::new(), None);
-    while !all.is_empty() {
+    // Between two crashes, a service has no task.
+    let expects_more = || {
+        let filter = filter.replacen("service:", "id:", 1) + " not:state:finished,failed,stopped,scheduled";
+        anyhow::Ok(
+            flags.follow
+                && is_of_services
+                && !retry_during_outage(|| Services::of(&client).rows(&filter))?.is_empty(),
+        )
+    };
+    while !all.is_empty() || expects_more()? {
         if flags.follow && !is_first {
-            let started =
-                retry_during_outage(|| tasks(&client, &filter))?.into_iter().filter(|task| !task.has_ended());
+            let started = retry_during_outage(|| tasks(&client, &filter))?
+                .into_iter()
+                .filter(|task| is_of_services || !task.has_ended());
             let new = started.filter(|task| known.insert(task.key()));
             all.extend(new.map(|task| FollowedTask::new(task, StartAt::Start)));
         }
@@ -203,7 +229,9 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 }
                 Err(error) if flags.follow && !it.ended && !is_revoked => {
                     // The agent may be restarting.
-                    tracing::debug!(%error, "cannot read the output of a task");
+                    if !std::mem::replace(&mut it.has_warned, true) && !is_denied {
+                        eprintln!("waiting for the output of {}: {error:#}", it.task.id);
+                    }
                 }
                 // The output of the others is still of use.
                 Err(error) => (it.has_failed, failure) = (true, Some(error)),
@@ -222,7 +250,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                     gone.push(it.task.id);
                 }
             }
-            if !all.is_empty() {
+            if !all.is_empty() || flags.follow {
                 std::thread::sleep(INTERVAL);
             }
         }
@@ -232,7 +260,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             "no output of {}: the sandbox was deleted, or never created; see the agent's --gc_delay",
             gone.join(", ")
         );
-        return Err(CommandError::NotFound(why).into());
+        bail!(CommandError::NotFound(why));
     }
     failure.map_or(Ok(ExitCode::SUCCESS), Err)
 }
@@ -263,9 +291,6 @@ fn job(client: &Client, id: &str, flags: &LogsFlags) -> anyhow::Result<ExitCode>
 
 /// Prints what `GET /logs` finds for `subject`. Fails if some logs cannot be read, or if nothing is found.
 fn search(client: &Client, subject: &[(&str, &str)], flags: &LogsFlags) -> anyhow::Result<ExitCode> {
-    if subject[0].0 == "job" && (flags.since.is_some() || flags.timestamps) {
-        bail!(CommandError::Usage("the output of a job has no times; use --tail".to_owned()));
-    }
     let (limit, since) = (flags.tail.unwrap_or(LINES_MAX).to_string(), flags.since.map(|it| it.to_string()));
     let stream = flags.stdout.then_some("stdout").or(flags.stderr.then_some("stderr"));
     let options = [
@@ -316,7 +341,7 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         let why = format!(
             "{who} has no log file; start it with --log_dir=DIR, or point to its log with --external_log_file"
         );
-        return Err(CommandError::NotFound(why).into());
+        bail!(CommandError::NotFound(why));
     }
     let mut output = Output::new(sandbox, &["log"]);
     loop {
@@ -337,6 +362,7 @@ impl FollowedTask {
             ended: false,
             is_earlier: false,
             has_failed: false,
+            has_warned: false,
             is_last: false,
             denied_since: None,
         }

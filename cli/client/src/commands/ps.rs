@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use anyhow::bail;
 use clap::Args;
 use mesos_api::filter::{Filter, JsonRow};
 use mesos_services::responses::ServiceRow;
@@ -11,6 +12,7 @@ use super::jobs::session::QueueSession;
 use super::jobs::show::{JOBS, JobRow, row};
 use super::services::Services;
 use super::services::show::SERVICES;
+use crate::error::CommandError;
 use crate::lists::{List, ListFlags, OutputFlags, fields, lines_of};
 use crate::names::is_missing;
 use crate::output::now;
@@ -36,6 +38,12 @@ enum Work {
     Job(JobRow),
 }
 
+#[rustfmt::skip]
+const STATES: &[&str] = &[
+    "running", "failed", "pending", "stopping", "succeeded", "cancelled", "starting", "deploying", "canary", "waiting", "blocked", "crashing",
+    "unhealthy", "disconnected", "unreachable", "scheduled", "finished", "stopped", "unknown",
+];
+
 static BOTH: List<Work> = List::of("services or jobs", &["id", "name"]);
 
 /// Programs read one list, and people read a table of each kind.
@@ -53,7 +61,15 @@ fn format(rows: &[Work], form: &OutputFlags) -> String {
 }
 
 pub(crate) fn run(PsFlags { all, list }: PsFlags) -> anyhow::Result<ExitCode> {
-    let (client, filter) = (list.cluster.client()?, Filter::parse(&list.rows.filter())?);
+    // `print` reports an invalid filter.
+    let parse = |more: &str| Filter::parse(&format!("{} {more}", list.rows.filter())).unwrap_or_default();
+    if let Some(state) = parse(list.rows.until.as_deref().unwrap_or_default()).unknown_state(STATES) {
+        bail!(CommandError::Usage(format!(
+            "`{state}` is not a valid state; expected one of {}",
+            STATES.join(", ")
+        )));
+    }
+    let (client, filter) = (list.cluster.client()?, parse(""));
     let fetch = || {
         let services =
             match (!client.queue().has_job_token()).then(|| Services::of(&client).rows("")).transpose() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use anyhow::bail;
 use clap::{Args, Subcommand};
 use mesos_api::error::ErrorCode;
 use mesos_api::v1::master::call;
@@ -73,7 +74,7 @@ pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
         Some(QuotaCommand::Set { role, guarantee, limit, force, flags }) => {
             if guarantee.is_none() && limit.is_none() {
                 let why = "nothing to set: pass --guarantee, --limit, or both".to_owned();
-                return Err(CommandError::Usage(why).into());
+                bail!(CommandError::Usage(why));
             }
             let client = flags.client()?;
             let old = quotas(&client)?.into_iter().find(|it| it.role == role);
@@ -104,7 +105,7 @@ pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
             let client = flags.client()?;
             let before = quotas(&client)?.into_iter().find(|it| it.role == role);
             if before.is_none() && flags.dry_run {
-                return Err(CommandError::Conflict(format!("{role} has no quota")).into());
+                bail!(CommandError::Conflict(format!("{role} has no quota")));
             }
             flags.confirm(&format!("{role}: all guarantees and limits will be removed"), false)?;
             client.call(call::RemoveQuota { role: role.clone() })?;
@@ -129,11 +130,10 @@ fn parse(text: &str) -> anyhow::Result<BTreeMap<String, f64>> {
     if !others.is_empty() {
         let others = resources(&others.join(";"))?;
         if let Some(other) = others.to_messages().iter().find(|it| it.scalar.is_none()) {
-            return Err(CommandError::Usage(format!(
+            bail!(CommandError::Usage(format!(
                 "a quota takes only scalar resources, and `{}` is not one",
                 other.name
-            ))
-            .into());
+            )));
         }
         let others = others.scalar_quantities();
         amounts.extend(others.iter().map(|(name, amount)| (name.to_string(), amount.to_f64())));

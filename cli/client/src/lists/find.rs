@@ -1,6 +1,6 @@
 //! Resolves user-supplied names to rows.
 
-use mesos_api::views::Page;
+use anyhow::bail;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -11,10 +11,6 @@ use crate::error::CommandError;
 
 /// Maximum number of candidates listed in an error message.
 const CANDIDATES_MAX: usize = 10;
-
-fn query<R>(list: &List<R>, client: &Client, filter: &str, rows: usize) -> anyhow::Result<Page<Object>> {
-    client.page(list.view, filter, "", rows)
-}
 
 /// Finds the only row that matches `filter` and has this name, hostname, ID, ID prefix or ID suffix.
 pub(crate) fn find<T: DeserializeOwned>(
@@ -28,12 +24,13 @@ pub(crate) fn find<T: DeserializeOwned>(
 
 fn find_fields<R>(list: &List<R>, client: &Client, name: &str, filter: &str) -> anyhow::Result<Object> {
     if name.trim_matches(['"', ',', ' ']).is_empty() {
-        return Err(CommandError::Usage(format!("`{name}` names nothing")).into());
+        bail!(CommandError::Usage(format!("`{name}` names nothing")));
     }
     let one = list.view.trim_end_matches('s');
     let id = list.key.last().copied().unwrap_or(list.name);
     for key in list.name_fields {
-        let mut found = query(list, client, &format!("{key}:\"{name}\" {filter}"), CANDIDATES_MAX)?;
+        let mut found =
+            client.page::<Object>(list.view, &format!("{key}:\"{name}\" {filter}"), "", CANDIDATES_MAX)?;
         // An exact ID may also be a prefix of other IDs.
         if let Some(exact) = found.rows.iter().position(|row| found.matching > 1 && text(row, id) == name) {
             return Ok(found.rows.swap_remove(exact));
@@ -58,14 +55,16 @@ fn find_fields<R>(list: &List<R>, client: &Client, name: &str, filter: &str) -> 
                 let ids: Vec<_> = found.rows.iter().map(shown).collect();
                 let (ids, view) = (ids.join(", "), list.view);
                 let why = format!("{n} {view} are named `{name}`; specify one by ID: {ids}");
-                return Err(CommandError::Usage(why).into());
+                bail!(CommandError::Usage(why));
             }
         }
     }
     // Suggest rows that contain the longest matching prefix of the name: m7 for `m77`.
     let begins = name.char_indices().rev().map(|(at, last)| &name[..at + last.len_utf8()]);
     let near = begins
-        .filter_map(|begin| query(list, client, &format!("\"{begin}\" {filter}"), CANDIDATES_MAX).ok())
+        .filter_map(|begin| {
+            client.page::<Object>(list.view, &format!("\"{begin}\" {filter}"), "", CANDIDATES_MAX).ok()
+        })
         .find(|window| window.matching > 0);
     let near: Vec<_> = near.iter().flat_map(|window| &window.rows).map(|row| text(row, list.name)).collect();
     let there_are = if near.is_empty() { String::new() } else { format!("; there are {}", near.join(", ")) };
@@ -89,20 +88,20 @@ pub(crate) fn find_all<T: DeserializeOwned>(
         // The master ignores a term without a value, which would select every row.
         let is_open = |word: &&String| word.trim_end_matches(['"', ',', ' ']).ends_with(':');
         if let Some(word) = words.iter().find(is_open) {
-            return Err(CommandError::Usage(format!("`{word}` has no value")).into());
+            bail!(CommandError::Usage(format!("`{word}` has no value")));
         }
         let wanted = joined(words);
-        let found = query(list, client, &format!("{wanted} {filter}"), PAGE_SIZE)?;
+        let found = client.page::<Object>(list.view, &format!("{wanted} {filter}"), "", PAGE_SIZE)?;
         if found.matching == 0 {
             let why = format!("no {} match `{wanted}`", list.view);
-            return Err(CommandError::NotFound(why).into());
+            bail!(CommandError::NotFound(why));
         }
         if found.matching > found.rows.len() {
             let why = format!(
                 "{} {} match `{wanted}`; at most {PAGE_SIZE} can be changed at once",
                 found.matching, list.view
             );
-            return Err(CommandError::Usage(why).into());
+            bail!(CommandError::Usage(why));
         }
         rows = found.rows;
     } else {

@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 
+use anyhow::bail;
 use mesos_api::views::PageUpdate;
 use serde_json::Value;
 
@@ -99,7 +100,7 @@ pub(crate) fn watch<R: ViewRow>(
         let ended = client.follow(&followed, |line| {
             let changes: PageUpdate<R> = serde_json::from_str(line)?;
             if let Some(error) = changes.error {
-                return Err(CommandError::Usage(error).into());
+                bail!(CommandError::Usage(error));
             }
             (has_begun, is_connected) = (true, true);
             if !redraws && !is_log && !is_cut && changes.matching > Some(PAGE_SIZE) {

@@ -52,7 +52,7 @@ pub(crate) struct RowFlags {
     pub(crate) watch: bool,
     /// Wait until all rows also match this filter, e.g. --until=state:running.
     #[arg(long = "until", value_name = "FILTER", conflicts_with = "watch")]
-    until: Option<String>,
+    pub(crate) until: Option<String>,
     /// Timeout for --until. On timeout the exit code is 7.
     #[arg(long = "timeout", value_name = "DURATION", requires = "until", value_parser = flags::duration)]
     timeout: Option<Duration>,

@@ -37,6 +37,7 @@ struct Cursor {
 }
 
 /// Read state of one file and its rotated copies.
+#[derive(Default)]
 struct Stream {
     name: &'static str,
     /// The rotated files to read first, by name.
@@ -93,21 +94,7 @@ pub(crate) fn merge(outputs: &mut [&mut Output]) {
 
 impl Output {
     pub fn new(sandbox: Sandbox, files: &[&'static str]) -> Output {
-        let stream = |name: &&'static str| Stream {
-            name,
-            backlog: VecDeque::new(),
-            cursor: Cursor::default(),
-            pieces: VecDeque::new(),
-            sequence: 0,
-            generation: 0,
-            reports_gaps: false,
-            has_gap: false,
-            begins: true,
-            is_missing: false,
-            rest: Vec::new(),
-            rest_time: None,
-            closed_pipe_code: 0,
-        };
+        let stream = |name: &&'static str| Stream { name, begins: true, ..Stream::default() };
         Output {
             sandbox,
             streams: files.iter().map(stream).collect(),

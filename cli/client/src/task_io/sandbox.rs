@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use mesos_api::names::Kind;
 use mesos_api::v1::{agent, master};
 use mesos_api::views::AgentRow;
@@ -16,6 +16,7 @@ use crate::client::{Client, classify, percent_encode, with_query};
 use crate::error::CommandError;
 use crate::http;
 use crate::lists::{AGENTS, Object, find, text};
+use crate::names::is_missing;
 use crate::task_io::session::Endpoint;
 
 /// Maximum number of tasks that one command handles.
@@ -71,7 +72,7 @@ pub(crate) fn name_filters(name: &str) -> [Vec<String>; 3] {
 pub(crate) fn tasks(client: &Client, wanted: &str) -> anyhow::Result<Vec<Task>> {
     // The master ignores a term without a value, which would select every task.
     if let Some(word) = wanted.split(' ').find(|word| word.ends_with(':')) {
-        return Err(CommandError::Usage(format!("`{word}` needs a name, as in `{word}web`")).into());
+        bail!(CommandError::Usage(format!("`{word}` needs a name, as in `{word}web`")));
     }
     let (terms, words): (Vec<_>, Vec<_>) =
         wanted.split(' ').partition(|it| it.contains(':') || wanted.contains('"'));
@@ -307,7 +308,8 @@ impl Sandbox {
             (Err(error), Source::Agent(id)) if is_unanswered(&error) && self.client.leader().is_ok() => {
                 Err(CommandError::AgentUnreachable(id.clone()).into())
             }
-            (answer, _) => not_found_as_none(answer),
+            (Err(error), _) if is_missing(&error) => Ok(None),
+            (answer, _) => answer.map(Some),
         }
     }
 
@@ -360,13 +362,5 @@ impl Sandbox {
             Source::Direct(agent) => http::client().for_agents().open(agent, &asked).map_err(classify),
             _ => self.client.open(&asked),
         })
-    }
-}
-
-fn not_found_as_none<T>(answer: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
-    match answer {
-        Ok(answer) => Ok(Some(answer)),
-        Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(None),
-        Err(error) => Err(error),
     }
 }

@@ -9,21 +9,17 @@ use mesos_api::v1::{
 use serde_json::{Value, json};
 
 use super::ExecuteFlags;
-use crate::error::CommandError;
-
-fn usage_error(why: String) -> CommandError {
-    CommandError::Usage(why)
-}
+use crate::error::CommandError::{self, Usage};
 
 pub(super) fn of(flags: &ExecuteFlags) -> Result<Vec<TaskInfo>, CommandError> {
     if let Some(text) = &flags.task_group {
         let group = parse("task_group", text)?;
         if let Some(name) = group.as_object().and_then(|group| group.keys().find(|name| *name != "tasks")) {
-            return Err(usage_error(format!("unknown field `{name}` in --task-group; it has only `tasks`")));
+            return Err(Usage(format!("unknown field `{name}` in --task-group; it has only `tasks`")));
         }
         let tasks = group.get("tasks").and_then(Value::as_array).cloned().unwrap_or_default();
         if tasks.is_empty() {
-            return Err(usage_error("--task-group has no tasks; expected {\"tasks\":[…]}".to_owned()));
+            return Err(Usage("--task-group has no tasks; expected {\"tasks\":[…]}".to_owned()));
         }
         let tasks = tasks.into_iter().enumerate();
         return tasks.map(|(n, task)| task_from_json(task, &format!("{}.{}", flags.name, n + 1))).collect();
@@ -49,29 +45,29 @@ pub(super) fn needed(tasks: &[TaskInfo], is_group: bool) -> String {
 }
 
 fn parse(flag: &str, text: &str) -> Result<Value, CommandError> {
-    serde_json::from_str(text).map_err(|error| usage_error(format!("--{flag} is not JSON: {error}")))
+    serde_json::from_str(text).map_err(|error| Usage(format!("--{flag} is not JSON: {error}")))
 }
 
 /// Parses a `TaskInfo`, using `name` if it has none.
 fn task_from_json(mut task: Value, name: &str) -> Result<TaskInfo, CommandError> {
     let Some(fields) = task.as_object_mut() else {
-        return Err(usage_error(format!("expected a task as a JSON object, not `{task}`")));
+        return Err(Usage(format!("expected a task as a JSON object, not `{task}`")));
     };
     let name = fields.entry("name").or_insert_with(|| name.into()).clone();
     fields.entry("task_id").or_insert_with(|| json!({ "value": name }));
     // The agent ID is filled in from the offer.
     fields.insert("agent_id".to_owned(), json!({ "value": "" }));
     mesos_api::json::from_value_strict(&task)
-        .map_err(|error| usage_error(format!("task {name} is not valid: {error}")))
+        .map_err(|error| Usage(format!("task {name} is not valid: {error}")))
 }
 
 /// Builds the task for a command or an image.
 fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
     if flags.image.is_none() && flags.containerizer == "docker" {
-        return Err(usage_error("--containerizer=docker needs --image".to_owned()));
+        return Err(Usage("--containerizer=docker needs --image".to_owned()));
     }
     if !flags.argv.is_empty() && flags.shell {
-        return Err(usage_error("--argv needs --no-shell".to_owned()));
+        return Err(Usage("--argv needs --no-shell".to_owned()));
     }
     let (words, has_image) = (&flags.common.arguments, flags.image.is_some());
     let (shell, value, arguments) = match (&flags.command, flags.common.shell_line(has_image)) {
@@ -80,10 +76,10 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
         }
         (Some(command), _) => (flags.shell, Some(command.clone()), flags.argv.clone()),
         (None, _) if !flags.argv.is_empty() => {
-            return Err(usage_error("--argv needs --command; pass the arguments after `--`".to_owned()));
+            return Err(Usage("--argv needs --command; pass the arguments after `--`".to_owned()));
         }
         (None, _) if words.is_empty() && !has_image => {
-            return Err(usage_error("nothing to run; pass a command after `--`, or --image".to_owned()));
+            return Err(Usage("nothing to run; pass a command after `--`, or --image".to_owned()));
         }
         (None, Some(line)) if flags.shell => (true, Some(line.to_owned()), Vec::new()),
         // Without `value`, the image's entrypoint receives the arguments.

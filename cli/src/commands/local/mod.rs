@@ -8,8 +8,9 @@ use std::process::ExitCode;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
+use anyhow::bail;
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use libprocess::Promise;
 use mesos_auth::access::AccessFlags;
 
@@ -121,13 +122,13 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     let masters = flags.masters.or(stored_masters).unwrap_or(1);
     let agents = flags.agents.or(stored_agents).unwrap_or(1);
     if let Some(stored) = stored_masters.filter(|stored| *stored != masters) {
-        anyhow::bail!(
+        bail!(
             "the cluster in --work-dir was created with --masters={stored}. Omit --masters, or choose another directory"
         );
     }
     if flags.secure && masters > 1 {
         let why = "--secure needs a single master; `mesos init` and `mesos join` set up a secure cluster with several";
-        return Err(crate::error::CommandError::Usage(why.to_owned()).into());
+        bail!(crate::error::CommandError::Usage(why.to_owned()));
     }
     let services_port = flags.services_port.unwrap_or(if flags.port == 0 { 0 } else { 8080 });
     let mut cluster = Cluster::start(ClusterOptions {
@@ -190,7 +191,7 @@ struct LiveStatus {
 impl LiveStatus {
     fn start(cluster: &Cluster) -> anyhow::Result<LiveStatus> {
         let client = Client::of(&cluster.masters()?)?;
-        let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{msg}")?);
+        let bar = crate::progress::bar("{msg}");
         let (stop, stopped) = channel();
         let lines = bar.clone();
         std::thread::Builder::new().name("live".to_owned()).spawn(move || {

@@ -252,13 +252,11 @@ fn import(
     own: &HostPort,
 ) -> anyhow::Result<ExitCode> {
     if credential.is_some() && Path::new(from).is_dir() {
-        return Err(
-            CommandError::Usage("--credential has no effect when --from is a directory".to_owned()).into()
-        );
+        bail!(CommandError::Usage("--credential has no effect when --from is a directory".to_owned()));
     }
     if from.starts_with("zk://") {
         let why = "--from takes the HOST:PORT of the leading master, or a directory, but not a ZooKeeper URL";
-        return Err(CommandError::Usage(why.to_owned()).into());
+        bail!(CommandError::Usage(why.to_owned()));
     }
     create(work_dir)?;
     let (registry, own_name) = (work_dir.join("registry"), own.to_string());

@@ -73,7 +73,7 @@ pub(super) fn accept(flags: &ChangeFlags, force: bool) -> anyhow::Result<ExitCod
     if is_blocked(&shown) {
         let why =
             "agents are missing, so the list is incomplete; start them, mark them gone, or pass --force";
-        return Err(CommandError::Conflict(why.to_owned()).into());
+        bail!(CommandError::Conflict(why.to_owned()));
     }
     flags.confirm(
         &format!("Accepts the restore, with {}", counted(shown.differences.len() as f64, "difference")),
@@ -85,7 +85,7 @@ pub(super) fn accept(flags: &ChangeFlags, force: bool) -> anyhow::Result<ExitCod
         if let Some(new) = harmful.find(|it| shown.differences.binary_search(it).is_err()) {
             let why =
                 format!("nothing was accepted, because {} has changed meanwhile; run this again", new.object);
-            return Err(CommandError::Conflict(why).into());
+            bail!(CommandError::Conflict(why));
         }
         let body = serde_json::to_string(&current.writes)?;
         let response = known(http::send(&client.leader()?, "POST", "/master/masters/accept", &body)?)?;

@@ -6,6 +6,7 @@ mod summary;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use anyhow::bail;
 use clap::{Args, Subcommand};
 use mesos_simulate::convert::{Format, Sizes};
 use mesos_simulate::fairness::Policy;
@@ -98,7 +99,7 @@ fn simulate(flags: &SimulateFlags) -> anyhow::Result<()> {
     let mut keys = std::collections::BTreeSet::new();
     if let Some(Sweep { key, .. }) = flags.sweep.iter().find(|it| !keys.insert(&it.key)) {
         let why = format!("--sweep has {key} twice; list all its values once, as in {key}=1,2");
-        return Err(crate::error::CommandError::Usage(why).into());
+        bail!(crate::error::CommandError::Usage(why));
     }
     let mut runs = Vec::new();
     for path in flags.scenario.iter().chain(&flags.compare) {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 
 use super::COMMANDS;
 use crate::error::CommandError;
@@ -19,7 +19,7 @@ pub(super) fn run(dir: &Path, force: bool) -> anyhow::Result<ExitCode> {
     for taken in links.iter().filter(|it| it.symlink_metadata().is_ok()) {
         if !force {
             let message = format!("{} exists; choose another directory, or pass --force", taken.display());
-            return Err(CommandError::AlreadyExists(message).into());
+            bail!(CommandError::AlreadyExists(message));
         }
         fs::remove_file(taken).with_context(|| format!("could not replace {}", taken.display()))?;
     }

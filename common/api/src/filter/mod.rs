@@ -39,6 +39,8 @@ const TIMES: [&str; 6] = ["since", "at", "submitted", "created_at", "updated_at"
 pub enum FilterError {
     #[error("a filter may have {LENGTH_MAX} bytes, not {0}")]
     TooLong(usize),
+    #[error("`{}` is not a number; memory and disk are in MB, as in mem:>512", quoted(.0))]
+    NotANumber(String),
     #[error(
         "`{}:` is unknown; a filter has words, and {}:{}",
         quoted(.key),
@@ -94,12 +96,21 @@ impl Filter {
     /// Skips an incomplete term, such as `state:` while it is being typed.
     ///
     /// # Errors
-    /// [`FilterError::TooLong`].
+    /// [`FilterError::TooLong`] or [`FilterError::NotANumber`].
     pub fn parse(text: &str) -> Result<Filter, FilterError> {
         if text.len() > LENGTH_MAX {
             return Err(FilterError::TooLong(text.len()));
         }
-        Ok(Filter(words(text).into_iter().filter_map(|word| Term::parse(&word)).collect()))
+        let terms = Vec::from_iter(words(text).into_iter().filter_map(|word| Term::parse(&word)));
+        let bounds = terms
+            .iter()
+            .filter(|it| it.key().is_some())
+            .flat_map(|it| &it.values)
+            .filter_map(|it| it.strip_prefix(['<', '>']));
+        match bounds.into_iter().find(|it| !it.is_empty() && it.parse::<f64>().is_err()) {
+            Some(bound) => Err(FilterError::NotANumber(bound.to_owned())),
+            None => Ok(Filter(terms)),
+        }
     }
 
     /// Returns whether `row` matches all terms. `now` is in Unix seconds.
@@ -216,9 +227,9 @@ impl Term {
                 .names()
                 .iter()
                 .any(|name| row.field(name).is_some_and(|it| contains(&it, word, *name == "id")))
-                || STATES
-                    .iter()
-                    .any(|name| matches!(row.field(name), Some(Value::Text(it)) if is(&it, word)));
+                || STATES.iter().any(
+                    |name| matches!(row.field(name), Some(Value::Text(it)) if it.eq_ignore_ascii_case(word)),
+                );
         };
         let any = |found: Value<'_>, field: &str| {
             let found =
@@ -244,16 +255,10 @@ fn contains(value: &Value<'_>, word: &str, is_id: bool) -> bool {
     text.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word))
 }
 
-/// A dash in `word` stands for a space, as in `timed-out`.
-fn is(text: &str, word: &str) -> bool {
-    text.eq_ignore_ascii_case(word) || text.contains(' ') && text.replace(' ', "-").eq_ignore_ascii_case(word)
-}
-
 fn has(field: &str, found: &Value<'_>, wanted: &str, now: f64) -> bool {
     let is_id = field == "id" || field.ends_with("_id");
     match found {
         Value::Text(path) if PATHS.contains(&field) && path.starts_with('/') => path_has(path, wanted),
-        Value::Text(state) if STATES.contains(&field) && is(state, wanted) => true,
         Value::Text(text) => text_has(text, wanted, is_id),
         Value::Texts(texts) => texts.iter().any(|text| text_has(text, wanted, is_id)),
         Value::Count(count) => number_has(*count as f64, wanted),
@@ -325,7 +330,7 @@ mod tests {
     #[test]
     fn terms_match_rows_as_documented() {
         let row = r#"{"id":"web.1f-77ab","name":"My Web","state":"running","agent":"a71.example.org","agent_id":"8f3c-0000-S12",
-            "role":"eng/ml","cpus":2,"at":1000,"health":"timed out","user":"/ops/ada","service":"/eng/shop/web","admin":true,"teams":{"eng":1}}"#;
+            "role":"eng/ml","cpus":2,"at":1000,"health":null,"user":"/ops/ada","service":"/eng/shop/web","admin":true,"teams":{"eng":1}}"#;
         let task = Task(serde_json::from_str(row).unwrap());
         let matches_row = |text: &str| Filter::parse(text).unwrap().matches(&&task, 1100.0);
         for text in [
@@ -354,7 +359,6 @@ mod tests {
             "since:120s",
             "since:2mins",
             "name:\"my web\"",
-            "health:timed-out",
             "service:web service:shop/web service:/eng/shop/web service:shop/ service:=/eng/shop/web",
             "admin:true teams:eng",
             "not:failed",
@@ -394,6 +398,7 @@ mod tests {
         }
         let error = Filter::parse(&"x".repeat(1 << 20)).unwrap_err().to_string();
         assert!(error.contains("4000 bytes"), "{error:?}");
+        assert_eq!(Filter::parse("mem:>1G"), Err(FilterError::NotANumber("1g".to_owned())));
         let filter = Filter::parse("web state:a rack:r1 agent:b").unwrap();
         let error = filter.check(&["state", "agent_id"], None).unwrap_err().to_string();
         assert_eq!(error, "`rack:` is unknown; a filter has words, and state:, agent_id:");

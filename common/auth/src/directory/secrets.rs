@@ -97,7 +97,7 @@ pub enum SecretError {
     NoTeam(String),
     #[error("there is no secret `{0}`; see `mesos secrets`")]
     NotFound(SecretName),
-    #[error("only tasks of the team `{}` may use the secret `{name}`, not tasks in the role `{}`", .name.team(), quoted(.role))]
+    #[error("only tasks of the team `{}` may use the secret `{name}`, not tasks of `{}`", .name.team(), quoted(.role))]
     OtherTeam { name: SecretName, role: String },
     #[error(
         "a {owner} may have at most {count} secrets with {mebibytes} MiB in total; remove unused secrets"

@@ -111,6 +111,14 @@ fn search(
     Ok(found)
 }
 
+/// When the lines of a file were written.
+enum Times {
+    /// The file of its marks, and that file's size.
+    Index((File, u64)),
+    /// In Unix seconds.
+    Same(Option<f64>),
+}
+
 struct Search<'a> {
     files: &'a Readable,
     filter: &'a LineFilter,
@@ -135,9 +143,13 @@ impl Search<'_> {
                 if file.0.metadata().is_ok_and(|it| !inodes.insert(it.ino())) {
                     continue;
                 }
-                let index = self.open(sandbox, &index_file(&name)).ok().flatten();
+                let times = self
+                    .open(sandbox, &index_file(&name))
+                    .ok()
+                    .flatten()
+                    .map_or(Times::Same(None), Times::Index);
                 if self
-                    .file(file, index, "", stream, enough)
+                    .file(file, times, "", stream, enough)
                     .map_err(|it| FileError::Failed(name, it))?
                     .is_break()
                 {
@@ -165,19 +177,29 @@ impl Search<'_> {
             names.filter(|(index, stream, _)| only.is_none_or(|it| it == *index) && self.wants(*stream)),
         );
         logs.sort_by_key(|(index, stream, _)| (*index, *stream == Stream::Stderr));
-        for (index, stream, name) in logs.into_iter().rev() {
+        let mut all = Logs::default();
+        for (index, stream, name) in logs {
             let Some(file) = self.open(directory, &name)? else { continue };
-            let source = format!("{job}_{index}");
             if is_cut(&file.0) {
                 self.found
                     .warnings
                     .push(format!("the node has only the end of {name}; the job's results have all of it"));
             }
-            let searched = self.file(file, None, &source, stream, self.filter.limit + 1);
-            if searched.map_err(|it| FileError::Failed(name, it))?.is_break() {
-                break;
+            let times = match self.open(directory, &index_file(&name)).ok().flatten() {
+                Some(index) => Times::Index(index),
+                // The worker has written it at once.
+                None => Times::Same(
+                    file.0.metadata().ok().map(|it| it.mtime() as f64 + it.mtime_nsec() as f64 / 1e9),
+                ),
+            };
+            let searched = self.file(file, times, &format!("{job}_{index}"), stream, self.filter.limit + 1);
+            let _ = searched.map_err(|it| FileError::Failed(name, it))?;
+            all.lines.extend(self.found.lines.drain(..).rev());
+            if all.lines.len() > 2 * self.filter.limit {
+                all.truncate(self.filter.limit + 1);
             }
         }
+        self.found.lines.extend(all.lines.into_iter().rev());
         self.found.warnings.truncate(1);
         Ok(())
     }
@@ -193,7 +215,7 @@ impl Search<'_> {
     fn file(
         &mut self,
         (file, mut end): (File, u64),
-        index: Option<(File, u64)>,
+        times: Times,
         source: &str,
         stream: Stream,
         enough: usize,
@@ -222,7 +244,10 @@ impl Search<'_> {
             for line in lines.split_inclusive(|it| *it == b'\n').rev() {
                 offset -= line.len() as u64;
                 let Some(text) = excerpt(line, &self.filter.search) else { continue };
-                let time = index.as_ref().and_then(|it| time_at(it, offset));
+                let time = match &times {
+                    Times::Index(index) => time_at(index, offset),
+                    Times::Same(time) => *time,
+                };
                 if time.zip(self.filter.since).is_some_and(|(time, since)| time < since) {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -343,15 +368,22 @@ mod tests {
     }
 
     #[test]
-    fn the_logs_of_a_job_are_in_the_order_of_its_tasks() {
-        let files: [(&str, &[u8]); 4] = [
-            ("logs/10.out", b"[7 bytes truncated]\nc\n"),
-            ("logs/2.err", b"b\n"),
-            ("logs/2.out", b"a\n"),
+    fn the_logs_of_a_job_are_merged_by_time() {
+        let files: [(&str, &[u8]); 6] = [
+            ("logs/10.out", b"[7 bytes truncated]\nb\n"),
+            ("logs/.10.out.mesos-times", &index(&[(0, 2)])),
+            ("logs/2.err", b"written at once, and now\n"),
+            ("logs/2.out", b"a\nc\n"),
+            ("logs/.2.out.mesos-times", &index(&[(0, 1), (2, 3)])),
             ("stderr", b"worker\n"),
         ];
         let all = find(&files, Subject::Job(7, None), &[]);
-        assert_eq!((texts(&all), all.warnings.len()), (vec!["a", "b", "[7 bytes truncated]", "c"], 1));
+        assert_eq!(
+            (texts(&all), all.warnings.len()),
+            (vec!["a", "[7 bytes truncated]", "b", "c", "written at once, and now"], 1)
+        );
+        let last = find(&files, Subject::Job(7, None), &[("limit", "1"), ("stream", "stdout")]);
+        assert_eq!((texts(&last), last.has_more), (vec!["c"], true));
         assert_eq!(find(&files, Subject::Job(7, Some(2)), &[]).lines[1].source, "7_2");
     }
 }

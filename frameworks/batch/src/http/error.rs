@@ -44,7 +44,7 @@ pub(crate) enum ApiError {
     Unidentified(String),
     #[error("a job can submit jobs only in its own role, `{0}`")]
     OtherRole(String),
-    #[error("not authorized to run jobs in the role `{}`; `mesos admin teams` shows your teams", quoted(.0))]
+    #[error("not authorized to run jobs for `{}`; `mesos admin teams` shows your teams", quoted(.0))]
     Role(String),
     #[error("the role `{}` is not in the masters' --roles", quoted(.0))]
     UnknownRole(String),

@@ -60,7 +60,7 @@ impl Queue {
         now: Timestamp,
     ) -> Result<Submitted, QueueError> {
         validate::submission(&submission)?;
-        let Submission { key, mut spec, program, .. } = submission;
+        let Submission { key, mut spec, program, dry_run, .. } = submission;
         if let Some(&id) = self.keys.get(&(owner.name().to_owned(), key.clone())) {
             return Ok(Submitted { id, owner, ..Submitted::default() });
         }
@@ -80,6 +80,9 @@ impl Queue {
         let what = "the size of the command, its environment and its values in bytes";
         validate::at_most(what, program.n_bytes(), PROGRAM_BYTES_MAX)?;
         self.check_limits(&owner, 1, stored_size(&job) + program.n_bytes())?;
+        if dry_run {
+            return Ok(Submitted { id: 0, owner, warnings });
+        }
         let reference = program.reference.clone();
         self.programs.insert(program);
         Ok(Submitted { id: self.admit(job, key, reference, now), owner, warnings })

@@ -20,7 +20,7 @@ pub(crate) enum RunError {
     NotScheduled,
     #[error("has not been deployed yet; see `mesos show`")]
     NotDeployed,
-    #[error("is suspended; scale it to 1")]
+    #[error("is stopped; scale it to 1")]
     Suspended,
     #[error("has not finished its previous run")]
     Active,

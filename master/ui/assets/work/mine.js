@@ -11,7 +11,7 @@ import { NoStacks, Running, nameOf, openStack } from './stack.js'
 
 const [STACKS, JOBS] = [8, 5]
 /** The states that need no attention, in the order in which they stand for a whole stack. */
-const CALM = ['running', 'scheduled', 'finished', 'suspended']
+const CALM = ['running', 'scheduled', 'finished', 'stopped']
 
 function Stacks() {
   const { reply, error } = useApi('/services/v1/services?rows=1000')

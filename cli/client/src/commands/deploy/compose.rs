@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::bail;
 use clap::{ArgAction, Args};
 use mesos_auth::directory::secrets::{CLUSTER_OWNER, SecretError, SecretName, SetSecret, VALUE_MAX};
 use mesos_compose::{File, Options, Project, SecretStore, Stack, StackNetwork, Target};
@@ -101,7 +102,7 @@ pub(super) fn translate(
     for (name, value) in &stack.secrets {
         name.parse::<SecretName>().map_err(|error| CommandError::Usage(error.to_string()))?;
         if value.len() > VALUE_MAX {
-            return Err(CommandError::Usage(format!("{name}: {}", SecretError::InvalidSize)).into());
+            bail!(CommandError::Usage(format!("{name}: {}", SecretError::InvalidSize)));
         }
     }
     stack.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -110,13 +111,11 @@ pub(super) fn translate(
         stack.unmet.iter().for_each(|it| eprintln!("warning: a deployment would be refused: {it}"));
     } else if !stack.unmet.is_empty() {
         let lines: Vec<_> = stack.unmet.iter().map(ToString::to_string).collect();
-        return Err(CommandError::Usage(lines.join("\n")).into());
+        bail!(CommandError::Usage(lines.join("\n")));
     }
     if flags.strict && !stack.warnings.is_empty() {
         let warnings = counted(stack.warnings.len() as f64, "warning");
-        return Err(
-            CommandError::Usage(format!("nothing was changed, because of --strict and {warnings}")).into()
-        );
+        bail!(CommandError::Usage(format!("nothing was changed, because of --strict and {warnings}")));
     }
     Ok((target.group, stack))
 }
@@ -148,7 +147,7 @@ fn check_outside_teams(client: &Client, name: &str) -> anyhow::Result<()> {
         let why = format!(
             "the stack `{name}` would belong to the team of that name; pass --stack={name} if it should, or another name"
         );
-        return Err(CommandError::Usage(why).into());
+        bail!(CommandError::Usage(why));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Args;
 use mesos_services::marathon::responses::Info;
 use mesos_services::marathon::{apps_in, groups_in, ignored_fields};
@@ -100,10 +100,7 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
 fn deploy_project(files: &[mesos_compose::File], flags: &DeployFlags) -> anyhow::Result<ExitCode> {
     let (id, mut stack) = compose::translate(files, &flags.compose, &flags.go)?;
     if flags.prune.iter().flatten().any(|group| group.trim_matches('/') != id.trim_matches('/')) {
-        return Err(CommandError::Usage(format!(
-            "these files are the stack {id}; pass --prune without a group"
-        ))
-        .into());
+        bail!(CommandError::Usage(format!("these files are the stack {id}; pass --prune without a group")));
     }
     if flags.go.change.dry_run {
         stack
@@ -139,10 +136,9 @@ fn deploy_project(files: &[mesos_compose::File], flags: &DeployFlags) -> anyhow:
 /// Deploys definitions in Marathon's format.
 fn import(mut files: Definitions, flags: &DeployFlags) -> anyhow::Result<ExitCode> {
     if flags.prune == Some(None) {
-        return Err(CommandError::Usage(
+        bail!(CommandError::Usage(
             "with JSON files, --prune needs a group, such as --prune=/shop".to_owned(),
-        )
-        .into());
+        ));
     }
     let services = flags.go.services()?;
     let running = running(&services)?;
@@ -278,9 +274,7 @@ fn read(path: &Path, files: &mut Definitions) -> anyhow::Result<()> {
         files.dumped.extend(is_dump.then(|| id.clone()));
         files.exported.extend(is_export.then(|| id.clone()));
         if files.apps.insert(id.clone(), app).is_some() {
-            return Err(
-                CommandError::Usage(format!("{id} is defined twice, the second time in `{shown}`")).into()
-            );
+            bail!(CommandError::Usage(format!("{id} is defined twice, the second time in `{shown}`")));
         }
     }
     Ok(())

@@ -1,8 +1,10 @@
 //! Cancels, holds, releases and requeues jobs.
 
+use std::time::Duration;
+
 use anyhow::bail;
 use mesos_api::names::Object;
-use mesos_batch_api::{Action, Control, Filter, JobRef, Refusal};
+use mesos_batch_api::{Action, JobRef, Refusal, State};
 
 use super::describe::overall_state;
 use super::session::QueueSession;
@@ -10,24 +12,36 @@ use crate::change::ChangeFlags;
 use crate::commands::submit;
 use crate::error::CommandError;
 use crate::output::outln;
+use crate::poll;
 
-/// `done` is the past participle of the action.
-pub(crate) fn apply(flags: &ChangeFlags, jobs: &[Object], action: Action, done: &str) -> anyhow::Result<()> {
+/// `done` is the past participle of the action. Waits up to `timeout` for the processes of cancelled jobs to exit.
+pub(crate) fn apply(
+    flags: &ChangeFlags,
+    jobs: &[Object],
+    action: Action,
+    done: &str,
+    timeout: Option<Duration>,
+) -> anyhow::Result<()> {
     let queue = QueueSession::of(&flags.client()?);
     let jobs = jobs.iter().map(|it| it.id.parse()).collect::<Result<Vec<JobRef>, _>>()?;
     for job in &jobs {
         let view = queue.view(job.clone())?;
-        if matches!(action, Action::Retry)
-            || matches!(action, Action::Requeue) && overall_state(&view).is_terminal()
-        {
+        if action == Action::Retry || action == Action::Requeue && overall_state(&view).is_terminal() {
             submit::check_retry(&queue, &view)?;
         }
     }
-    let control = Control::new(Filter { jobs: jobs.clone(), ..Filter::default() }, action);
-    let outcome = queue.api.control(&Control { dry_run: flags.dry_run, ..control })?;
+    let timeout = timeout.filter(|_| action == Action::Cancel && !flags.dry_run);
+    let outcome = queue.control(&jobs, action, flags.dry_run)?;
     crate::output::record("jobs", &outcome);
     let refused = outcome.refused;
     for job in jobs.iter().filter(|job| refused.iter().all(|(id, _)| *id != job.id)) {
+        if let Some(timeout) = timeout {
+            let has_exited = || {
+                Ok(queue.view(job.clone())?.rows.iter().all(|it| it.state != State::Completing).then_some(()))
+            };
+            let why = format!("job {job} is cancelled, but has not exited yet; see `mesos why {job}`");
+            poll::until(timeout, has_exited)?.ok_or(CommandError::TimedOut(why))?;
+        }
         outln!("{job}: {}{done}", if flags.dry_run { "will be " } else { "" });
     }
     let lines = refused.iter().map(|(id, why)| format!("job {id} cannot be {done}: {}", refusal(*why)));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anyhow::bail;
 use mesos_api::Timestamp;
 use mesos_api::names::Kind;
 use mesos_batch_api::{
@@ -26,10 +27,6 @@ pub struct QueueSession {
     pub(crate) api: crate::queue::Queue,
     /// How long requests are repeated while the queue is unavailable.
     timeout: Duration,
-}
-
-fn not_found(job: impl std::fmt::Display) -> anyhow::Error {
-    CommandError::NotFound(format!("Job '{job}' does not exist (`mesos ps`)")).into()
 }
 
 fn with_history(filter: Filter) -> Query {
@@ -75,8 +72,16 @@ impl QueueSession {
         self.retry(|| self.api.watch(watch))
     }
 
-    pub(crate) fn control(&self, jobs: Vec<JobRef>, action: Action) -> anyhow::Result<Controlled> {
-        self.api.control(&Control::new(Filter { jobs, ..Filter::default() }, action))
+    pub(crate) fn control(
+        &self,
+        jobs: &[JobRef],
+        action: Action,
+        dry_run: bool,
+    ) -> anyhow::Result<Controlled> {
+        self.api.control(&Control {
+            dry_run,
+            ..Control::new(Filter { jobs: jobs.to_vec(), ..Filter::default() }, action)
+        })
     }
 
     fn page(&self, query: &Query) -> anyhow::Result<Listing> {
@@ -112,7 +117,14 @@ impl QueueSession {
 
     /// Like [`find`](Self::find), but an unknown job is an error.
     pub(crate) fn view(&self, job: JobRef) -> anyhow::Result<JobView> {
-        self.find(job.clone())?.ok_or_else(|| not_found(job))
+        let hint = if job.indices.is_some() {
+            "; a sweep that was submitted again has only the remaining tasks"
+        } else {
+            ""
+        };
+        Ok(self.find(job.clone())?.ok_or_else(|| {
+            CommandError::NotFound(format!("Job '{job}' does not exist{hint} (`mesos ps`)"))
+        })?)
     }
 
     /// Returns a single job, or one task of an array, with its row.
@@ -122,10 +134,7 @@ impl QueueSession {
             view.job.spec.array.as_ref().filter(|_| selected.indices.as_ref().is_none_or(|it| it.len() != 1))
         {
             let (id, first) = (view.job.id, array.indices.first().unwrap_or(1));
-            return Err(CommandError::Usage(format!(
-                "job {id} is an array; name one task, such as {id}_{first}"
-            ))
-            .into());
+            bail!(CommandError::Usage(format!("job {id} is an array; name one task, such as {id}_{first}")));
         }
         let row = view.rows.pop().unwrap_or_default();
         Ok((view, row))

@@ -41,12 +41,16 @@ pub(crate) static JOBS: List<JobRow> = List {
     ..List::of("jobs", &["id", "name"])
 };
 
+fn is_failure(state: State) -> bool {
+    state.is_terminal() && !matches!(state, State::Completed | State::Cancelled)
+}
+
 pub(crate) fn row(view: &JobView) -> JobRow {
     let (job, state, counts) = (&view.job, overall_state(view), describe::counts(view));
     let detail = match (view.rows.first(), state) {
         (Some(row), State::Pending) => describe::reason(row.reason).to_owned(),
         _ if job.spec.array.is_some() => describe::progress(view),
-        (Some(row), State::Failed) => describe::failure(row),
+        (Some(row), _) if is_failure(state) => describe::failure(row),
         (row, _) => row.map(describe::hosts).unwrap_or_default(),
     };
     let successes = counts.get(&State::Completed).copied().unwrap_or(0);
@@ -55,7 +59,7 @@ pub(crate) fn row(view: &JobView) -> JobRow {
         id: job.id.to_string(),
         name: job.spec.name.clone(),
         user: job.owner.name().to_owned(),
-        state: state_name(state),
+        state: state_name(if is_failure(state) { State::Failed } else { state }),
         submitted: seconds(job.submitted_at),
         ended: view
             .rows
@@ -150,8 +154,6 @@ fn attempt_facts(row: &mesos_batch_api::JobRow) -> Vec<(&'static str, String)> {
 /// Returns the answer of `mesos why`: a job's state, why it waits, and the values and the stderr of what has failed.
 pub(crate) fn explain(queue: &QueueSession, selected: &JobRef, is_json: bool) -> anyhow::Result<String> {
     let view = queue.view(selected.clone())?;
-    let is_failure =
-        |state: State| state.is_terminal() && !matches!(state, State::Completed | State::Cancelled);
     let (status, indices, stderr): (_, IndexSet, _) = match &view.rows[..] {
         [row] if view.job.spec.array.is_none() || selected.indices.is_some() => {
             // The state stands even if the agent is unreachable.

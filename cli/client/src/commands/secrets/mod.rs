@@ -7,7 +7,7 @@ use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRow, SetSecret, VALUE_MAX};
 use mesos_services::responses::ServiceRow;
@@ -132,7 +132,7 @@ fn read_value(file: Option<&Path>) -> anyhow::Result<Vec<u8>> {
         None => without_line_ending(&read(&mut std::io::stdin())?).to_vec(),
     };
     if !(1..=VALUE_MAX).contains(&value.len()) {
-        return Err(CommandError::Usage(SecretError::InvalidSize.to_string()).into());
+        bail!(CommandError::Usage(SecretError::InvalidSize.to_string()));
     }
     Ok(value)
 }

@@ -16,11 +16,11 @@ use crate::output::{counted, print};
 /// Flags shared by the commands that create a revision.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct DeploymentFlags {
-    /// How long to wait for the revision to end. On timeout the exit code is 7, and the scheduler continues.
+    /// How long to wait for the change to take effect. On timeout the exit code is 7, and the scheduler continues.
     #[arg(long = "timeout", value_name = "DURATION", default_value = "10mins", value_parser = flags::duration)]
     pub(crate) timeout: Duration,
 
-    /// Return once the revision is stored, without waiting for it to end.
+    /// Return once the change is stored, without waiting for it to take effect.
     #[arg(long = "no-wait", action = ArgAction::SetFalse)]
     pub(crate) wait: bool,
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use indicatif::ProgressBar;
 use mesos_services::stacks::{Action, Cause, Phase, Plan, ServicePlan, StackPlan, StackStatus};
 
@@ -36,10 +37,13 @@ pub(crate) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
         shown.draw();
         if begin.elapsed() > timeout {
             let (state, after) = (shown.text(), span(begin.elapsed().as_secs_f64()));
-            let stack = plan.stacks.iter().find(|(id, it)| !ended.contains_key(id) && !only_removes(it));
+            let stack = plan
+                .stacks
+                .iter()
+                .find(|(id, it)| !ended.contains_key(id) && !only_removes(it) && it.base > 0);
             let back = stack.map(|(id, _)| format!("\nTo go back: mesos rollback {id}")).unwrap_or_default();
             let why = format!("timed out after {after}; the scheduler continues:\n{state}{back}");
-            return Err(CommandError::TimedOut(why).into());
+            bail!(CommandError::TimedOut(why));
         }
         std::thread::sleep(crate::poll::INTERVAL);
     }
@@ -81,7 +85,7 @@ fn conclude(
             let why = format!(
                 "{id}: the change was accepted, but its outcome is unknown: the stack has been removed since, or you may not view it"
             );
-            return Err(CommandError::Conflict(why).into());
+            bail!(CommandError::Conflict(why));
         }
     }
     plan.services.keys().for_each(|id| outln!("{id}: removed"));

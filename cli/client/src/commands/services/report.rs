@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::bail;
 use mesos_services::responses::ServiceAddresses;
 use mesos_services::stacks::{
     Failure, FailureReason, Fault, NoRollback, Outcome, Phase, ServiceStatus, StackPlan, StackStatus,
@@ -28,37 +29,31 @@ pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatu
             print_services(plan, status, down);
             let lines =
                 status.services.iter().filter(|(id, _)| down.contains(*id)).map(|(id, it)| why_down(id, it));
-            anyhow::bail!(
-                "revision {revision} of {id} is applied, but:\n{}",
-                lines.collect::<Vec<_>>().join("\n")
-            );
+            bail!("revision {revision} of {id} is applied, but:\n{}", lines.collect::<Vec<_>>().join("\n"));
         }
         Some(Outcome::StaleIngress(why)) => {
-            anyhow::bail!("revision {revision} of {id} is applied, but {why}")
+            bail!("revision {revision} of {id} is applied, but {why}")
         }
         Some(Outcome::AwaitingRestore) => {
             let why = format!(
                 "{id}: stored, but not deployed until the restore is accepted; see `mesos admin masters diff`. With --no-wait, this is no error"
             );
-            return Err(CommandError::Conflict(why).into());
+            bail!(CommandError::Conflict(why));
         }
         Some(Outcome::Superseded) => {
             let why = format!("{id}: revision {revision} was superseded by another; see `mesos show {id}`");
-            return Err(CommandError::Conflict(why).into());
+            bail!(CommandError::Conflict(why));
         }
         Some(Outcome::RolledBack { failure, to }) => {
-            anyhow::bail!(
-                "{}\nrevision {revision} of {id} was rolled back to revision {to}",
-                report(failure)
-            );
+            bail!("{}\nrevision {revision} of {id} was rolled back to revision {to}", report(failure));
         }
         Some(Outcome::RollbackFailed { failure, then }) => {
-            anyhow::bail!("{}\nthe rollback of {id} failed too: {}", report(failure), report(then));
+            bail!("{}\nthe rollback of {id} failed too: {}", report(failure), report(then));
         }
         Some(Outcome::Failed { failure, kept }) => {
             let others = status.services.iter().filter(|(id, _)| **id != failure.service);
             let others: String = others.map(|(id, it)| format!("\n{id}: {}", progress(it))).collect();
-            anyhow::bail!("{}{others}\n{}", report(failure), way_out(status, failure, kept));
+            bail!("{}{others}\n{}", report(failure), way_out(status, failure, kept));
         }
     }
     Ok(())

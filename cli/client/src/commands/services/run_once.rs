@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use mesos_api::wait_status::shell_status_in;
 use mesos_services::stacks::{Change, Outcome, StackStatus};
 use nix::poll::{PollFd, PollFlags, poll};
@@ -30,7 +30,7 @@ pub(crate) fn run(service: String, command: Vec<String>, go: &DeploymentFlags) -
     }
     if may_have_input() {
         let why = "the command would not get this input; use `mesos exec`, which passes it on, or add `< /dev/null`";
-        return Err(CommandError::Usage(why.to_owned()).into());
+        bail!(CommandError::Usage(why.to_owned()));
     }
     let id = services.apply(&change)?.stacks.into_keys().next().context(NOT_A_SCHEDULER)?;
     eprintln!("running as {id}");

@@ -1,7 +1,7 @@
 //! `mesos why web`: a sentence on the state of a service, and the problems that its scheduler has reported.
 
 use mesos_services::responses::ServiceDetail;
-use mesos_services::stacks::{Outcome, Phase, StackStatus};
+use mesos_services::stacks::{Cause, Outcome, Phase, RevisionState, StackStatus};
 use serde_json::json;
 
 use super::api::Services;
@@ -12,9 +12,11 @@ use crate::problems::{Problem, conditions_of, describe, facts};
 
 /// Returns the full text and a one-line summary.
 pub(crate) fn explain(services: &Services, id: &str, is_json: bool) -> anyhow::Result<(String, String)> {
-    let detail = services.detail(id)?;
-    let (answer, mut problems) =
-        (answer(&detail, &services.stack(id, None)?), conditions_of(&services.client, id)?);
+    let (detail, stack) = (services.detail(id)?, services.stack(id, None)?);
+    let (answer, mut problems) = (
+        answer(&detail, &stack) + &rollback(id, &stack).unwrap_or_default(),
+        conditions_of(&services.client, id)?,
+    );
     // A stopped instance waits for the agent that has its volumes.
     let stopped = Vec::from_iter(
         detail.instances.iter().filter(|it| it.since.is_none()).map(|it| format!("#/agents/{}", it.agent_id)),
@@ -25,6 +27,19 @@ pub(crate) fn explain(services: &Services, id: &str, is_json: bool) -> anyhow::R
             .extend(shortfalls.into_iter().filter(|problem| stopped.iter().any(|it| *it == problem.link)));
     }
     Ok(format(&services.client, id, &answer, &problems, is_json))
+}
+
+/// Mentions the latest revision if the service has made it fail.
+fn rollback(id: &str, stack: &StackStatus) -> Option<String> {
+    let revision = stack.history.iter().rfind(|it| !matches!(it.cause, Cause::AutomaticRollback(_)))?;
+    let RevisionState::RolledBack(failure) = &revision.state else { return None };
+    let fault = failure
+        .fault
+        .as_ref()
+        .map(|it| format!(" ({}; `mesos logs {}`)", it.message, it.task_id))
+        .unwrap_or_default();
+    (failure.service == id)
+        .then(|| format!(" Revision {} was rolled back: {failure}{fault}.", revision.number))
 }
 
 /// For a scheduler that has not answered with `error`: explains a service by what the master knows.
@@ -109,7 +124,7 @@ fn answer(
         "unhealthy" => {
             format!("{name} has {counts}, but only {} pass their health checks.", row.healthy.unwrap_or(0))
         }
-        "suspended" => format!("{name} is stopped. `mesos scale {name} 1` starts an instance."),
+        "stopped" => format!("{name} is stopped. `mesos scale {name} 1` starts an instance."),
         "running" => format!("{name} has {counts}."),
         _ => format!("{name} is being deployed: {}.{failure}", status.map_or(counts, report::progress)),
     }

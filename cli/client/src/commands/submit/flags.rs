@@ -52,7 +52,7 @@ pub(crate) struct SubmitFlags {
     /// Print the job's ID and exit. `mesos wait ID` collects the results.
     #[arg(short = 'd', long = "detach")]
     pub(super) detach: bool,
-    /// List the files that would be shipped, and submit nothing.
+    /// Check the job, list the files that would be shipped, and submit nothing.
     #[arg(long = "dry-run")]
     pub(super) dry_run: bool,
     #[command(flatten)]
@@ -60,7 +60,7 @@ pub(crate) struct SubmitFlags {
     /// Maximum number of array tasks running concurrently.
     #[arg(long = "at-once", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     at_once: Option<u32>,
-    /// Start after these jobs, given by ID or name, have succeeded. If one of them fails, this job is cancelled.
+    /// Start after these jobs, given by ID or name, have succeeded. It gets their --output files. If one of them fails, this job is cancelled.
     #[arg(long = "after", value_name = "JOB,…", value_delimiter = ',', action = ArgAction::Set)]
     pub(super) after: Vec<String>,
     /// Do not start until `mesos promote`.

@@ -31,7 +31,7 @@ pub(super) fn catch(queue: &QueueSession, job: Option<JobId>) -> anyhow::Result<
 fn cancel(queue: &QueueSession) {
     let Some(&id) = JOB.get() else { exit_interrupted(&notice()) };
     eprintln!("cancelling job {id}; the same command runs what has not succeeded");
-    match queue.retry(|| queue.control(vec![id.into()], Action::Cancel)) {
+    match queue.retry(|| queue.control(&[id.into()], Action::Cancel, false)) {
         Ok(it) if it.refused.iter().all(|(_, why)| *why == Refusal::Ended) => {
             IS_CANCELLED.store(true, Ordering::SeqCst)
         }

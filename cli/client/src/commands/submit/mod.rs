@@ -35,6 +35,8 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let queue = QueueSession::patient(&flags.cluster.client()?);
     if flags.dry_run {
         complete(&queue, &flags, &mut submission)?;
+        let checked = queue.submit(Submission { dry_run: true, ..submission.clone() })?;
+        checked.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         shipping::list_input(&queue, &flags, &submission)?;
         return Err(CommandError::DryRun.into());
     }
@@ -163,9 +165,9 @@ fn array_tasks(n: u64) -> String {
 /// Returns `--name`, or else the first of `python`, `python-2`, … that has no results of other inputs.
 fn name(flags: &SubmitFlags, inputs: &Inputs) -> anyhow::Result<String> {
     if let Some(name) = &flags.name {
-        if name.is_empty() || name.contains('/') || name.parse::<JobRef>().is_ok() {
+        if name.is_empty() || name.contains(['/', ':']) || name.parse::<JobRef>().is_ok() {
             bail!(CommandError::Usage(
-                "--name must not be empty, contain `/`, or look like a job ID".to_owned()
+                "--name must not be empty, contain `/` or `:`, or look like a job ID".to_owned()
             ));
         }
         return Ok(name.clone());

@@ -2,10 +2,11 @@
 
 mod copy;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use mesos_api::v1::master::call;
 use mesos_api::v1::resource::disk_info::Persistence;
@@ -31,13 +32,13 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 static VOLUMES: List = List {
     columns: &[
         column("HOST", |row| text(row, "host")),
-        column("VOLUME", |row| text(row, "id")),
+        column("VOLUME", |row| text(row, "name")),
         amount("SIZE", |row| megabytes(float(row, "mb"))),
         column("TEAM", |row| text(row, "role")),
-        column("STACK", |row| text(row, "stack")),
         column("STATE", |row| text(row, "state")),
+        column("ID", |row| text(row, "id")),
     ],
-    ..List::of("volumes", &["id", "host"])
+    ..List::of("volumes", &["id", "name", "host"])
 };
 
 #[derive(Args, Debug, Clone)]
@@ -122,7 +123,7 @@ struct AgentArgs {
 struct VolumeArgs {
     #[command(flatten)]
     on: AgentArgs,
-    /// Volume ID on this agent.
+    /// Name or ID of a volume on this agent, such as shop/data.
     #[arg(value_name = "VOLUME")]
     id: String,
     /// The volume's role, if several roles have a volume with this ID on the agent.
@@ -172,7 +173,7 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
         VolumesCommand::Export(flags) => copy::export(&flags)?,
         VolumesCommand::Import(flags) => copy::import(&flags)?,
         VolumesCommand::Move { volume, agent } => copy::move_to(&volume, &agent)?,
-        VolumesCommand::Attach(volume) => {
+        VolumesCommand::Attach(mut volume) => {
             let (client, Agent { host, .. }, found) = volume.find()?;
             let (id, role) = (volume.id.as_str(), role_of(&found).unwrap_or_default());
             volume.on.flags.confirm(&format!("{host}: volume {id} will be attached"), false)?;
@@ -180,14 +181,14 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             Services::of(&client).ask::<()>("POST", &path)?;
             outln!("{host}: volume {id} is attached");
         }
-        VolumesCommand::Destroy(volume) => {
+        VolumesCommand::Destroy(mut volume) => {
             let (client, agent, found) = volume.find()?;
             let (VolumeArgs { on, id, .. }, role) = (&volume, role_of(&found).unwrap_or_default());
             // A dry run does not reach the master's check. The service scheduler explains a named volume better.
             if (on.flags.dry_run || found.shared.is_none()) && volume.is_in_use(&client, &agent)? {
                 let host = &agent.host;
                 let why = format!("{host}: a task uses volume {id}; stop the task, or remove its service");
-                return Err(CommandError::Conflict(why).into());
+                bail!(CommandError::Conflict(why));
             }
             on.flags.confirm(
                 &format!("{}: the data in volume {id} of {role} will be deleted", agent.host),
@@ -211,7 +212,7 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             })?;
             outln!("{}: volume {id} destroyed. Its disk stays reserved for {role}", agent.host);
         }
-        VolumesCommand::Grow { volume, by } => {
+        VolumesCommand::Grow { mut volume, by } => {
             let (client, agent, found) = volume.find()?;
             let text = format!("{}: volume {} grew by {} MB", agent.host, volume.id, number(by));
             volume.on.flags.confirm(&text, false)?;
@@ -223,7 +224,7 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             })?;
             outln!("{text}");
         }
-        VolumesCommand::Shrink { volume, by } => {
+        VolumesCommand::Shrink { mut volume, by } => {
             let (client, agent, found) = volume.find()?;
             let text = format!("{}: volume {} shrank by {} MB", agent.host, volume.id, number(by));
             volume.on.flags.confirm(&text, false)?;
@@ -238,6 +239,11 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Returns `/shop/data` for a stack's volume, and otherwise the ID.
+fn name_of(id: &str) -> String {
+    parse_persistence_id(id).map_or(id.to_owned(), |(stack, name)| format!("{stack}/{name}"))
+}
+
 fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
     // Without the scheduler, the state is unknown.
     let states: BTreeMap<String, VolumeState> =
@@ -247,7 +253,7 @@ fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
         for volume in &agent.total_resources {
             let Some(id) = volume_id(volume) else { continue };
             let stack = parse_persistence_id(id).map(|(stack, _)| stack.to_string());
-            let row = json!({ "host": agent.agent_info.hostname, "id": id, "stack": stack, "state": states.get(id), "mb": scalar(volume), "role": role_of(volume) });
+            let row = json!({ "host": agent.agent_info.hostname, "id": id, "name": name_of(id), "stack": stack, "state": states.get(id), "mb": scalar(volume), "role": role_of(volume) });
             rows.push(fields(&row));
         }
     }
@@ -267,26 +273,33 @@ impl VolumeArgs {
         Ok(agents.flat_map(|it| it.allocated_resources).any(|it| volume_id(&it) == Some(&self.id)))
     }
 
-    fn find(&self) -> anyhow::Result<(Client, Agent, Resource)> {
+    fn find(&mut self) -> anyhow::Result<(Client, Agent, Resource)> {
         let (client, agent) = self.on.find()?;
         let there = resources_of(&client, &agent.id)?;
         // An ID is unique only within a role.
         let has_role = |it: &Resource| self.role.is_none() || role_of(it) == self.role.as_deref();
-        let mut found = there.into_iter().filter(|it| volume_id(it) == Some(&self.id) && has_role(it));
-        match found.next() {
-            Some(volume) if found.all(|it| role_of(&it) == role_of(&volume)) => Ok((client, agent, volume)),
-            Some(_) => {
-                let why = format!(
-                    "several roles have a volume `{}` on {}; choose one with --role",
-                    self.id, agent.host
-                );
-                Err(CommandError::Usage(why).into())
-            }
-            None => {
-                let why = format!("{} has no volume `{}`; `mesos volumes` lists them", agent.host, self.id);
-                Err(CommandError::NotFound(why).into())
-            }
-        }
+        let mut found = Vec::from_iter(there.into_iter().filter(has_role));
+        let is_exact = found.iter().any(|it| volume_id(it) == Some(&self.id));
+        let end = format!("/{}", self.id.trim_start_matches('/'));
+        found.retain(|it| {
+            volume_id(it).is_some_and(|id| if is_exact { id == self.id } else { name_of(id).ends_with(&end) })
+        });
+        let names = BTreeSet::from_iter(found.iter().map(|it| {
+            format!("{} --role={}", volume_id(it).unwrap_or_default(), role_of(it).unwrap_or_default())
+        }));
+        let (host, name) = (&agent.host, &self.id);
+        ensure!(
+            names.len() < 2,
+            CommandError::Usage(format!(
+                "{host} has several volumes `{name}`; choose one: {}",
+                Vec::from_iter(names).join(", ")
+            ))
+        );
+        let volume = found.pop().ok_or_else(|| {
+            CommandError::NotFound(format!("{host} has no volume `{name}`; `mesos volumes` lists them"))
+        })?;
+        self.id = volume_id(&volume).unwrap_or_default().to_owned();
+        Ok((client, agent, volume))
     }
 }
 

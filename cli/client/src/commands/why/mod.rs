@@ -4,6 +4,7 @@ mod task;
 
 use std::process::ExitCode;
 
+use anyhow::bail;
 use clap::Args;
 use mesos_api::names::{Kind, Object};
 use mesos_api::views::why::{About, Reason, RoleShare, Suggestion, WhyResponse};
@@ -23,7 +24,6 @@ use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
   mesos why 12_3                   why that task of a sweep failed, with its values and its stderr
   mesos why web -w                 print the explanation whenever it changes, until Ctrl-C
   mesos why 'cpus:64;mem:1024'     whether any machine has room for such a task
-  mesos why a31                    why the machine a31 is not used
 
 Exits with 0 whenever it prints an explanation, even one that reports a problem.")]
 pub(crate) struct WhyFlags {
@@ -57,7 +57,7 @@ fn explain(client: &Client, word: &str, on: Option<&str>, is_json: bool) -> anyh
     };
     if let Some(agent) = on.filter(|_| object.is_some() || word.starts_with("task:")) {
         let why = format!("the agent `{agent}` has no effect for a service, a job or a task");
-        return Err(CommandError::Usage(why).into());
+        bail!(CommandError::Usage(why));
     }
     if let Some(object) = object {
         return explain_work(client, &object, is_json);

@@ -117,7 +117,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
     } else if !managed.is_done() {
         if has_failed { "failed" } else { "deploying" }
     } else if service.instances == 0 {
-        "suspended"
+        "stopped"
     } else if !disconnected_agents.is_empty() {
         "disconnected"
     } else if managed.instances.values().any(|it| matches!(it.phase, Phase::Unreachable(_))) {

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use mesos_batch_api::{
@@ -66,6 +67,7 @@ struct Destination {
     n_files: usize,
     writers: Writers,
     collision: Option<ShipError>,
+    submitted_at: SystemTime,
 }
 
 impl Destination {
@@ -113,7 +115,7 @@ impl Destination {
                 targets.push(named(path));
             } else if !path.iter().any(|it| it.eq_ignore_ascii_case(".git")) {
                 targets.push(named(&paths[0]).join(path));
-                if archive.kind == ArchiveKind::Save && self.may_replace(path) {
+                if archive.kind == ArchiveKind::Save && self.may_replace(path) && self.keep_edit(path) {
                     targets.push(path.to_owned());
                     if is_file {
                         self.writers.add(root.join(path), archive.index);
@@ -132,6 +134,34 @@ impl Destination {
     fn may_replace(&self, path: &Path) -> bool {
         let is_protected = |path: PathBuf| is_git_directory(&path) || is_credential(&path);
         self.outputs.covers(path) && !path.ancestors().any(|it| is_protected(self.root.join(it)))
+    }
+
+    /// Moves an output to `replaced/` in the results if it has changed here since the submission. Returns whether the path may be
+    /// overwritten.
+    fn keep_edit(&self, path: &Path) -> bool {
+        // An mtime from tar(5) has whole seconds, so such a file is from a fetch.
+        let is_edit = |it: fs::Metadata| {
+            it.is_file() && it.mtime_nsec() != 0 && it.modified().is_ok_and(|at| at > self.submitted_at)
+        };
+        if !self.root.join(path).symlink_metadata().is_ok_and(is_edit) {
+            return true;
+        }
+        let kept = self.results.join("replaced").join(path);
+        let target = self.root.join(&kept);
+        let moved = fs::create_dir_all(target.parent().unwrap_or(&self.root))
+            .and_then(|()| fs::rename(self.root.join(path), &target));
+        match &moved {
+            Ok(()) => eprintln!(
+                "{} had changed since the submission, and is kept as {}",
+                path.display(),
+                kept.display()
+            ),
+            Err(error) => eprintln!(
+                "warning: {} has changed since the submission, and is not replaced: {error}",
+                path.display()
+            ),
+        }
+        moved.is_ok()
     }
 
     fn sync(&mut self) -> anyhow::Result<()> {
@@ -208,6 +238,7 @@ impl<'a> Fetcher<'a> {
                 n_files: 0,
                 writers: Writers::default(),
                 collision: None,
+                submitted_at: SystemTime::UNIX_EPOCH + Duration::from_millis(job.submitted_at.0),
             },
             marker,
             n_records: 0,
