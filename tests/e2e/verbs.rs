@@ -315,11 +315,13 @@ fn logs_take_several_names_and_follow_a_crash_loop() {
     shell.service("web", "echo served; exec sleep 1000");
     shell.service("db", "echo stored; exec sleep 1000");
     eventually(SOON, "both have written", || shell.run(&["logs", "web", "db"]).1.lines().count() == 2);
+    shell.expect("stop web db --yes", "", 0, "");
+    assert_eq!(shell.expect("logs web db", "", 0, "served").lines().count(), 2, "each has its last instance");
     assert_eq!(shell.run(&["run", "loop", "--cpus=0.1", "--no-wait", "--", "echo crash; exit 1"]).0, 0);
     let mut command = shell.cluster.command();
     let mut follower = command.args(["logs", "-f", "loop"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines();
-    assert_eq!(lines.by_ref().take(3).filter(|it| it.as_ref().unwrap().ends_with("crash")).count(), 3);
+    assert_eq!(lines.by_ref().take(4).filter(|it| it.as_ref().unwrap().ends_with("crash")).count(), 4);
     shell.expect("stop loop --yes", "", 0, "");
     lines.for_each(drop);
     assert!(follower.wait().unwrap().success(), "it ends with the service");
@@ -346,7 +348,12 @@ fn an_output_that_was_edited_here_is_kept() {
     let submit = ["submit", "--name=fit", "-d", "--ship=always", "--output=model", "--", "echo job > model"];
     assert_eq!(shell.run(&submit).0, 0);
     std::fs::write(shell.directory.path().join("model"), "mine").unwrap();
-    shell.expect("wait fit", "", 0, "is kept as fit.results/replaced/model");
+    shell.expect("wait fit", "", 9, "model has changed here since the submission");
     let read = |name: &str| std::fs::read_to_string(shell.directory.path().join(name)).unwrap();
-    assert_eq!([read("model"), read("fit.results/replaced/model")], ["job\n", "mine"]);
+    assert_eq!([read("model"), read("fit.results/1/model")], ["mine", "job\n"]);
+    assert_eq!(
+        (shell.run(&submit).0, shell.run(&["wait", "fit"]).0, read("model")),
+        (0, 0, "job\n".to_owned())
+    );
+    shell.expect("submit --name=lazy --output=plot -- true", "", 9, "has not written its output `plot`");
 }

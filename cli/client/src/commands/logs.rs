@@ -11,6 +11,7 @@ use mesos_api::duration::parse_abbreviated;
 use mesos_api::logs::{LINES_MAX, LogLine, Logs, Stream, source};
 use mesos_api::names::{Kind, Object};
 use mesos_batch_api::JobRef;
+use mesos_services::responses::ServiceRow;
 
 use super::jobs::session::QueueSession;
 use super::services::Services;
@@ -49,7 +50,7 @@ pub(crate) struct LogsFlags {
     #[arg(long = "tail", value_name = "LINES")]
     tail: Option<usize>,
     /// Skip output older than this: an age such as 10m or 2h, or a time such as 2027-01-31T12:00:00Z.
-    #[arg(long = "since", value_name = "WHEN", conflicts_with = "tail", value_parser = unix_time)]
+    #[arg(long = "since", value_name = "WHEN", conflicts_with_all = ["tail", "agent", "leader"], value_parser = unix_time)]
     since: Option<f64>,
     /// Begin each line with the time at which it was written, by the agent's clock, or with `-` if that is unknown.
     #[arg(short = 't', long = "timestamps", conflicts_with_all = ["agent", "leader"])]
@@ -123,7 +124,12 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     // Several words are names if the first one is, and otherwise a filter.
     let objects = || match (names::find(&client, &flags.tasks[0], Kind::ALL)?, &flags.tasks[..]) {
         (Some(_), [_, more @ ..]) if !more.is_empty() => {
-            names::resolve_all(&client, &flags.tasks, &[Kind::Stack, Kind::Service])
+            let all = names::resolve_all(&client, &flags.tasks, Kind::ALL)?;
+            ensure!(
+                all.iter().all(|it| it.kind != Kind::Job),
+                CommandError::Usage("name only one job".to_owned())
+            );
+            Ok(all)
         }
         (object, words) => Ok(Vec::from_iter(object.filter(|_| words.len() == 1))),
     };
@@ -147,7 +153,10 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 }
                 services => names::task_filter(&client, services)?,
             };
-            Ok((objects.into_iter().next(), tasks(&client, &filter)?, filter))
+            // Each service that has stopped has a last instance.
+            let each = if objects.is_empty() { filter.clone() } else { filter.replace(',', "\nservice:") };
+            let found = each.lines().map(|it| tasks(&client, it)).collect::<anyhow::Result<Vec<_>>>()?;
+            Ok((objects.into_iter().next(), found.concat(), filter))
         };
         match if has_waited { retry_during_outage(look) } else { look() }? {
             (Some(Object { kind: Kind::Job, id }), ..) => return job(&client, &id, &flags),
@@ -184,12 +193,12 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     let (mut is_first, mut gone, mut failure) = (true, Vec::new(), None);
     // Between two crashes, a service has no task.
     let expects_more = || {
-        let filter = filter.replacen("service:", "id:", 1) + " not:state:finished,failed,stopped,scheduled";
-        anyhow::Ok(
-            flags.follow
-                && is_of_services
-                && !retry_during_outage(|| Services::of(&client).rows(&filter))?.is_empty(),
-        )
+        let rows = || {
+            Services::of(&client)
+                .rows(&(filter.replacen("service:", "id:", 1) + " not:state:finished,stopped,scheduled"))
+        };
+        let goes_on = |it: &ServiceRow| it.state != "failed" || !it.runs_once && it.schedule.is_none();
+        anyhow::Ok(flags.follow && is_of_services && retry_during_outage(rows)?.iter().any(goes_on))
     };
     while !all.is_empty() || expects_more()? {
         if flags.follow && !is_first {

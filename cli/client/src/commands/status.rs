@@ -12,15 +12,15 @@ use crate::commands::services::Services;
 use crate::error::CommandError;
 use crate::lists::{JsonFlags, joined, or_empty};
 use crate::output::{WatchFrame, counted, now, number, print, span, watch, wrapped};
+use crate::poll::{INTERVAL, poll};
 use crate::problems::{self, Problem, facts};
 use crate::quorum::explain_no_leader;
 use crate::task_io::sandbox::is_workload;
 
 /// The exit code if there are problems.
 const EXIT_PROBLEMS: u8 = 8;
-/// How often a new leader is asked again, and after how many seconds the wait is mentioned.
-const SETTLING_INTERVAL: Duration = Duration::from_millis(200);
-const SETTLING_QUIET_SECS: f64 = 2.0;
+/// How long a new leader is awaited before that is mentioned.
+const SETTLING_QUIET: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -103,21 +103,20 @@ impl Report {
     }
 
     /// Like `ask`, but waits while a new leader knows of no problem only because it is new.
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
     fn settled(client: &Client, filter: &str) -> anyhow::Result<Report> {
-        let mut mention_at = Some(now() + SETTLING_QUIET_SECS);
-        loop {
-            let report = Report::ask(client, filter)?;
-            if !report.current().is_empty() || !client.parse::<Summary>(&report.summary)?.settling {
-                return Ok(report);
-            }
-            if mention_at.take_if(|at| now() > *at).is_some() {
-                eprintln!(
-                    "waiting: the leader is new, and has not confirmed the state of all agents and services yet"
-                );
-            }
-            std::thread::sleep(SETTLING_INTERVAL);
+        let is_settling = |it: &Report| {
+            it.current().is_empty() && client.parse::<Summary>(&it.summary).is_ok_and(|it| it.settling)
+        };
+        let wait = |timeout| {
+            poll(timeout, INTERVAL, || Report::ask(client, filter), |it| !it.as_ref().is_ok_and(is_settling))
+        };
+        match wait(SETTLING_QUIET)? {
+            report if !is_settling(&report) => return Ok(report),
+            _ => eprintln!(
+                "waiting: the leader is new, and has not confirmed the state of all agents and services yet"
+            ),
         }
+        wait(Duration::MAX)
     }
 
     /// The problems that make the cluster unhealthy.

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use anyhow::Context;
+
 use super::sandbox::{File, Sandbox};
 use super::times::{Piece, Times};
 use crate::error::CLOSED_PIPE;
@@ -25,7 +27,7 @@ pub enum StartAt {
     Start,
     /// This many lines before the end.
     Tail(usize),
-    /// At this time, in seconds since the Unix epoch. May start earlier in a file without an index.
+    /// At this time, in seconds since the Unix epoch.
     Since(f64),
 }
 
@@ -263,41 +265,13 @@ fn read_before(sandbox: &Sandbox, file: &str, end: u64) -> anyhow::Result<(u64, 
     Ok((begin, text))
 }
 
-/// Returns how many leading bytes of a file are known to be older than `time`. Without an index, that is all of them if
-/// it has not been modified since, and otherwise up to the last line with an earlier timestamp.
+/// Returns how many leading bytes of a file were written before `time`.
 fn offset_at(sandbox: &Sandbox, file: &str, time: f64) -> anyhow::Result<u64> {
-    let files = sandbox.list("")?.unwrap_or_default();
-    if let Some(found) = files.iter().find(|it| it.path.rsplit('/').next() == Some(file)) {
-        // Agents report mtime in whole seconds.
-        if found.mtime + 1.0 < time {
-            return Ok(found.size);
-        }
-        if let Some(offset) = Times::offset_at(sandbox, file, found.size, (time * 1e9) as u64)? {
-            return Ok(offset);
-        }
-    }
-    let mut offset = 0;
-    while let Some((_, text)) = sandbox.read(file, offset)?
-        && let n_older @ 1.. = older_than(&text, time)
-    {
-        offset += n_older as u64;
-    }
-    Ok(offset)
-}
-
-/// Returns the length of the leading complete lines of `text` that were written before `time`.
-fn older_than(text: &[u8], time: f64) -> usize {
-    let (mut end, mut n_older) = (0, 0);
-    for line in text.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
-        end += line.len();
-        let word = line.split(|byte| b" \t\n[]".contains(byte)).find(|word| !word.is_empty());
-        match word.and_then(|word| str::from_utf8(word).ok()?.parse::<jiff::Timestamp>().ok()) {
-            Some(at) if at.as_duration().as_secs_f64() < time => n_older = end,
-            Some(_) => break,
-            None => {}
-        }
-    }
-    n_older
+    let size = size_of_file(sandbox, file)?.unwrap_or(0);
+    let offset = Times::offset_at(sandbox, file, size, (time * 1e9) as u64)?.or((size == 0).then_some(0));
+    offset.with_context(|| {
+        format!("--since needs the times of `{file}`, which its agent has not recorded; use --tail")
+    })
 }
 
 /// Returns the offset after the `ends`-th newline from the end. `Err` holds how many newlines remain to be
@@ -502,13 +476,6 @@ impl Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_lines_that_are_known_to_be_older_are_skipped() {
-        let text = "first\n[1970-01-01T01:00:10+01:00] old\nunknown\n1970-01-01T00:00:30.5Z new\n";
-        assert!(text[older_than(text.as_bytes(), 20.0)..].starts_with("unknown"));
-        assert_eq!([5.0, 40.0].map(|time| older_than(text.as_bytes(), time)), [0, text.len()]);
-    }
 
     #[test]
     fn lines_are_counted_over_several_files() {

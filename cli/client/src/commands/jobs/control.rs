@@ -26,7 +26,9 @@ pub(crate) fn apply(
     let jobs = jobs.iter().map(|it| it.id.parse()).collect::<Result<Vec<JobRef>, _>>()?;
     for job in &jobs {
         let view = queue.view(job.clone())?;
-        if action == Action::Retry || action == Action::Requeue && overall_state(&view).is_terminal() {
+        if action == Action::Retry && overall_state(&view) != State::Completed
+            || action == Action::Requeue && overall_state(&view).is_terminal()
+        {
             submit::check_retry(&queue, &view)?;
         }
     }

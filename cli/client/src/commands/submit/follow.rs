@@ -255,6 +255,7 @@ impl<'a> Follower<'a> {
             if let n_more @ 1.. = n_failed.saturating_sub(named.len() as u64) {
                 text += &format!(" and {} more", number(n_more as f64));
             }
+            text += &format!("; see `mesos why {}`", self.job.id);
         }
         text
     }

@@ -90,6 +90,9 @@ pub(super) struct Receipt {
     pub(super) id: Option<JobId>,
     /// Tells the job from a job with the same ID in another cluster.
     pub(super) submitted_at: Timestamp,
+    /// The same by this machine's clock, in Unix seconds.
+    #[serde(default)]
+    pub(super) local_time: f64,
     /// Whether the job's end has been reported.
     pub(super) is_collected: bool,
     /// Whether the job was submitted with `--detach`.
@@ -139,7 +142,11 @@ pub(super) fn sha256(data: &[u8]) -> String {
 impl Receipt {
     #[expect(clippy::disallowed_methods, reason = "not an actor")]
     pub(super) fn new() -> Receipt {
-        Receipt { key: format!("{:032x}", rand::random::<u128>()), ..Receipt::default() }
+        Receipt {
+            key: format!("{:032x}", rand::random::<u128>()),
+            local_time: crate::output::now(),
+            ..Receipt::default()
+        }
     }
 
     pub(super) fn read(directory: &Path) -> anyhow::Result<Option<Receipt>> {

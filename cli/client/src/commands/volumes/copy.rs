@@ -9,7 +9,7 @@ use clap::Args;
 use indicatif::{HumanBytes, ProgressBar};
 use mesos_api::built_in::volume::{EXPORT, IMPORT};
 use mesos_api::names::Kind;
-use mesos_services::stacks::Change;
+use mesos_services::stacks::{Apply, Change};
 use serde_json::json;
 
 use crate::change::Agent;
@@ -22,6 +22,7 @@ use crate::error::CommandError;
 use crate::lists::{AGENTS, find};
 use crate::names::{is_missing, resolve};
 use crate::task_io::{Endpoint, SessionOptions, exec_session};
+use crate::tenancy::default_team;
 
 const UNCHANGED: &str = "the volume is unchanged";
 
@@ -40,8 +41,9 @@ fn usage(why: &str) -> anyhow::Error {
 
 pub(super) fn export(flags: &CopyFlags) -> anyhow::Result<()> {
     ensure!(!std::io::stdout().is_terminal(), usage("add `> FILE.tar`, or a pipe"));
-    let mut copy = VolumeCopy::start(flags, "it will be written to stdout", false)?;
-    let source = copy.hold(Change::OpenVolume { volume: copy.volume.clone() })?;
+    let open = |volume| Change::OpenVolume { volume };
+    let mut copy = VolumeCopy::start(flags, "it will be written to stdout", &open)?;
+    let source = copy.hold(open(copy.volume.clone()))?;
     let size = source.stream(EXPORT, None, progress())?;
     eprintln!("{}: exported {size}", copy.volume);
     Ok(())
@@ -49,8 +51,9 @@ pub(super) fn export(flags: &CopyFlags) -> anyhow::Result<()> {
 
 pub(super) fn import(flags: &CopyFlags) -> anyhow::Result<()> {
     ensure!(!std::io::stdin().is_terminal(), usage("add `< FILE.tar`, or a pipe"));
-    let mut copy = VolumeCopy::start(flags, "its contents will be replaced", true)?;
-    let destination = copy.hold(Change::OpenDestination { volume: copy.volume.clone(), host: None })?;
+    let open = |volume| Change::OpenDestination { volume, host: None };
+    let mut copy = VolumeCopy::start(flags, "its contents will be replaced", &open)?;
+    let destination = copy.hold(open(copy.volume.clone()))?;
     let size = destination.stream(IMPORT, None, progress()).context(UNCHANGED)?;
     copy.commit(&destination)?;
     eprintln!("{}: imported {size}", copy.volume);
@@ -59,10 +62,10 @@ pub(super) fn import(flags: &CopyFlags) -> anyhow::Result<()> {
 
 pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
     let Agent { host, .. } = find(&AGENTS, &flags.go.change.client()?, agent, "")?;
-    let mut copy = VolumeCopy::start(flags, &format!("it will move to {host}"), false)?;
+    let open = |volume| Change::OpenDestination { volume, host: Some(host.clone()) };
+    let mut copy = VolumeCopy::start(flags, &format!("it will move to {host}"), &open)?;
     let volume = copy.volume.clone();
-    let destination =
-        copy.hold(Change::OpenDestination { volume: volume.clone(), host: Some(host.clone()) })?;
+    let destination = copy.hold(open(volume.clone()))?;
     let source = copy.hold(Change::OpenVolume { volume: volume.clone() })?;
     let (reader, writer) = std::io::pipe()?;
     let export =
@@ -96,10 +99,11 @@ struct Holder {
 }
 
 impl<'a> VolumeCopy<'a> {
+    /// Checks that the volume can be opened as `open` says, and asks for confirmation if its contents will be replaced.
     fn start(
         CopyFlags { volume, go }: &'a CopyFlags,
         plan: &str,
-        asks: bool,
+        open: &dyn Fn(String) -> Change,
     ) -> anyhow::Result<VolumeCopy<'a>> {
         ensure!(go.wait, usage("the data passes through this command, so it cannot take --no-wait"));
         let services = go.services()?;
@@ -108,10 +112,18 @@ impl<'a> VolumeCopy<'a> {
         let (stack, name) = volume.rsplit_once('/').ok_or_else(unnamed)?;
         let volume = match resolve(&services.client, stack, &[Kind::Stack]) {
             // A volume outlives its stack. The scheduler says if there is none.
-            Err(error) if is_missing(&error) => volume.clone(),
+            Err(error) if is_missing(&error) => match default_team(&services.client)?
+                .filter(|it| !volume.starts_with('/') && !volume.starts_with(&format!("{it}/")))
+            {
+                Some(team) => format!("/{team}/{volume}"),
+                None => volume.clone(),
+            },
             stack => format!("{}/{name}", stack?.id),
         };
-        go.change.confirm(&format!("{volume}: {plan}"), asks)?;
+        let change = open(volume.clone());
+        let replaces = matches!(change, Change::OpenDestination { host: None, .. });
+        services.apply(&Apply { dry_run: true, ..request(change) })?;
+        go.change.confirm(&format!("{volume}: {plan}"), replaces)?;
         Ok(VolumeCopy { go, services, volume, holders: Vec::new() })
     }
 

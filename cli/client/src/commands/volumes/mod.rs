@@ -190,12 +190,14 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
                 let why = format!("{host}: a task uses volume {id}; stop the task, or remove its service");
                 bail!(CommandError::Conflict(why));
             }
+            let path = with_query("/v1/volumes", &[("id", id), ("role", role), ("host", &agent.host)]);
+            let is_named = found.shared.is_some() && parse_persistence_id(id).is_some();
+            is_named.then(|| release(&client, &format!("{path}&dry_run=true"))).transpose()?;
             on.flags.confirm(
                 &format!("{}: the data in volume {id} of {role} will be deleted", agent.host),
                 true,
             )?;
-            let path = with_query("/v1/volumes", &[("id", id), ("role", role), ("host", &agent.host)]);
-            if found.shared.is_some() && parse_persistence_id(id).is_some() && release(&client, &path)? {
+            if is_named && release(&client, &path)? {
                 if on.wait.wait {
                     await_release(&client, &agent, id, &path)?;
                 }
@@ -306,7 +308,7 @@ impl VolumeArgs {
 /// Has the service scheduler destroy a named volume. Returns false if the scheduler does not know it, or no longer.
 fn release(client: &Client, path: &str) -> anyhow::Result<bool> {
     match Services::of(client).ask::<serde_json::Value>("DELETE", path) {
-        Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(false),
+        Err(error) if crate::names::is_missing(&error) => Ok(false),
         reply => Ok(!reply?.is_null()),
     }
 }

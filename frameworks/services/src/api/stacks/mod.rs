@@ -29,7 +29,15 @@ fn parameters(path: &[&str]) -> &'static [Parameter] {
         ["promote", ..] => &[Flag("force")],
         ["services"] => &[Text("filter"), Text("sort"), Number("from"), Number("rows")],
         ["names"] => &[Text("name"), Text("directory")],
-        ["volumes"] => &[Text("id"), Text("role"), Text("host"), Text("moved"), Text("task"), Text("attach")],
+        ["volumes"] => &[
+            Text("id"),
+            Text("role"),
+            Text("host"),
+            Text("moved"),
+            Text("task"),
+            Text("attach"),
+            Flag("dry_run"),
+        ],
         _ => &[],
     }
 }

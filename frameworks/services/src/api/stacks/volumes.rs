@@ -109,7 +109,10 @@ impl Call<'_, '_> {
         };
         self.check_volume(volume)?;
         self.check_deletion(name)?;
-        let destroyed = self.scheduler.services.destroy_named_volume(&id, self.now);
+        let destroyed = match self.request.query.get("dry_run").is_some_and(|it| it == "true") {
+            true => self.scheduler.services.check_unused(&id),
+            false => self.scheduler.services.destroy_named_volume(&id, self.now),
+        };
         destroyed.map_err(|why| ApiError::new(409, why.to_string()))?;
         Ok(accepted)
     }

@@ -345,16 +345,20 @@ impl Services {
 
     /// Schedules the volume with this persistence ID for destruction.
     pub(crate) fn destroy_named_volume(&mut self, id: &str, now: Timestamp) -> Result<(), VolumeInUse> {
-        let user = parse_persistence_id(id)
-            .and_then(|(group, name)| Some(self.mounting(&group, name).next()?.0.clone()));
-        if let Some(service) = user.filter(|_| !self.named_volumes.detached.contains_key(id)) {
-            return Err(VolumeInUse(service));
-        }
+        self.check_unused(id)?;
         if let Some(volume) = self.named_volumes.remove(id) {
             self.named_volumes.lost.retain(|_, it| it.id != id);
             self.release_named_volume(volume, now);
         }
         Ok(())
+    }
+
+    /// Fails if a service mounts the volume, even one that is stopped.
+    pub(crate) fn check_unused(&self, id: &str) -> Result<(), VolumeInUse> {
+        let user = parse_persistence_id(id)
+            .and_then(|(group, name)| Some(self.mounting(&group, name).next()?.0.clone()));
+        user.filter(|_| !self.named_volumes.detached.contains_key(id))
+            .map_or(Ok(()), |it| Err(VolumeInUse(it)))
     }
 
     fn release_named_volume(&mut self, NamedVolume { id, agent_id, role, .. }: NamedVolume, now: Timestamp) {

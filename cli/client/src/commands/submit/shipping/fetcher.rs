@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::Context;
 use mesos_batch_api::{
@@ -45,6 +45,10 @@ pub(crate) enum Incomplete {
     Lost { job: JobId, tasks: IndexSet },
     #[error("{cause}. Each version is in {}", results.display())]
     Overwritten { cause: ShipError, results: PathBuf },
+    #[error("{} has changed here since the submission, so it was not replaced. The job's version is {}", path.display(), fetched.display())]
+    Edited { path: PathBuf, fetched: PathBuf },
+    #[error("the job has succeeded, but has not written its output `{0}`")]
+    Unwritten(String),
 }
 
 /// The unfetched archives of one task on one node.
@@ -67,7 +71,8 @@ struct Destination {
     n_files: usize,
     writers: Writers,
     collision: Option<ShipError>,
-    submitted_at: SystemTime,
+    edited: Option<Incomplete>,
+    receipt: Receipt,
 }
 
 impl Destination {
@@ -115,7 +120,11 @@ impl Destination {
                 targets.push(named(path));
             } else if !path.iter().any(|it| it.eq_ignore_ascii_case(".git")) {
                 targets.push(named(&paths[0]).join(path));
-                if archive.kind == ArchiveKind::Save && self.may_replace(path) && self.keep_edit(path) {
+                let is_output = archive.kind == ArchiveKind::Save && self.may_replace(path);
+                if is_output && self.is_edited(path) {
+                    self.edited =
+                        Some(Incomplete::Edited { path: path.to_owned(), fetched: targets[0].clone() });
+                } else if is_output {
                     targets.push(path.to_owned());
                     if is_file {
                         self.writers.add(root.join(path), archive.index);
@@ -136,32 +145,12 @@ impl Destination {
         self.outputs.covers(path) && !path.ancestors().any(|it| is_protected(self.root.join(it)))
     }
 
-    /// Moves an output to `replaced/` in the results if it has changed here since the submission. Returns whether the path may be
-    /// overwritten.
-    fn keep_edit(&self, path: &Path) -> bool {
-        // An mtime from tar(5) has whole seconds, so such a file is from a fetch.
-        let is_edit = |it: fs::Metadata| {
-            it.is_file() && it.mtime_nsec() != 0 && it.modified().is_ok_and(|at| at > self.submitted_at)
-        };
-        if !self.root.join(path).symlink_metadata().is_ok_and(is_edit) {
-            return true;
-        }
-        let kept = self.results.join("replaced").join(path);
-        let target = self.root.join(&kept);
-        let moved = fs::create_dir_all(target.parent().unwrap_or(&self.root))
-            .and_then(|()| fs::rename(self.root.join(path), &target));
-        match &moved {
-            Ok(()) => eprintln!(
-                "{} had changed since the submission, and is kept as {}",
-                path.display(),
-                kept.display()
-            ),
-            Err(error) => eprintln!(
-                "warning: {} has changed since the submission, and is not replaced: {error}",
-                path.display()
-            ),
-        }
-        moved.is_ok()
+    /// Returns whether an output has changed here since the submission. An mtime from tar(5) has whole seconds, so such a file is from a
+    /// fetch.
+    fn is_edited(&self, path: &Path) -> bool {
+        let file =
+            self.root.join(path).symlink_metadata().ok().filter(|it| it.is_file() && it.mtime_nsec() != 0);
+        file.is_some_and(|it| it.mtime() as f64 + it.mtime_nsec() as f64 / 1e9 > self.receipt.local_time)
     }
 
     fn sync(&mut self) -> anyhow::Result<()> {
@@ -224,8 +213,7 @@ impl<'a> Fetcher<'a> {
         let results = std::path::absolute(results)?;
         let (root, name) =
             results.parent().zip(results.file_name()).context("the results directory has no name")?;
-        let outputs =
-            Outputs::new(Receipt::read(&results)?.filter(|it| it.is_of(job)).unwrap_or_default().outputs);
+        let receipt = Receipt::read(&results)?.filter(|it| it.is_of(job)).unwrap_or_default();
         Ok(Fetcher {
             queue,
             job,
@@ -233,12 +221,13 @@ impl<'a> Fetcher<'a> {
             to: Destination {
                 root: root.to_owned(),
                 results: name.into(),
-                outputs,
+                outputs: Outputs::new(receipt.outputs.clone()),
                 dirty: BTreeSet::new(),
                 n_files: 0,
                 writers: Writers::default(),
                 collision: None,
-                submitted_at: SystemTime::UNIX_EPOCH + Duration::from_millis(job.submitted_at.0),
+                edited: None,
+                receipt,
             },
             marker,
             n_records: 0,
@@ -298,6 +287,7 @@ impl<'a> Fetcher<'a> {
             (!self.lost.is_empty()).then(|| Incomplete::Lost { job: self.job.id, tasks: self.lost.clone() });
         let results = self.to.results.clone();
         lost.or(self.to.collision.take().map(|cause| Incomplete::Overwritten { cause, results }))
+            .or(self.to.edited.take())
     }
 
     /// Fetches all that the job has so far, and returns the number of files. Fails if a successful task's files are lost.
@@ -340,7 +330,11 @@ impl<'a> Fetcher<'a> {
         if self.awaits_dependencies {
             fetch_dependencies(self.queue, self.job)?;
         }
-        release(self.queue, self.shipment.id, &marker).map(|()| failure)
+        let is_absent =
+            |it: &String| !it.contains(['*', '{']) && self.to.root.join(it).symlink_metadata().is_err();
+        let unwritten =
+            self.to.receipt.outputs.iter().find(|it| is_absent(it)).cloned().map(Incomplete::Unwritten);
+        release(self.queue, self.shipment.id, &marker).map(|()| failure.or(unwritten))
     }
 
     fn marker_path(&self) -> PathBuf {
