@@ -356,4 +356,5 @@ fn an_output_that_was_edited_here_is_kept() {
         (0, 0, "job\n".to_owned())
     );
     shell.expect("submit --name=lazy --output=plot -- true", "", 9, "has not written its output `plot`");
+    shell.expect("wait lazy", "", 9, "has not written its output `plot`");
 }

@@ -140,7 +140,9 @@ fn root_in_an_image_has_its_container_and_nothing_else() {
     };
     assert!(String::from_utf8_lossy(&import(&member, "shop/data").stderr).contains("stop it first"));
     root("rm /data/rows; touch /data/newer").expect("changed");
+    assert_eq!(member.run(&["volumes", "move", "shop/data", "m2", "--dry-run"]).code, Some(6));
     member.ok(&["scale", "shop/db", "0", "--yes"]);
+    assert_eq!(member.run(&["volumes", "destroy", "m1", "shop/data", "--dry-run"]).code, Some(6));
     assert!(!import(&other, &format!("/{TEAM}/shop/data")).status.success());
     let cut_short =
         capture(member.command().args(["volumes", "import", "--yes", "shop/data"]).stdin(Stdio::null()));

@@ -60,7 +60,7 @@ pub(crate) struct SubmitFlags {
     /// Maximum number of array tasks running concurrently.
     #[arg(long = "at-once", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     at_once: Option<u32>,
-    /// Start after these jobs, given by ID or name, have succeeded. It gets their --output files. If one of them fails, this job is cancelled.
+    /// Start after these jobs, given by ID or name, have succeeded. In their directory, it starts with the latest version of their --output files. If one of them fails, this job is cancelled.
     #[arg(long = "after", value_name = "JOB,…", value_delimiter = ',', action = ArgAction::Set)]
     pub(super) after: Vec<String>,
     /// Do not start until `mesos promote`.

@@ -12,8 +12,7 @@ use mesos_driver::run::ProgressObserver;
 use super::output::LiveOutput;
 use super::results::{Journal, Receipt, Results, local_directory, results_directory};
 use super::shipping::{
-    Fetcher, Incomplete, mention_foreign, mention_unfetched, recreate_results, runs_in_copy,
-    unfetched_ancestors,
+    Fetcher, mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
 };
 use super::{array_tasks, interrupt, job_of};
 use crate::commands::jobs::describe::{self, overall_state};
@@ -101,7 +100,7 @@ pub(super) struct Follower<'a> {
     failures: BTreeMap<u32, String>,
     /// The latest end of a task, in Unix milliseconds.
     ended_ms: u64,
-    incomplete: Option<Incomplete>,
+    incomplete: Option<String>,
 }
 
 impl<'a> Follower<'a> {
@@ -142,7 +141,7 @@ impl<'a> Follower<'a> {
     /// Returns the exit code for the job's state. Fails if the files of a success are not here.
     fn outcome(&self, view: &JobView) -> anyhow::Result<u8> {
         match &self.incomplete {
-            Some(why) => Err(CommandError::OutputIncomplete(why.to_string()).into()),
+            Some(why) => Err(CommandError::OutputIncomplete(why.clone()).into()),
             None => Ok(exit_code(view)),
         }
     }
@@ -193,7 +192,16 @@ impl<'a> Follower<'a> {
             );
         }
         mention_foreign(self.job);
-        self.incomplete = fetcher.map(|it| it.finish(&view)).transpose()?.flatten();
+        self.incomplete = fetcher.map(|it| it.finish(&view)).transpose()?.flatten().map(|it| it.to_string());
+        if let Some(Results { directory, .. }) =
+            self.results.as_deref().filter(|_| overall_state(&view) == State::Completed)
+            && let Some(receipt) = Receipt::read(directory)?
+        {
+            match self.incomplete.clone() {
+                None => self.incomplete = receipt.incomplete,
+                incomplete => Receipt { incomplete, ..receipt }.write(directory)?,
+            }
+        }
         Ok(view)
     }
 

@@ -95,6 +95,9 @@ pub(super) struct Receipt {
     pub(super) local_time: f64,
     /// Whether the job's end has been reported.
     pub(super) is_collected: bool,
+    /// What was wrong with the outputs of a job that has succeeded. Its files are not fetched again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) incomplete: Option<String>,
     /// Whether the job was submitted with `--detach`.
     pub(super) is_detached: bool,
     /// The paths of `--output`.

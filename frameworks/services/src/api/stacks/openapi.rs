@@ -73,6 +73,7 @@ pub fn describe(api: &mut Document) {
         .required::<String>("id", "The volume's ID.")
         .query::<String>("role", "Only if it has this role.")
         .query::<String>("host", "Only if it is on this machine.")
+        .query::<bool>("dry_run", "Only checks that it could be destroyed.")
         .responds(202, "It is being destroyed.")
         .responds(204, "It does not exist.");
 }

@@ -109,7 +109,7 @@ impl Call<'_, '_> {
         };
         self.check_volume(volume)?;
         self.check_deletion(name)?;
-        let destroyed = match self.request.query.get("dry_run").is_some_and(|it| it == "true") {
+        let destroyed = match self.has("dry_run") {
             true => self.scheduler.services.check_unused(&id),
             false => self.scheduler.services.destroy_named_volume(&id, self.now),
         };

@@ -22,7 +22,7 @@ pub(super) use self::download::{
     has_stale_output, mention_foreign, mention_old_copy, mention_unfetched, recreate_results, release_unused,
     runs_in_copy,
 };
-pub(super) use self::fetcher::{Fetcher, Incomplete};
+pub(super) use self::fetcher::Fetcher;
 pub(super) use self::upload::{ShipFlags, list_input, prepare};
 use super::results::open_if_present;
 use crate::commands::jobs::session::QueueSession;
