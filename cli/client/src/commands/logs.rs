@@ -123,7 +123,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     let (word, mut has_waited) = (flags.tasks.join(" "), false);
     // Several words are names if the first one is, and otherwise a filter.
     let objects = || match (names::find(&client, &flags.tasks[0], Kind::ALL)?, &flags.tasks[..]) {
-        (Some(_), [_, more @ ..]) if !more.is_empty() => {
+        (Some(_), [_, _, ..]) => {
             let all = names::resolve_all(&client, &flags.tasks, Kind::ALL)?;
             ensure!(
                 all.iter().all(|it| it.kind != Kind::Job),
@@ -154,8 +154,11 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 services => names::task_filter(&client, services)?,
             };
             // Each service that has stopped has a last instance.
-            let each = if objects.is_empty() { filter.clone() } else { filter.replace(',', "\nservice:") };
-            let found = each.lines().map(|it| tasks(&client, it)).collect::<anyhow::Result<Vec<_>>>()?;
+            let each = match filter.strip_prefix("service:").filter(|_| !objects.is_empty()) {
+                Some(ids) => ids.split(',').map(|id| format!("service:{id}")).collect(),
+                None => vec![filter.clone()],
+            };
+            let found = each.iter().map(|it| tasks(&client, it)).collect::<anyhow::Result<Vec<_>>>()?;
             Ok((objects.into_iter().next(), found.concat(), filter))
         };
         match if has_waited { retry_during_outage(look) } else { look() }? {
