@@ -14,6 +14,8 @@
 //! - `router/`: the stable addresses of services.
 //! - `http/`: the executor API, the agent API and the state endpoints.
 //!
+//! The disk and the containerizer are traits, so simulated clusters run this agent, not a model of it.
+//!
 //! Four other crates belong to the agent:
 //!
 //! - `agent/checkpoint`: the files that a restarted agent reads, and the ordering of writes and messages.

@@ -1,4 +1,6 @@
 //! Checks that the allocator's state is consistent. For tests.
+//!
+//! Incrementally maintained shares must equal shares computed from scratch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

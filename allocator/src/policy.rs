@@ -1,5 +1,7 @@
 //! Allocation policies: who is offered resources first. The two built-in ones are the modules of Hindman et al., "Mesos: A Platform
 //! for Fine-Grained Resource Sharing in the Data Center" (NSDI 2011), section 3.3.
+//!
+//! Only the `Policy` orders roles and frameworks. Quotas and filters hold under every policy.
 
 use std::cmp::Ordering;
 use std::fmt;

@@ -3,6 +3,9 @@
 //! Each connection has its own limits, but ten thousand connections at their limits would exhaust memory.
 //! Buffered bytes are therefore also charged to a shared budget. When it is exceeded, the oldest holders are
 //! evicted or the per-connection limits shrink, which applies backpressure sooner (see `unhandled.rs`).
+//!
+//! All input from clients and peers is bounded: bodies, frames, queues and unhandled messages. A full queue
+//! applies backpressure or closes the connection.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,7 @@
 //! Catches panics in user code, so that a panic terminates only its own process.
+//!
+//! Linked processes then get `exited`, and the process's pending promises are abandoned. In a simulation, any
+//! panic fails the run.
 
 use std::any::Any;
 use std::cell::RefCell;

@@ -1,4 +1,6 @@
 //! The `Process` trait that every actor implements, and the cell that a host keeps it in.
+//!
+//! A handler has effects only through its `Context`, so both hosts run the same actor code.
 
 use std::any::Any;
 

@@ -1,4 +1,6 @@
 //! Counts and logs the messages that a node cannot deliver.
+//!
+//! Every message that a node drops is reported here, which also fails its `ask`.
 
 use std::fmt::{self, Display};
 use std::sync::atomic::Ordering;

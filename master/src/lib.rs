@@ -1,6 +1,32 @@
 //! The Mesos master: manages agents, frameworks, offers and tasks, and replicates the registry with Raft.
 //!
-//! See `docs/architecture.md` for the module layout.
+//! Only the master writes the registry (`master/registry`). A single master is a Raft group of one.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `cluster` | agents, frameworks, offers and tasks, without sockets or a clock. Events record effects |
+//! | `actor` | the master actor: its handlers, the lease check, and the execution of effects |
+//! | `leadership` | the contender, which starts and stops this node's master and announces the leader |
+//! | `health` | the observer, which pings one agent |
+//! | `snapshot`, `views` | an immutable copy of the cluster, and its rendering in Apache's formats |
+//! | `endpoints` | the help and the realm of each route |
+//!
+//! These actors run beside the master:
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `identity` | accounts, teams, certificates and secrets |
+//! | `membership`, `backups` | the set of masters; snapshots of the registry |
+//! | `self_check` | whether this master could restart and lead now |
+//! | `lists` | the filtered and sorted lists of the CLI and the web UI, and the problems |
+//! | `relay` | requests to agents through the master; `/logs` and `/usage`, which ask several |
+//! | `service_table`, `program_relay` | distributes the service table; relays shipped programs |
+//!
+//! # Invariants
+//!
+//! - The actors beside the master reach it only through `LocalMaster`, the handle that a user's actor gets.
+//!   `examples/built_in_actors.rs` compiles them outside of the crate.
+//! - No import cycle joins two top-level modules (`tests/integration/layers.rs`).
 
 mod actor;
 mod admin_address;

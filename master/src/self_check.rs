@@ -1,4 +1,7 @@
 //! Checks on every master whether it could restart and lead now, and reports what would keep it from that.
+//!
+//! It checks the disk, the log and the keys, and `cli/src/setup/restart_check.rs` adds the settings. The
+//! leader collects the faults of all masters.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

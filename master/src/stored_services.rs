@@ -1,4 +1,7 @@
 //! Finds the service scheduler in the store. A new leader otherwise knows only of frameworks with running tasks.
+//!
+//! Agents report their completed tasks to a new leader, which keeps them even before the scheduler
+//! subscribes. `mesos logs` and the review of a restore depend on that.
 
 use mesos_api::store::Version;
 use mesos_api::v1::FrameworkId;

@@ -1,4 +1,6 @@
 //! End-to-end tests: the `mesos` binary, with real daemons on the loopback interface.
+//!
+//! They need no root. By default they run on `--isolation=auto`, with tasks that are not root.
 
 mod access;
 mod addresses;

@@ -2,6 +2,8 @@
 //!
 //! Such a tree can be deeper than `PATH_MAX`, the stack or the limit on open files allow, and it can change during the
 //! walk. The walk therefore holds one directory open and returns through `..`. It follows no symlink and enters no mount.
+//!
+//! Do not use `std::fs::remove_dir_all` instead: it overflows the stack on a deep tree.
 
 use std::collections::HashSet;
 use std::ffi::{CStr, CString};

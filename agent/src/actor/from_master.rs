@@ -1,4 +1,8 @@
 //! Messages from the master about tasks, executors and frameworks.
+//!
+//! An agent obeys only the master that it is registered with or, until then, the detected leader. Like
+//! Apache's agent, it accepts a launch, a kill, a drain and a shutdown before its registration is confirmed,
+//! but no acknowledgement.
 
 use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Upid};

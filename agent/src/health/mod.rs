@@ -1,5 +1,7 @@
 //! The actor that checks whether the machine can run tasks. `verdict.rs` decides what the results mean, and `pressure.rs`
 //! frees disk space.
+//!
+//! Only the agent's own checks make it unhealthy, never the failure of a tenant's task.
 
 mod pressure;
 mod verdict;

@@ -1,5 +1,7 @@
 //! The v1 executor API, `POST /api/v1/executor`: executors subscribe, send status updates and send framework
 //! messages.
+//!
+//! Only the processes in an executor's container can act as that executor.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! The registry stores no IP addresses, so after a failover only the agent can tell the master which entry of the maintenance
 //! schedule refers to its machine. Does no I/O, apart from [`Fingerprint::detect`].
+//!
+//! An agent's ID belongs to its work directory, not to its hostname, address or size. After a move,
+//! `master/registry/src/state/epochs.rs` fences the original.
 
 mod fingerprint;
 

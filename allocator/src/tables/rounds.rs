@@ -4,6 +4,8 @@
 //! expires. Instead, a declined agent is passed on at once to the clients that have not declined it in its
 //! current *round*. If that takes too long, clients that have shown demand go ahead of *idle* clients. See
 //! "Idle frameworks" in `docs/allocator.md`.
+//!
+//! A decline never causes an offer to a framework that has declined the agent in the same round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

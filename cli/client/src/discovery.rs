@@ -1,5 +1,7 @@
 //! Caches the masters that a context from `mesos login` has discovered, so that the context survives the failure of the
 //! masters that the user named. It also follows a rotation of the CA.
+//!
+//! It learns masters only over verified TLS.
 
 use std::path::Path;
 use std::sync::mpsc;

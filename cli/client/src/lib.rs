@@ -2,6 +2,9 @@
 //!
 //! This crate has no master and no agent, and compiles for macOS. The binary `mesos-cli` has only these commands, and `mesos`
 //! adds the daemons through an [`Extension`]. The public modules serve those two binaries, and are not a stable API.
+//!
+//! Each subcommand has a module in `commands/`, named as it is typed. `tasks` and `offers` are only lists, in
+//! `lists/`.
 
 // `println!` panics if stdout is closed or full. Use `output::outln!`.
 #![cfg_attr(not(test), deny(clippy::print_stdout))]

@@ -1,4 +1,10 @@
 //! A daemon's [`NodeKeys`], and how it gets and renews them.
+//!
+//! # Invariants
+//!
+//! - A node's private key never leaves its machine, and its name is a hash of its public key.
+//! - A master renews its certificate without a quorum, and an agent without a valid certificate, so a cluster
+//!   starts however long it was off.
 
 pub(crate) mod enroll;
 mod node;

@@ -1,6 +1,10 @@
 //! Sends the status updates or acknowledgements that are ready together as one message, between an agent and its master.
 //!
 //! Nothing ever waits for a batch to fill. A batch of one is sent as Apache Mesos's plain message.
+//!
+//! An agent batches the updates that one write has checkpointed, and a master the acknowledgements in its
+//! mailbox. The updates of frameworks that do not checkpoint go singly, as does everything for Apache's
+//! daemons.
 
 use libprocess::{Context, Message, Process, Upid};
 

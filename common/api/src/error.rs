@@ -1,4 +1,7 @@
 //! Error codes of the HTTP APIs, and errors as text.
+//!
+//! Callers branch on an `ErrorCode`, never on the text of an error. Fixed texts of other programs are mapped
+//! to codes only in `ErrorCode::from_response` and the driver's `AuthFailure::from_message`.
 
 use serde::{Deserialize, Serialize};
 

@@ -3,6 +3,10 @@
 //! There is one set of message types, `mesos.v1`. Apache's older `mesos` package has the same field numbers
 //! under `Slave` names. So the messages between nodes ([`internal`]) use v1 types too, and nothing is converted.
 //!
+//! `views` has the rows that the master serializes and the CLI deserializes.
+//!
+//! `Slave` occurs only in names that Apache Mesos defined: messages, JSON fields and endpoints.
+//!
 //! ```
 //! use mesos_api::json;
 //! use mesos_api::v1;

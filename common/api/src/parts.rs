@@ -1,4 +1,6 @@
 //! Extensions, such as hooks and isolators, that an embedding program adds to Mesos.
+//!
+//! Extensions are called through a `Monitor`, which sees panics and calls that do not return.
 
 use std::collections::BTreeSet;
 use std::fmt;

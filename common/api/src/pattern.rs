@@ -5,6 +5,8 @@
 //!
 //! An expression matches the whole value. As in RE2 and Java, `\d`, `\s` and `\w` match ASCII only.
 //!
+//! Every regular expression from a client must go through this module.
+//!
 //! ```
 //! use mesos_api::pattern::Budget;
 //!

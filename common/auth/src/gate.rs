@@ -1,4 +1,11 @@
 //! Authenticates, rate-limits and authorizes HTTP requests, as the guard of a libprocess node.
+//!
+//! # Invariants
+//!
+//! - Every route and call has a row in `tests/e2e/managed/access/`, which says who may use it.
+//! - No connection outlives its credential. libprocess asks the guard again every second for each open
+//!   stream, and `master/src/actor/credentials.rs` does the same for drivers. Routes have no code for
+//!   revocation.
 
 mod custom;
 mod nodes;

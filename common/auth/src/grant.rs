@@ -2,6 +2,8 @@
 //!
 //! A grant is signed with the CA's key and names its agent, so no other node accepts it. It has no subject, so it has no
 //! [`Permissions`](crate::Permissions): a handler that does not look for the grant denies the request.
+//!
+//! Masters and the CLI never send a client's own credentials to a managed agent.
 
 use std::time::Duration;
 

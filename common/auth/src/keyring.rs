@@ -8,6 +8,9 @@
 //! 5. An agent that cannot register, and sees a new CA at the masters, renews its certificate.
 //! 6. Once every master has the new keys, the leader encrypts all secrets with the new cluster key.
 //! 7. Old cluster keys stay in the list, because old backups need them.
+//!
+//! A master uses a new key only after it is on its disk. `master/src/identity/rotation.rs` has the leader's
+//! part of a rotation, and `cli/src/keys/` each node's.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Orders the histories of a cluster whose registry was restored from a backup.
+//!
+//! A detector that has seen a restored lineage never follows a master that reports an older one.
 
 use std::fmt;
 

@@ -11,6 +11,14 @@
 //!
 //! Each party has a [`VersionedTable`]. A receiver always tells which revision it has, and the sender answers with the
 //! changes since then, so a lost message or a restart needs no other repair.
+//!
+//! # Invariants
+//!
+//! - An address is stored before the master learns of it. A new leader sends nothing until it has the
+//!   scheduler's table.
+//! - Only the masters' own scheduler, or an administrator's, writes the table. Each agent still checks the
+//!   ports.
+//! - Agents get no message while no service has a stack, a published port or extra hosts.
 
 mod backend;
 mod features;

@@ -1,4 +1,6 @@
 //! The interface between an actor's proxy and whatever runs its instances: a Mesos framework, or an emulation of one.
+//!
+//! Only the launcher differs between one process, a cluster and a simulation.
 
 use std::collections::BTreeSet;
 

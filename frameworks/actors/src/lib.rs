@@ -5,6 +5,10 @@
 //! load the state that it has saved. The same program runs [in one process](Cluster::in_process), [on a cluster](Cluster::connect), and
 //! [in a simulation](Cluster::simulated). `docs/actors.md` is the guide.
 //!
+//! For each actor, `proxy.rs` owns the stable name and decides on restarts, `host.rs` is the parent of one
+//! instance, and `outbox.rs` resends what a connection between them has lost. A `Launcher` starts hosts:
+//! `mesos/` as tasks, and `emulated.rs` in one process or in a simulation.
+//!
 //! ```no_run
 #![doc = include_str!("../examples/primes.rs")]
 //! ```

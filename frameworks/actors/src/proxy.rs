@@ -1,5 +1,9 @@
 //! The proxy: the process that has an actor's stable name. It runs on the program's node, forwards messages to the current
 //! instance of the actor, and replaces an instance that has failed.
+//!
+//! It forwards to at most one instance, and delivers no message twice. It replaces an instance only when its
+//! process is known to be gone, the master has given up on its agent, or its `unreachable_timeout` has
+//! expired.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

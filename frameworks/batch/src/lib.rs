@@ -2,6 +2,8 @@
 //!
 //! - [`queue`], [`plan`] and [`history`]: the batch queue of `mesos submit` and `sbatch`, which [`Host`] runs in a master.
 //! - [`execute`]: runs tasks until they terminate (`mesos execute`).
+//!
+//! `scheduler/` is the queue's actor, and `http/` is its API. The client is `common/client/src/queue.rs`.
 
 pub mod execute;
 pub mod history;

@@ -4,6 +4,9 @@
 //! registers, reregisters when the connection is lost, acknowledges status updates, and keeps an executor's updates
 //! until the agent has stored them.
 //!
+//! Fitting tasks into offers, reconciliation, launch backoff, and suppressing and reviving offers are
+//! implemented here once, for all schedulers.
+//!
 //! TLS needs the cargo feature `tls`, which is off by default. Without it, [`bind_node_for`] and [`node_from_env`] return an
 //! error if a `LIBPROCESS_SSL_*` variable asks for TLS.
 //!

@@ -12,6 +12,16 @@
 //! | `roles` | subscribes to the roles of the workloads |
 //! | `access`, `constraints` | who may see and run a workload, and where it may run |
 //! | `usage` | store usage, to reject changes before the store is full |
+//!
+//! # Invariants
+//!
+//! - Only one scheduler can write to the store, and it stores a task before it launches it. So no task is
+//!   launched twice.
+//! - A change is atomic, and is on disk before it has any effect. Responses and messages wait for all earlier
+//!   writes, so nobody sees a state that a failover would undo.
+//! - Each scheduler has a dedicated thread, so no request to it delays the master.
+//! - A client is authorized before its definitions are parsed. `tests/fuzz/src/schedulers/` checks the time,
+//!   stack and memory that requests use, and that stored state can be loaded again.
 
 pub mod access;
 mod body;

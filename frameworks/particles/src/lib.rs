@@ -4,6 +4,8 @@
 //! the origin. The origin itself counts as right. Without a real root the particle never lands.
 //!
 //! Read `scheduler.rs` and `executor.rs` first. `examples/` has the `main` function that makes this crate a program.
+//!
+//! The result does not depend on how the work was split, or on which tasks ran twice.
 
 #![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
 

@@ -9,6 +9,8 @@
 //! The codec cannot restore what a type's own serde implementation loses: a field with `#[serde(skip)]`, or the
 //! variant of an untagged enum whose variants have the same shape.
 //!
+//! The messages between masters keep bincode, so that rolling upgrades work.
+//!
 //! # Format
 //!
 //! A value is a tag byte and its content. Lengths and integers are unsigned LEB128.

@@ -1,6 +1,10 @@
 //! Hosts run processes: the actix host in production, and the simulation host in tests.
 //!
 //! Both hosts store processes in [`Arena`]s and provide an [`Environment`]. All other code is shared.
+//!
+//! `node/routing.rs` decides where a message goes, and `node/lifecycle.rs` handles links and exits. `ask.rs`,
+//! `supervision.rs`, `groups.rs`, `tasks.rs` and `state/` each add their methods to `Context`, and use only
+//! what both hosts provide. `daemon.rs` has the methods that only daemons need.
 
 pub(crate) mod children;
 pub(crate) mod runtime;

@@ -1,4 +1,6 @@
 //! The fenced record of one process in a [`StateStore`].
+//!
+//! Only this module decides who may save. A store provides a read and a compare-and-set, and nothing else.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,10 @@
 //! carries frames in both directions. An Apache libprocess node is recognized because it declines the upgrade
 //! or sends a message first, and receives each message as an HTTP request. Both kinds of connection arrive on
 //! the node's single port, whose server passes them to [`accept_native`] and [`deliver_wire_message`].
+//!
+//! A peer cannot use the address of another node. Its address is confirmed by a callback (`proof.rs`), or
+//! replaced by an alias (`alias.rs`). Only nodes that share a private TLS key, as in `frameworks/actors`,
+//! skip both.
 
 mod alias;
 mod apache;

@@ -2,6 +2,9 @@
 //!
 //! This is the only place that decrypts a secret. The master's tables keep the references, and an agent has no way
 //! to request a value.
+//!
+//! A secret is decrypted only for a task in its team's role. The agent's checkpoints hold only references
+//! too.
 
 use mesos_api::secrets::Usage;
 use mesos_api::v1::{Secret, secret};

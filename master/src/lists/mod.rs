@@ -4,6 +4,9 @@
 //! GET /views/tasks ─┐                                        ┌─ rows/, problems, summary
 //!                   ├─► Viewer ─► snapshot ─► another thread ┤
 //! /live (tabs) ─────┘     │           limited ┘              └─ filter, window
+//!
+//! Without a reader, the lists cost only that sample, the bounded event history, and the polling of each
+//! scheduler that reports problems.
 //!                         └─ every 5 s: history, clock skew, and the start times of problems
 //! ```
 //!

@@ -1,5 +1,7 @@
 //! Snapshots of the master's state for read requests. The tables are persistent data structures, so the cost
 //! of a snapshot does not depend on the cluster size.
+//!
+//! Reads run on other threads, so a slow reader of `/state` does not delay an offer.
 
 mod limited;
 mod report;

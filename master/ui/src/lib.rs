@@ -3,6 +3,9 @@
 //!
 //! `assets/vendor/` holds unmodified releases of Preact, htm and xterm.js; `vendor.sh` updates them. To
 //! develop the UI, start a master with `--webui_dir=master/ui/assets`, edit the files and reload.
+//!
+//! `assets/pages/` has a module for each route, and `assets/work/` has what the pages of stacks, services and
+//! jobs share.
 
 use std::io::Read;
 

@@ -3,6 +3,10 @@
 //! Without features, the crate has no dependencies and provides only the functions that poll with a deadline,
 //! so any crate's tests can use it. The `cluster` feature adds the harness with which tests and benches start real
 //! daemons. Begin with its `Cluster`.
+//!
+//! A `Cluster` has `Machine`s, on the loopback interface or in namespaces on a `Network`, and they run
+//! `Daemon`s. By default it comes from `mesos init` and `mesos join`, and its commands run as a member who is
+//! not an admin.
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
 
 #[cfg(feature = "cluster")]

@@ -1,4 +1,6 @@
 //! The limits of the static binary, which cannot load shared libraries. See `docs/install.md`.
+//!
+//! `main` restricts NSS to files and DNS, and code that would call dlopen(3) must check `is_static` first.
 
 use nix::libc::{AT_BASE, getauxval};
 

@@ -1,4 +1,6 @@
 //! The user that the launcher switches to.
+//!
+//! The launcher enters a team's user namespace only after its last mount.
 
 use std::fs::File;
 use std::io;

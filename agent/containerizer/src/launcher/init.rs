@@ -2,6 +2,9 @@
 //!
 //! An init starts the program, reaps the container's orphans and kills the processes that the program leaves behind. If the
 //! supervisor dies, both kill the container, so that no program runs without an owner.
+//!
+//! A container's orphans stay in its process tree. This init or `agent/executors/src/reaper.rs` adopts them,
+//! or in an image the command itself, as process 1.
 
 use std::io::{self, IsTerminal, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::OwnedFd;

@@ -5,6 +5,8 @@
 //! belong to the container: its image, its sandbox and the filesystems that the launcher creates. Everywhere
 //! else it opens and creates files with the effective IDs of the container's user. It decides by the mount ID
 //! of an open directory, never by the path string.
+//!
+//! A container's mounts are made in its own mount namespace, so none is left on the host.
 
 use std::ffi::OsStr;
 use std::io;

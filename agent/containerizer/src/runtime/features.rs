@@ -1,4 +1,8 @@
 //! Rejects containers that request features which the enabled isolators do not provide.
+//!
+//! A container never runs with less isolation than it requested. The exception is the `linux_info` of a
+//! Docker container, which only causes a warning, because mesos-compose sends `cap_add` and `cap_drop` in the
+//! same field. `mesos admin masters import --check` calls the same functions that refuse a launch.
 
 use mesos_api::rates::Rates;
 use mesos_api::v1::linux_info::IpcMode;

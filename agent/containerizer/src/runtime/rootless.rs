@@ -1,4 +1,7 @@
 //! Adapts a launch to an agent that is not root.
+//!
+//! The agent itself never enters a user namespace. Files in its work directory belong to subordinate IDs only
+//! while a container holds a lease on them (`sandbox/leases.rs`).
 
 use caps::Capability;
 use mesos_api::v1::ContainerInfo;

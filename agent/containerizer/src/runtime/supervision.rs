@@ -1,4 +1,7 @@
 //! The containerizer's use of its supervisor.
+//!
+//! The agent has no pid files, and learns of containers from the supervisor alone. It searches `/proc` only
+//! if no supervisor answers.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

@@ -5,6 +5,8 @@
 //!
 //! Each container has a thread, because a write to a hung disk blocks, and must not block the others. Bytes are consumed
 //! from a pipe only after they are in the file, so a writer that finds its pipe empty knows that the file is complete.
+//!
+//! The files are opened with the permissions of the container's user.
 
 mod log_file;
 

@@ -1,6 +1,8 @@
 //! The supervisor's main thread: applies requests and exits to the [`Table`], and executes its effects.
 //!
 //! Its last argument is the supervisor's directory, and its stdin is the listening socket.
+//!
+//! This thread never waits for a tenant, an agent or a sandbox's disk.
 
 mod agent;
 mod handover;

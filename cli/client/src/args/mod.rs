@@ -1,6 +1,9 @@
 //! Normalizes the flag syntax of Apache Mesos to the single form that clap parses. Mesos accepts names in any
 //! case, with underscores or dashes, `--no-name` for booleans, `MESOS_NAME` environment variables, and
 //! `file://` values.
+//!
+//! No part of a command line is silently ignored. `verbs.rs` rejects a verb in a filter, and
+//! `combinations.rs` lists the flags that require or exclude other flags.
 
 pub mod combinations;
 mod common;

@@ -1,4 +1,7 @@
 //! Writes the log to stderr and optionally to a file, one line per event.
+//!
+//! Logging never blocks. Lines go through a bounded queue to another thread, which reports how many were
+//! dropped.
 
 mod file;
 mod queue;

@@ -1,6 +1,8 @@
 //! Slurm's commands, as `mesos slurm sbatch` or through a link named `sbatch`.
 //!
 //! They bypass clap, and have Slurm's messages and exit codes. [`mesos_slurm`] parses their options and formats their output.
+//!
+//! A command reports a job as unknown only if the leader's queue has said so.
 
 mod connection;
 mod install;

@@ -1,4 +1,6 @@
 //! Compiles the teams of a managed cluster to ACL entries. This file defines what each level may do.
+//!
+//! The entries follow the current directory. An object belongs to the team of its role.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

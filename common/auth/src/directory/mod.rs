@@ -2,6 +2,8 @@
 //!
 //! The directory is part of the registry, so its protobuf tags must never change. The leader validates an edit
 //! against its own copy and replicates the result as a [`Patch`], so replicas need not agree on validation rules.
+//!
+//! A copy of the registry authenticates nobody: it holds hashes of passwords and tokens, and public keys.
 
 pub mod accounts;
 pub mod nodes;

@@ -9,6 +9,12 @@
 //!
 //! The masters [`store`] them, and never look into an archive. The submitter and the workers use the same blocking [`Remote`],
 //! over HTTP and over framework messages.
+//!
+//! # Invariants
+//!
+//! - A worker reports an outcome only after the attempt's files are stored, and the submitter records it only
+//!   after they are fetched. A row counts the archives of its attempt, so a client notices a loss.
+//! - Only the job's user and the submitter unpack archives. No daemon does.
 
 mod chunks;
 mod error;

@@ -3,6 +3,17 @@
 //! The queue tells the [`Planner`] how many *slots* each eligible job wants, and when slots start and end. A slot is one
 //! gang of workers: a single job has one, and an array has one for each task that runs at the same time. The scheduler
 //! supplies offers and the master's [`Capacity`]. The planner does no I/O and reads no clock.
+//!
+//! `pass.rs` plans on that capacity, and `offers.rs` collects the offers for the plan. `claim.rs` decides
+//! what to claim, and `master/src/cluster/offers/claim.rs` keeps other frameworks off the first job's nodes.
+//! `policy.rs` applies the admin's partitions and limits, and `ledger.rs` sums what each user has held, by
+//! day.
+//!
+//! # Invariants
+//!
+//! - A job launches only on offers, so the allocator alone enforces quota and reservations.
+//! - The cost of a pass depends on the nodes, the running jobs and the users, but not on the length of the
+//!   queue.
 
 mod account;
 mod check;

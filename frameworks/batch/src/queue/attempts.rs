@@ -2,6 +2,8 @@
 //!
 //! An attempt is *settled* once every worker of its slot has an outcome for it. The queue makes up the outcomes of a
 //! worker that has terminated, or whose agent is lost.
+//!
+//! No worker of a gang gets the attempt before all are ready.
 
 use mesos_api::Timestamp;
 use mesos_api::v1::task_status::Reason;

@@ -8,6 +8,10 @@
 //! that runs attempts of one job. Every task is either pending, assigned to exactly one slot, or ended. A task leaves its
 //! slot only when each worker has reported its end, has terminated, or is lost with its agent. A lost worker may still be running,
 //! unless its job has a [lease](mesos_api::lease), and its reports are discarded.
+//!
+//! `schedule.rs` opens slots where the planner places them, and `attempts.rs` ends or requeues their tasks.
+//! `tests/histories.rs` checks these rules in random histories with lost messages, partitions, clock steps
+//! and crashes of the leader.
 
 mod attempts;
 mod clients;

@@ -2,6 +2,8 @@
 //!
 //! The lost leader may have assigned further IDs, and may have started any job of the backup on an agent that the masters no
 //! longer know or reach. So the queue skips IDs, and starts no job of the backup until a lease of such an orphan would have expired.
+//!
+//! A worker that survives a restore keeps its outcome until it exits. All other workers are killed.
 
 use std::collections::BTreeSet;
 

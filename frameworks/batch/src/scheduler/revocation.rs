@@ -1,4 +1,6 @@
 //! Ends what was derived from a credential when that credential ends: jobs, their tokens, and the keys of step clients.
+//!
+//! The queue stores no credential itself.
 
 use libprocess::Time;
 use mesos_api::Timestamp;

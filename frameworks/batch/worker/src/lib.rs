@@ -8,6 +8,12 @@
 //! - The [step server](steps) serves `srun`.
 //!
 //! The executor and the runner share the state machine in `attempts`, which does no I/O.
+//!
+//! The agent's launcher calls the worker's entry point without an exec. `scratch.rs` gives a job its `TMPDIR`
+//! and a path to its shipped directory that is the same on all nodes, `affinity.rs` binds it to the CPUs that
+//! the planner has chosen, and `oom.rs` notices the kernel's kills.
+//!
+//! A worker runs one attempt at a time, and reaps all its processes before it starts the next.
 
 #![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
 

@@ -1,4 +1,7 @@
 //! Limits a request to the services that its client may see and change.
+//!
+//! A client sees a service only if it may see its tasks. Handlers read services through this module, and no
+//! event can be published without an `Audience`.
 
 use std::collections::BTreeMap;
 

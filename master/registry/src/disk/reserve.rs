@@ -2,6 +2,9 @@
 //!
 //! The reserve is a directory of preallocated files. A write that finds no space deletes one file, which frees blocks and an inode,
 //! and tries again. The files are created anew as soon as there is room.
+//!
+//! While a master's disk is full, new deploys, jobs and secrets are refused (`no_space` in
+//! `master/src/snapshot/`).
 
 use std::fs::{self, File};
 use std::io;

@@ -1,4 +1,6 @@
 //! Follows an agent whose hostname, IP address or ID has changed, and tells it from a copy of the agent.
+//!
+//! Only one process is admitted for each agent ID.
 
 use std::time::Duration;
 

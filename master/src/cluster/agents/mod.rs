@@ -1,4 +1,9 @@
 //! The agent table and the events that modify it.
+//!
+//! # Invariants
+//!
+//! - An agent is announced as admitted or unreachable only after a quorum has fsynced the registry operation.
+//! - The master accepts an agent's messages only about that agent and its tasks.
 
 mod drain;
 mod health;

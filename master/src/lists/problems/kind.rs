@@ -1,4 +1,6 @@
 //! The kinds of problems, each with its section in `docs/runbooks.md`.
+//!
+//! Every kind also has a metric.
 
 use mesos_api::problems::Condition;
 

@@ -1,6 +1,8 @@
 //! The HTTP client of the fetcher and of image pulls.
 //!
 //! It follows redirects itself, because the proxy and the credentials have to be chosen anew for each URL.
+//!
+//! Errors hold a URI only as a `RedactedUri`.
 
 mod forward;
 mod proxy;

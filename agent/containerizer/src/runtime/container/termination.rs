@@ -1,4 +1,6 @@
 //! Ends a container, and describes how it has ended.
+//!
+//! The root filesystem of a terminated container may still await its removal (`isolators/trash.rs`).
 
 use std::time::Duration;
 

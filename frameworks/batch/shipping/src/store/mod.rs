@@ -2,6 +2,9 @@
 //! memory.
 //!
 //! The queue authenticates a request, and passes it to the [`ShipmentStore`] on its own node, which asks all masters.
+//!
+//! Chunks are immutable, and are stored on a quorum of the masters' disks. `repair.rs` copies them to the
+//! others.
 
 pub(crate) mod disk;
 mod quorum;

@@ -1,4 +1,6 @@
 //! Every option and environment variable of `sbatch`, `srun` and `salloc`.
+//!
+//! An option is implemented, listed in `--help` as having no effect, or refused by name.
 
 use mesos_batch_api::{Gpus, Memory, hostlist};
 

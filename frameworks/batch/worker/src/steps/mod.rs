@@ -5,6 +5,9 @@
 //!
 //! Each resource belongs to a TCP connection. When a client dies, its ranks are killed and its CPUs are freed. A client
 //! that is only stopped keeps both, because its kernel still answers keepalive probes.
+//!
+//! `ledger.rs` and `placement.rs` decide without I/O. The rest moves streams with backpressure, so it is
+//! async code on its own thread instead of an actor.
 
 mod client;
 mod connection;

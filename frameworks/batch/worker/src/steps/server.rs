@@ -1,4 +1,7 @@
 //! The step server. It has its own thread, so that the output of ranks never delays the worker's timers.
+//!
+//! It parses no message before the peer has proven a key that the queue has listed. A signal never waits
+//! behind input or output.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;

@@ -2,6 +2,12 @@
 //!
 //! It converts apps to specs and back, and derives deployments from revisions. It stores only the settings of groups, and the last
 //! deletions.
+//!
+//! # Invariants
+//!
+//! - The core works on `ServiceSpec` alone, and a spec survives the way through an app unchanged.
+//! - The CLI and the web UI use this API only to import Marathon's apps. The browser tests fail on any
+//!   request to it.
 
 // | module | contents |
 // | --- | --- |

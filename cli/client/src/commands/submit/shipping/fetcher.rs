@@ -2,6 +2,8 @@
 //!
 //! Each task, node and attempt has paths of its own in `NAME.results`, so no file there meets another. Only the outputs that
 //! were declared on this machine are written anywhere else.
+//!
+//! A fetch follows no symlink.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
