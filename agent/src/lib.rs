@@ -37,6 +37,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test waits with a deadline"))]
 
 mod actor;
+mod error;
 mod flags;
 mod health;
 mod http;
@@ -49,6 +50,7 @@ mod router;
 mod start;
 mod status_updates;
 mod task_log;
+mod task_state;
 mod workload;
 
 pub use mesos_checkpoint::{CheckpointError, Disk, Write};
@@ -70,15 +72,16 @@ pub use mesos_containerizer::{
 };
 
 pub use self::actor::{Agent, Host, NotRegistered, StartContainerizer};
+pub use self::error::ReservationsError;
+pub use self::error::StartError;
 pub use self::flags::{
     ContainerizerFlags, DiskFlags, Flags, OversubscriptionFlags, ReconfigurationPolicy, Recover,
     SecurityFlags,
 };
-pub use self::recovery::resources::ReservationsError;
 pub use self::resources::Machine;
 pub use self::resources::oversubscription::{
     Estimate, Estimator, MakeEstimator, Observation, ObservedContainer, SystemLoad,
 };
 pub use self::router::PortHolder;
-pub use self::start::{Handle, Prepared, RELEASE_TIMEOUT, StartError, clean_up, prepare, reset_umask, start};
+pub use self::start::{Handle, Prepared, RELEASE_TIMEOUT, clean_up, prepare, reset_umask, start};
 pub use self::workload::unenforced_limit;

@@ -16,17 +16,15 @@ use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
 use mesos_api::usage::Group;
 use mesos_api::v1::{AgentInfo, ContainerId, DomainInfo};
-use mesos_checkpoint::{CheckpointError, FileSystem, Layout, Write};
+use mesos_checkpoint::{FileSystem, Layout, Write};
 use mesos_containerizer::docker::{self, Docker, EngineError};
 use mesos_containerizer::host::own_program;
 use mesos_containerizer::images::fetcher::FetcherSettings;
-use mesos_containerizer::isolators::IsolationError;
 use mesos_containerizer::network::cni::{self, agent_port};
-use mesos_containerizer::plan::{Isolator, IsolatorError, Isolators};
-use mesos_containerizer::runtime::fetcher_cache;
-use mesos_containerizer::runtime::supervision;
+use mesos_containerizer::plan::{Isolator, Isolators};
+use mesos_containerizer::runtime::{fetcher_cache, supervision};
 use mesos_containerizer::{ContainerizerSettings, MesosContainerizer, isolators};
-use mesos_detector::{HostPort, InvalidMasters, Masters};
+use mesos_detector::{HostPort, Masters};
 use mesos_http::files::Files;
 use mesos_supervisor::{Client, State};
 use nix::errno::Errno;
@@ -36,11 +34,11 @@ use nix::unistd::geteuid;
 
 use crate::actor::oversubscription::Oversubscription;
 use crate::actor::{Agent, Host, NotRegistered, Setup};
+use crate::error::StartError;
 use crate::flags::Flags;
 use crate::identity::Fingerprint;
 use crate::recovery;
 use crate::recovery::RecoveredState;
-use crate::recovery::resources::ReservationsError;
 use crate::resources::oversubscription::ConfigError;
 use crate::resources::{self, Machine, boot_id};
 use crate::router::Router;
@@ -51,108 +49,6 @@ const BACKOFF_FACTOR_MAX: Duration = Duration::from_secs(60);
 /// How long a starting agent waits for its port and `work_dir` lock. A child forked by a killed agent holds
 /// both until it calls `exec`.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// An error starting the agent.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// `--master` is invalid.
-    #[error("--master")]
-    Master(#[from] InvalidMasters),
-    /// A flag has an invalid value.
-    #[error("--{flag}: {reason}")]
-    Flag {
-        /// The name of the flag.
-        flag: &'static str,
-        /// Why the value is invalid.
-        reason: String,
-    },
-    /// `--resources` is invalid.
-    #[error("--resources")]
-    Resources(#[from] mesos_api::resources::ParseError),
-    /// `--attributes` is invalid.
-    #[error("--attributes")]
-    Attributes(#[from] mesos_api::attributes::AttributeError),
-    /// A hook has returned text that cannot be parsed.
-    #[error("the hook `{hook}` has returned an invalid value")]
-    Hook {
-        /// The name of the hook's method.
-        hook: &'static str,
-        /// Why the value is invalid.
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
-    /// `--isolation` is invalid.
-    #[error(transparent)]
-    Isolation(#[from] IsolationError),
-    /// An isolator cannot work on this machine.
-    #[error(transparent)]
-    Isolator(#[from] IsolatorError),
-    /// A checkpoint of the previous agent is corrupt or unreadable.
-    #[error(
-        "cannot recover the previous agent's tasks. To go on without the file, start once with --strict=false. Without \
-         its task log, the agent kills all its tasks"
-    )]
-    Damaged(#[from] CheckpointError),
-    /// The reservations and persistent volumes cannot be recovered.
-    #[error(transparent)]
-    Reservations(#[from] ReservationsError),
-    /// The previous agent's ID does not belong to this node's certificate, and its tasks may still be running.
-    #[error(
-        "the previous agent in {work_dir} ran without these --keys, and its tasks may still be running. Start the \
-        agent as before, or kill those tasks: mesos agent --master={master} --work_dir={work_dir} --recover=cleanup"
-    )]
-    OtherNode {
-        /// The value of `--master`.
-        master: String,
-        /// The value of `--work_dir`.
-        work_dir: String,
-    },
-    /// The configuration differs from the previous agent's, whose tasks may still be running.
-    #[error(
-        "{what} changed since the last start, and the previous agent's tasks may still be running; its settings are in \
-        {work_dir}/meta/slaves/latest. Start the agent as before; or with \
-        --reconfiguration_policy=additive, if you only added to it; or kill those tasks: \
-        mesos agent --master={master} --work_dir={work_dir} --recover=cleanup"
-    )]
-    Reconfigured {
-        /// The setting that changed.
-        what: &'static str,
-        /// `--master`
-        master: String,
-        /// `--work_dir`
-        work_dir: String,
-    },
-    /// The work directory cannot be used.
-    #[error("--work_dir: cannot use `{path}`")]
-    WorkDir {
-        /// The directory.
-        path: PathBuf,
-        /// The underlying I/O error.
-        source: io::Error,
-    },
-    /// Another agent uses the work directory.
-    #[error("--work_dir: another agent uses `{0}`. Stop that agent, or choose another directory")]
-    WorkDirInUse(PathBuf),
-    /// Tasks of an Apache Mesos agent are running in the work directory, and starting would kill them.
-    #[error(
-        "--work_dir: tasks of an Apache Mesos agent are running in `{0}`, and this agent cannot take them over. Start that \
-        agent again and drain it, then start this agent in the same directory"
-    )]
-    ApacheTasksRunning(PathBuf),
-    /// The containers of the previous agent cannot be listed.
-    #[error("cannot reach the supervisor in `{directory}`")]
-    Supervisor {
-        /// The supervisor's directory.
-        directory: PathBuf,
-        /// Why not.
-        source: mesos_supervisor::Error,
-    },
-    /// A container that no checkpoint names is still there after SIGKILL, and may still write to its volumes.
-    #[error(transparent)]
-    Unkillable(#[from] supervision::Unkillable),
-    /// The node could not spawn the agent actor.
-    #[error(transparent)]
-    Spawn(#[from] libprocess::SpawnError),
-}
 
 /// A handle to a running agent.
 #[derive(Clone)]

@@ -8,7 +8,8 @@ use mesos_api::v1::TaskState;
 use mesos_containerizer::host::machine::scalar_amount;
 
 use super::{Agent, AgentState};
-use crate::workload::{ExecutorState, FrameworkState, task_state};
+use crate::task_state;
+use crate::workload::{ExecutorState, FrameworkState};
 
 /// Counter names by terminal task state.
 const TERMINAL_COUNTERS: [(TaskState, &str); 5] = [

@@ -19,7 +19,6 @@ pub(crate) mod ownership;
 mod recovery;
 mod registration;
 mod routes;
-pub(crate) mod session;
 mod to_executor;
 mod updates;
 mod usage;

@@ -45,10 +45,10 @@ impl Agent {
     pub(super) fn acknowledged(&mut self, key: TaskKey, uuid: Vec<u8>, ctx: &mut Context<Self>) {
         let Some(helpers) = &self.helpers else { return };
         let at = key.clone();
-        let settled = ctx
+        let acknowledged = ctx
             .dispatch(&helpers.updates, move |manager, ctx| manager.acknowledge(&at, &uuid, ctx))
             .flatten();
-        ctx.then(settled, move |agent, settled, ctx| match settled {
+        ctx.then(acknowledged, move |agent, acknowledged, ctx| match acknowledged {
             Ok(Ok(true)) => {
                 agent.act(ctx, |workload| {
                     workload.terminal_update_acknowledged(&key.framework_id, &key.task_id)

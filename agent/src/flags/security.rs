@@ -10,7 +10,7 @@ use mesos_auth::token::Key;
 use mesos_auth::{Account, AuthPolicy, Permissions};
 use serde::Serialize;
 
-use crate::start::StartError;
+use crate::error::StartError;
 
 /// See [`Flags::security`](super::Flags::security).
 #[derive(Clone, Debug, Default, Args, Serialize)]

@@ -17,9 +17,8 @@ use mesos_http::{EventStream, Media};
 
 use crate::actor::Agent;
 use crate::peer::{self, PeerSocket};
-use crate::workload::{
-    Executor, ExecutorAddress, ExecutorCallError, ExecutorState, Subscription, task_state,
-};
+use crate::task_state;
+use crate::workload::{Executor, ExecutorAddress, ExecutorCallError, ExecutorState, Subscription};
 
 /// The interval between heartbeats on a stream.
 const HEARTBEAT: Duration = Duration::from_secs(30 * 60);

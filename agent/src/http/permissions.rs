@@ -5,7 +5,6 @@ use mesos_api::v1::agent::{Call, call};
 use mesos_api::v1::{CommandInfo, ContainerId, Operation};
 use mesos_auth::{Action, Permissions};
 
-use super::operator::containers_in;
 use crate::actor::Agent;
 use crate::actor::ownership::{named_user, owner, user_of};
 use crate::workload::{Executor, Framework};
@@ -149,4 +148,21 @@ pub(super) fn can_view_container(agent: &Agent, permissions: &Permissions, id: &
         Some(user) => permissions.allow(Action::ViewContainer, Some(&user)),
         None => permissions.allow(Action::ViewStandalone, None),
     }
+}
+
+/// Returns every container ID in any field of a call.
+pub(super) fn containers_in(call: &Call) -> impl Iterator<Item = &ContainerId> {
+    let all = [
+        call.launch_container.as_ref().map(|it| &it.container_id),
+        call.launch_nested_container.as_ref().map(|it| &it.container_id),
+        call.launch_nested_container_session.as_ref().map(|it| &it.container_id),
+        call.wait_container.as_ref().map(|it| &it.container_id),
+        call.wait_nested_container.as_ref().map(|it| &it.container_id),
+        call.kill_container.as_ref().map(|it| &it.container_id),
+        call.kill_nested_container.as_ref().map(|it| &it.container_id),
+        call.remove_container.as_ref().map(|it| &it.container_id),
+        call.remove_nested_container.as_ref().map(|it| &it.container_id),
+        call.attach_container_output.as_ref().map(|it| &it.container_id),
+    ];
+    all.into_iter().flatten()
 }

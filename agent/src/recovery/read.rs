@@ -15,7 +15,7 @@ use prost::Message;
 use super::{RecoveredFramework, RecoveredState};
 use crate::identity::{Fingerprint, Identity};
 use crate::task_log::{Record, State, TaskLog};
-use crate::workload::COMPLETED_FRAMEWORKS_MAX;
+use crate::task_state::COMPLETED_FRAMEWORKS_MAX;
 
 /// Marker file in the directory of an obsolete agent ID. It is written when a later agent first finds the
 /// directory, and its mtime starts the GC delay.

@@ -10,47 +10,12 @@ use std::path::{Path, PathBuf};
 
 use mesos_api::error::with_causes;
 use mesos_api::internal::ResourceState;
-use mesos_api::resources::{ResourceError, Resources, downgrade};
+use mesos_api::resources::{Resources, downgrade};
 use mesos_api::v1::{OperationState, Resource};
 use mesos_checkpoint::{CheckpointError, Disk, Layout, Write, is_mount, parse_records};
 use prost::Message;
 
-/// Why the agent cannot tell which of its resources are reserved.
-#[derive(Debug, thiserror::Error)]
-pub enum ReservationsError {
-    /// A checkpoint is unreadable, corrupt or truncated.
-    #[error(
-        "cannot recover the reservations and persistent volumes. Restore the file from a backup, or move it away if the other \
-        file in its directory is intact"
-    )]
-    Damaged(#[from] CheckpointError),
-    /// A checkpoint has a resource that is not valid.
-    #[error("cannot recover the reservations and persistent volumes: `{path}` has an invalid resource")]
-    Invalid {
-        /// The checkpoint.
-        path: PathBuf,
-        /// What is wrong with the resource.
-        source: ResourceError,
-    },
-    /// An Apache Mesos agent has left this target file, whose volumes it may have created or deleted only in part.
-    #[error(
-        "an Apache Mesos agent stopped while it was changing reservations or persistent volumes. Start that agent again until it \
-        has completed the change and removed `{0}`, or remove the file to discard the change"
-    )]
-    Unfinished(PathBuf),
-    /// A disk has a volume with data that the checkpoints do not explain.
-    #[error(
-        "`{volume}` may be a persistent volume with data, but --work_dir has no record of it, so its disk would be offered as \
-        free. Use the --work_dir of the agent that created the volume. To start without its reservation, and keep its files, \
-        create the file `{consent}`"
-    )]
-    UnknownVolume {
-        /// The first such volume.
-        volume: PathBuf,
-        /// The file by which an operator accepts such volumes.
-        consent: PathBuf,
-    },
-}
+use crate::error::ReservationsError;
 
 /// Returns the write of `resources.info`, in the format from before reservation refinement where that is possible.
 pub(crate) fn write_for_rollback(layout: &Layout, mut resources: Vec<Resource>) -> Write {

@@ -6,7 +6,7 @@ use mesos_api::hooks::Hooks;
 use mesos_api::resources::{Name, Resources};
 use mesos_api::v1::AgentInfo;
 
-use crate::start::StartError;
+use crate::error::StartError;
 
 /// Adds the resources and attributes that hooks return, replacing any with the same name.
 ///

@@ -12,9 +12,8 @@ use mesos_api::error::with_causes;
 use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::{ContainerId, FrameworkId};
 
-use super::streams::{AcknowledgeError, Effect, Streams, TaskKey, UpdateError};
+use super::streams::{AcknowledgeError, Effect, RecoveredUpdates, Streams, TaskKey, UpdateError};
 use crate::task_log::{RETRY_INTERVAL, Record, TaskLog, Unwritten};
-use crate::workload::RecoveredUpdates;
 
 type Then = Box<dyn FnOnce(&mut StatusUpdateManager, &mut Context<StatusUpdateManager>) + Send>;
 
@@ -106,11 +105,11 @@ impl StatusUpdateManager {
         if let Some(timer) = self.timers.remove(key) {
             timer.cancel();
         }
-        let (promise, settled) = Promise::new();
+        let (promise, result) = Promise::new();
         self.perform(ctx);
         self.after_writes(on_disk, move |_, _| promise.set(Ok(was_last)), ctx);
         self.flush(ctx);
-        settled
+        result
     }
 
     /// Calls `f` once all updates so far have been written.

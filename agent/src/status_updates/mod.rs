@@ -1,7 +1,7 @@
 //! At-least-once delivery of status updates: each is checkpointed, forwarded, and retried until acknowledged.
 
 mod manager;
-mod streams;
+pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
 

@@ -14,8 +14,7 @@ use mesos_api::v1::{ContainerId, FrameworkId, TaskId, TaskStatus};
 use prost::Message as _;
 
 use crate::task_log::record::{Acknowledged, Record, Update};
-use crate::workload::RecoveredUpdates;
-use crate::workload::task_state::{self, ACKNOWLEDGED_UUIDS_MAX};
+use crate::task_state::{self, ACKNOWLEDGED_UUIDS_MAX};
 
 /// The initial retry interval.
 pub(super) const RETRY_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -336,4 +335,16 @@ fn shorten(status: &mut TaskStatus) {
         uuid: status.uuid.take(),
         ..Default::default()
     };
+}
+
+/// The checkpointed status updates of one task.
+#[derive(Debug)]
+pub(crate) struct RecoveredUpdates {
+    pub(crate) framework_id: FrameworkId,
+    pub(crate) task_id: TaskId,
+    /// The container of its executor.
+    pub(crate) container_id: ContainerId,
+    /// Unacknowledged updates, oldest first.
+    pub(crate) pending: Vec<StatusUpdate>,
+    pub(crate) acknowledged: Vec<Vec<u8>>,
 }

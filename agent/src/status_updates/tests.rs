@@ -277,7 +277,7 @@ mod histories {
     use super::*;
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum Action {
         Update,
         Acknowledge(u8),
         Timeout(u8),
@@ -285,13 +285,13 @@ mod histories {
         Resume,
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn step() -> impl Strategy<Value = Action> {
         prop_oneof![
-            3 => Just(Step::Update),
-            3 => (0u8..20).prop_map(Step::Acknowledge),
-            2 => (0u8..20).prop_map(Step::Timeout),
-            1 => Just(Step::Pause),
-            1 => Just(Step::Resume),
+            3 => Just(Action::Update),
+            3 => (0u8..20).prop_map(Action::Acknowledge),
+            2 => (0u8..20).prop_map(Action::Timeout),
+            1 => Just(Action::Pause),
+            1 => Just(Action::Resume),
         ]
     }
 
@@ -318,11 +318,11 @@ mod histories {
                 };
                 for step in steps {
                     let effects = match step {
-                        Step::Update => {
+                        Action::Update => {
                             n += 1;
                             streams.update(update("t", n - 1, TaskState::TaskRunning), container()).unwrap()
                         }
-                        Step::Acknowledge(uuid) => match streams.acknowledge(&key("t"), &[uuid; 16]) {
+                        Action::Acknowledge(uuid) => match streams.acknowledge(&key("t"), &[uuid; 16]) {
                             Ok(done) => {
                                 prop_assert_eq!(uuid, acknowledged);
                                 acknowledged += 1;
@@ -330,9 +330,9 @@ mod histories {
                             }
                             Err(_) => vec![],
                         },
-                        Step::Timeout(uuid) => streams.timeout(&key("t"), &[uuid; 16]),
-                        Step::Pause => { streams.pause(); vec![] }
-                        Step::Resume => streams.resume(),
+                        Action::Timeout(uuid) => streams.timeout(&key("t"), &[uuid; 16]),
+                        Action::Pause => { streams.pause(); vec![] }
+                        Action::Resume => streams.resume(),
                     };
                     check(&effects, acknowledged)?;
                 }

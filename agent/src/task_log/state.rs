@@ -6,7 +6,7 @@ use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::{AgentId, ContainerId, FrameworkId, TaskId};
 
 use super::record::{ContainerCheckpoint, ExecutorCheckpoint, FrameworkCheckpoint, Record, TaskCheckpoint};
-use crate::workload::task_state::{self, ACKNOWLEDGED_UUIDS_MAX, COMPLETED_TASKS_MAX};
+use crate::task_state::{self, ACKNOWLEDGED_UUIDS_MAX, COMPLETED_TASKS_MAX};
 
 /// The budget for completed executors: more than a thousand of an ordinary size.
 const HISTORY_BYTES_MAX: usize = 2 << 20;

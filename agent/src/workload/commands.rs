@@ -21,11 +21,10 @@ use mesos_containerizer::{Cause, ProgramEnd, TaskConfig, Termination};
 use mesos_executors::kill::{KillReason, SHUTDOWN_SLACK, grace, terminal_state};
 use mesos_executors::{reports_health_details, supports_killing};
 
-use super::{
-    Admission, Effect, Executor, ExecutorAddress, ExecutorState, FrameworkState, Workload, task_state,
-};
+use super::{Admission, Effect, Executor, ExecutorAddress, ExecutorState, FrameworkState, Workload};
 use crate::flags::Flags;
 use crate::task_log::record::{Record, Registered};
+use crate::task_state;
 
 /// Returns whether a command task with this container runs without an executor process.
 pub(super) fn needs_no_executor(container: Option<&ContainerInfo>, flags: &Flags) -> bool {

@@ -7,7 +7,8 @@ use mesos_checkpoint::Write;
 use tracing::info;
 
 use super::framework::is_capable_of;
-use super::{Effect, Workload, task_state};
+use super::{Effect, Workload};
+use crate::task_state;
 
 impl Workload {
     /// Starts or updates a drain. The master may repeat the request.

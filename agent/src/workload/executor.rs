@@ -15,7 +15,8 @@ use mesos_auth::admission::{Needs, Nesting, Privilege};
 use mesos_containerizer::host::machine::scalar_amount;
 use mesos_containerizer::{ResourceLimits, Termination};
 
-use super::{COMPLETED_TASKS_MAX, Effect, ExecutorAddress, ExecutorEvent, ExecutorNotification, task_state};
+use super::{Effect, ExecutorAddress, ExecutorEvent, ExecutorNotification};
+use crate::task_state::{self, COMPLETED_TASKS_MAX};
 
 /// An executor's lifecycle state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,6 @@ mod master;
 mod pulls;
 mod record;
 mod recovery;
-pub(crate) mod task_state;
 mod termination;
 #[cfg(test)]
 mod tests;
@@ -49,14 +48,10 @@ pub(crate) use self::executor_registration::{ExecutorCallError, Subscription};
 pub(crate) use self::framework::{Framework, FrameworkState};
 pub(crate) use self::launch::{BATCH_WORKER_ARGUMENTS, DEFAULT_EXECUTOR_ARGUMENTS, RunTask, staging_task};
 pub(crate) use self::record::Admission;
-pub(crate) use self::recovery::RecoveredUpdates;
-use self::task_state::COMPLETED_TASKS_MAX;
 pub(crate) use self::updates::describe;
 use crate::flags::Flags;
 use crate::task_log::Record;
-
-/// Maximum number of completed frameworks to keep.
-pub(crate) const COMPLETED_FRAMEWORKS_MAX: usize = 50;
+use crate::task_state::{COMPLETED_FRAMEWORKS_MAX, COMPLETED_TASKS_MAX};
 
 /// Where to send an executor's events.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,31 +7,18 @@
 use std::sync::Arc;
 
 use libprocess::{Time, Upid};
-use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::task_status::Reason;
-use mesos_api::v1::{ContainerId, ContainerInfo, FrameworkId, TaskId, TaskState};
+use mesos_api::v1::{ContainerId, ContainerInfo, FrameworkId, TaskState};
 use mesos_checkpoint::ExecutorPath;
 use mesos_containerizer::{ContainerConfig, TaskConfig, Termination};
 use tracing::info;
 
 use super::framework::{dropped, state_or_lost};
-use super::{
-    Effect, Executor, ExecutorAddress, ExecutorState, Framework, FrameworkState, Workload, task_state,
-};
+use super::{Effect, Executor, ExecutorAddress, ExecutorState, Framework, FrameworkState, Workload};
 use crate::recovery::{RecoveredFramework, RecoveredState};
+use crate::status_updates::streams::RecoveredUpdates;
 use crate::task_log::record::ExecutorCheckpoint;
-
-/// The checkpointed status updates of one task.
-#[derive(Debug)]
-pub(crate) struct RecoveredUpdates {
-    pub(crate) framework_id: FrameworkId,
-    pub(crate) task_id: TaskId,
-    /// The container of its executor.
-    pub(crate) container_id: ContainerId,
-    /// Unacknowledged updates, oldest first.
-    pub(crate) pending: Vec<StatusUpdate>,
-    pub(crate) acknowledged: Vec<Vec<u8>>,
-}
+use crate::task_state;
 
 impl Workload {
     /// Restores the workload from checkpoints. Returns the tasks' status updates.

@@ -11,8 +11,9 @@ use mesos_containerizer::Termination;
 use tracing::info;
 
 use super::framework::{dropped, state_or_lost};
-use super::{COMPLETED_FRAMEWORKS_MAX, Effect, ExecutorState, FrameworkState, Workload, history, launch};
+use super::{Effect, ExecutorState, FrameworkState, Workload, history, launch};
 use crate::task_log::record::{Completed, Record};
+use crate::task_state::COMPLETED_FRAMEWORKS_MAX;
 
 impl Workload {
     /// Records the PID and networks of a launched container.
@@ -112,10 +113,10 @@ impl Workload {
         let at_most = self.settings.flags.max_completed_executors_per_framework;
         let Some((framework, executor_id)) = self.framework_mut(container_id) else { return };
         let ignores_acknowledgements = terminating || framework.state == FrameworkState::Terminating;
-        let settled = framework.executors.get(&executor_id).is_some_and(|e| {
+        let is_finished = framework.executors.get(&executor_id).is_some_and(|e| {
             e.state == ExecutorState::Terminated && (e.is_idle() || ignores_acknowledgements)
         });
-        if !settled {
+        if !is_finished {
             return;
         }
         let Some(mut executor) = framework.executors.remove(&executor_id) else { return };

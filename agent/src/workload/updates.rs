@@ -11,8 +11,9 @@ use tracing::debug;
 
 use super::{
     Effect, Executor, ExecutorAddress, ExecutorEvent, ExecutorNotification, ExecutorState, FrameworkState,
-    Workload, launch, task_state,
+    Workload, launch,
 };
+use crate::task_state;
 
 /// How many of an executor's most recent updates are held until it reregisters.
 const EARLY_UPDATES_MAX: usize = 64;

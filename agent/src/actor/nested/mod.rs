@@ -1,6 +1,7 @@
 //! Nested containers, such as one per task of a task group, and standalone containers. Both are launched and
 //! removed through agent API calls rather than by the master.
 
+pub(crate) mod relay;
 mod session;
 mod standalone;
 
@@ -24,7 +25,7 @@ use nix::sys::signal::Signal;
 pub(crate) use self::session::{AttachTarget, Console, SessionLaunch, SessionTarget};
 use super::Agent;
 use super::ownership::named_user;
-use crate::actor::session::Session;
+use crate::actor::nested::relay::Session;
 use crate::task_log::record::{ContainerCheckpoint, Record};
 use crate::workload::ExecutorState;
 

@@ -14,8 +14,8 @@ use mesos_containerizer::{ContainerConfig, Report, Stdio};
 
 use super::{NestedContainer, Refused, unknown};
 use crate::actor::Agent;
+use crate::actor::nested::relay::Session;
 use crate::actor::ownership::authorize_container;
-use crate::actor::session::Session;
 
 /// A request to run a command in an existing container.
 pub(crate) struct SessionLaunch {

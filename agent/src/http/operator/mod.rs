@@ -10,7 +10,6 @@ mod standalone;
 
 use libprocess::http::{Answer, Method, Principal, Request, Response, StatusCode};
 use libprocess::{Context, Future, Upid};
-use mesos_api::v1::ContainerId;
 use mesos_api::v1::agent::{Call, Response as Said, call};
 use mesos_auth::directory::teams::Team;
 use mesos_auth::gate::forbidden;
@@ -23,6 +22,7 @@ use prost::Message as _;
 
 use super::permissions::{authorize_call, is_own};
 use super::sessions;
+use super::sessions::ResponseFormat;
 use crate::actor::Agent;
 use crate::actor::nested::Refused;
 
@@ -30,14 +30,6 @@ mesos_http::common_calls!(mesos_api::v1::agent);
 
 /// The result of a call: a status with an optional response, or an error.
 type Reply = Result<(StatusCode, Option<Said>), Refused>;
-
-/// The negotiated response format.
-#[derive(Clone, Copy)]
-pub(super) struct ResponseFormat {
-    pub(super) media: Media,
-    /// Whether the response is a stream with `Content-Type: application/recordio`.
-    pub(super) is_recordio: bool,
-}
 
 pub(super) fn call(agent: &mut Agent, mut request: Request, ctx: &mut Context<Agent>) -> Answer {
     if let Some(body) = request.incoming.take() {
@@ -158,23 +150,6 @@ impl Agent {
             ctx.send(&to, AgentCallResponse { id: ask.id, status: status.as_u16(), body });
         });
     }
-}
-
-/// Returns every container ID in any field of a call.
-pub(super) fn containers_in(call: &Call) -> impl Iterator<Item = &ContainerId> {
-    let all = [
-        call.launch_container.as_ref().map(|it| &it.container_id),
-        call.launch_nested_container.as_ref().map(|it| &it.container_id),
-        call.launch_nested_container_session.as_ref().map(|it| &it.container_id),
-        call.wait_container.as_ref().map(|it| &it.container_id),
-        call.wait_nested_container.as_ref().map(|it| &it.container_id),
-        call.kill_container.as_ref().map(|it| &it.container_id),
-        call.kill_nested_container.as_ref().map(|it| &it.container_id),
-        call.remove_container.as_ref().map(|it| &it.container_id),
-        call.remove_nested_container.as_ref().map(|it| &it.container_id),
-        call.attach_container_output.as_ref().map(|it| &it.container_id),
-    ];
-    all.into_iter().flatten()
 }
 
 fn missing(kind: call::Type) -> Refused {

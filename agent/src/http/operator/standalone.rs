@@ -5,7 +5,7 @@ use mesos_api::v1::agent::{Call, call};
 use mesos_auth::admission::{Needs, Nesting, Refusal, admit_to_team};
 use mesos_auth::directory::teams::Team;
 
-use super::containers_in;
+use crate::http::permissions::containers_in;
 
 /// Why a call is outside the grant.
 #[derive(Debug, thiserror::Error)]

@@ -17,13 +17,12 @@ use mesos_auth::gate::forbidden;
 use mesos_auth::grant::Grant;
 use mesos_auth::{Action, Permissions};
 use mesos_containerizer::host::terminal;
-use mesos_http::EventStream;
+use mesos_http::{EventStream, Media};
 
 pub(super) use self::feed::attach_input;
-use super::operator::ResponseFormat;
 use crate::actor::Agent;
+use crate::actor::nested::relay::{Client, Session, SessionInput};
 use crate::actor::nested::{AttachTarget, SessionTarget};
-use crate::actor::session::{Client, Session, SessionInput};
 
 fn unavailable() -> Response {
     Response::new(StatusCode::SERVICE_UNAVAILABLE)
@@ -143,4 +142,12 @@ pub(super) fn attach_output(
             response
         }
     })
+}
+
+/// The negotiated response format.
+#[derive(Clone, Copy)]
+pub(super) struct ResponseFormat {
+    pub(super) media: Media,
+    /// Whether the response is a stream with `Content-Type: application/recordio`.
+    pub(super) is_recordio: bool,
 }

@@ -5,7 +5,7 @@ use super::{ConfigError, Controller, Correction, Observation, ObservedContainer,
 
 /// Cooldown between preemptions. PSI averages over 10 seconds, so it takes that long to reflect the last
 /// preemption.
-const SETTLE_SECS: f64 = 10.0;
+const COOLDOWN_SECS: f64 = 10.0;
 
 pub(super) struct Pressure {
     /// Thresholds in percent for CPU, memory and I/O pressure.
@@ -46,7 +46,7 @@ fn largest<'a>(
 
 impl Controller for Pressure {
     fn correct(&mut self, seen: &Observation) -> Option<Correction> {
-        if self.last.is_some_and(|last| seen.now - last < SETTLE_SECS) {
+        if self.last.is_some_and(|last| seen.now - last < COOLDOWN_SECS) {
             return None;
         }
         let mut compared = self.most.iter().zip(seen.system_load.pressure).zip(KINDS);

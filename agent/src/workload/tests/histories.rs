@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[derive(Debug, Clone)]
-enum Step {
+enum Action {
     RunCommand,
     RunOn(u8),
     Kill(usize),
@@ -25,20 +25,20 @@ enum Step {
     Command(usize, u8),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = Action> {
     prop_oneof![
-        2 => Just(Step::RunCommand),
-        3 => (0u8..3).prop_map(Step::RunOn),
-        2 => (0usize..20).prop_map(Step::Kill),
-        2 => (0u8..3).prop_map(Step::Register),
-        2 => (0u8..3).prop_map(Step::Subscribe),
-        1 => (0usize..4).prop_map(Step::Closed),
-        4 => (0usize..20, any::<bool>()).prop_map(|(task, end)| Step::Report(task, end)),
-        3 => Just(Step::Acknowledge),
-        2 => (0usize..4).prop_map(Step::Terminate),
-        1 => (0usize..4).prop_map(Step::RegistrationTimeout),
-        1 => (0u8..3).prop_map(Step::ShutdownExecutor),
-        6 => (0usize..4, 0u8..4).prop_map(|(container, kind)| Step::Command(container, kind)),
+        2 => Just(Action::RunCommand),
+        3 => (0u8..3).prop_map(Action::RunOn),
+        2 => (0usize..20).prop_map(Action::Kill),
+        2 => (0u8..3).prop_map(Action::Register),
+        2 => (0u8..3).prop_map(Action::Subscribe),
+        1 => (0usize..4).prop_map(Action::Closed),
+        4 => (0usize..20, any::<bool>()).prop_map(|(task, end)| Action::Report(task, end)),
+        3 => Just(Action::Acknowledge),
+        2 => (0usize..4).prop_map(Action::Terminate),
+        1 => (0usize..4).prop_map(Action::RegistrationTimeout),
+        1 => (0u8..3).prop_map(Action::ShutdownExecutor),
+        6 => (0usize..4, 0u8..4).prop_map(|(container, kind)| Action::Command(container, kind)),
     ]
 }
 
@@ -99,12 +99,12 @@ impl History {
         self.step(|workload| workload.terminal_update_acknowledged(&fw(), &id));
     }
 
-    fn take(&mut self, step: Step) {
+    fn take(&mut self, step: Action) {
         let nth = |set: &BTreeSet<ContainerId>, n: usize| set.iter().nth(n % set.len().max(1)).cloned();
         match step {
-            Step::RunCommand => self.run(command_task),
-            Step::RunOn(executor) => self.run(|id| executor_task(id, &format!("e{executor}"))),
-            Step::Kill(task) => {
+            Action::RunCommand => self.run(command_task),
+            Action::RunOn(executor) => self.run(|id| executor_task(id, &format!("e{executor}"))),
+            Action::Kill(task) => {
                 // Killing a terminated task deliberately sends another terminal update, so skip terminated
                 // tasks.
                 let known = |task: &&String| !self.ends.contains_key(*task);
@@ -113,20 +113,20 @@ impl History {
                     self.step(|workload| workload.kill_task(&fw(), &id, None));
                 }
             }
-            Step::Register(executor) => {
+            Action::Register(executor) => {
                 let id = ExecutorId::from(format!("e{executor}"));
                 self.step(|workload| workload.register_executor(&fw(), &id, None, pid()));
             }
-            Step::Subscribe(executor) => {
+            Action::Subscribe(executor) => {
                 let id = ExecutorId::from(format!("e{executor}"));
                 let _ = self.step(|workload| workload.subscribe(&fw(), &id, &[], vec![]));
             }
-            Step::Closed(container) => {
+            Action::Closed(container) => {
                 if let Some(container) = nth(&self.alive, container) {
                     self.step(|workload| workload.stream_closed(&container));
                 }
             }
-            Step::Report(task, end) => {
+            Action::Report(task, end) => {
                 let Some(task) = self.tasks.get(task).filter(|task| !self.acknowledged.contains(*task))
                 else {
                     return;
@@ -148,7 +148,7 @@ impl History {
                 };
                 self.step(|workload| workload.status_update(update, address)).unwrap();
             }
-            Step::Command(container, kind) => {
+            Action::Command(container, kind) => {
                 let is_command = |id: &ContainerId| {
                     self.scenario.workload.executor_of(id).is_some_and(|it| it.for_command_task)
                 };
@@ -163,23 +163,23 @@ impl History {
                     }
                 }
             }
-            Step::Acknowledge => {
+            Action::Acknowledge => {
                 if !self.to_acknowledge.is_empty() {
                     let task = self.to_acknowledge.remove(0);
                     self.acknowledge(task);
                 }
             }
-            Step::Terminate(container) => {
+            Action::Terminate(container) => {
                 if let Some(container) = nth(&self.alive, container) {
                     self.terminate(&container);
                 }
             }
-            Step::RegistrationTimeout(container) => {
+            Action::RegistrationTimeout(container) => {
                 if let Some(container) = nth(&self.alive, container) {
                     self.step(|workload| workload.registration_timeout(&container));
                 }
             }
-            Step::ShutdownExecutor(executor) => {
+            Action::ShutdownExecutor(executor) => {
                 let id = ExecutorId::from(format!("e{executor}"));
                 self.step(|workload| workload.shutdown_executor(&fw(), &id));
             }

@@ -24,6 +24,7 @@ use uuid::Uuid;
 use super::*;
 use crate::recovery::{RecoveredFramework, RecoveredState};
 use crate::task_log::record::{ContainerCheckpoint, ExecutorCheckpoint, TaskCheckpoint};
+use crate::task_state;
 
 struct Scenario {
     workload: Workload,

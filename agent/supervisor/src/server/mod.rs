@@ -91,7 +91,7 @@ fn run() -> io::Result<()> {
         while wakeups.read_signal()?.is_some() {}
         server.reap(None);
         server.serve();
-        server.settle();
+        server.report_exits();
         if server.agent.is_none() && server.table.have_all_exited() && server.retire() {
             return Ok(());
         }
@@ -298,7 +298,7 @@ impl Server {
 
     /// Reports the containers of which nothing is left. A killed process that is blocked in the kernel delays that for as long
     /// as it takes, because it may still be writing to a volume.
-    fn settle(&mut self) {
+    fn report_exits(&mut self) {
         if self.exiting.is_empty() {
             return;
         }
@@ -311,7 +311,7 @@ impl Server {
                 quiet.insert(name.clone());
             }
         }
-        for name in self.table.settle(|name| quiet.contains(name)) {
+        for name in self.table.report_exits(|name| quiet.contains(name)) {
             self.held.remove(&name);
             self.exiting.remove(&name);
         }

@@ -228,9 +228,9 @@ impl Table {
     }
 
     /// Reports the exit of each container that is quiet, and whose nested containers have exited. Returns their names.
-    pub(crate) fn settle(&mut self, is_quiet: impl Fn(&str) -> bool) -> Vec<String> {
-        let mut settled = Vec::new();
-        while let Some((name, exit)) = self.next_to_settle(&is_quiet) {
+    pub(crate) fn report_exits(&mut self, is_quiet: impl Fn(&str) -> bool) -> Vec<String> {
+        let mut reported = Vec::new();
+        while let Some((name, exit)) = self.next_exit(&is_quiet) {
             self.effects.push(Effect::Send(Event::Exited(name.clone(), exit.clone())));
             if let Some(container) = self.containers.get_mut(&name) {
                 container.status.state = State::Exited(exit);
@@ -238,12 +238,12 @@ impl Table {
                     self.acknowledge(&name);
                 }
             }
-            settled.push(name);
+            reported.push(name);
         }
-        settled
+        reported
     }
 
-    fn next_to_settle(&self, is_quiet: impl Fn(&str) -> bool) -> Option<(String, Exit)> {
+    fn next_exit(&self, is_quiet: impl Fn(&str) -> bool) -> Option<(String, Exit)> {
         self.containers.iter().find_map(|(name, container)| {
             let State::Exiting(exit) = &container.status.state else { return None };
             let mut nested = self.containers.values().filter(|it| it.parent.as_ref() == Some(name));

@@ -165,7 +165,7 @@ impl World {
             4 if flag => self.table.kill(name),
             4 => self.table.signal(name, Delivery::All(1)),
             5 if self.alive.remove(name).is_some() => self.table.reaped(name, 0, None),
-            6 => drop(self.table.settle(|it| flag || it != name)),
+            6 => drop(self.table.report_exits(|it| flag || it != name)),
             7 => {
                 if !self.unreported.contains_key(name) {
                     self.forget(name);

@@ -1,9 +1,12 @@
-//! Reads and records the states of tasks.
+//! Reads and records the states of tasks, and limits how much of their history is kept.
 
 use mesos_api::v1::{Task, TaskState, TaskStatus};
 
 /// Maximum number of completed tasks to keep per executor.
 pub(crate) const COMPLETED_TASKS_MAX: usize = 200;
+
+/// Maximum number of completed frameworks to keep.
+pub(crate) const COMPLETED_FRAMEWORKS_MAX: usize = 50;
 /// Acknowledged UUIDs kept per task for deduplication. An executor resends only updates that the agent has
 /// not acknowledged, so older duplicates do not occur.
 pub(crate) const ACKNOWLEDGED_UUIDS_MAX: usize = 1_000;
