@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesos_api::resources::{Entry, Name};
+use mesos_api::resources::{Entry, Name, Resources};
 use slab::Slab;
 
 use crate::policy::{Claimant, Policy, Rank, SharedPolicy, StrictPriority};
@@ -233,6 +233,16 @@ impl Pool {
             counts.then(|| (id, amount as f64 / name.total_f64))
         })
     }
+}
+
+/// Returns true if quota counts `entry`: an unreserved, non-revocable scalar.
+pub(crate) fn is_plain(entry: &Entry) -> bool {
+    entry.scalar().is_some() && !entry.is_reserved() && !entry.is_revocable()
+}
+
+/// Returns the amounts in `resources` that quota counts.
+pub(crate) fn plain_amounts(resources: &Resources, pool: &Pool) -> Amounts {
+    pool.amounts(resources.iter().filter(|entry| is_plain(entry)))
 }
 
 #[cfg(test)]

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use mesos_api::resources::Resources;
 use mesos_api::v1::AgentId;
 
-use crate::amounts::Amounts;
-use crate::quota::plain_amounts;
+use crate::amounts::{Amounts, plain_amounts};
 use crate::tables::keys::{AgentKey, ClientKey};
 use crate::{Allocator, Time};
 

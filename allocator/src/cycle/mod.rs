@@ -95,7 +95,7 @@ impl Allocator {
             return Allocation::default();
         }
         self.expire_offer_filters(now);
-        self.release_held_back();
+        self.resume_held_back();
         let is_full = self.candidates.all;
         if is_full {
             self.rounds.begin_full_cycle();

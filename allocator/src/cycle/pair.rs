@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use mesos_api::resources::{Entry, Name, Resources, Scalar};
 
-use crate::amounts::{Amounts, NameId, Pool};
-use crate::quota::{QuotaAccount, QuotaLedger, is_plain, plain_amounts};
+use crate::amounts::{Amounts, NameId, Pool, is_plain, plain_amounts};
+use crate::quota::{QuotaAccount, QuotaLedger};
 use crate::tables::agents::Agent;
 use crate::tables::frameworks::{Client, Framework, Role};
 use crate::{Options, Time};

@@ -88,7 +88,7 @@ impl Allocator {
     }
 
     /// Unsettles agents with held-back resources if limits or headroom now allow more.
-    pub(crate) fn release_held_back(&mut self) {
+    pub(crate) fn resume_held_back(&mut self) {
         if std::mem::take(&mut self.quota_changed) {
             for (agent, state) in &mut self.agents {
                 state.held_back.clear();

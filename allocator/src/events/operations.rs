@@ -4,7 +4,7 @@ use mesos_api::resources::{Conversion, Resources};
 use mesos_api::v1::{AgentId, FrameworkId};
 
 use super::{Result, check_allocated};
-use crate::quota::plain_amounts;
+use crate::amounts::plain_amounts;
 use crate::tables::keys::AgentKey;
 use crate::{Allocator, AllocatorError};
 

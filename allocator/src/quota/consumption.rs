@@ -8,8 +8,8 @@ use mesos_api::resources::Resources;
 use mesos_api::roles::top_level;
 
 use crate::Allocator;
-use crate::amounts::Amounts;
-use crate::quota::{Quota, QuotaLedger, plain_amounts};
+use crate::amounts::{Amounts, plain_amounts};
+use crate::quota::{Quota, QuotaLedger};
 use crate::tables::bits::BitSet;
 use crate::tables::keys::{AgentKey, ClientKey, QuotaKey, RoleKey};
 

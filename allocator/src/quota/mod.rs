@@ -13,7 +13,7 @@ mod consumption;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesos_api::resources::{Entry, Limits, Name, Quantities, Resources};
+use mesos_api::resources::{Limits, Name, Quantities};
 use slab::Slab;
 
 use crate::InvariantViolation;
@@ -248,16 +248,6 @@ impl QuotaLedger {
             Err(InvariantViolation::RequiredMismatch)
         }
     }
-}
-
-/// Returns true if quota counts `entry`: an unreserved, non-revocable scalar.
-pub(crate) fn is_plain(entry: &Entry) -> bool {
-    entry.scalar().is_some() && !entry.is_reserved() && !entry.is_revocable()
-}
-
-/// Returns the amounts in `resources` that quota counts.
-pub(crate) fn plain_amounts(resources: &Resources, pool: &Pool) -> Amounts {
-    pool.amounts(resources.iter().filter(|entry| is_plain(entry)))
 }
 
 /// The sets of minimum offer amounts, restricted to cpus, mem, disk and gpus. An offer must satisfy one set.

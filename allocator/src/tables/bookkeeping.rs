@@ -8,8 +8,7 @@ use mesos_api::roles::top_level;
 use mesos_api::v1::FrameworkInfo;
 
 use crate::Allocator;
-use crate::amounts::{Amounts, Pool};
-use crate::quota::plain_amounts;
+use crate::amounts::{Amounts, Pool, plain_amounts};
 use crate::sorter::Sorter;
 use crate::tables::frameworks::{Client, Role, min_allocatable};
 use crate::tables::keys::{AgentKey, ClientKey, FrameworkKey, RoleKey};

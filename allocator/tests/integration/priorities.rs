@@ -62,19 +62,19 @@ impl World {
         [0, 1, 2, 3].map(|role| self.running.iter().filter(|(owner, ..)| *owner == role).count())
     }
 
-    fn apply(&mut self, step: &Step) {
+    fn apply(&mut self, step: &Action) {
         let AllocatorFixture { allocator, now, .. } = &mut self.fixture;
         match *step {
-            Step::Prioritize(role, priority) => {
+            Action::Prioritize(role, priority) => {
                 self.priorities[role] = priority;
                 allocator.update_priorities(&BTreeMap::from([(ROLES[role].to_owned(), priority)])).unwrap();
             }
-            Step::Want(role, n) => {
+            Action::Want(role, n) => {
                 self.n_wanted[role] += n;
                 allocator.revive_offers(&framework_id(ROLES[role]), &Default::default()).unwrap();
             }
-            Step::End(_) if self.running.is_empty() => {}
-            Step::End(nth) => {
+            Action::End(_) if self.running.is_empty() => {}
+            Action::End(nth) => {
                 let (role, agent, held) = self.running.remove(nth % self.running.len());
                 allocator
                     .recover_resources(*now, &framework_id(ROLES[role]), &agent_id(&agent), &held, None, true)
@@ -117,22 +117,22 @@ impl World {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum Action {
     Prioritize(usize, i32),
     Want(usize, usize),
     End(usize),
 }
 
-fn history() -> impl Strategy<Value = Vec<Step>> {
+fn history() -> impl Strategy<Value = Vec<Action>> {
     let step = prop_oneof![
-        1 => (0..4usize, -1..2i32).prop_map(|(role, priority)| Step::Prioritize(role, priority)),
-        2 => (0..4usize, 1..6usize).prop_map(|(role, n)| Step::Want(role, n)),
-        5 => any::<usize>().prop_map(Step::End),
+        1 => (0..4usize, -1..2i32).prop_map(|(role, priority)| Action::Prioritize(role, priority)),
+        2 => (0..4usize, 1..6usize).prop_map(|(role, n)| Action::Want(role, n)),
+        5 => any::<usize>().prop_map(Action::End),
     ];
     vec(step, 0..60)
 }
 
-fn run(mut world: World, steps: &[Step]) -> World {
+fn run(mut world: World, steps: &[Action]) -> World {
     for step in steps {
         world.apply(step);
         world.settle();
@@ -159,11 +159,11 @@ proptest! {
     #[test]
     fn equal_priorities_share_by_drf(steps in history(), seed: u64) {
         let mut world = run(World::new(None, seed), &steps);
-        (0..4).for_each(|role| world.apply(&Step::Want(role, 100)));
+        (0..4).for_each(|role| world.apply(&Action::Want(role, 100)));
         world.settle();
         // From now on, one agent at a time becomes free, and every role wants it.
         world.launches.clear();
-        for Launch { role, priorities, n_running, .. } in run(world, &[const { Step::End(0) }; 12]).launches {
+        for Launch { role, priorities, n_running, .. } in run(world, &[const { Action::End(0) }; 12]).launches {
             prop_assert!((0..4).all(|other| priorities[other] != priorities[role] || n_running[role] <= n_running[other]));
         }
     }
@@ -173,8 +173,8 @@ proptest! {
         let mut world = World::new(None, seed);
         world.fixture.allocator.update_quota("d", quota(&["g=cpus:2;mem:128"])).unwrap();
         let mut world = run(world, &steps);
-        world.apply(&Step::Prioritize(3, -9));
-        (0..4).for_each(|role| world.apply(&Step::Want(role, 100)));
+        world.apply(&Action::Prioritize(3, -9));
+        (0..4).for_each(|role| world.apply(&Action::Want(role, 100)));
         world.settle();
         prop_assert!(world.n_running()[3] >= 2);
     }
@@ -182,7 +182,7 @@ proptest! {
     #[test]
     fn fair_sharing_is_strict_priority_without_priorities(steps in history(), seed: u64) {
         let without: Vec<_> = steps.iter().map(|step| match step {
-            Step::Prioritize(role, _) => Step::Prioritize(*role, 0),
+            Action::Prioritize(role, _) => Action::Prioritize(*role, 0),
             other => other.clone(),
         }).collect();
         let fair = run(World::new(Some(SharedPolicy(Arc::new(FairSharing))), seed), &steps);
@@ -200,7 +200,7 @@ fn a_custom_policy_is_told_the_role_and_the_framework() {
         }
     }
     let mut world = World::new(Some(SharedPolicy(Arc::new(Favours))), 1);
-    (0..4).for_each(|role| world.apply(&Step::Want(role, 100)));
+    (0..4).for_each(|role| world.apply(&Action::Want(role, 100)));
     world.settle();
     assert_eq!(world.n_running(), [0, 0, N_AGENTS, 0]);
 }

@@ -9,7 +9,7 @@ use super::*;
 const PATHS: [&str; 8] = ["a", "a/b", "a/b/c", "a/d", "e", "e/f", "g/h/i", "g"];
 
 #[derive(Clone, Debug)]
-enum Step {
+enum Action {
     Add(usize),
     Remove(usize),
     Active(usize, bool),
@@ -20,17 +20,17 @@ enum Step {
     Refresh,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = Action> {
     let client = 0..PATHS.len();
     prop_oneof![
-        3 => client.clone().prop_map(Step::Add),
-        1 => client.clone().prop_map(Step::Remove),
-        4 => (client.clone(), any::<bool>()).prop_map(|(client, on)| Step::Active(client, on)),
-        1 => (client.clone(), 1u8..5).prop_map(|(client, weight)| Step::Weight(client, weight)),
-        6 => (client.clone(), 0u16..9, 0u16..9).prop_map(|(client, cpus, mem)| Step::Give(client, cpus, mem)),
-        2 => client.prop_map(Step::TakeAll),
-        1 => (0u16..5, 0u16..5).prop_map(|(cpus, mem)| Step::Grow(cpus, mem)),
-        4 => Just(Step::Refresh),
+        3 => client.clone().prop_map(Action::Add),
+        1 => client.clone().prop_map(Action::Remove),
+        4 => (client.clone(), any::<bool>()).prop_map(|(client, on)| Action::Active(client, on)),
+        1 => (client.clone(), 1u8..5).prop_map(|(client, weight)| Action::Weight(client, weight)),
+        6 => (client.clone(), 0u16..9, 0u16..9).prop_map(|(client, cpus, mem)| Action::Give(client, cpus, mem)),
+        2 => client.prop_map(Action::TakeAll),
+        1 => (0u16..5, 0u16..5).prop_map(|(cpus, mem)| Action::Grow(cpus, mem)),
+        4 => Just(Action::Refresh),
     ]
 }
 
@@ -49,27 +49,27 @@ proptest! {
         for step in steps {
             for sorter in [&mut lazy, &mut eager, &mut random] {
                 match step.clone() {
-                    Step::Add(client) => { sorter.add(PATHS[client], client); }
-                    Step::Remove(client) => sorter.remove(client),
-                    Step::Active(client, true) => { sorter.activate(client); }
-                    Step::Active(client, false) => { sorter.deactivate(client); }
-                    Step::Weight(client, weight) => sorter.set_weight(PATHS[client], f64::from(weight)),
-                    Step::Give(client, cpus, mem) => {
+                    Action::Add(client) => { sorter.add(PATHS[client], client); }
+                    Action::Remove(client) => sorter.remove(client),
+                    Action::Active(client, true) => { sorter.activate(client); }
+                    Action::Active(client, false) => { sorter.deactivate(client); }
+                    Action::Weight(client, weight) => sorter.set_weight(PATHS[client], f64::from(weight)),
+                    Action::Give(client, cpus, mem) => {
                         sorter.allocated(client, &amounts(&mut pool, &format!("{cpus},{mem}")));
                     }
-                    Step::TakeAll(client) => {
+                    Action::TakeAll(client) => {
                         let held = sorter.held(client).cloned().unwrap_or_default();
                         sorter.unallocated(client, &held);
                     }
-                    Step::Grow(..) | Step::Refresh => {}
+                    Action::Grow(..) | Action::Refresh => {}
                 }
             }
-            if let Step::Grow(cpus, mem) = step {
+            if let Action::Grow(cpus, mem) = step {
                 let more = amounts(&mut pool, &format!("{cpus},{mem}"));
                 pool.grow(&more);
             }
             eager.refresh(&pool);
-            if matches!(step, Step::Refresh) {
+            if matches!(step, Action::Refresh) {
                 lazy.refresh(&pool);
                 random.refresh(&pool);
                 prop_assert_eq!(lazy.iter().collect::<Vec<_>>(), eager.turns(&mut rng).collect::<Vec<_>>());
@@ -98,40 +98,40 @@ proptest! {
         let mut model = Model { total: [100.0; 2], ..Model::default() };
         for step in steps {
             match step {
-                Step::Add(client) => {
+                Action::Add(client) => {
                     let added = sorter.add(PATHS[client], client);
                     prop_assert_eq!(added, !model.clients.contains_key(PATHS[client]));
                     model.clients.entry(PATHS[client]).or_default();
                 }
-                Step::Remove(client) => {
+                Action::Remove(client) => {
                     sorter.remove(client);
                     model.clients.remove(PATHS[client]);
                 }
-                Step::Active(client, true) => { sorter.activate(client); }
-                Step::Active(client, false) => { sorter.deactivate(client); }
-                Step::Weight(client, weight) => {
+                Action::Active(client, true) => { sorter.activate(client); }
+                Action::Active(client, false) => { sorter.deactivate(client); }
+                Action::Weight(client, weight) => {
                     sorter.set_weight(PATHS[client], f64::from(weight));
                     model.weights.insert(PATHS[client].to_owned(), f64::from(weight));
                 }
-                Step::Give(client, cpus, mem) => {
+                Action::Give(client, cpus, mem) => {
                     sorter.allocated(client, &amounts(&mut pool, &format!("{cpus},{mem}")));
                     model.change(client, |known| {
                         known.held[0] += f64::from(cpus);
                         known.held[1] += f64::from(mem);
                     });
                 }
-                Step::TakeAll(client) => {
+                Action::TakeAll(client) => {
                     let held = sorter.held(client).cloned().unwrap_or_default();
                     sorter.unallocated(client, &held);
                     model.change(client, |known| known.held = [0.0; 2]);
                 }
-                Step::Grow(cpus, mem) => {
+                Action::Grow(cpus, mem) => {
                     let more = amounts(&mut pool, &format!("{cpus},{mem}"));
                     pool.grow(&more);
                     model.total[0] += f64::from(cpus);
                     model.total[1] += f64::from(mem);
                 }
-                Step::Refresh => sorter.refresh(&pool),
+                Action::Refresh => sorter.refresh(&pool),
             }
             let shares = model.shares();
             for path in PATHS.iter().copied().chain(["g/h"]) {
