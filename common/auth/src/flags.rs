@@ -4,7 +4,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::{ArgAction, Args, ValueEnum};
+use clap::{ArgAction, Args};
 use libprocess::access::{AccessPolicy, PeerPolicy, Senders};
 use libprocess::http::Realm;
 use libprocess::quoted;
@@ -12,29 +12,10 @@ use mesos_api::parts::Extensions;
 use serde::Serialize;
 
 use crate::access::AccessFlags;
+pub use crate::gate::Authenticator;
 use crate::limits::Limits;
 use crate::token::Key;
 use crate::{Accounts, Acls, AuthPolicy, Managed, extend, gate};
-
-/// An HTTP authentication scheme.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum Authenticator {
-    /// HTTP Basic, with the account's secret.
-    Basic,
-    /// A JSON Web Token with an expiry time.
-    Jwt,
-}
-
-impl Authenticator {
-    /// Returns the scheme name used in the `Authorization` header.
-    pub(crate) fn scheme(self) -> &'static str {
-        match self {
-            Authenticator::Basic => "Basic",
-            Authenticator::Jwt => "Bearer",
-        }
-    }
-}
 
 /// HTTP authentication and authorization settings.
 #[derive(Clone, Debug, Default, Args, Serialize)]

@@ -9,33 +9,34 @@
 
 mod custom;
 mod nodes;
+pub mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use clap::ValueEnum;
 pub use custom::{Access, CUSTOM_ROUTE_HEADER};
 use libprocess::http::{
     Guard, HeaderMap, Principal, Realm, Request, RequestInfo, Response, StatusCode, header,
 };
-use libprocess::{Node, quoted};
+use libprocess::{Node, SpawnError, quoted};
 use mesos_api::error::ErrorCode;
 use mesos_api::parts::Extensions;
+use serde::Serialize;
 use serde_json::Value;
 
+use self::session::{LOGIN, Sessions, cookie_of};
 use crate::account_token::DEMOTIONS_CLAIM;
 use crate::acls::ENDPOINTS;
-use crate::flags::Authenticator;
+pub use crate::audit::ACCOUNT_HEADER;
 use crate::limits::Limits;
-use crate::session::{LOGIN, Sessions, cookie_of};
+pub use crate::refusals::{forbidden, too_many};
 use crate::token::{InvalidToken, Key};
 use crate::{AccountToken, Accounts, Acls, Action, Managed, Permissions, extend};
-
-/// The response header that names the account that the guard refused, or that a route has authenticated itself. The audit
-/// log gets no principal for such a request.
-pub const ACCOUNT_HEADER: &str = "mesos-account";
 
 /// A panic is attributed to all concurrent requests of the client, which may include changes.
 const AUTHORIZER_PANICKED: &str = "A custom authorizer panicked while it decided what you may view; the daemon's log has the \
@@ -81,6 +82,19 @@ pub struct AuthPolicy {
 }
 
 impl AuthPolicy {
+    /// Starts the audit log in `work_dir/audit`, serves it at `/audit`, and records the requests of `node`. Without a
+    /// directory, entries go only to the daemon's log. Does nothing if no HTTP client has to authenticate.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node is shutting down, or already has an audit log.
+    pub fn start_audit_log(&self, node: &Node, work_dir: Option<&Path>) -> Result<(), SpawnError> {
+        if self.closed.is_empty() {
+            return Ok(());
+        }
+        self.audit.start(node, work_dir, self.acls.clone())
+    }
+
     /// Returns the request guard for a node, or `None` if the policy restricts nothing.
     pub fn guard(self) -> Option<Guard> {
         if self.closed.is_empty() && self.acls.is_none() && self.disabled.is_empty() && self.limits.is_none()
@@ -378,14 +392,6 @@ enum Unauthenticated {
     Throttled(Duration),
 }
 
-/// Returns a `429 Too Many Requests` response that asks the client to retry after `wait`.
-pub fn too_many(what: &str, wait: Duration) -> Response {
-    // `Retry-After` is in whole seconds.
-    let secs = wait.as_secs_f64().ceil();
-    let why = format!("Too many {what}. Retry in {secs} s.");
-    Response::text(StatusCode::TOO_MANY_REQUESTS, why).header("Retry-After", &secs.to_string())
-}
-
 /// Why the value of `--firewall_rules` is invalid.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs)] // The messages document the variants.
@@ -425,11 +431,6 @@ pub fn disabled(rules: &str, delegate: &str) -> Result<BTreeSet<String>, Firewal
     Ok(disabled)
 }
 
-/// Returns the `403 Forbidden` response for an unauthorized request.
-pub fn forbidden() -> Response {
-    Response::text(StatusCode::FORBIDDEN, "403 Forbidden.")
-}
-
 /// Maps a request path to its name in the `get_endpoints` ACL.
 fn endpoint(path: &str) -> Option<&'static str> {
     let path = path.trim_end_matches('/');
@@ -452,6 +453,26 @@ const VIEWS: [Action; 3] = [Action::ViewRole, Action::ViewFramework, Action::Get
 /// Returns true for the allocator and registrar endpoints, which do not filter by permission.
 fn is_unfiltered_endpoint(path: &str) -> bool {
     path.starts_with("/allocator/") || path.starts_with("/registrar") && path.ends_with("/registry")
+}
+
+/// An HTTP authentication scheme.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Authenticator {
+    /// HTTP Basic, with the account's secret.
+    Basic,
+    /// A JSON Web Token with an expiry time.
+    Jwt,
+}
+
+impl Authenticator {
+    /// Returns the scheme name used in the `Authorization` header.
+    pub(crate) fn scheme(self) -> &'static str {
+        match self {
+            Authenticator::Basic => "Basic",
+            Authenticator::Jwt => "Bearer",
+        }
+    }
 }
 
 #[cfg(test)]

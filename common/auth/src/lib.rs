@@ -53,10 +53,11 @@ mod managed;
 pub mod password;
 pub mod peers;
 mod permissions;
+mod privilege;
+#[cfg(feature = "server")]
+mod refusals;
 #[cfg(feature = "server")]
 mod secret_cipher;
-#[cfg(feature = "server")]
-pub mod session;
 pub mod share;
 mod throttle;
 pub mod token;
@@ -65,6 +66,6 @@ pub use account_token::AccountToken;
 pub use accounts::{Account, Accounts, CredentialError, InvalidAccounts};
 pub use acls::{AclEntryError, Acls, Action, InvalidAcls, Scope};
 #[cfg(feature = "server")]
-pub use gate::AuthPolicy;
+pub use gate::{AuthPolicy, session};
 pub use managed::Managed;
 pub use permissions::Permissions;

@@ -5,10 +5,10 @@
 
 use libprocess::access::PeerPolicy;
 use libprocess::{Peer, Upid};
-use sha2::{Digest, Sha256};
 
 use crate::Managed;
 use crate::directory::nodes::NodeRole;
+pub use crate::directory::nodes::{agent_id_prefix, owns_agent_id};
 
 /// The start of an agent certificate's name. Clients reject such servers, so that no agent sees their credentials.
 pub const AGENT_PREFIX: &str = "agent:";
@@ -63,21 +63,10 @@ impl PeerPolicy for Managed {
     }
 }
 
-/// Returns the start of every agent ID of the node `name`: a hash of the name, formatted like the first four groups
-/// of a UUID. The binding needs no state, so it also holds for agents that the registry has forgotten.
-pub fn agent_id_prefix(name: &str) -> String {
-    let hex: String = Sha256::digest(name).iter().take(10).map(|byte| format!("{byte:02x}")).collect();
-    format!("{}-{}-{}-{}-", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..])
-}
-
-/// Returns whether the node `name` may use the agent ID `id`.
-pub fn owns_agent_id(name: &str, id: &str) -> bool {
-    id.starts_with(&agent_id_prefix(name))
-}
-
 #[cfg(all(test, feature = "server"))]
 pub(crate) mod tests {
     use super::*;
+    use crate::directory::nodes::agent_id_prefix;
     use crate::directory::{Directory, SharedDirectory};
     use crate::keyring::{AgentKeys, DaemonKeys, Keyring};
 

@@ -4,7 +4,6 @@
 //! agent knows no teams, so it limits nested containers to the [`Needs`] that the master admitted for their executor.
 
 mod needs;
-mod privilege;
 #[cfg(test)]
 mod tests;
 
@@ -13,9 +12,9 @@ use mesos_api::process_options::ProcessOptions;
 use mesos_api::v1::{ContainerInfo, FrameworkInfo, TaskInfo, container_info};
 
 pub use self::needs::{Needs, Nesting};
-pub use self::privilege::{InvalidPrivilege, Privilege};
 use crate::directory::Directory;
-use crate::directory::teams::{SCHEDULERS, Team};
+use crate::directory::teams::{SCHEDULERS, Team, is_root};
+pub use crate::privilege::{InvalidPrivilege, Privilege};
 use crate::{Action, Permissions};
 
 /// The label with which the master tells an agent that a task belongs to a team, and thus needs its own user.
@@ -66,10 +65,6 @@ fn privilege_advice(team: &str, privilege: &Privilege) -> String {
         return "a container of the type MESOS runs the same image without it".to_owned();
     }
     format!("a cluster admin can grant it with `mesos admin teams allow {team} PRIVILEGE`")
-}
-
-pub(crate) fn is_root(user: &str) -> bool {
-    matches!(user, "root" | "0")
 }
 
 /// Gives a team's task with an image a user namespace, unless it asks for the host's users. The user that it names is then

@@ -10,7 +10,7 @@ use mesos_api::v1::container_info::{self, DockerInfo};
 use mesos_api::v1::linux_info::IpcMode;
 use mesos_api::v1::{CommandInfo, ContainerInfo, ExecutorInfo, LinuxInfo, TaskInfo, Volume, volume};
 
-use super::privilege::{GUARDED_RLIMITS, Privilege, absolute, capability};
+use crate::privilege::{GUARDED_RLIMITS, Privilege, absolute, capability};
 
 /// The options of `docker run` that give a container no access to the host. Every other option is a privilege.
 ///

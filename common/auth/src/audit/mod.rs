@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use self::files::Stream;
 use self::writer::Writer;
-use crate::AuthPolicy;
+use crate::Acls;
 
 /// The maximum number of entries in one response.
 pub const LIMIT_MAX: usize = 100_000;
@@ -78,7 +78,7 @@ impl Entry {
     }
 }
 
-/// A handle to a daemon's audit log. It discards entries until [`AuthPolicy::start_audit_log`] has started the log.
+/// A handle to a daemon's audit log. It discards entries until [`start_audit_log`](crate::AuthPolicy::start_audit_log) has started the log.
 #[derive(Clone, Default)]
 pub struct AuditLog {
     writer: Arc<OnceLock<Pid<Writer>>>,
@@ -86,6 +86,19 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
+    /// Spawns the writer, and records the requests of `node`. `acls` decide who may read the log.
+    pub(crate) fn start(
+        &self,
+        node: &Node,
+        work_dir: Option<&Path>,
+        acls: Option<Arc<Acls>>,
+    ) -> Result<(), SpawnError> {
+        let writer = Writer::new(work_dir.map(|it| it.join("audit")), acls, self.failure.clone());
+        let _ = self.writer.set(node.spawn("audit", writer)?);
+        self.observe(node);
+        Ok(())
+    }
+
     /// Records a call of a scheduler, without waiting for the disk.
     pub fn record_call(&self, entry: Entry) {
         if let Some(writer) = self.writer.get() {
@@ -118,19 +131,6 @@ impl std::fmt::Debug for AuditLog {
     }
 }
 
-impl AuthPolicy {
-    /// Starts the audit log in `work_dir/audit`, serves it at `/audit`, and records the requests of `node`. Without a
-    /// directory, entries go only to the daemon's log. Does nothing if no HTTP client has to authenticate.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the node is shutting down, or already has an audit log.
-    pub fn start_audit_log(&self, node: &Node, work_dir: Option<&Path>) -> Result<(), SpawnError> {
-        if !self.closed.is_empty() {
-            let writer = Writer::new(work_dir.map(|it| it.join("audit")), self);
-            let _ = self.audit.writer.set(node.spawn("audit", writer)?);
-            self.audit.observe(node);
-        }
-        Ok(())
-    }
-}
+/// The response header that names the account that the guard refused, or that a route has authenticated itself. The audit
+/// log gets no principal for such a request.
+pub const ACCOUNT_HEADER: &str = "mesos-account";

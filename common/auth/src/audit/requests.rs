@@ -13,9 +13,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::files::Stream;
-use super::{Entry, Outcome};
+use super::{ACCOUNT_HEADER, Entry, Outcome};
 use crate::authority::NodeCertificate;
-use crate::gate::ACCOUNT_HEADER;
 use crate::{AccountToken, token};
 
 /// The fields and parameters that identify an object.

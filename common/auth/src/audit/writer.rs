@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use super::files::{Files, Stream};
 use super::{Entry, LIMIT_MAX, Outcome};
-use crate::gate::forbidden;
-use crate::{Acls, Action, AuthPolicy, Permissions};
+use crate::refusals::forbidden;
+use crate::{Acls, Action, Permissions};
 
 /// How long entries that no client waits for are batched. Also the interval between retries.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
@@ -48,11 +48,15 @@ impl Process for Writer {
 }
 
 impl Writer {
-    pub(super) fn new(dir: Option<PathBuf>, policy: &AuthPolicy) -> Writer {
+    pub(super) fn new(
+        dir: Option<PathBuf>,
+        acls: Option<Arc<Acls>>,
+        failure: Arc<Mutex<Option<String>>>,
+    ) -> Writer {
         Writer {
             files: dir.map(Files::new),
-            acls: policy.acls.clone(),
-            failure: policy.audit.failure.clone(),
+            acls,
+            failure,
             buffers: Buffers::new(),
             n_dropped: 0,
             waiting: Vec::new(),
@@ -83,7 +87,7 @@ impl Writer {
         self.schedule(ctx);
     }
 
-    /// Records an entry. The future settles when it is on disk, or when the disk has failed.
+    /// Records an entry. The future resolves when it is on disk, or when the disk has failed.
     pub(super) fn record_change(&mut self, entry: Entry, ctx: &mut Context<Self>) -> Future<()> {
         self.record(Stream::Changes, entry, ctx);
         self.flush(ctx)

@@ -400,7 +400,9 @@ impl Directory {
 
     /// Returns whether the agent with this ID belongs to a node that was removed.
     pub fn is_agent_revoked(&self, agent_id: &str) -> bool {
-        self.nodes.iter().any(|(name, node)| node.revoked && crate::peers::owns_agent_id(name, agent_id))
+        self.nodes
+            .iter()
+            .any(|(name, node)| node.revoked && crate::directory::nodes::owns_agent_id(name, agent_id))
     }
 
     /// Checks that the agent `name` may renew a certificate that expires at `expires_at`. Returns its granted hosts.
@@ -479,6 +481,18 @@ impl Directory {
         rows.reverse();
         rows
     }
+}
+
+/// Returns the start of every agent ID of the node `name`: a hash of the name, formatted like the first four groups
+/// of a UUID. The binding needs no state, so it also holds for agents that the registry has forgotten.
+pub fn agent_id_prefix(name: &str) -> String {
+    let hex: String = Sha256::digest(name).iter().take(10).map(|byte| format!("{byte:02x}")).collect();
+    format!("{}-{}-{}-{}-", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..])
+}
+
+/// Returns whether the node `name` may use the agent ID `id`.
+pub fn owns_agent_id(name: &str, id: &str) -> bool {
+    id.starts_with(&agent_id_prefix(name))
 }
 
 #[cfg(test)]

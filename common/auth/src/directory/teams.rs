@@ -138,3 +138,7 @@ impl Directory {
         self.teams.get(team)?.get_members(account)
     }
 }
+
+pub(crate) fn is_root(user: &str) -> bool {
+    matches!(user, "root" | "0")
+}

@@ -4,9 +4,9 @@ use libprocess::quoted;
 use mesos_api::team_ids::TeamIds;
 use serde::{Deserialize, Serialize};
 
-use super::{Level, SCHEDULERS, Team};
-use crate::admission::{Privilege, is_root};
+use super::{Level, SCHEDULERS, Team, is_root};
 use crate::directory::Directory;
+use crate::privilege::Privilege;
 
 const TEAMS_MAX: usize = 1000;
 const MEMBERS_MAX: usize = 10_000;

@@ -14,8 +14,8 @@ use serde_json::json;
 use uuid::Uuid;
 
 use crate::directory::accounts::SignIn;
-use crate::flags::Authenticator;
-use crate::gate::too_many;
+use crate::gate::Authenticator;
+use crate::refusals::too_many;
 use crate::token::{Key, unverified_subject};
 use crate::{Account, AccountToken, Accounts, AuthPolicy};
 
