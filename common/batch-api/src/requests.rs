@@ -219,7 +219,7 @@ pub enum Refusal {
     Ended,
     /// The action does not apply in the job's state.
     WrongState,
-    /// The job cannot be requeued: it forbids that, its program has expired, or its files have been released.
+    /// The job cannot be requeued: it forbids that, its program has expired, or its files have been discarded.
     NoRequeue,
     /// A job that it depends on has failed, and is not retried by the same request.
     DependencyFailed,

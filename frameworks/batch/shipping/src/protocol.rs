@@ -26,7 +26,7 @@ pub const WITHHELD: &str = "withheld";
 /// An empty record that says that the job has run in the submitter's directory itself.
 pub const SHARED: &str = "shared";
 /// An empty record by which the submitter allows the masters to delete the shipment once no active job needs it.
-pub const RELEASED: &str = "released";
+pub const DISCARDED: &str = "released";
 
 const FRAME_PREFIX: &[u8] = b"ship:";
 
@@ -139,11 +139,11 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Returns whether it concerns a team's limit. A release has to work when that is exhausted.
+    /// Returns whether it concerns a team's limit. Discarding has to work when that is exhausted.
     pub fn is_charged(&self) -> bool {
         match self {
             Operation::LinkChunk(_) | Operation::PutChunk(_) | Operation::Limit => true,
-            Operation::PutRecord(name, _) => name != RELEASED,
+            Operation::PutRecord(name, _) => name != DISCARDED,
             _ => false,
         }
     }

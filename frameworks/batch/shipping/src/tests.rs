@@ -15,7 +15,7 @@ use tempfile::{TempDir, tempdir};
 
 use crate::chunks::Manifest;
 use crate::protocol::{
-    ArchiveKind, ArchiveName, Data, INPUT, Operation, RELEASED, Reply, Request, StoreError, hash,
+    ArchiveKind, ArchiveName, DISCARDED, Data, INPUT, Operation, Reply, Request, StoreError, hash,
 };
 use crate::store::disk::{Disk, ShipmentKey, Summary, owner_key};
 use crate::store::repair::{Replica, repair};
@@ -200,7 +200,7 @@ fn space_is_bounded_and_reclaimed_once_no_job_needs_it() {
     };
     let sweep = |active: &[_], days: u64| sweep_at(active, days, days);
     upload(&alice, 1, &first).unwrap();
-    Remote::new(&alice, 1).mark(RELEASED).unwrap();
+    Remote::new(&alice, 1).mark(DISCARDED).unwrap();
     sweep(&[("alice".to_owned(), 1)], 0);
     upload(&bob, 2, &second).unwrap();
     assert!(matches!(upload(&alice, 2, &second), Err(ShipError::Store(StoreError::Full { .. }))));

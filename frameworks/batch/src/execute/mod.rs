@@ -163,13 +163,13 @@ pub fn run(
     let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, options)?;
     let errors =
         WaitErrors { terminated: ExecuteError::SchedulerTerminated, cancelled: ExecuteError::Cancelled };
-    let (pending, settled) = channel::<()>();
+    let (pending, finished) = channel::<()>();
     let future = future.map(move |result| {
         drop(pending);
         result
     });
     // A teardown would end the status updates before the tasks have terminated.
-    while settled.recv_timeout(CANCEL_POLL) == Err(RecvTimeoutError::Timeout) {
+    while finished.recv_timeout(CANCEL_POLL) == Err(RecvTimeoutError::Timeout) {
         if cancel.is_cancelled() {
             drop(driver.with(ExecuteScheduler::cancel));
             break;

@@ -248,7 +248,7 @@ impl Planner {
         };
         self.pinned = first.filter(is_pinned).map(|it| it.ticket.job);
         let due: Vec<&Booking> = outlook.bookings.iter().filter(|it| it.start == now).collect();
-        self.offers.settle(&due, self.has_quotas(), now);
+        self.offers.hold_or_decline(&due, self.has_quotas(), now);
         (self.outlook, self.summary) = (outlook, OnceLock::new());
         self.revive_if_needed();
         placements

@@ -132,7 +132,7 @@ impl OfferPool {
     }
 
     /// Forgets the used offers, holds what the bookings in `due` need, and declines the rest.
-    pub(super) fn settle(&mut self, due: &[&Booking], has_quotas: bool, now: Timestamp) {
+    pub(super) fn hold_or_decline(&mut self, due: &[&Booking], has_quotas: bool, now: Timestamp) {
         self.update_caps(due, has_quotas, now);
         let (mut visited, mut held) = (BTreeSet::new(), BTreeSet::new());
         let mut awaited = self.awaited.clone();

@@ -1,6 +1,6 @@
 //! Follows attempts through reports and status updates, and decides what becomes of their tasks.
 //!
-//! An attempt is *settled* once every worker of its slot has an outcome for it. The queue makes up the outcomes of a
+//! An attempt is *concluded* once every worker of its slot has an outcome for it. The queue makes up the outcomes of a
 //! worker that has terminated, or whose agent is lost.
 //!
 //! No worker of a gang gets the attempt before all are ready.
@@ -50,7 +50,7 @@ impl Queue {
         match self.live_worker(task_id, Some(agent_id)) {
             Some((id, n)) => {
                 self.accept_report(id, n, report, now);
-                self.release(id, now);
+                self.pass_barrier(id, now);
             }
             None => self.kill_orphan(task_id, agent_id, now),
         }
@@ -118,33 +118,34 @@ impl Queue {
         slot.signals.retain(|signal| Some(signal.id) > delivered);
         self.stale_slots.insert(id);
         match unusable {
-            Some(message) if !slot.is_released => {
+            Some(message) if !slot.has_passed_barrier => {
                 self.launch_failed(id, n, LaunchFailure::Unusable, &message, now)
             }
             // A new leader does not know that the attempt was never sent.
             Some(_) => self.effects.push(slot.workers[n].kill()),
             None => {
-                outcomes
-                    .retain(|it| slot.is_released && (it.state.is_terminal() || it.state == State::Pending));
+                outcomes.retain(|it| {
+                    slot.has_passed_barrier && (it.state.is_terminal() || it.state == State::Pending)
+                });
                 outcomes.into_iter().for_each(|outcome| self.accept_outcome(id, n, outcome, now));
             }
         }
     }
 
     /// Passes the start barrier once all workers are ready.
-    fn release(&mut self, id: SlotId, now: Timestamp) {
+    fn pass_barrier(&mut self, id: SlotId, now: Timestamp) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        if slot.is_released || slot.attempts.is_empty() || slot.endpoints().is_none() {
+        if slot.has_passed_barrier || slot.attempts.is_empty() || slot.endpoints().is_none() {
             return;
         }
         let Some(record) = self.jobs.get_mut(&slot.job) else { return };
-        (slot.is_released, slot.busy_since) = (true, now);
+        (slot.has_passed_barrier, slot.busy_since) = (true, now);
         if record.job.spec.shipment.as_ref().is_some_and(|it| it.is_uploaded) {
             slot.download_secs = now.secs_since(slot.launched_at);
         }
         slot.notify();
         record.backoff.n_failed_launches = 0;
-        self.dirty.slots.extend(record.stores_release().then_some(id));
+        self.dirty.slots.extend(record.stores_barrier().then_some(id));
         self.stale.insert(slot.job);
         self.announce_slot(id, now);
     }
@@ -213,7 +214,7 @@ impl Queue {
 
     /// Kills the workers whose launch was lost or hangs, which would hold the other nodes of their gang forever.
     pub(super) fn enforce_launch_timeout(&mut self, id: SlotId) {
-        let Some(slot) = self.slots.get(&id).filter(|slot| !slot.is_released) else { return };
+        let Some(slot) = self.slots.get(&id).filter(|slot| !slot.has_passed_barrier) else { return };
         for worker in slot.live_workers().filter(|worker| worker.n_silent_ticks > LAUNCH_TICKS_MAX) {
             if worker.n_silent_ticks > PULL_TICKS_MAX
                 || self.program(slot.job).is_none_or(|it| it.image.is_none())
@@ -224,7 +225,7 @@ impl Queue {
     }
 
     fn is_overdue(&self, id: SlotId, now: Timestamp) -> bool {
-        self.slots.get(&id).filter(|slot| slot.is_released).is_some_and(|slot| {
+        self.slots.get(&id).filter(|slot| slot.has_passed_barrier).is_some_and(|slot| {
             let limit = self.job(slot.job).and_then(|job| job.spec.time_limit_secs);
             limit.is_some_and(|secs| now.secs_since(slot.busy_since) > secs)
         })
@@ -251,7 +252,7 @@ impl Queue {
         self.stale_slots.insert(id);
         let Some(&first) = slot.attempts.keys().next() else { return };
         self.dirty.slots.insert(id);
-        if !slot.is_released {
+        if !slot.has_passed_barrier {
             return self.launch_failed(id, n, failure, &outcome.message, now);
         }
         if slot.has_crashed
@@ -282,7 +283,7 @@ impl Queue {
     fn launch_failed(&mut self, id: SlotId, n: usize, failure: LaunchFailure, cause: &str, now: Timestamp) {
         let Some(slot) = self.slots.get(&id).filter(|slot| !slot.attempts.is_empty()) else { return };
         let (job, host) = (slot.job, slot.workers[n].node.host.clone());
-        self.settle(id, slot.last_sequence, now);
+        self.conclude(id, slot.last_sequence, now);
         let message = format!("cannot start on {host}: {cause}");
         if self.back_off_launches(job, host, failure, now) {
             if let Some(record) = self.jobs.get_mut(&job) {
@@ -303,7 +304,7 @@ impl Queue {
     ) -> bool {
         let Some(record) = self.jobs.get_mut(&job) else { return false };
         let runs_elsewhere =
-            record.slots.iter().filter_map(|id| self.slots.get(id)).any(|slot| slot.is_released);
+            record.slots.iter().filter_map(|id| self.slots.get(id)).any(|slot| slot.has_passed_barrier);
         if failure != LaunchFailure::Transient {
             record.backoff.avoided.insert(host);
             record.backoff.avoided_until = Some(now.after_secs(AVOID_SECS));
@@ -333,8 +334,8 @@ impl Queue {
             let Some(slot) = self.slots.get_mut(&id) else { return };
             if slot.stop(sequence, stop, now) {
                 self.stale.insert(slot.job);
-                if !slot.is_released {
-                    self.settle(id, sequence, now);
+                if !slot.has_passed_barrier {
+                    self.conclude(id, sequence, now);
                 }
                 self.touch_slot(id);
             }
@@ -349,7 +350,7 @@ impl Queue {
         }
         slot.workers[n].outcomes.insert(sequence, outcome);
         if slot.workers.iter().all(|worker| worker.outcomes.contains_key(&sequence)) {
-            return self.settle(id, sequence, now);
+            return self.conclude(id, sequence, now);
         }
         if !slot.is_terminating() {
             let stop = if n == 0 && state != State::NodeFail { Stop::Finished } else { Stop::NodeFail(n) };
@@ -359,7 +360,7 @@ impl Queue {
     }
 
     /// Takes an attempt that runs nowhere from its slot, and ends or requeues its task.
-    fn settle(&mut self, id: SlotId, sequence: u64, now: Timestamp) {
+    fn conclude(&mut self, id: SlotId, sequence: u64, now: Timestamp) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let Some(record) = self.jobs.get_mut(&slot.job) else { return };
         let returns_files = record.job.spec.shipment.is_some();
@@ -409,7 +410,7 @@ fn take_attempt(
     let outcomes = slot.workers.iter_mut().map(|it| it.outcomes.remove(&sequence).unwrap_or_default());
     let outcome = merge(outcomes.collect(), stop, returns_files);
     match outcome.state {
-        State::Pending if stop.is_some() && slot.is_released => {}
+        State::Pending if stop.is_some() && slot.has_passed_barrier => {}
         // The worker is shutting down, or never became ready.
         State::Pending | State::NodeFail => slot.is_reusable = false,
         _ => slot.observe_run_time(outcome.elapsed_ms),

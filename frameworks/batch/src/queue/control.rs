@@ -115,7 +115,7 @@ impl Queue {
             } else if !(caller.may_change)(found.job()) {
                 refused.push((id, Refusal::Forbidden));
             } else if restarts
-                && (found.job().spec.no_requeue || !self.has_program(id) || self.programs.is_released(id))
+                && (found.job().spec.no_requeue || !self.has_program(id) || self.programs.is_discarded(id))
                 && !indices.is_empty()
             {
                 refused.push((id, Refusal::NoRequeue));
@@ -185,7 +185,10 @@ impl Queue {
     /// Returns the tasks that workers have got. Reports lag behind tiny tasks, so any of them may be running.
     fn sent_tasks(&self, id: JobId) -> IndexSet {
         let slots = self.jobs.get(&id).into_iter().flat_map(|record| self.slots_of(record));
-        slots.filter(|slot| slot.is_released).flat_map(|slot| slot.attempts.values().copied()).collect()
+        slots
+            .filter(|slot| slot.has_passed_barrier)
+            .flat_map(|slot| slot.attempts.values().copied())
+            .collect()
     }
 
     fn is_unsupported(&self, id: JobId, action: &Action, selects_tasks: bool) -> bool {

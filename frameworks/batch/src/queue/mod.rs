@@ -207,9 +207,9 @@ impl Queue {
         self.program_ref(id).is_some()
     }
 
-    /// Notes that an owner has released a shipment. The ended job that had it can then not be requeued.
-    pub fn release_shipment(&mut self, owner: &str, shipment: u64) {
-        self.programs.release(owner, shipment);
+    /// Notes that an owner has discarded a shipment. The ended job that had it can then not be requeued.
+    pub fn discard_shipment(&mut self, owner: &str, shipment: u64) {
+        self.programs.discard(owner, shipment);
     }
 
     fn program_ref(&self, id: JobId) -> Option<&programs::ProgramRef> {

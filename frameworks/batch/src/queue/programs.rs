@@ -63,9 +63,9 @@ pub(super) struct Retained {
     pub(super) lifetime_secs: u64,
     /// The ID of the job's shipment.
     pub(super) shipment: Option<u64>,
-    /// Whether the owner has released that shipment, without which the job cannot start.
-    #[serde(default)]
-    pub(super) is_released: bool,
+    /// Whether the owner has discarded that shipment, without which the job cannot start.
+    #[serde(default, rename = "is_released")]
+    pub(super) is_discarded: bool,
 }
 
 /// The blobs that some jobs refer to.
@@ -171,15 +171,15 @@ impl Programs {
         self.retained.get(&id).map(|retained| &retained.program)
     }
 
-    pub(super) fn is_released(&self, id: JobId) -> bool {
-        self.retained.get(&id).is_some_and(|it| it.is_released)
+    pub(super) fn is_discarded(&self, id: JobId) -> bool {
+        self.retained.get(&id).is_some_and(|it| it.is_discarded)
     }
 
     /// Marks the owner's ended jobs that have this shipment.
-    pub(super) fn release(&mut self, owner: &str, shipment: u64) {
+    pub(super) fn discard(&mut self, owner: &str, shipment: u64) {
         for (_, id) in self.accounts.get(owner).into_iter().flat_map(|it| &it.expiries) {
             if let Some(retained) = self.retained.get_mut(id).filter(|it| it.shipment == Some(shipment)) {
-                retained.is_released = true;
+                retained.is_discarded = true;
                 self.dirty_retained.insert(*id);
             }
         }

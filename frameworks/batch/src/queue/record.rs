@@ -116,9 +116,9 @@ impl Record {
         job
     }
 
-    /// Returns whether the release of the start barrier is stored before it takes effect. That costs a write, and keeps a
+    /// Returns whether passing the start barrier is stored before it takes effect. That costs a write, and keeps a
     /// new leader from failing a job that it must not repeat but that never started.
-    pub(super) fn stores_release(&self) -> bool {
+    pub(super) fn stores_barrier(&self) -> bool {
         self.job.spec.no_requeue && self.job.spec.origin != Origin::Interactive
     }
 

@@ -165,7 +165,7 @@ impl Queue {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         if slot.attempts.is_empty() && !slot.is_retired {
             (slot.is_retired, slot.is_reusable) = (true, false);
-            let is_listening = slot.is_released && !slot.is_condemned;
+            let is_listening = slot.has_passed_barrier && !slot.is_condemned;
             slot.kill_at = Some(if is_listening { now.after_secs(KILL_AFTER_SECS) } else { now });
             slot.notify();
             if let Some(record) = self.jobs.get_mut(&slot.job) {

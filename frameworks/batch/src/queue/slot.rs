@@ -107,8 +107,8 @@ pub(super) struct Slot {
     #[serde(skip_serializing_if = "is_default")]
     pub(super) last_signal: u64,
     /// Whether the start barrier may have been passed. Until then, no process of the job runs.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(super) is_released: bool,
+    #[serde(rename = "is_released", skip_serializing_if = "is_default")]
+    pub(super) has_passed_barrier: bool,
     /// Whether the slot may get further tasks of its array.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_reusable: bool,
@@ -184,7 +184,7 @@ impl Slot {
         self.attempts.iter().enumerate().map(|(n, (sequence, index))| {
             let state = match self.stops.get(sequence).and_then(|stop| stop.termination()) {
                 Some(_) => State::Completing,
-                None if n == 0 && self.is_released => State::Running,
+                None if n == 0 && self.has_passed_barrier => State::Running,
                 None => State::Pending,
             };
             (*sequence, *index, state)
@@ -244,7 +244,8 @@ impl Slot {
 
     /// Returns whether a message to a worker may have been lost.
     pub(super) fn awaits_workers(&self) -> bool {
-        let is_behind = self.is_released && self.live_workers().any(|it| it.received() < self.last_sequence);
+        let is_behind =
+            self.has_passed_barrier && self.live_workers().any(|it| it.received() < self.last_sequence);
         is_behind
             || self.live_workers().any(|it| self.lacks_clients(it))
             || self.is_terminating()
@@ -268,7 +269,7 @@ impl Slot {
         if self.is_condemned {
             return Vec::new();
         }
-        let endpoints = self.endpoints().filter(|_| self.is_released);
+        let endpoints = self.endpoints().filter(|_| self.has_passed_barrier);
         let due = self.live_workers().filter(|worker| worker.needs_message);
         let effects = due.map(|worker| self.message(worker, record, endpoints.as_deref())).collect();
         for worker in &mut self.workers {

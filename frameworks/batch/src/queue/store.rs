@@ -126,7 +126,7 @@ impl Queue {
             let (id, mut slot, _) = loaded?;
             let missing = || LoadError::MissingDefinition { key: format!("{SLOT_KEY}{id}") };
             // The previous leader may have sent the attempts.
-            slot.is_released |= !queue.jobs.get(&slot.job).ok_or_else(missing)?.stores_release();
+            slot.has_passed_barrier |= !queue.jobs.get(&slot.job).ok_or_else(missing)?.stores_barrier();
             queue.insert_slot(id, slot);
         }
         let latest: Vec<_> =

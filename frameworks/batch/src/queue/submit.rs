@@ -172,7 +172,7 @@ impl Queue {
         let owner = job.owner.name().to_owned();
         let shipment = job.spec.shipment.as_ref().map(|it| it.id);
         let retained =
-            Retained { owner, program, restarts, expires_at, lifetime_secs, shipment, is_released: false };
+            Retained { owner, program, restarts, expires_at, lifetime_secs, shipment, is_discarded: false };
         self.programs.retain(id, retained, now);
         self.remember_key(&job, &key);
         self.wake_singleton(&job);

@@ -3,6 +3,7 @@
 //! Every change is persisted before its side effects: a task is launched only after its attempt is stored, and a
 //! client gets a response only after its change is stored.
 
+pub(crate) mod http;
 pub(crate) mod launch;
 mod metrics;
 pub(crate) mod revocation;
@@ -33,8 +34,8 @@ use mesos_host::{
 
 pub use self::metrics::QueueMetrics;
 pub use self::settings::Settings;
-use crate::http::{self, Requests};
 use crate::queue::{self, Queue};
+use crate::scheduler::http::Requests;
 
 /// Ticks are aligned so that delayed jobs start on whole seconds.
 const TICK_MS: u64 = 1000;

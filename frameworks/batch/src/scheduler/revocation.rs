@@ -4,26 +4,13 @@
 
 use libprocess::Time;
 use mesos_api::Timestamp;
-use mesos_auth::{Action, Permissions};
+use mesos_auth::Permissions;
 use mesos_batch_api::Job;
 
 use super::JobScheduler;
-use crate::http::Identity;
 use crate::queue::{Credential, Queue};
-
-/// Returns why a job may no longer run in a managed cluster. `any` are the permissions of any client.
-pub(crate) fn why_revoked(job: &Job, any: &Permissions) -> Option<&'static str> {
-    let directory = any.directory().filter(|it| it.version > 0)?;
-    let (owner, access) = (job.owner.principal.as_deref()?, &job.spec.access);
-    let is_new_account =
-        directory.accounts.get(owner).is_some_and(|it| it.version > access.directory_version);
-    if is_new_account || !any.of_principal(Some(owner)).allow(Action::RegisterFramework, Some(&job.spec.role))
-    {
-        return Some("its account was removed, or has left the team");
-    }
-    let is_from_removed_machine = access.agents.iter().any(|it| directory.is_agent_revoked(it));
-    is_from_removed_machine.then_some("it was submitted from a machine that has been removed")
-}
+use crate::scheduler::http::Identity;
+use crate::scheduler::http::identity::why_revoked;
 
 fn is_valid(queue: &Queue, job: &Job, credential: &Credential, any: &Permissions, now: Time) -> bool {
     match credential {

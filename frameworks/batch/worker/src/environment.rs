@@ -101,7 +101,7 @@ pub(crate) fn of_main_process(launch: &Launch, node: &NodeShare, container: Envi
         // These are the devices of the submitter's machine, or of the job that has submitted this job.
         all.remove("CUDA_VISIBLE_DEVICES");
     }
-    all.remove(crate::steps::STEP_VARIABLE);
+    all.remove(STEP_VARIABLE);
     all.retain(|name, _| !describes_job(name) && program.secret_env.iter().all(|it| it.name != *name));
     for (name, value) in container {
         if program.image.is_some() || name.starts_with("MESOS_") || !all.contains_key(&name) {
@@ -127,6 +127,9 @@ pub(crate) fn of_attempt(launch: &Launch, attempt: &Attempt) -> Environment {
     }
     all
 }
+
+/// Its value is unique to a step, unlike `SLURM_STEP_ID`, which a job can inherit from its submitter.
+pub(crate) const STEP_VARIABLE: &str = "MESOS_BATCH_STEP";
 
 #[cfg(test)]
 mod tests {

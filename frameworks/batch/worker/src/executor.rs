@@ -11,8 +11,10 @@ use mesos_batch_shipping::protocol::{Frame, Reply};
 use mesos_driver::{Executor, ExecutorCalls};
 
 use crate::attempts::{Cause, GRACE};
+use crate::clock::now;
 use crate::error::WorkerError;
-use crate::runner::{self, Event, Shared, now};
+use crate::event::Event;
+use crate::runner::{self, Shared};
 use crate::watchdog::Watchdog;
 use crate::{processes, steps};
 

@@ -20,8 +20,11 @@
 mod affinity;
 #[doc(hidden)] // For simulated clusters.
 pub mod attempts;
+mod clock;
+mod directory_map;
 mod environment;
 mod error;
+mod event;
 mod executor;
 mod logs;
 mod oom;

@@ -20,6 +20,8 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, SysconfVar, sysconf};
 use parking_lot::Mutex;
 
+use crate::environment::STEP_VARIABLE;
+
 /// See F_SETSIG(2const). The `libc` crate lacks it for glibc.
 const F_SETSIG: libc::c_int = 10;
 /// See [`terminate_all`].
@@ -164,7 +166,7 @@ pub(crate) fn sample() -> BTreeMap<Option<u32>, Usage> {
     for (pid, stat) in
         descendants().into_iter().filter_map(|pid| Some((pid, Stat::of(pid.as_raw().cast_unsigned())?)))
     {
-        let usage = by_step.entry(crate::steps::step_of(pid)).or_default();
+        let usage = by_step.entry(step_of(pid)).or_default();
         usage.cpu_ms += ((stat.user_ticks + stat.system_ticks) as f64 * 1000.0 / ticks_per_second()) as u64;
         usage.peak_memory_kib += stat.resident_pages * page_bytes / 1024;
     }
@@ -204,4 +206,13 @@ fn catches(pid: u32, signal: i32) -> bool {
 
 pub(crate) fn kill_all() {
     mesos_process_tree::kill_descendants();
+}
+
+/// Returns the ID of the step that a process belongs to.
+pub(crate) fn step_of(pid: Pid) -> Option<u32> {
+    let environ = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let marker = environ
+        .split(|&byte| byte == 0)
+        .find_map(|it| it.strip_prefix(STEP_VARIABLE.as_bytes())?.strip_prefix(b"="))?;
+    str::from_utf8(marker.rsplit(|&byte| byte == b'.').next()?).ok()?.parse().ok()
 }

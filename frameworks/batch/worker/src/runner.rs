@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{SyncSender, channel};
+use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -16,17 +16,17 @@ use mesos_api::Timestamp;
 use mesos_batch_api::protocol::{Attempt, AttemptId, Endpoint, Launch, Outcome, Report, Termination};
 use mesos_batch_api::{Exit, SignalTarget, State, Usage};
 use mesos_batch_shipping::ShipError;
-use mesos_batch_shipping::protocol::Reply;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::stat::{Mode, umask};
-use nix::time::ClockId;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::attempts::{Action, Attempts, Cause};
+use crate::clock::now;
 use crate::error::WorkerError;
+use crate::event::Event;
 use crate::logs::Logs;
 use crate::oom::OomKills;
 use crate::output::Streams;
@@ -46,28 +46,6 @@ const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Above the descriptors that shell scripts usually redirect.
 const SANDBOX_FD_MIN: i32 = 64;
-
-/// Reads the worker's monotonic clock, which stands still while the machine is suspended.
-pub(crate) fn now() -> Duration {
-    ClockId::CLOCK_MONOTONIC.now().expect("Linux has CLOCK_MONOTONIC").into()
-}
-
-/// What the other threads tell the executor.
-pub(crate) enum Event {
-    Ready(Arc<steps::Server>),
-    /// The runner could not be set up.
-    Failed(WorkerError),
-    /// An attempt has started or finished.
-    Changed,
-    Step(u64, steps::Event),
-    /// A request for shipped files, to be sent to the queue.
-    Transfer {
-        number: u64,
-        message: Vec<u8>,
-        reply: SyncSender<Reply>,
-    },
-    Stopped,
-}
 
 /// What the worker's threads share.
 pub(crate) struct Shared {

@@ -296,7 +296,7 @@ fn submit(
         ..receipt
     }
     .write(&results.directory)?;
-    shipping::release_unused(queue, view.job.spec.shipment.as_ref(), &results.directory)?;
+    shipping::discard_unused(queue, view.job.spec.shipment.as_ref(), &results.directory)?;
     Ok(view)
 }
 
@@ -305,8 +305,8 @@ fn clean_up(queue: &QueueSession, directory: &Path, is_new: bool) {
     if directory.join(RECEIPT).exists() {
         return;
     }
-    // The caller reports the submission's error. A shipment that is not released expires.
-    let _ = shipping::release_unused(&queue.with_timeout(Duration::ZERO), None, directory);
+    // The caller reports the submission's error. A shipment that is not discarded expires.
+    let _ = shipping::discard_unused(&queue.with_timeout(Duration::ZERO), None, directory);
     if is_new && let Err(error) = std::fs::remove_dir_all(directory) {
         eprintln!("warning: cannot remove {}: {error}", directory.display());
     }

@@ -24,7 +24,7 @@ use tempfile::{NamedTempFile, TempDir};
 use super::{Quota, Replicate};
 use crate::chunks::Manifest;
 use crate::protocol::{
-    ArchiveKind, ArchiveName, Data, Hash, LIMIT_BYTES_MAX, NAMES_MAX, OBJECT_BYTES_MAX, Operation, RELEASED,
+    ArchiveKind, ArchiveName, DISCARDED, Data, Hash, LIMIT_BYTES_MAX, NAMES_MAX, OBJECT_BYTES_MAX, Operation,
     Reply, StoreError, hash, hex,
 };
 use crate::tree::if_present;
@@ -164,8 +164,8 @@ impl Disk {
                 if !manifest.is_some_and(|it| it.into_set().iter().all(is_here)) {
                     return Ok(Reply::Missing);
                 }
-                // A release has to work when the quota is exhausted.
-                if name == RELEASED {
+                // Discarding has to work when the quota is exhausted.
+                if name == DISCARDED {
                     if_present(File::create(path))?;
                 } else {
                     self.put(paths, &path, bytes)?;
@@ -205,7 +205,7 @@ impl Disk {
             .collect()
     }
 
-    /// Deletes the released and expired shipments, except for those in `active`, which has owners and IDs.
+    /// Deletes the discarded and expired shipments, except for those in `active`, which has owners and IDs.
     pub(crate) fn sweep(&mut self, active: &[(String, u64)], now: Clocks) -> Result<(), StoreError> {
         let Some(root) = &self.root else { return Ok(()) };
         let active: BTreeSet<_> =
@@ -219,7 +219,7 @@ impl Disk {
                 }
                 if active.contains(&shipment) {
                     File::open(shipment)?.set_modified(UNIX_EPOCH + (now.wall - Time::EPOCH))?;
-                } else if record_path(&shipment, RELEASED)?.exists() {
+                } else if record_path(&shipment, DISCARDED)?.exists() {
                     fs::remove_dir_all(shipment)?;
                 } else {
                     let written =

@@ -109,7 +109,7 @@ pub fn perform(
     reply.outcome().map(|reply| reply.unwrap_or(UNAVAILABLE))
 }
 
-/// Deletes released and expired shipments on all masters, and repairs the others. `active` has the owners and IDs of the
+/// Deletes discarded and expired shipments on all masters, and repairs the others. `active` has the owners and IDs of the
 /// shipments that jobs need. Call it regularly with the leading master's store.
 pub fn sweep(store: &Pid<ShipmentStore>, active: Vec<(String, u64)>) {
     store.call(move |store, ctx| {

@@ -129,7 +129,7 @@ fn only_failed_tasks_are_retried() {
 }
 
 #[test]
-fn a_job_whose_files_are_released_is_not_retried_even_after_a_failover() {
+fn a_job_whose_files_are_discarded_is_not_retried_even_after_a_failover() {
     let mut cluster = Cluster::new(0);
     let shipped =
         |spec: &mut JobSpec| spec.shipment = Some(mesos_batch_api::Shipment { id: 7, ..Default::default() });
@@ -137,10 +137,10 @@ fn a_job_whose_files_are_released_is_not_retried_even_after_a_failover() {
     cluster.control(id, Action::Cancel);
     cluster.drain();
     let owner = cluster.queue.find(id).unwrap().job().owner.name().to_owned();
-    cluster.queue.release_shipment("another", 7);
-    cluster.queue.release_shipment(&owner, 8);
-    assert!(!cluster.queue.programs.is_released(id));
-    cluster.queue.release_shipment(&owner, 7);
+    cluster.queue.discard_shipment("another", 7);
+    cluster.queue.discard_shipment(&owner, 8);
+    assert!(!cluster.queue.programs.is_discarded(id));
+    cluster.queue.discard_shipment(&owner, 7);
     cluster.run(1);
     cluster.fail_over();
     assert_eq!(cluster.control(id, Action::Retry).refused, [(id, Refusal::NoRequeue)]);

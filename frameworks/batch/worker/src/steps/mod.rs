@@ -23,7 +23,6 @@ mod stdio;
 mod tests;
 mod tls;
 
-pub(crate) use self::ranks::{STEP_VARIABLE, step_of};
 pub use client::{Client, ClientError, Contact, Hold, Step};
 pub use messages::{Grant, NodeLaunch, RankSpec, Sink, Source, Stream, WindowSize};
 pub use placement::{PlacementError, StepNode, StepRequest};

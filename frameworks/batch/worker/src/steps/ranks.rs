@@ -27,11 +27,10 @@ use super::server::Node;
 use super::stdio::{self, End, Files};
 use super::{NodeLaunch, RankSpec, Stream};
 use crate::affinity;
+use crate::environment::STEP_VARIABLE;
 use crate::oom::OomKills;
 use crate::spawn::Limits;
 
-/// Its value is unique to a step, unlike `SLURM_STEP_ID`, which a job can inherit from its submitter.
-pub(crate) const STEP_VARIABLE: &str = "MESOS_BATCH_STEP";
 const OUTBOX_FRAMES: usize = 8;
 /// How far a rank may fall behind in reading stdin before it blocks the input of the other ranks.
 const INPUT_CHUNKS: usize = 128;
@@ -337,15 +336,6 @@ impl SignalFilter {
         self.latest = (!is_duplicate).then_some((signal, sender, now));
         is_duplicate
     }
-}
-
-/// Returns the ID of the step that a process belongs to.
-pub(crate) fn step_of(pid: Pid) -> Option<u32> {
-    let environ = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
-    let marker = environ
-        .split(|&byte| byte == 0)
-        .find_map(|it| it.strip_prefix(STEP_VARIABLE.as_bytes())?.strip_prefix(b"="))?;
-    str::from_utf8(marker.rsplit(|&byte| byte == b'.').next()?).ok()?.parse().ok()
 }
 
 /// The processes of a step. Each rank leads a session.

@@ -28,7 +28,7 @@ use super::connection::Connection;
 use super::ledger::Ledger;
 use super::messages::{Open, Purpose, Reply};
 use super::{Contact, PrivateKey, StepRequest, ranks};
-use crate::workspace::DirectoryMap;
+use crate::directory_map::DirectoryMap;
 
 /// Past this, the oldest unauthenticated connection is closed, so that idle clients cannot lock the job's user out.
 const HANDSHAKES_MAX: usize = 256;

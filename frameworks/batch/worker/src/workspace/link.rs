@@ -10,7 +10,7 @@ use mesos_batch_shipping::protocol::{Frame, Hash, Operation, Reply, Request, Sto
 use mesos_batch_shipping::{ShipError, Transport};
 
 use super::{RETRY_INTERVAL, sleep};
-use crate::runner::Event;
+use crate::event::Event;
 
 /// An unanswered request is repeated at doubling intervals between these bounds.
 const RESEND_MIN: Duration = Duration::from_secs(2);

@@ -14,15 +14,16 @@ use mesos_api::try_eprintln;
 use mesos_batch_api::protocol::{Attempt, Launch, Outcome};
 use mesos_batch_api::{Output, Program, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{
-    ArchiveName, INPUT, RELEASED, SHARED, StoreError, WANTED, WITHHELD, worker_id,
+    ArchiveName, DISCARDED, INPUT, SHARED, StoreError, WANTED, WITHHELD, worker_id,
 };
 use mesos_batch_shipping::{Outputs, Remote, ShipError, Snapshot, Tree, Writers};
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
 use self::link::QueueLink;
+use crate::clock::now;
 use crate::error::WorkerError;
-use crate::runner::{Event, now};
+use crate::event::Event;
 use crate::scratch::HOME;
 
 /// How long a worker waits for a submitter who has expected the directory to be shared.
@@ -84,7 +85,7 @@ impl Workspace {
             return Ok(None);
         }
         // The masters would delete the job's results as soon as it ends.
-        if remote.has(RELEASED)? {
+        if remote.has(DISCARDED)? {
             return Err(WorkerError::InputGone);
         }
         DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
@@ -265,31 +266,6 @@ impl Drop for Workspace {
         {
             try_eprintln!("cannot remove {}: {error}", self.root.display());
         }
-    }
-}
-
-/// Translates a step's directory from another node of the gang, since only one of the two nodes may have a copy.
-pub(crate) struct DirectoryMap {
-    submitted: PathBuf,
-    local: PathBuf,
-}
-
-impl DirectoryMap {
-    /// Takes the launch after [`Workspace::prepare`]. Returns `None` if the job never runs in a copy.
-    pub(crate) fn of(launch: &Launch) -> Option<DirectoryMap> {
-        launch.job.spec.shipment.as_ref().filter(|it| it.mode != ShipMode::OutputOnly)?;
-        Some(DirectoryMap {
-            submitted: (&launch.job.directory).into(),
-            local: (&launch.program.directory).into(),
-        })
-    }
-
-    /// A relative path starts in the sandbox. Returns `None` for a path outside the job's directory.
-    pub(crate) fn translate(&self, path: &Path) -> Option<PathBuf> {
-        path.strip_prefix(&self.submitted)
-            .or(path.strip_prefix(Shipment::COPY))
-            .ok()
-            .map(|rest| self.local.join(rest))
     }
 }
 

@@ -8,7 +8,7 @@ use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName};
 use mesos_batch_shipping::{ShipError, Snapshot, Tree};
 
 use super::Workspace;
-use crate::runner::now;
+use crate::clock::now;
 
 /// The name of the [`Snapshot`] in the sandbox.
 const SNAPSHOT: &str = ".outputs";

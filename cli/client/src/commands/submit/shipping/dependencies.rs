@@ -6,9 +6,9 @@ use std::path::Path;
 use anyhow::bail;
 use mesos_batch_api::{Dependency, Job, JobId, JobRef, JobSpec, JobView, Shipment, State};
 use mesos_batch_shipping::Remote;
-use mesos_batch_shipping::protocol::{INPUT, RELEASED};
+use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
 
-use super::download::{has_unreleased_files, recreate_results};
+use super::download::{has_stored_files, recreate_results};
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::results::local_directory;
@@ -44,7 +44,7 @@ impl Inherited {
                 continue;
             }
             let remote = Remote::new(queue, shipment.id);
-            if remote.has(INPUT)? && !remote.has(RELEASED)? {
+            if remote.has(INPUT)? && !remote.has(DISCARDED)? {
                 inherited.shipments.push(shipment.id);
             } else if results.is_some_and(|it| shipment.marker(&it).exists()) {
                 bail!(CommandError::Conflict(format!(
@@ -90,7 +90,7 @@ pub(crate) fn unfetched_ancestors(queue: &QueueSession, job: &Job) -> anyhow::Re
         if let Some(shipment) = &view.job.spec.shipment
             && view.job.directory == job.directory
             && overall_state(&view) == State::Completed
-            && has_unreleased_files(queue, shipment)?
+            && has_stored_files(queue, shipment)?
         {
             recreate_results(&view.job)?;
             if local_directory(&view.job).is_some_and(|it| shipment.marker(&it).exists()) {

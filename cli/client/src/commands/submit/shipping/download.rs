@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use mesos_batch_api::{Job, JobRow, JobView, Output, Shipment};
-use mesos_batch_shipping::protocol::{ArchiveName, INPUT, RELEASED, SHARED};
+use mesos_batch_shipping::protocol::{ArchiveName, DISCARDED, INPUT, SHARED};
 use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 
 use super::{Fetcher, Marker};
@@ -19,12 +19,12 @@ pub(super) const LOST: &str =
     "the masters no longer have its files: they were released, have expired, or were lost in a restore";
 
 /// Fetches to the directory that the job was submitted from, or only its results to `to`. Then deletes the masters' copy if
-/// `releases`.
+/// `discards`.
 pub(crate) fn fetch(
     queue: &QueueSession,
     word: &str,
     to: Option<PathBuf>,
-    releases: bool,
+    discards: bool,
 ) -> anyhow::Result<()> {
     let view = queue.view(queue.resolve(word)?.id.into())?;
     let (job, id) = (&view.job, view.job.id);
@@ -39,7 +39,7 @@ pub(crate) fn fetch(
     if Remote::new(queue, shipment.id).records()?.is_empty() {
         bail!(missing());
     }
-    if releases && !overall_state(&view).is_terminal() {
+    if discards && !overall_state(&view).is_terminal() {
         bail!(CommandError::Conflict(format!("job {id} has not ended; fetch its files without --release")));
     }
     if let Some(root) = &to {
@@ -55,30 +55,30 @@ pub(crate) fn fetch(
         bail!(CommandError::Conflict(format!("another process is fetching to `{}`", directory.display())));
     };
     let marker = Marker::read(&shipment.marker(&directory))?;
-    // The masters delete released files with a delay. A second fetch could undo later changes.
+    // The masters delete discarded files with a delay. A second fetch could undo later changes.
     if marker.is_none()
         && Receipt::read(&directory)?.is_some()
-        && Remote::new(queue, shipment.id).has(RELEASED)?
+        && Remote::new(queue, shipment.id).has(DISCARDED)?
     {
         bail!(missing());
     }
     let n_files = Fetcher::new(queue, job, shipment, &directory, marker.unwrap_or_default())?.fetch_all()?;
     outln!("fetched {} to {}", counted(n_files as f64, "file"), directory.display());
-    if releases {
-        release(queue, shipment.id, &shipment.marker(&directory))?;
+    if discards {
+        discard(queue, shipment.id, &shipment.marker(&directory))?;
     }
     Ok(())
 }
 
-pub(super) fn has_unreleased_files(queue: &QueueSession, shipment: &Shipment) -> Result<bool, ShipError> {
+pub(super) fn has_stored_files(queue: &QueueSession, shipment: &Shipment) -> Result<bool, ShipError> {
     let records = Remote::new(queue, shipment.id).records()?;
-    Ok(records.iter().any(|it| ArchiveName::parse(it).is_some()) && !records.iter().any(|it| it == RELEASED))
+    Ok(records.iter().any(|it| ArchiveName::parse(it).is_some()) && !records.iter().any(|it| it == DISCARDED))
 }
 
 /// Tells a user who has waited outside the job's directory about its files.
 pub(crate) fn mention_unfetched(queue: &QueueSession, job: &Job) {
     // A viewer may wait for a job, but has no shipments.
-    if job.spec.shipment.as_ref().is_some_and(|it| has_unreleased_files(queue, it).unwrap_or(false)) {
+    if job.spec.shipment.as_ref().is_some_and(|it| has_stored_files(queue, it).unwrap_or(false)) {
         eprintln!("the job's files were not fetched by this command; `mesos cp {} DIR` does that", job.id);
     }
 }
@@ -166,8 +166,8 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Releases the shipments of failed submissions, and of the collected jobs that had the results directory before `current`.
-pub(crate) fn release_unused(
+/// Discards the shipments of failed submissions, and of the collected jobs that had the results directory before `current`.
+pub(crate) fn discard_unused(
     queue: &QueueSession,
     current: Option<&Shipment>,
     directory: &Path,
@@ -178,16 +178,16 @@ pub(crate) fn release_unused(
             && (Marker::read(&path)?.is_some_and(|it| it.is_collected)
                 || Remote::new(queue, id).archives()?.is_empty())
         {
-            release(queue, id, &path)?;
+            discard(queue, id, &path)?;
         }
     }
     Ok(())
 }
 
 /// The marker goes first: a marker without a shipment means that files have expired.
-pub(super) fn release(queue: &QueueSession, shipment: u64, marker: &Path) -> anyhow::Result<()> {
+pub(super) fn discard(queue: &QueueSession, shipment: u64, marker: &Path) -> anyhow::Result<()> {
     if marker.exists() {
         fs::remove_file(marker).with_context(|| format!("cannot remove {}", marker.display()))?;
     }
-    Ok(Remote::new(queue, shipment).mark(RELEASED)?)
+    Ok(Remote::new(queue, shipment).mark(DISCARDED)?)
 }

@@ -18,7 +18,7 @@ use mesos_batch_api::{
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
 use mesos_batch_shipping::{Outputs, Remote, ShipError, Writers, is_credential, is_git_directory};
 
-use super::download::{LOST, release};
+use super::download::{LOST, discard};
 use super::upload::{OnDemand, Upload};
 use super::{Marker, progress, repair_shipments};
 use crate::commands::jobs::describe::overall_state;
@@ -313,7 +313,7 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// Releases the shipment of a job that has succeeded. Any other job may be retried.
+    /// Discards the shipment of a job that has succeeded. Any other job may be retried.
     pub(crate) fn finish(mut self, view: &JobView) -> anyhow::Result<Option<Incomplete>> {
         let (marker, failure) = (self.marker_path(), self.take_failure());
         if self.to.n_files > 0 && self.job.spec.array.is_none() {
@@ -336,7 +336,7 @@ impl<'a> Fetcher<'a> {
             |it: &String| !it.contains(['*', '{']) && self.to.root.join(it).symlink_metadata().is_err();
         let unwritten =
             self.to.receipt.outputs.iter().find(|it| is_absent(it)).cloned().map(Incomplete::Unwritten);
-        release(self.queue, self.shipment.id, &marker).map(|()| failure.or(unwritten))
+        discard(self.queue, self.shipment.id, &marker).map(|()| failure.or(unwritten))
     }
 
     fn marker_path(&self) -> PathBuf {

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::dependencies::unfetched_ancestors;
 pub(crate) use self::download::{check_retry, fetch};
 pub(super) use self::download::{
-    has_stale_output, mention_foreign, mention_old_copy, mention_unfetched, recreate_results, release_unused,
+    discard_unused, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched, recreate_results,
     runs_in_copy,
 };
 pub(super) use self::fetcher::Fetcher;

@@ -193,7 +193,7 @@ mod tests {
     use mesos_batch_api::{Job, Shipment};
 
     use super::*;
-    use crate::http::identity::{Socket, share_machine};
+    use crate::scheduler::http::identity::{Socket, share_machine};
 
     /// A client of a cluster whose team `eng` has an allocated UID and the Unix user `alice`.
     fn account(name: &str) -> Identity {

@@ -13,7 +13,6 @@ use nix::unistd::{Uid, User, geteuid};
 
 use super::ApiError;
 use crate::queue::LiveAttempt;
-use crate::scheduler::revocation::why_revoked;
 use crate::scheduler::shipping;
 
 /// What is proven about a client. Nothing in it comes from the request's body.
@@ -239,4 +238,18 @@ impl Identity {
             && self.may_run_as(&job.spec.role, &job.owner.user)
             && self.job_token().is_none_or(|token| job.spec.access.agents.contains(&token.agent_id))
     }
+}
+
+/// Returns why a job may no longer run in a managed cluster. `any` are the permissions of any client.
+pub(crate) fn why_revoked(job: &Job, any: &Permissions) -> Option<&'static str> {
+    let directory = any.directory().filter(|it| it.version > 0)?;
+    let (owner, access) = (job.owner.principal.as_deref()?, &job.spec.access);
+    let is_new_account =
+        directory.accounts.get(owner).is_some_and(|it| it.version > access.directory_version);
+    if is_new_account || !any.of_principal(Some(owner)).allow(Action::RegisterFramework, Some(&job.spec.role))
+    {
+        return Some("its account was removed, or has left the team");
+    }
+    let is_from_removed_machine = access.agents.iter().any(|it| directory.is_agent_revoked(it));
+    is_from_removed_machine.then_some("it was submitted from a machine that has been removed")
 }

@@ -6,7 +6,7 @@
 mod admission;
 mod error;
 mod fair_queue;
-mod identity;
+pub(super) mod identity;
 mod names;
 pub(crate) mod openapi;
 mod routes;

@@ -98,9 +98,9 @@ impl JobScheduler {
         if request.operation.is_charged() {
             request.role = identity.role_for(&JobSpec { role, ..JobSpec::default() })?;
         }
-        if matches!(&request.operation, protocol::Operation::PutRecord(name, _) if name == protocol::RELEASED)
+        if matches!(&request.operation, protocol::Operation::PutRecord(name, _) if name == protocol::DISCARDED)
         {
-            self.queue.release_shipment(identity.name(), request.shipment);
+            self.queue.discard_shipment(identity.name(), request.shipment);
         }
         let reply = match identity.job_token() {
             Some(_) => self.access_shipment_as_job(namespace, request),

@@ -1,0 +1,31 @@
+//! Maps the submitter's directories to those of the job's copy.
+
+use std::path::{Path, PathBuf};
+
+use mesos_batch_api::protocol::Launch;
+use mesos_batch_api::{ShipMode, Shipment};
+
+/// Translates a step's directory from another node of the gang, since only one of the two nodes may have a copy.
+pub(crate) struct DirectoryMap {
+    submitted: PathBuf,
+    local: PathBuf,
+}
+
+impl DirectoryMap {
+    /// Takes the launch after [`Workspace::prepare`](crate::workspace::Workspace::prepare). Returns `None` if the job never runs in a copy.
+    pub(crate) fn of(launch: &Launch) -> Option<DirectoryMap> {
+        launch.job.spec.shipment.as_ref().filter(|it| it.mode != ShipMode::OutputOnly)?;
+        Some(DirectoryMap {
+            submitted: (&launch.job.directory).into(),
+            local: (&launch.program.directory).into(),
+        })
+    }
+
+    /// A relative path starts in the sandbox. Returns `None` for a path outside the job's directory.
+    pub(crate) fn translate(&self, path: &Path) -> Option<PathBuf> {
+        path.strip_prefix(&self.submitted)
+            .or(path.strip_prefix(Shipment::COPY))
+            .ok()
+            .map(|rest| self.local.join(rest))
+    }
+}
