@@ -2,14 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use mesos_auth::admission::{self, admit_to_team};
-use mesos_auth::directory::secrets::{SecretError, SecretName};
 use mesos_auth::{Action, Permissions};
 pub(crate) use mesos_host::access::{
     Denied, check_api, check_run, is_team, is_tenant, may_read_metrics, may_view,
 };
 
-use crate::core::needs_of;
 use crate::spec::{PathId, ServiceSpec};
 
 /// Like [`check_run`], for a service. Docker also needs root, because its daemon can mount any host path. In a team, it needs a
@@ -23,40 +20,6 @@ pub(crate) fn check_run_service(permissions: &Permissions, service: &ServiceSpec
         check_run(permissions, role, Some("root"))?;
     }
     Ok(())
-}
-
-/// Runs the master's admission check on a spec, so that a client gets an error instead of failing tasks.
-///
-/// # Errors
-///
-/// `Admission` if the team lacks a user or privilege, even if the client is a cluster admin. `Secret` if the
-/// spec refers to a secret that its team does not have, and that is not among `planned_secrets`.
-pub(crate) fn admit(
-    permissions: &Permissions,
-    service: &ServiceSpec,
-    planned_secrets: &BTreeSet<String>,
-) -> Result<(), Denied> {
-    let Some(directory) = permissions.directory() else { return Ok(()) };
-    for secret in service.secrets() {
-        let name = SecretName::for_role(secret, service.role().unwrap_or("*"))?;
-        if !directory.secrets.contains_key(name.as_str()) && !planned_secrets.contains(name.as_str()) {
-            return Err(SecretError::NotFound(name).into());
-        }
-    }
-    let role = service.role().unwrap_or("*");
-    if directory.team_of_role(role).is_none() && service.template.image.is_some() {
-        // Outside teams, the image defines the user.
-        check_run(permissions, Some(role), Some("root"))?;
-    }
-    let mut needs = needs_of(service);
-    Ok(match directory.team_of_role(role) {
-        Some((name, team)) => {
-            needs.users.retain(|_| !service.can_map_users());
-            admit_to_team(name, team, &needs)
-        }
-        // Outside teams the master trusts the scheduler, so only this check limits an account from an ACL file.
-        None => admission::admit(permissions, role, &needs),
-    }?)
 }
 
 pub(crate) fn may_view_service(permissions: &Permissions, service: &ServiceSpec) -> bool {

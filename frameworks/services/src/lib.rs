@@ -5,20 +5,17 @@
 //! | `spec` | what a service should run, and the rules of a valid spec |
 //! | `core` | the sans-I/O state machine for launches, kills, rolling upgrades and rollbacks |
 //! | `scheduler` | the actor that connects the state machine to the cluster |
-//! | `health`, `check_queue` | health and readiness checks that the scheduler runs itself |
+//! | `scheduler/health` | health and readiness checks that the scheduler runs itself |
 //! | `endpoints` | service discovery for load balancers and DNS resolvers |
 //! | `table_sync` | sends the service table to the master |
 //! | `access` | who may see and run a service |
 //! | `recurrence` | cron expressions with a time zone |
-//! | `api` | the stacks API, and in `api/marathon` the adapter |
+//! | `scheduler/api` | the stacks API, and in `marathon/` the adapter |
 //! | `stacks`, `responses` | the bodies of the stacks API, shared with the CLI |
 
 mod access;
-mod api;
-mod check_queue;
 mod core;
 mod endpoints;
-mod health;
 pub mod recurrence;
 pub mod responses;
 mod scheduler;
@@ -27,7 +24,7 @@ pub mod stacks;
 mod suggest;
 mod table_sync;
 
-pub use api::{describe, marathon};
+pub use self::scheduler::api::{describe, marathon};
 pub use endpoints::{NameReplica, NameServer};
 pub use suggest::nearest_match;
 

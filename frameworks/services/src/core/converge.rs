@@ -13,7 +13,7 @@ use crate::spec::{Capacity, PathId};
 const PORT_WAIT_SECS: u64 = 6;
 /// Seconds that a drain waits for room for a replacement, if the service also runs on other agents.
 const DRAIN_WAIT_SECS: u64 = 30;
-/// A service with more instances is settled once per [`Services::wake`], instead of once per event of an instance.
+/// A service with more instances converges once per [`Services::wake`], instead of once per event of an instance.
 pub(super) const UNBATCHED_INSTANCES_MAX: usize = 200;
 
 /// The field of [`Counts`] that an instance belongs to.
@@ -305,7 +305,7 @@ impl Services {
     }
 
     /// Moves a service one step toward its desired state.
-    pub(super) fn settle(&mut self, id: &PathId, now: Timestamp) {
+    pub(super) fn converge(&mut self, id: &PathId, now: Timestamp) {
         self.changed.insert(id.clone());
         self.dequeue(id);
         self.stranded.remove(id);

@@ -11,7 +11,7 @@ use super::global::Coverage;
 use super::residency::DataLoss;
 use super::restart::Exits;
 use super::rollout::Rollout;
-use super::stacks::Spec;
+use super::spec::Spec;
 use super::{Instance, Timestamp};
 use crate::responses::ScheduleStatus;
 use crate::spec::{PathId, ServiceSpec};

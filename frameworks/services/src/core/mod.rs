@@ -4,6 +4,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `stacks` | revisions: planning and applying them, dependencies, image digests, rollbacks |
+//! | `spec` | one version of a service |
 //! | `admission`, `dependencies`, `lookup` | the checks of a request that need the other services |
 //! | `managed`, `instance` | a service, and one running copy of it |
 //! | `replace`, `converge` | how many instances start and stop next, and which |
@@ -58,6 +59,7 @@ mod restore;
 mod rollout;
 mod schedule;
 mod shares;
+mod spec;
 mod spread;
 mod stacks;
 mod stored;
@@ -69,6 +71,7 @@ mod volumes;
 pub(crate) use self::master_limits::MasterLimits;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+pub(super) use self::spec::Spec;
 pub(super) use addresses::has_overlay;
 pub(super) use agents::SEARCH_ROUND;
 pub(super) use event::{Event, EventKind, InstanceEvent};
@@ -82,8 +85,8 @@ pub(super) use pool::Mismatch;
 pub(super) use ports::{AssignedPort, assigned_ports, check_address};
 pub(super) use shares::check_shares;
 pub(super) use stacks::{
-    ChangeError, Deletion, Edit, Edits, OneOff, Refresh, Request, Revision, SERVICES_MAX, Spec, Stack,
-    Transition, Turnover,
+    ChangeError, Deletion, Edit, Edits, OneOff, Refresh, Request, Revision, SERVICES_MAX, Stack, Transition,
+    Turnover,
 };
 
 use super::access::Audience;
@@ -107,7 +110,7 @@ pub(super) struct Services {
     pub(super) absent_agents: BTreeSet<String>,
     /// The agents that are draining or due for maintenance.
     vacating_agents: BTreeMap<String, mesos_api::vacate::VacateReason>,
-    /// When each service that waits for a timer must settle again.
+    /// When each service that waits for a timer must converge again.
     wakeups: BTreeMap<PathId, Timestamp>,
     /// Maps each instance ID to its service.
     owners: HashMap<String, PathId>,
@@ -182,7 +185,7 @@ impl Services {
     /// Resumes work after [`load`](Self::load). Task reconciliation follows.
     pub(super) fn resume(&mut self, now: Timestamp) {
         for id in self.all.keys().cloned().collect::<Vec<_>>() {
-            self.settle(&id, now);
+            self.converge(&id, now);
         }
         self.to_reconcile.clone_from(&self.unfinished);
         self.reconcile(now);
@@ -228,7 +231,7 @@ impl Services {
     /// Moves a service toward its desired state, and reconciles its stack.
     pub(super) fn drive(&mut self, id: &PathId, now: Timestamp) {
         self.touch(id);
-        self.settle(id, now);
+        self.converge(id, now);
         self.reconcile(now);
     }
 

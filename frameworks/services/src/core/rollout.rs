@@ -257,7 +257,7 @@ impl ManagedService {
 }
 
 impl Services {
-    /// Makes the latest spec of a service the target of its instances. The caller settles it. `result` has the agents on
+    /// Makes the latest spec of a service the target of its instances. The caller then calls `converge`. `result` has the agents on
     /// which a one-off service has completed with that spec before.
     pub(super) fn move_target(
         &mut self,
@@ -305,7 +305,7 @@ impl Services {
         let (old, stack) = (managed.enforced().clone(), managed.stack.clone());
         self.dirty.services.insert(id.clone());
         self.emit_check_events(id, Some(&old), None, now);
-        self.settle(id, now);
+        self.converge(id, now);
         self.to_reconcile.insert(stack);
     }
 

@@ -21,7 +21,8 @@ pub(super) fn missing_rows(scene: &Scene, of_master: &[Row], of_agent: &[Row]) -
         (1..1000).filter_map(|n| Some(agent::call::Type::try_from(n).ok()?.as_str_name().to_owned())),
     );
     let mut missing = [unreached(&in_master, of_master), unreached(&in_agent, of_agent)].concat();
-    let (prefix, source) = ("/services/", ["services/src/api/marathon", "services/src/api/stacks"]);
+    let (prefix, source) =
+        ("/services/", ["services/src/scheduler/api/marathon", "services/src/scheduler/api/stacks"]);
     let targets = of_master.iter().filter_map(|row| row.target.strip_prefix(prefix));
     let tried: Vec<_> = targets.flat_map(|target| target.split(['/', ':', '?'])).collect();
     let segments = source

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{ChangeError, Edit, Edits, Removal, Request, Revision, Spec, Transition};
+use super::{ChangeError, Edit, Edits, Removal, Request, Revision, Transition};
 use crate::access::Audience;
 use crate::core::rollout::Rollout;
+use crate::core::spec::Spec;
 use crate::core::{ManagedService, Services, Timestamp};
 use crate::spec::PathId;
 use crate::stacks::{Action, Cause, RevisionState};
@@ -35,12 +36,12 @@ impl Services {
     /// Returns whether `edits` give `stack` a new revision.
     pub(crate) fn revises(&self, stack: &PathId, edits: &BTreeMap<PathId, Edit>, cause: Cause) -> bool {
         // A deploy needs a new revision if the latest has failed, or if its outcome would only cover removals.
-        let is_settled = |it: &Revision| match it.state {
+        let covers_deploy = |it: &Revision| match it.state {
             RevisionState::Failed(..) => false,
             RevisionState::Deploying => it.cause != Cause::Remove,
             _ => true,
         };
-        cause == Cause::Deploy && self.stacks.get(stack).is_some_and(|it| !is_settled(it.latest()))
+        cause == Cause::Deploy && self.stacks.get(stack).is_some_and(|it| !covers_deploy(it.latest()))
             || edits.values().any(|it| it.action != Action::Unchanged)
     }
 

@@ -28,9 +28,7 @@ mod results;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use mesos_api::process_options::ResolvedImage;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::plan::{ChangeError, Edit, Edits, Refresh, Request, Turnover};
@@ -40,8 +38,9 @@ pub(super) use self::reconcile::PromoteError;
 pub(crate) use self::results::OneOff;
 use self::results::Results;
 use super::Timestamp;
+use super::spec::Spec;
 use crate::access::Audience;
-use crate::spec::{PathId, ServiceSpec, length_of};
+use crate::spec::{PathId, length_of};
 use crate::stacks::{Action, Cause, RevisionState};
 
 /// The number of revisions that are kept, besides the last good revision.
@@ -93,20 +92,6 @@ struct Removal {
     is_pruned: bool,
 }
 
-/// One version of a service.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Spec {
-    /// As the client wrote it, with its role and service ports assigned.
-    pub(crate) written: Arc<ServiceSpec>,
-    /// Identifies the template by the version that introduced it. Specs with the same template share instances.
-    pub(crate) config: Timestamp,
-    pub(crate) image: Option<ResolvedImage>,
-    /// Whether it has its `config` from a restart.
-    pub(crate) is_restart: bool,
-    /// The version that last changed the template. Unlike `config`, it ignores restarts and does not return to an earlier time.
-    pub(crate) changed_at: Timestamp,
-}
-
 /// The start or the end of a stack's latest revision, or the deletion of a service.
 #[derive(Debug, Clone)]
 pub(crate) enum Transition {
@@ -148,31 +133,6 @@ impl Revision {
 
     pub(crate) fn is_pruning(&self, id: &PathId) -> bool {
         self.removals.get(id).is_some_and(|it| it.is_pruned)
-    }
-}
-
-impl Spec {
-    pub(crate) fn is_resolved(&self) -> bool {
-        self.image.is_some() || self.written.pinned_reference().is_none()
-    }
-
-    /// Returns what instances are launched from.
-    pub(crate) fn effective(&self, id: &PathId) -> Arc<ServiceSpec> {
-        self.image
-            .as_ref()
-            .map_or_else(|| self.written.clone(), |image| Arc::new(self.written.with_image(id, image)))
-    }
-
-    /// Returns a `VOLUME` of this spec's image that the image of `next` lacks, unless either spec has a mount of its own for it.
-    fn dropped_volume<'a>(&'a self, next: &'a Spec) -> Option<&'a String> {
-        let mut dropped = self.image.as_ref()?.volumes.difference(&next.image.as_ref()?.volumes);
-        dropped.find(|path| !self.written.mounts_at(path) && !next.written.mounts_at(path))
-    }
-
-    /// Returns whether the instances of one spec would do for the other. That a restart was requested does not matter.
-    fn has_same_template(&self, other: &Spec) -> bool {
-        self.config == other.config
-            || self.image == other.image && self.written.has_same_template(&other.written)
     }
 }
 

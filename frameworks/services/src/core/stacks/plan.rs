@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{OneOff, SERVICES_MAX, Spec, Stack};
+use super::{OneOff, SERVICES_MAX, Stack};
 use crate::core::dependencies::OrderError;
 use crate::core::rollout::Hold;
+use crate::core::spec::Spec;
 use crate::core::{Instance, ManagedService, Services, Timestamp};
 use crate::spec::{Invalid, PathId, ServiceSpec};
 use crate::stacks::{Action, Cause, FailureReason};

@@ -11,9 +11,9 @@ use mesos_api::v1::{Offer, TaskInfo, TaskState, TaskStatus};
 use mesos_driver::OfferRemainder;
 use uuid::Uuid;
 
-use super::Spec;
 use crate::core::offers::is_for_role;
 use crate::core::pool::Access;
+use crate::core::spec::Spec;
 use crate::core::tasks::is_lost_with_agent;
 use crate::core::{Services, Timestamp, constraints, launch};
 use crate::spec::{PathId, ServiceSpec};

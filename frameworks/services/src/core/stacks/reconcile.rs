@@ -6,8 +6,7 @@ use std::sync::Arc;
 use super::{Request, Stack, Transition};
 use crate::core::rollout::Halt;
 use crate::core::{ManagedService, Services, Timestamp};
-use crate::spec::FailureAction;
-use crate::spec::{PathId, ServiceSpec};
+use crate::spec::{FailureAction, PathId, ServiceSpec};
 use crate::stacks::{Action, Cause, Failure, FailureReason, NoRollback, RevisionState};
 
 /// Services that are deployed together often crash until their peers listen. Unless a rollback could end the outage, their
@@ -79,7 +78,7 @@ impl Services {
                 managed.begin_lifecycle(false);
                 self.recall_spares(&service, wanted.saturating_sub(before));
                 self.dirty.services.insert(service.clone());
-                self.settle(&service, now);
+                self.converge(&service, now);
             }
         }
     }
@@ -97,7 +96,7 @@ impl Services {
             }
             let result = stack.spec(service).map(|it| self.result_of(stack, service, it)).unwrap_or_default();
             self.move_target(service, stack.latest().cause.is_rollback(), result, now);
-            self.settle(service, now);
+            self.converge(service, now);
             has_moved = true;
         }
         has_moved
@@ -161,7 +160,7 @@ impl Services {
             let Some(managed) = self.all.get_mut(service) else { continue };
             if managed.set_halt(halt) {
                 self.dirty.services.insert(service.clone());
-                self.settle(service, now);
+                self.converge(service, now);
             }
         }
     }
@@ -314,7 +313,7 @@ impl Services {
             }
         }
 
-        let is_as_good = |(service, spec): (&PathId, &super::Spec)| {
+        let is_as_good = |(service, spec): (&PathId, &crate::core::spec::Spec)| {
             let restored =
                 request.services.get(service).and_then(Option::as_ref).zip(stack.spec_in(good, service));
             restored.is_some_and(|(written, good)| {

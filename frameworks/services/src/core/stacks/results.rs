@@ -6,8 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Spec, Stack};
+use super::Stack;
 use crate::core::Services;
+use crate::core::spec::Spec;
 use crate::spec::{PathId, length_of};
 
 /// Holds about 1,500 results of services with one instance.

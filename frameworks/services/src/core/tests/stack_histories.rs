@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::stacks::service;
 use super::*;
-use crate::core::stacks::Spec;
+use crate::core::spec::Spec;
 use crate::stacks::RevisionState;
 
 /// A service may depend on those before it, except on the scheduled one. See [`service`] for their kinds.

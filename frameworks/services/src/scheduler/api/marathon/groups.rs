@@ -94,7 +94,7 @@ impl Call<'_, '_> {
     }
 
     /// Checks that the client may change these groups, and with their settings the role and the start order of their members.
-    pub(in crate::api) fn authorize_groups(&self, edits: &GroupEdits) -> Result<(), ApiError> {
+    pub(in crate::scheduler::api) fn authorize_groups(&self, edits: &GroupEdits) -> Result<(), ApiError> {
         for (id, new) in edits {
             self.check_change(id)?;
             let old = self.scheduler.adapter.groups.settings.get(id);

@@ -7,8 +7,8 @@ use libprocess::quoted;
 use mesos_auth::Action;
 
 use crate::access;
-use crate::api::{ApiError, ApiResult, Call, response};
 use crate::core::named_volumes::NamedVolume;
+use crate::scheduler::api::{ApiError, ApiResult, Call, response};
 use crate::spec::{PathId, parse_persistence_id};
 use crate::stacks::VolumeState;
 

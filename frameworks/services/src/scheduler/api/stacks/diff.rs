@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use crate::api::is_blank;
+use crate::scheduler::api::is_blank;
 use crate::spec::ServiceSpec;
 
 /// Longer values are truncated.

@@ -71,7 +71,7 @@ fn networks(definition: &mut Map<String, Value>) {
         }
     }
     if let Some(network) = network
-        && definition.get("networks").is_none_or(crate::api::is_blank)
+        && definition.get("networks").is_none_or(crate::scheduler::api::is_blank)
     {
         definition.insert("networks".into(), json!([network]));
     }

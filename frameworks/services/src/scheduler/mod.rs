@@ -3,6 +3,10 @@
 //! Every change is persisted before its side effects: a task is launched only after its instance is stored,
 //! and a client gets a response only after its change is stored.
 
+pub(crate) mod api;
+mod check_queue;
+mod health;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -18,12 +22,10 @@ use mesos_discovery::Subnet;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use serde_json::Value;
 
+use self::api::marathon;
 use super::access::Audience;
-use super::api::marathon;
-use super::core::{self, SEARCH_ROUND, Services, Timestamp};
+use super::core::{self, MasterLimits, SEARCH_ROUND, Services, Timestamp};
 use super::endpoints::{EndpointDirectory, NameServer};
-use super::health;
-use crate::core::MasterLimits;
 use mesos_host::{
     DeferredEffect, Difference, Entry, Exchange, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
 };
@@ -63,7 +65,7 @@ pub struct ServiceScheduler {
     pub(super) directory: EndpointDirectory,
     /// Whether an update of the service table is in flight, or scheduled.
     pub(super) is_syncing: bool,
-    pub(super) checks: health::Checks,
+    checks: health::Checks,
     gauges: GaugeSet,
 }
 
@@ -227,7 +229,7 @@ impl Hosted for ServiceScheduler {
         {
             limits.permissions = Some(exchange.permissions.of_principal(Some(Self::ID)));
         }
-        exchange.answer_now(self, calls, super::api::answer);
+        exchange.answer_now(self, calls, self::api::answer);
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::spec::PathId;
+use crate::spec::PathId;
 
 /// The maximum number of concurrent checks: half of the process's blocking threads.
 const RUNNING_MAX: usize = 256;

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use ureq::config::IpFamily;
 use ureq::tls::TlsConfig;
 
-use super::check_queue::CheckQueue;
-use super::core::{CheckFailure, Instance, ManagedService, Timestamp, check_address};
-use super::scheduler::{Calls, ServiceScheduler};
-use super::spec::{self, CHECK_TIMEOUT_MAX, HttpProbe};
+use super::{Calls, ServiceScheduler};
+use crate::core::{CheckFailure, Instance, ManagedService, Timestamp, check_address};
+use crate::scheduler::check_queue::CheckQueue;
+use crate::spec::{self, CHECK_TIMEOUT_MAX, HttpProbe};
 use mesos_host::Hosted;
 
 /// The maximum number of response body bytes to read for a result.

@@ -11,8 +11,8 @@ use serde::de::{DeserializeOwned, IntoDeserializer, Visitor};
 use serde::{Deserializer, Serialize};
 use serde_json::{Error, Map, Value};
 
-use crate::api::is_blank;
 use crate::nearest_match;
+use crate::scheduler::api::is_blank;
 use crate::spec::{Budget, Invalid, SHORT_LIST_MAX};
 
 /// The maximum number of unknown fields in one request. Each costs a search for the nearest match.

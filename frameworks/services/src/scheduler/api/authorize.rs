@@ -4,14 +4,18 @@
 //! event can be published without an `Audience`.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use libprocess::quoted;
-use mesos_auth::Action;
+use mesos_auth::admission::admit_to_team;
+use mesos_auth::directory::secrets::{SecretError, SecretName};
 use mesos_auth::directory::teams::Level;
+use mesos_auth::{Action, Permissions, admission};
+use mesos_host::access::check_run;
 
 use super::{ApiError, Call};
 use crate::access::{self, Denied};
-use crate::core::{ManagedService, Request};
+use crate::core::{ManagedService, Request, needs_of};
 use crate::endpoints::dns_label;
 use crate::spec::{HostPort, Invalid, PathId, PortRef, ServiceSpec, TaskTemplate};
 
@@ -66,7 +70,7 @@ impl Call<'_, '_> {
         if old.is_some_and(|old| new.instances < old.instances && old.has_same_access(new)) {
             return Ok(());
         }
-        Ok(access::admit(&self.permissions, new, &self.planned_secrets)?)
+        Ok(admit(&self.permissions, new, &self.planned_secrets)?)
     }
 
     /// Checks that the client may change at least something. Runs before the body is parsed.
@@ -217,4 +221,38 @@ fn check_probes(template: &TaskTemplate) -> Result<(), Invalid> {
         return Err(Invalid::value("/template/readiness_check", "needs a port that has a host port"));
     }
     Ok(())
+}
+
+/// Runs the master's admission check on a spec, so that a client gets an error instead of failing tasks.
+///
+/// # Errors
+///
+/// `Admission` if the team lacks a user or privilege, even if the client is a cluster admin. `Secret` if the
+/// spec refers to a secret that its team does not have, and that is not among `planned_secrets`.
+fn admit(
+    permissions: &Permissions,
+    service: &ServiceSpec,
+    planned_secrets: &BTreeSet<String>,
+) -> Result<(), Denied> {
+    let Some(directory) = permissions.directory() else { return Ok(()) };
+    for secret in service.secrets() {
+        let name = SecretName::for_role(secret, service.role().unwrap_or("*"))?;
+        if !directory.secrets.contains_key(name.as_str()) && !planned_secrets.contains(name.as_str()) {
+            return Err(SecretError::NotFound(name).into());
+        }
+    }
+    let role = service.role().unwrap_or("*");
+    if directory.team_of_role(role).is_none() && service.template.image.is_some() {
+        // Outside teams, the image defines the user.
+        check_run(permissions, Some(role), Some("root"))?;
+    }
+    let mut needs = needs_of(service);
+    Ok(match directory.team_of_role(role) {
+        Some((name, team)) => {
+            needs.users.retain(|_| !service.can_map_users());
+            admit_to_team(name, team, &needs)
+        }
+        // Outside teams the master trusts the scheduler, so only this check limits an account from an ACL file.
+        None => admission::admit(permissions, role, &needs),
+    }?)
 }

@@ -7,15 +7,9 @@ use mesos_auth::share::ShareExceeded;
 use mesos_host::Hosted as _;
 
 use super::marathon::GroupEdits;
-use super::{ApiError, Call};
-use crate::core::{Request, Timestamp};
+use super::{ApiError, Call, Submitted};
+use crate::core::Request;
 use crate::spec::{PathId, ServiceSpec, length_of};
-
-/// The ID and the version of a request's revisions.
-pub(super) struct Submitted {
-    pub(super) id: String,
-    pub(super) version: Timestamp,
-}
 
 impl Call<'_, '_> {
     /// Completes the specs. Checks that the client is authorized for the change, and that the store has room.

@@ -14,7 +14,7 @@ use crate::stacks::Cause;
 
 impl Call<'_, '_> {
     /// See [`Change::Import`](crate::stacks::Change::Import).
-    pub(in crate::api) fn import(
+    pub(in crate::scheduler::api) fn import(
         &self,
         apps: Vec<Map<String, Value>>,
         groups: &[Map<String, Value>],

@@ -24,9 +24,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use self::stacks::openapi::describe;
-use super::core::{ChangeError, Timestamp};
-use super::scheduler::{Calls, ServiceScheduler};
-use super::spec::{Invalid, PathId};
+use super::{Calls, ServiceScheduler};
+use crate::core::{ChangeError, Timestamp};
+use crate::spec::{Invalid, PathId};
 
 /// The maximum request body size in bytes.
 const BODY_MAX: usize = 8 << 20;
@@ -172,4 +172,10 @@ impl Call<'_, '_> {
             too_large => ApiError::new(413, too_large.to_string()),
         })
     }
+}
+
+/// The ID and the version of a request's revisions.
+pub(super) struct Submitted {
+    pub(super) id: String,
+    pub(super) version: Timestamp,
 }

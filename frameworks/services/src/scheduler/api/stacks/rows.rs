@@ -7,10 +7,10 @@ use mesos_api::names::{Candidate, Kind, Match, Object};
 use mesos_api::views::{Facet, Page};
 use serde_json::{Value, json};
 
-use crate::api::{ApiError, ApiResult, Call, ok};
 use crate::core::{Instance, ManagedService, Phase, Services, Task, Timestamp};
 use crate::responses::{InstanceRow, LastFailure, ServiceDetail, ServiceRow};
 use crate::scheduler::ServiceScheduler;
+use crate::scheduler::api::{ApiError, ApiResult, Call, ok};
 use crate::spec::{PathId, ServiceSpec};
 use crate::stacks;
 

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::no_revision;
-use crate::api::marathon::GroupEdits;
-use crate::api::{ApiError, Call};
 use crate::core::named_volumes::VolumeError;
 use crate::core::{Refresh, Request};
-use crate::spec::Constraint;
-use crate::spec::VolumeMount;
-use crate::spec::{Budget, Capacity, Invalid, PathId, RolloutPolicy, ServiceSpec, length_of};
-use crate::spec::{HOLDER_PREFIX, INCOMING};
+use crate::scheduler::api::marathon::GroupEdits;
+use crate::scheduler::api::{ApiError, Call};
+use crate::spec::{
+    Budget, Capacity, Constraint, HOLDER_PREFIX, INCOMING, Invalid, PathId, RolloutPolicy, ServiceSpec,
+    VolumeMount, length_of,
+};
 use crate::stacks::{Cause, Change};
 
 /// The maximum size of a revision's source file, as a JSON string.
@@ -18,7 +18,7 @@ const SOURCE_BYTES_MAX: usize = 256 << 10;
 
 type Specs = BTreeMap<PathId, Option<ServiceSpec>>;
 
-pub(in crate::api) fn parse_id(text: &str) -> Result<PathId, Invalid> {
+pub(in crate::scheduler::api) fn parse_id(text: &str) -> Result<PathId, Invalid> {
     PathId::resolve(text, &PathId::root()).map_err(|why| Invalid::value("/id", why.to_string()))
 }
 

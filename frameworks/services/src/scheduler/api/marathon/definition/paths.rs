@@ -48,7 +48,7 @@ const PATHS: &[(&str, &str)] = &[
 ];
 
 /// Returns any other path unchanged. `is_host` tells whether the app uses the host network.
-pub(in crate::api::marathon) fn path_in_definition(path: &str, is_host: bool) -> String {
+pub(in crate::scheduler::api::marathon) fn path_in_definition(path: &str, is_host: bool) -> String {
     let parts: Vec<_> = path.split('/').collect();
     let matches = |start: &str| {
         start.split('/').enumerate().all(|(n, it)| parts.get(n).is_some_and(|part| it == "*" || it == *part))

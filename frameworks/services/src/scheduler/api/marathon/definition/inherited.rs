@@ -7,13 +7,13 @@ use crate::spec::{Condition, PathId, ServiceSpec};
 /// The annotation that lists them, separated by spaces.
 const ANNOTATION: &str = "marathon.inherited";
 
-pub(in crate::api::marathon) fn inherited(spec: &ServiceSpec) -> BTreeSet<PathId> {
+pub(in crate::scheduler::api::marathon) fn inherited(spec: &ServiceSpec) -> BTreeSet<PathId> {
     let ids = spec.annotations.get(ANNOTATION).into_iter().flat_map(|it| it.split(' '));
     ids.filter_map(|it| it.to_owned().try_into().ok()).collect()
 }
 
 /// Replaces the inherited dependencies. A dependency that the service also has itself stays its own.
-pub(in crate::api::marathon) fn set_inherited<'a>(
+pub(in crate::scheduler::api::marathon) fn set_inherited<'a>(
     spec: &mut ServiceSpec,
     needs: impl Iterator<Item = &'a PathId>,
 ) {

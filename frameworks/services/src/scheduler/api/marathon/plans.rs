@@ -12,7 +12,7 @@ use crate::stacks::{Action, FailureReason, RevisionState};
 
 /// Actions that run in parallel.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct Step {
+pub(super) struct DeploymentStep {
     pub(super) actions: Vec<StepAction>,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct StepAction {
 pub(super) fn steps<'a>(
     actions: impl Iterator<Item = (&'a PathId, Action)>,
     level: impl Fn(&PathId) -> usize,
-) -> Vec<Step> {
+) -> Vec<DeploymentStep> {
     let mut begins: BTreeMap<(usize, bool), Vec<StepAction>> = BTreeMap::new();
     let mut ends: BTreeMap<usize, Vec<StepAction>> = BTreeMap::new();
     for (id, action) in actions {
@@ -44,7 +44,7 @@ pub(super) fn steps<'a>(
             Action::Unchanged => {}
         }
     }
-    begins.into_values().chain(ends.into_values().rev()).map(|actions| Step { actions }).collect()
+    begins.into_values().chain(ends.into_values().rev()).map(|actions| DeploymentStep { actions }).collect()
 }
 
 impl Services {

@@ -212,7 +212,7 @@ pub fn read(definition: Map<String, Value>) -> Result<(PathId, ServiceSpec), Inv
 
 /// Like [`read`], for one of several definitions that share a request's `budget`. A relative ID is resolved against `group`.
 /// Fields without an effect are noted in `budget` instead of being rejected.
-pub(in crate::api::marathon) fn read_within(
+pub(in crate::scheduler::api::marathon) fn read_within(
     definition: Map<String, Value>,
     group: &PathId,
     budget: &mut RequestBudget,
@@ -313,7 +313,10 @@ fn has_volume(definition: &Map<String, Value>, kind: &str) -> bool {
 }
 
 /// Applies a partial update to a definition. `null` resets a field to its default.
-pub(in crate::api::marathon) fn merged(app: &App, changes: Map<String, Value>) -> Map<String, Value> {
+pub(in crate::scheduler::api::marathon) fn merged(
+    app: &App,
+    changes: Map<String, Value>,
+) -> Map<String, Value> {
     let Ok(Value::Object(mut definition)) = serde_json::to_value(app) else { return changes };
     let mut changes = changes;
     normalize::enums(&mut changes);

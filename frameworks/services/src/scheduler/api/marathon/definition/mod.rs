@@ -18,7 +18,7 @@ mod container;
 mod extensions;
 mod fields;
 mod from_spec;
-mod inherited;
+pub(super) mod inherited;
 mod legacy;
 mod normalize;
 mod parts;

@@ -52,8 +52,7 @@ use serde_json::{Map, Value, json};
 pub(crate) use tree::{Group, GroupEdits, Groups};
 pub(crate) use variables::variables;
 
-use super::submit::Submitted;
-use super::{ApiError, ApiResult, Call, is_blank, ok, path_id};
+use super::{ApiError, ApiResult, Call, Submitted, is_blank, ok, path_id};
 use crate::access::Audience;
 use crate::core::{Request, Services, Timestamp, Transition};
 use crate::spec::{Invalid, PathId};

@@ -1,0 +1,48 @@
+//! One version of a service, as a revision of its stack holds it.
+
+use std::sync::Arc;
+
+use mesos_api::process_options::ResolvedImage;
+use serde::{Deserialize, Serialize};
+
+use crate::core::Timestamp;
+use crate::spec::{PathId, ServiceSpec};
+
+/// One version of a service.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Spec {
+    /// As the client wrote it, with its role and service ports assigned.
+    pub(crate) written: Arc<ServiceSpec>,
+    /// Identifies the template by the version that introduced it. Specs with the same template share instances.
+    pub(crate) config: Timestamp,
+    pub(crate) image: Option<ResolvedImage>,
+    /// Whether it has its `config` from a restart.
+    pub(crate) is_restart: bool,
+    /// The version that last changed the template. Unlike `config`, it ignores restarts and does not return to an earlier time.
+    pub(crate) changed_at: Timestamp,
+}
+
+impl Spec {
+    pub(crate) fn is_resolved(&self) -> bool {
+        self.image.is_some() || self.written.pinned_reference().is_none()
+    }
+
+    /// Returns what instances are launched from.
+    pub(crate) fn effective(&self, id: &PathId) -> Arc<ServiceSpec> {
+        self.image
+            .as_ref()
+            .map_or_else(|| self.written.clone(), |image| Arc::new(self.written.with_image(id, image)))
+    }
+
+    /// Returns a `VOLUME` of this spec's image that the image of `next` lacks, unless either spec has a mount of its own for it.
+    pub(super) fn dropped_volume<'a>(&'a self, next: &'a Spec) -> Option<&'a String> {
+        let mut dropped = self.image.as_ref()?.volumes.difference(&next.image.as_ref()?.volumes);
+        dropped.find(|path| !self.written.mounts_at(path) && !next.written.mounts_at(path))
+    }
+
+    /// Returns whether the instances of one spec would do for the other. That a restart was requested does not matter.
+    pub(super) fn has_same_template(&self, other: &Spec) -> bool {
+        self.config == other.config
+            || self.image == other.image && self.written.has_same_template(&other.written)
+    }
+}
