@@ -60,16 +60,6 @@ impl ActorTypes {
         self
     }
 
-    /// If an agent has started this process, runs its actor and exits. Otherwise returns `self`.
-    ///
-    /// Call it at the top of `main`, after setting up logging. Everything before the call also runs on the agents, without the
-    /// program's arguments, environment and files.
-    #[must_use]
-    pub fn run_if_executor(self) -> ActorTypes {
-        crate::mesos::run_if_executor(&self);
-        self
-    }
-
     pub(crate) fn encode<P: Process + Serialize>(&self, name: &str, actor: &P) -> Result<Start, SpawnError> {
         // Type names are not guaranteed to be unique.
         if self.0.get(type_name::<P>()).is_none_or(|(id, _)| *id != TypeId::of::<P>()) {

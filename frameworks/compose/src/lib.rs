@@ -23,6 +23,7 @@
 //! ```
 
 mod diagnostic;
+mod id;
 mod load;
 mod node;
 #[cfg(test)]

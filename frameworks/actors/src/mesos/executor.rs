@@ -32,8 +32,20 @@ pub(super) fn encode(value: &impl Serialize) -> Option<Vec<u8>> {
     codec::encode(value, &mut data).ok().map(|()| data)
 }
 
+impl ActorTypes {
+    /// If an agent has started this process, runs its actor and exits. Otherwise returns `self`.
+    ///
+    /// Call it at the top of `main`, after setting up logging. Everything before the call also runs on the agents, without the
+    /// program's arguments, environment and files.
+    #[must_use]
+    pub fn run_if_executor(self) -> ActorTypes {
+        run_if_executor(&self);
+        self
+    }
+}
+
 /// See [`ActorTypes::run_if_executor`].
-pub(crate) fn run_if_executor(types: &ActorTypes) {
+fn run_if_executor(types: &ActorTypes) {
     if std::env::args_os().nth(1).is_none_or(|argument| argument != ARGUMENT) {
         return;
     }

@@ -10,7 +10,6 @@ mod store;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use executor::run_if_executor;
 use libprocess::{Future, Node, Promise, Tls};
 use mesos_api::v1::framework_info::{Capability, capability};
 use mesos_api::v1::{FrameworkInfo, Labels};

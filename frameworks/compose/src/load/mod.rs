@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use crate::diagnostic::{Diagnostic, Error, Result, Warnings, suggestion};
+use crate::id::id_segment;
 use crate::node::{Node, Source, Value, normalize};
-use crate::translate::id_segment;
 
 const FILE_BYTES_MAX: usize = 4 << 20;
 /// The longest chain of `extends` or `include`. It also ends cycles.

@@ -27,6 +27,7 @@ pub use self::host_network::StackNetwork;
 pub use self::secrets::SecretStore;
 use crate::Project;
 use crate::diagnostic::{Diagnostic, Error, Result};
+use crate::id::id_segment;
 use crate::load::declaration;
 use crate::node::Node;
 
@@ -147,11 +148,6 @@ impl Target {
         let suffix = if matches!(&*segment, "restart" | "tasks" | "versions") { "-service" } else { "" };
         format!("{}/{segment}{suffix}", self.group)
     }
-}
-
-/// Converts a name to lowercase letters, digits and inner dashes.
-pub(crate) fn id_segment(name: &str) -> String {
-    name.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-").trim_matches('-').to_owned()
 }
 
 /// A service and its spec so far. Each module of this directory translates one group of keys.

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_services::spec::{HostPort, Membership, NetworkMode, Port, Published};
 
-use super::{Service, id_segment, ports};
+use super::{Service, ports};
 use crate::diagnostic::Result;
+use crate::id::id_segment;
 use crate::node::Node;
 
 impl Service<'_> {

@@ -45,10 +45,10 @@ impl State {
         + 'static,
     ) -> Result<i64> {
         let pending = Arc::new(PendingRequest::default());
-        let settled = pending.clone();
+        let in_flight = pending.clone();
         let request = move |state: &mut ZooKeeperState| {
-            if !settled.is_cancelled() {
-                settled.settle(request(state));
+            if !in_flight.is_cancelled() {
+                in_flight.complete(request(state));
             }
         };
         self.0

@@ -21,7 +21,7 @@ enum Outcome {
     #[default]
     Waiting,
     Cancelled,
-    Settled(std::result::Result<StateResponse, StateError>),
+    Completed(std::result::Result<StateResponse, StateError>),
 }
 
 #[derive(Default)]
@@ -31,8 +31,8 @@ pub(super) struct PendingRequest {
 }
 
 impl PendingRequest {
-    pub(super) fn settle(&self, answer: std::result::Result<StateResponse, StateError>) {
-        self.finish(Outcome::Settled(answer));
+    pub(super) fn complete(&self, answer: std::result::Result<StateResponse, StateError>) {
+        self.finish(Outcome::Completed(answer));
     }
 
     /// Returns false if the request has already completed or been cancelled.
@@ -59,8 +59,8 @@ impl PendingRequest {
         match &*outcome {
             Outcome::Waiting => Err(Error::Timeout),
             Outcome::Cancelled => Err(Error::Cancelled),
-            Outcome::Settled(Ok(answer)) => Ok(answer.clone()),
-            Outcome::Settled(Err(error)) => Err(Error::Execution(with_causes(error))),
+            Outcome::Completed(Ok(answer)) => Ok(answer.clone()),
+            Outcome::Completed(Err(error)) => Err(Error::Execution(with_causes(error))),
         }
     }
 
@@ -84,11 +84,11 @@ mod tests {
         let pending = PendingRequest::default();
         assert!(matches!(pending.wait(Some(Duration::ZERO)), Err(Error::Timeout)));
         assert!(!pending.is_done());
-        pending.settle(Ok(StateResponse::Expunged(true)));
+        pending.complete(Ok(StateResponse::Expunged(true)));
         assert!(!pending.cancel());
         assert!(pending.is_done());
         assert!(!pending.is_cancelled());
-        pending.settle(Err(StateError::Name("later".to_owned())));
+        pending.complete(Err(StateError::Name("later".to_owned())));
         assert_eq!(pending.wait(None).unwrap(), StateResponse::Expunged(true));
     }
 
@@ -97,7 +97,7 @@ mod tests {
         let pending = PendingRequest::default();
         assert!(pending.cancel());
         assert!(!pending.cancel());
-        pending.settle(Ok(StateResponse::Expunged(true)));
+        pending.complete(Ok(StateResponse::Expunged(true)));
         assert!(matches!(pending.wait(None), Err(Error::Cancelled)));
     }
 }
