@@ -11,9 +11,9 @@ use crate::{Mesos, args};
 mesos_cli::subcommands! {
     |mesos: &Mesos|
     /// Create a secure cluster, with a master and an agent on this machine.
-    Init(it: init::InitFlags) => init::run(*it),
+    Init(it: init::InitFlags) => init::run(*it, command()),
     /// Add this machine to a cluster.
-    Join(it: join::JoinFlags) => join::run(*it),
+    Join(it: join::JoinFlags) => join::run(*it, command()),
     /// Run a master.
     #[command(version)]
     Master(it: master::MasterFlags) => master::run(it, mesos),
@@ -107,7 +107,7 @@ impl mesos_cli::Extension for Daemons<'_> {
             ("admin", admin) => AdminCommand::has_subcommand(admin.subcommand_name()?).then(|| {
                 match AdminCommand::from_arg_matches(admin)? {
                     AdminCommand::Nodes(flags) => nodes::run(*flags),
-                    AdminCommand::Masters(flags) => masters::run(*flags),
+                    AdminCommand::Masters(flags) => masters::run(*flags, command()),
                 }
             }),
             (name, _) => {

@@ -15,13 +15,13 @@ use mesos_pi::PiError;
 use tokio::signal::unix::SignalKind;
 
 use crate::client::{Client, ClusterFlags, NO_ACCOUNT};
-use crate::commands::{SHUTDOWN_TIMEOUT, signalled_with_notice};
 use crate::error::CommandError;
 use crate::http::{self, scheme};
 use crate::local_cluster::{Cluster, ClusterOptions};
+use crate::node::SHUTDOWN_TIMEOUT;
 use crate::tenancy::TenancyFlags;
 use crate::{Mesos, flags};
-use mesos_cli::signals::{CANCEL, RUNNING};
+use mesos_cli::signals::{CANCEL, RUNNING, signalled_with_notice};
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("master", |it| it.help("Master addresses, e.g. m1:5050,m2:5050,m3:5050. By default, starts a temporary cluster")))]

@@ -20,10 +20,10 @@ use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use tempfile::TempDir;
 
 use self::api_ports::ApiPorts;
-use crate::commands::agent::EXECUTORS_TIMEOUT;
-use crate::commands::{SHUTDOWN_TIMEOUT, first, start_node};
+use crate::futures::first;
 use crate::keys::enroll::MachineNames;
 use crate::keys::{NodeKeys, renewal};
+use crate::node::{EXECUTORS_TIMEOUT, SHUTDOWN_TIMEOUT, start_node};
 use crate::{Mesos, schedulers as services};
 
 /// Configuration of an in-process cluster.
@@ -213,7 +213,7 @@ impl Cluster {
             let address = node.address();
             cluster.masters.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, master)) });
         }
-        cluster.release_requests();
+        cluster.resume_requests();
         let names = |hostname, ip: IpAddr| MachineNames {
             hostname,
             address: if ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { ip },
@@ -272,7 +272,7 @@ impl Cluster {
     }
 
     /// Lets a single master answer once it has recovered, so that a script's first request does not get a 503.
-    fn release_requests(&self) {
+    fn resume_requests(&self) {
         let [Daemon { running: Some((node, master)), .. }] = &self.masters[..] else { return };
         let is_recovering = || matches!(master.serves().wait(RECOVERY_TIMEOUT), Ok(false));
         crate::poll::poll(RECOVERY_TIMEOUT, Duration::from_millis(1), is_recovering, |it| !it);
@@ -513,7 +513,7 @@ fn listen_with_retry(
     tls: &Option<Tls>,
     access: &AccessPolicy,
 ) -> anyhow::Result<Node> {
-    crate::commands::when_port_is_free(PORT_TIMEOUT, || listen(address, delegate, tls.clone(), access))
+    crate::node::when_port_is_free(PORT_TIMEOUT, || listen(address, delegate, tls.clone(), access))
 }
 
 /// Returns the agents' IP addresses. On loopback each agent gets its own, as if on a separate host:

@@ -47,7 +47,7 @@ pub(crate) struct ServicesFlags {
 /// Resolves with a reason when the host of either scheduler on `node` terminates. A host restarts its
 /// scheduler, but only a restart of the daemon replaces a host.
 pub(crate) fn termination(node: &Node, has_services: bool) -> Future<String> {
-    crate::commands::first(has_services.then_some(services::ID).into_iter().chain([mesos_batch::ID]).map(
+    crate::futures::first(has_services.then_some(services::ID).into_iter().chain([mesos_batch::ID]).map(
         |id| {
             node.wait(Upid::new(id, node.address())).map(move |()| format!("the actor `{id}` has terminated"))
         },

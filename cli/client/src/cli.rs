@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use crate::commands::admin::AdminCommand;
+use crate::command_path::path_of;
 use crate::commands::*;
 use crate::{Extension, lists, run as entry};
 
@@ -174,20 +174,6 @@ Examples:
 A NAME is an ID such as /eng/shop/web or 12, a job's name, or the end of a path, such as web or shop/web. If it is ambiguous, a
 prefix chooses: stack:, service:, job: or task:. `mesos COMMAND --help` describes the flags, which can also be set in the
 environment, as MESOS_MASTER is. Every master serves the book at /docs.";
-
-/// Returns the words that run the list or the command `name`.
-pub(crate) fn path_of(name: &str) -> String {
-    match name {
-        "apps" | "jobs" | "ls" | "services" | "services or jobs" | "stacks" => "ps".to_owned(),
-        "audit entries" => "admin audit".to_owned(),
-        "quotas" => "admin quota".to_owned(),
-        "partitions" => "admin queue".to_owned(),
-        _ if AdminCommand::has_subcommand(name) || matches!(name, "masters" | "nodes") => {
-            format!("admin {name}")
-        }
-        _ => name.to_owned(),
-    }
-}
 
 /// Returns the command for a word of another tool, or for a misspelling.
 pub(crate) fn meant_by(word: &str, mesos: &clap::Command) -> Option<String> {

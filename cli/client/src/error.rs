@@ -60,3 +60,7 @@ impl CommandError {
         }
     }
 }
+
+pub(crate) fn is_missing(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
+}

@@ -19,6 +19,7 @@ mod book;
 pub mod change;
 pub mod cli;
 pub mod client;
+mod command_path;
 pub mod commands;
 pub mod contexts;
 pub mod discovery;

@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use anyhow::bail;
 use mesos_api::names::{Kind, Lookup, NameError, Object};
-use mesos_batch_api::JobRef;
 
 use crate::client::{Client, with_query};
-use crate::commands::jobs::describe;
-use crate::commands::jobs::session::QueueSession;
-use crate::commands::services::Services;
-use crate::error::CommandError;
+use crate::error::{CommandError, is_missing};
 use crate::poll::{INTERVAL, poll};
-use crate::task_io::sandbox::{self, Task};
+use crate::task_io::sandbox;
 
 /// Before a colon, these select objects of Mesos itself.
 const MESOS_PREFIXES: [&str; 4] = ["agent", "framework", "role", "task"];
@@ -65,10 +61,6 @@ pub(crate) fn or_unknown(error: anyhow::Error, word: &str) -> anyhow::Error {
     CommandError::NotFound(NameError::Unknown(word.to_owned()).to_string()).into()
 }
 
-pub(crate) fn is_missing(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
-}
-
 fn ask(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Object> {
     let directory = std::env::current_dir().unwrap_or_default().display().to_string();
     let (queue, lookup) = (client.queue(), Lookup { word: word.to_owned(), kinds: kinds.to_vec() });
@@ -89,49 +81,4 @@ fn ask(client: &Client, word: &str, kinds: &[Kind]) -> anyhow::Result<Object> {
     found.map_err(
         |error| if is_starting(&error) { CommandError::Starting(error.to_string()).into() } else { error },
     )
-}
-
-/// Returns the filter of `mesos tasks` for stacks and services.
-pub(crate) fn task_filter(client: &Client, objects: &[Object]) -> anyhow::Result<String> {
-    let mut ids = Vec::new();
-    for object in objects {
-        match object.kind {
-            Kind::Stack => ids.extend(Services::of(client).members(object)?.into_iter().map(|it| it.id)),
-            _ => ids.push(object.id.clone()),
-        }
-    }
-    Ok(format!("service:{}", ids.join(",")))
-}
-
-/// Splits `NAME:PATH`, where the name may have a prefix such as `job:`. Returns `None` without a path.
-pub(crate) fn split_path<'a>(client: &Client, text: &'a str) -> Option<(&'a str, &'a str)> {
-    let (first, rest) = text.split_once(':')?;
-    if first != "task" && Kind::parse(first).is_none() {
-        return Some((first, rest));
-    }
-    match rest.split_once(':') {
-        Some((name, path)) => Some((&text[..first.len() + 1 + name.len()], path)),
-        // A service may itself be called `app`.
-        None => sandbox_task(client, first).is_ok().then_some((first, rest)),
-    }
-}
-
-/// Returns a filter of `mesos tasks` for the containers of the service, job or task that `word` stands for.
-pub(crate) fn containers(client: &Client, word: &str) -> anyhow::Result<String> {
-    let job: JobRef = match find(client, word, &[Kind::Service, Kind::Job])? {
-        None => return Ok(word.strip_prefix("task:").unwrap_or(word).to_owned()),
-        Some(Object { kind: Kind::Job, id }) => id.parse()?,
-        Some(service) => return task_filter(client, &[service]),
-    };
-    let (view, row) = QueueSession::of(client).one_task(&job)?;
-    match row.nodes.first() {
-        Some(node) => Ok(format!("id:\"={}\"", node.task_id)),
-        None => bail!(CommandError::Conflict(format!("job {} {}", view.job.id, describe::status(&row)))),
-    }
-}
-
-/// Returns the task whose sandbox `word` stands for.
-pub(crate) fn sandbox_task(client: &Client, word: &str) -> anyhow::Result<Task> {
-    let filter = containers(client, word)?;
-    sandbox::one(client, &filter).map_err(|error| or_unknown(error, &filter))
 }

@@ -8,6 +8,7 @@ use clap::FromArgMatches;
 use mesos_driver::run::NoMaster;
 
 use crate::args::combinations::Rules;
+use crate::command_path::path_of;
 use crate::{args, cli, logging, output, signals};
 
 /// Adds commands to those of this crate. `()` adds none.
@@ -95,7 +96,7 @@ fn parse(extension: &dyn Extension) -> Result<clap::ArgMatches, Failure> {
         && matches!(&**verb, "list" | "show")
     {
         let text =
-            format!("`mesos {daemon}` runs one; `mesos {}` lists them", cli::path_of(&format!("{daemon}s")));
+            format!("`mesos {daemon}` runs one; `mesos {}` lists them", path_of(&format!("{daemon}s")));
         return Err(Failure::Usage(command.error(clap::error::ErrorKind::InvalidSubcommand, text)));
     }
     if let Some(name) = given

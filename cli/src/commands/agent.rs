@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
-use std::time::Duration;
 
 use clap::Args;
 use libprocess::Tls;
@@ -11,11 +10,11 @@ use mesos_api::flag;
 use mesos_detector::Masters;
 use tokio::signal::unix::SignalKind;
 
-use super::{
-    SHUTDOWN_TIMEOUT, first, interrupted, node_builder, signalled, start_node, wait_for, when_port_is_free,
-};
+use super::{interrupted, signalled};
 use crate::flags::{ListenFlags, LogFlags};
+use crate::futures::{first, wait_for};
 use crate::keys::{NodeKeys, renewal};
+use crate::node::{EXECUTORS_TIMEOUT, SHUTDOWN_TIMEOUT, node_builder, start_node, when_port_is_free};
 use crate::{Mesos, advertise, logging, notify};
 
 #[derive(Args, Debug, Clone)]
@@ -42,9 +41,6 @@ pub(crate) struct AgentFlags {
     #[command(flatten)]
     agent: mesos_agent::Flags,
 }
-
-/// How long to wait for executors to terminate when the agent shuts down.
-pub(crate) const EXECUTORS_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why the daemon stops.
 enum Stop {

@@ -13,11 +13,11 @@ use nix::unistd::{User, geteuid};
 
 use crate::error::CommandError;
 use crate::keys::NodeKeys;
+use crate::keys::token::JoinToken;
 use crate::output::outln;
 use crate::setup::Setup;
 use crate::setup::daemon::Daemon;
 use crate::setup::flags::SetupFlags;
-use crate::setup::token::JoinToken;
 use mesos_cli::commands::login::bootstrap_admin;
 
 #[derive(Args, Debug, Clone)]
@@ -36,8 +36,8 @@ pub(crate) struct InitFlags {
     setup: SetupFlags,
 }
 
-pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
-    let setup = Setup::begin(flags.setup, &[Master, Agent], &[])?;
+pub(crate) fn run(flags: InitFlags, mesos: clap::Command) -> anyhow::Result<ExitCode> {
+    let setup = Setup::begin(flags.setup, mesos, &[Master, Agent], &[])?;
     let (keys, listed) = (setup.layout.keys(Master), Masters::File(setup.layout.masters_file()));
     if (setup.has_registry() || keys.has_certificate()) && listed.hosts().is_ok_and(|all| all.len() > 1) {
         let why = format!(

@@ -12,11 +12,11 @@ use crate::client::percent_encode;
 use crate::error::CommandError;
 use crate::keys::enroll::{members, send_to_any};
 use crate::keys::fetch_authority;
+use crate::keys::token::JoinToken;
 use crate::output::outln;
 use crate::setup::Setup;
 use crate::setup::diagnosis::{differing_flags, explain_handshake};
 use crate::setup::flags::SetupFlags;
-use crate::setup::token::JoinToken;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -36,11 +36,11 @@ pub(crate) struct JoinFlags {
     setup: SetupFlags,
 }
 
-pub(crate) fn run(flags: JoinFlags) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(flags: JoinFlags, mesos: clap::Command) -> anyhow::Result<ExitCode> {
     let text = if flags.token == "-" { std::io::read_to_string(std::io::stdin())? } else { flags.token };
     let token = text.parse::<JoinToken>().map_err(|error| CommandError::Usage(error.to_string()))?;
     let roles: &[_] = if flags.master { &[Master, Agent] } else { &[Agent] };
-    let setup = Setup::begin(flags.setup, roles, &token.masters)?;
+    let setup = Setup::begin(flags.setup, mesos, roles, &token.masters)?;
     let authority = fetch_authority(&token.masters, Some(&token.fingerprint))?;
     setup.check_authority(Some(&authority))?;
     let keys = setup.layout.keys(roles[0]);

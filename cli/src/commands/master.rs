@@ -10,9 +10,11 @@ use libprocess::{Future, Tls};
 use mesos_api::flag;
 use mesos_detector::HostPort;
 
-use super::{SHUTDOWN_TIMEOUT, first, interrupted, node_builder, start_node, wait_for};
+use super::interrupted;
 use crate::flags::{ListenFlags, LogFlags};
+use crate::futures::{first, wait_for};
 use crate::keys::{NodeKeys, renewal};
+use crate::node::{SHUTDOWN_TIMEOUT, node_builder, start_node};
 use crate::schedulers::ServicesFlags;
 use crate::setup::restart_check::{RestartCheck, Start};
 use crate::{Mesos, notify, schedulers as services};

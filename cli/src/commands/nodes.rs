@@ -13,12 +13,12 @@ use crate::change::ChangeFlags;
 use crate::client::{Client, ClusterFlags, percent_encode};
 use crate::error::CommandError;
 use crate::keys::enroll::send_to_any;
+use crate::keys::token::JoinToken;
 use crate::lists::{List, ListFlags, column};
 use crate::output::{now, outln, span};
 use crate::setup::daemon::Daemon;
 use crate::setup::layout::LayoutFlags;
 use crate::setup::leave::{self, LeaveFlags};
-use crate::setup::token::JoinToken;
 use crate::{flags, http};
 
 static NODES: List<NodeRow> = List {

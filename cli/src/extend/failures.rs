@@ -120,8 +120,7 @@ mod tests {
             }
         }
         let (node, soon) = (libprocess::Node::local().unwrap(), Duration::from_secs(60));
-        let ((release, blocked), (report, reports)) =
-            (std::sync::mpsc::channel(), std::sync::mpsc::channel());
+        let ((resume, blocked), (report, reports)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
         let mut blocked = Some(blocked);
         node.supervise_dedicated("blocks", "blocks", Default::default(), move || {
             Blocks(blocked.take().unwrap())
@@ -132,7 +131,7 @@ mod tests {
         let watcher = node.spawn("watcher", Watcher { counted, report }).unwrap();
         (0..=CHECKS_MAX).for_each(|_| watcher.call(Watcher::check));
         while !reports.recv_timeout(soon).unwrap() {}
-        drop(release);
+        drop(resume);
         while reports.recv_timeout(soon).unwrap() {}
     }
 }

@@ -11,7 +11,7 @@ use mesos_detector::HostPort;
 use super::NodeKeys;
 use crate::client::classify;
 use crate::error::CommandError;
-use crate::setup::token::JoinToken;
+use crate::keys::token::JoinToken;
 
 /// How long a request is retried while the masters elect a leader or are busy.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);

@@ -10,6 +10,7 @@ pub(crate) mod enroll;
 mod node;
 pub(crate) mod renewal;
 mod sharing;
+pub(crate) mod token;
 
 use libprocess::Tls;
 pub(crate) use mesos_cli::trust::{fetch_authority, install_credentials};

@@ -8,7 +8,7 @@ use libprocess::Node;
 use mesos_agent::PortHolder;
 
 use super::PORT_TIMEOUT;
-use crate::commands::{SHUTDOWN_TIMEOUT, when_port_is_free};
+use crate::node::{SHUTDOWN_TIMEOUT, when_port_is_free};
 
 /// The nodes that serve the API, each with its master's base URL.
 #[derive(Debug, Default)]

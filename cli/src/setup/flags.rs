@@ -70,7 +70,12 @@ impl SetupFlags {
     }
 
     /// Returns the flags of a daemon. Fails if the operator's file contradicts them.
-    pub(super) fn settings(&self, layout: &Layout, role: NodeRole) -> anyhow::Result<Settings> {
+    pub(super) fn settings(
+        &self,
+        mesos: &clap::Command,
+        layout: &Layout,
+        role: NodeRole,
+    ) -> anyhow::Result<Settings> {
         let mut settings = Settings::default();
         settings.set("keys", layout.keys(role).dir().display());
         settings.set("work_dir", layout.work_dir(role).display());
@@ -96,7 +101,7 @@ impl SetupFlags {
             }
         };
         for assignment in extra {
-            let (flag, value) = parse_extra(assignment, role)?;
+            let (flag, value) = parse_extra(mesos, assignment, role)?;
             settings.set(&flag, value);
         }
         if role == NodeRole::Agent {
@@ -135,12 +140,16 @@ fn offer_gpus(settings: &mut Settings) {
 }
 
 /// Parses `NAME=VALUE`. Checks the name, because a daemon ignores unknown environment variables.
-fn parse_extra(assignment: &str, role: NodeRole) -> Result<(String, &str), CommandError> {
+fn parse_extra<'a>(
+    mesos: &clap::Command,
+    assignment: &'a str,
+    role: NodeRole,
+) -> Result<(String, &'a str), CommandError> {
     let invalid = |why: String| Err(CommandError::Usage(format!("invalid --{role}_flag: {why}")));
     let Some((flag, value)) = assignment.trim_start_matches('-').split_once('=') else {
         return invalid(format!("expected NAME=VALUE, not `{assignment}`"));
     };
-    let (flag, mesos) = (flag.replace('-', "_"), crate::cli::command());
+    let flag = flag.replace('-', "_");
     let mut known =
         mesos.find_subcommand(role.to_string()).into_iter().flat_map(clap::Command::get_arguments);
     if !known.any(|it| it.get_long() == Some(flag.as_str())) {
@@ -164,7 +173,7 @@ mod tests {
         let layout = Layout::Directory(dir.path().to_owned());
         let matches = SetupFlags::augment_args(clap::Command::new("init")).get_matches_from(["init"]);
         let flags = SetupFlags::from_arg_matches(&matches).unwrap();
-        let settings = || flags.settings(&layout, NodeRole::Master).unwrap();
+        let settings = || flags.settings(&crate::cli::command(), &layout, NodeRole::Master).unwrap();
         assert_eq!(settings().get("services_port"), Some("5080"));
         std::fs::create_dir_all(layout.config_dir()).unwrap();
         for (text, port) in [("", None), ("MESOS_SERVICES_PORT='9000'", Some("9000"))] {

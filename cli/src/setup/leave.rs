@@ -19,11 +19,11 @@ use super::diagnosis::is_removed;
 use super::layout::{Layout, LayoutFlags};
 use super::remove;
 use crate::client::ClusterFlags;
-use crate::commands::masters::change_membership;
 use crate::error::CommandError;
 use crate::keys::enroll::{members, send_to_any};
 use crate::keys::renewal::is_local;
 use crate::output::{counted, outln};
+use crate::raft_group::change_membership;
 use mesos_cli::trust::current_authority;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -17,7 +17,6 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use combinations::{IneffectiveFlag, Invocation, Rules};
 pub(crate) use common::run_with;
 use verbs::VerbError;
-pub(crate) use verbs::without_list;
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum FlagError {

@@ -2,6 +2,8 @@
 
 use clap::{ArgMatches, Command};
 
+use crate::lists::without_list;
+
 /// Words that users are likely to mean as a subcommand.
 #[rustfmt::skip]
 const VERBS: &[&str] = &[
@@ -33,14 +35,6 @@ pub enum VerbError {
     Unknown { command: String, verb: String, advice: String, hint: String },
     #[error("`{verb}` must come first and needs a name: `mesos {command} {verb} …`{hint}")]
     Misplaced { command: String, verb: String, hint: String },
-}
-
-/// Strips a leading `list` or `ls` from a filter.
-pub(crate) fn without_list<T: AsRef<str>>(words: &[T]) -> &[T] {
-    match words {
-        [first, rest @ ..] if matches!(first.as_ref(), "list" | "ls") => rest,
-        all => all,
-    }
 }
 
 /// Returns the values of the positional `filter` argument, if the command has one.
@@ -101,7 +95,7 @@ mod tests {
         for command in
             mesos.get_subcommands().chain(mesos.find_subcommand("admin").unwrap().get_subcommands())
         {
-            let name = crate::cli::path_of(command.get_name());
+            let name = crate::command_path::path_of(command.get_name());
             // An optional variadic argument accepts any word, so nothing else would catch a mistake.
             let is_open = |arg: &&clap::Arg| {
                 matches!(arg.get_action(), clap::ArgAction::Append) && !arg.is_required_set()

@@ -11,9 +11,8 @@ use mesos_api::error::ErrorCode;
 use mesos_api::views::MasterRow;
 use mesos_auth::audit::{Entry, LIMIT_MAX, Outcome};
 
-use crate::args::without_list;
 use crate::client::{Client, classify, with_query};
-use crate::lists::{List, ListFlags, column};
+use crate::lists::{List, ListFlags, column, without_list};
 use crate::output::now;
 use crate::{flags, http};
 

@@ -16,11 +16,12 @@ use mesos_client::{Error, HttpClient};
 use mesos_detector::HostPort;
 use serde_json::Value;
 
+use super::logs::daemon_logs;
 use crate::client::{Client, ClusterFlags, percent_encode, with_query};
 use crate::output::{counted, number, outln, span};
 use crate::output_file::{OutputFile, is_descriptor};
+use crate::task_io::read_tail;
 use crate::task_io::sandbox::{is_workload, tasks};
-use crate::task_io::{Sandbox, read_tail};
 use crate::{flags, http};
 
 /// Maximum size of a collected document. Enough for a cluster of 5,000 agents.
@@ -285,7 +286,7 @@ impl Archive {
     /// Adds the tail of an agent's or the leading master's log.
     fn log(&mut self, client: &Client, agent: Option<&str>, folder: &str) {
         let name = format!("{folder}/log");
-        match Sandbox::of_daemon(client, agent).and_then(|sandbox| read_tail(&sandbox, "log")) {
+        match daemon_logs(client, agent).and_then(|sandbox| read_tail(&sandbox, "log")) {
             Ok(Some((_, text))) => self.add(&name, &text),
             Ok(None) => self.missing.push_str(&format!(
                 "{name}: no log file, because neither --log_dir nor --external_log_file is set\n"

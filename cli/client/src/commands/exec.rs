@@ -7,6 +7,7 @@ use anyhow::bail;
 use clap::{ArgAction, Args};
 use serde_json::json;
 
+use super::task_names;
 use crate::client::{Client, ClusterFlags};
 use crate::error::CommandError;
 use crate::names;
@@ -79,7 +80,7 @@ fn exec(flags: ExecFlags) -> anyhow::Result<ExitCode> {
 
 /// Finds the only running task that matches.
 pub(crate) fn running(client: &Client, word: &str) -> anyhow::Result<Task> {
-    let wanted = &names::containers(client, word)?;
+    let wanted = &task_names::containers(client, word)?;
     let mut found = tasks(client, wanted)?;
     if let [last] = &found[..]
         && last.has_ended()

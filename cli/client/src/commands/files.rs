@@ -7,9 +7,9 @@ use anyhow::{Context, bail};
 use clap::Args;
 
 use crate::client::ClusterFlags;
+use crate::commands::task_names::{sandbox_task, split_path};
 use crate::error::CommandError;
 use crate::lists::{List, OutputFlags, age, amount, column, lines_of};
-use crate::names::{sandbox_task, split_path};
 use crate::output::{number, print};
 use crate::task_io::sandbox::File;
 use crate::terminal::TaskOutput;

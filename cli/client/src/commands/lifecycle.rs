@@ -10,11 +10,11 @@ use mesos_batch_api::Action;
 use mesos_services::responses::ServiceRow;
 use mesos_services::stacks::Change;
 
-use super::jobs::control;
+use super::job_control;
 use super::services::{DeploymentFlags, follow, request};
 use crate::change::ChangeFlags;
-use crate::error::CommandError;
-use crate::names::{is_missing, resolve, resolve_all};
+use crate::error::{CommandError, is_missing};
+use crate::names::{resolve, resolve_all};
 use crate::output::outln;
 
 #[derive(Args, Debug, Clone)]
@@ -112,7 +112,7 @@ impl Selection {
         if self.go.force {
             bail!(CommandError::Usage("--force has no effect for a job".to_owned()));
         }
-        control::apply(&self.go.change, jobs, action, done, self.go.wait.then_some(self.go.timeout))
+        job_control::apply(&self.go.change, jobs, action, done, self.go.wait.then_some(self.go.timeout))
             .map(|()| ExitCode::SUCCESS)
     }
 }
@@ -178,7 +178,7 @@ pub(crate) fn promote(selection: Selection) -> anyhow::Result<ExitCode> {
 
 pub(crate) fn retry(RetryFlags { names, change }: RetryFlags) -> anyhow::Result<ExitCode> {
     let jobs = resolve_all(&change.client()?, &names, &[Job])?;
-    control::apply(&change, &jobs, Action::Retry, "requeued", None).map(|()| ExitCode::SUCCESS)
+    job_control::apply(&change, &jobs, Action::Retry, "requeued", None).map(|()| ExitCode::SUCCESS)
 }
 
 pub(crate) fn remove(selection: Selection) -> anyhow::Result<ExitCode> {

@@ -16,8 +16,10 @@ use mesos_services::responses::ServiceRow;
 use super::jobs::session::QueueSession;
 use super::services::Services;
 use super::submit::print_output;
+use super::task_names;
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::error::CommandError;
+use crate::lists::{AGENTS, find, text};
 use crate::names;
 use crate::output::outln;
 use crate::poll::{INTERVAL, retry_during_outage};
@@ -136,7 +138,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     if flags.grep.is_some() || flags.json {
         return match &objects()?[..] {
             [Object { kind, id }] => search(&client, &[(&kind.to_string(), id)], &flags),
-            [] => names::sandbox_task(&client, &word)
+            [] => task_names::sandbox_task(&client, &word)
                 .and_then(|it| search(&client, &[("task", &it.id), ("framework", &it.framework_id)], &flags)),
             _ => bail!(CommandError::Usage(
                 "--grep and --json take one name, such as that of the stack".to_owned()
@@ -151,7 +153,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 [Object { kind: Kind::Job, .. }] => {
                     return Ok((objects.into_iter().next(), Vec::new(), String::new()));
                 }
-                services => names::task_filter(&client, services)?,
+                services => task_names::task_filter(&client, services)?,
             };
             // Each service that has stopped has a last instance.
             let each = match filter.strip_prefix("service:").filter(|_| !objects.is_empty()) {
@@ -345,9 +347,15 @@ pub(crate) fn follow(cluster: ClusterFlags, filter: String) -> anyhow::Result<Ex
 
 /// Prints the log of an agent or of the leading master.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+/// Opens the log directory of the agent with this name, or of the leading master if `agent` is `None`.
+pub(super) fn daemon_logs(client: &Client, agent: Option<&str>) -> anyhow::Result<Sandbox> {
+    let agent = agent.map(|name| find(&AGENTS, client, name, "")).transpose()?;
+    Ok(Sandbox::of_daemon(client, agent.map(|it| text(&it, "id"))))
+}
+
 fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let agent = flags.agent.as_deref();
-    let sandbox = Sandbox::of_daemon(client, agent)?;
+    let sandbox = daemon_logs(client, agent)?;
     if sandbox.read("log", 0)?.is_none() {
         let who = agent.map_or("the leading master".to_owned(), |agent| format!("agent {agent}"));
         let why = format!(

@@ -8,13 +8,12 @@ use mesos_api::filter::{Filter, JsonRow};
 use mesos_services::responses::ServiceRow;
 use serde::Serialize;
 
+use super::job_show::{JOBS, JobRow, row};
 use super::jobs::session::QueueSession;
-use super::jobs::show::{JOBS, JobRow, row};
 use super::services::Services;
 use super::services::show::SERVICES;
-use crate::error::CommandError;
+use crate::error::{CommandError, is_missing};
 use crate::lists::{List, ListFlags, OutputFlags, fields, lines_of};
-use crate::names::is_missing;
 use crate::output::now;
 
 #[derive(Args, Debug, Clone)]

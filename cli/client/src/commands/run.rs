@@ -8,10 +8,11 @@ use mesos_api::names::Kind;
 use mesos_services::spec::PathId;
 use mesos_services::stacks::{Apply, Change};
 
+use super::run_once;
 use super::services::define::DefinitionFlags;
 use super::services::policy::PolicyFlags;
-use super::services::{DeploymentFlags, request, run_once};
-use crate::error::CommandError;
+use super::services::{DeploymentFlags, request};
+use crate::error::{CommandError, is_missing};
 use crate::output::outln;
 use crate::{names, tenancy};
 
@@ -72,7 +73,7 @@ impl RunFlags {
 
 fn start_run(flags: &RunFlags) -> anyhow::Result<ExitCode> {
     let id = match flags.service() {
-        Err(error) if names::is_missing(&error) => {
+        Err(error) if is_missing(&error) => {
             bail!(CommandError::Usage(format!("pass a command after `--`, or --image; {error}")))
         }
         id => id?,

@@ -45,7 +45,7 @@ pub(crate) fn run(ShowFlags { name, revision, form, cluster }: ShowFlags) -> any
         _ if form.output() == Some("name") => outln!("{}", object.id),
         Kind::Stack => show::stack(&services, &object, is_json)?,
         Kind::Service => show::service(&services, &object.id, is_json)?,
-        Kind::Job => super::jobs::show::show(&QueueSession::of(&client), &object.id.parse()?, is_json)?,
+        Kind::Job => super::job_show::show(&QueueSession::of(&client), &object.id.parse()?, is_json)?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -8,8 +8,8 @@ use clap::Args;
 use mesos_api::names::Kind;
 use mesos_batch_api::JobRef;
 
+use super::job_show::row;
 use super::jobs::session::QueueSession;
-use super::jobs::show::row;
 use super::services::{Services, follow};
 use super::submit;
 use crate::client::ClusterFlags;

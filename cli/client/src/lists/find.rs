@@ -70,7 +70,7 @@ fn find_fields<R>(list: &List<R>, client: &Client, name: &str, filter: &str) -> 
     let there_are = if near.is_empty() { String::new() } else { format!("; there are {}", near.join(", ")) };
     Err(CommandError::NotFound(format!(
         "no {one} `{name}`{there_are} (`mesos {}`)",
-        crate::cli::path_of(list.view)
+        crate::command_path::path_of(list.view)
     ))
     .into())
 }

@@ -4,7 +4,7 @@
 //! [filter](mesos_api::filter) here ([`ListFlags::print`]).
 
 mod columns;
-mod find;
+pub(crate) mod find;
 mod follow;
 mod show;
 
@@ -24,7 +24,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 pub(crate) use show::show;
 
-use crate::args::without_list;
 use crate::client::{Client, ClusterFlags, PAGE_SIZE, with_query};
 use crate::error::CommandError;
 use crate::output::{Rows, WatchFrame, now, print, span, watch};
@@ -211,7 +210,7 @@ impl RowFlags {
 
     /// Two plain words that match nothing are more likely a misspelled subcommand than two parts of a name: `mesos agents drian a1`.
     fn explain_empty<R>(&self, list: &List<R>) -> Result<(), CommandError> {
-        let (view, command) = (list.view, crate::cli::path_of(list.view));
+        let (view, command) = (list.view, crate::command_path::path_of(list.view));
         match without_list(&self.filter) {
             [first, second, ..]
                 if *first == self.filter[0] && !first.contains(':') && !second.contains(':') =>
@@ -354,6 +353,14 @@ impl<R: Serialize> Printer<R> {
             (Some("json"), _) => "\n]\n",
             _ => "",
         }
+    }
+}
+
+/// Strips a leading `list` or `ls` from a filter.
+pub(crate) fn without_list<T: AsRef<str>>(words: &[T]) -> &[T] {
+    match words {
+        [first, rest @ ..] if matches!(first.as_ref(), "list" | "ls") => rest,
+        all => all,
     }
 }
 

@@ -1,6 +1,7 @@
 //! The flags that `mesos run`, `execute` and `submit` have in common.
 
 mod rate;
+mod secrets;
 mod size;
 mod volume;
 
@@ -14,8 +15,8 @@ pub use rate::RateFlags;
 use serde_json::Value;
 pub(crate) use volume::VolumeFlag;
 
-use crate::commands::secrets::SecretReferenceFlags;
 use crate::error::CommandError;
+use crate::task_flags::secrets::SecretReferenceFlags;
 
 #[derive(Args, Debug, Clone, Default, PartialEq)]
 pub struct TaskFlags {

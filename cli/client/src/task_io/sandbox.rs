@@ -10,13 +10,11 @@ use mesos_api::views::AgentRow;
 use mesos_client::{Body, Error};
 use mesos_detector::HostPort;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::client::{Client, classify, percent_encode, with_query};
-use crate::error::CommandError;
+use crate::error::{CommandError, is_missing};
 use crate::http;
-use crate::lists::{AGENTS, Object, find, text};
-use crate::names::is_missing;
 use crate::task_io::session::Endpoint;
 
 /// Maximum number of tasks that one command handles.
@@ -264,7 +262,7 @@ pub(crate) struct File {
 
 impl Sandbox {
     /// Opens the sandbox of a row of `mesos tasks`.
-    pub(crate) fn of_row(client: &Client, task: &Object) -> anyhow::Result<Sandbox> {
+    pub(crate) fn of_row(client: &Client, task: &Map<String, Value>) -> anyhow::Result<Sandbox> {
         serde_json::from_value::<Task>(Value::Object(task.clone()))?.sandbox(client)
     }
 
@@ -273,12 +271,11 @@ impl Sandbox {
         &self.directory
     }
 
-    /// Opens the log directory of an agent, or of the leading master if `agent` is `None`.
-    pub(crate) fn of_daemon(client: &Client, agent: Option<&str>) -> anyhow::Result<Sandbox> {
-        let agent = agent.map(|name| find(&AGENTS, client, name, "")).transpose()?;
-        let directory = if agent.is_some() { "/slave" } else { "/master" }.to_owned();
-        let source = agent.map_or(Source::Master, |it| Source::Agent(text(&it, "id")));
-        Ok(Sandbox { client: client.clone(), source, directory })
+    /// Opens the log directory of an agent, or of the leading master if `agent_id` is `None`.
+    pub(crate) fn of_daemon(client: &Client, agent_id: Option<String>) -> Sandbox {
+        let directory = if agent_id.is_some() { "/slave" } else { "/master" }.to_owned();
+        let source = agent_id.map_or(Source::Master, Source::Agent);
+        Sandbox { client: client.clone(), source, directory }
     }
 
     fn path(&self, below: &str) -> String {

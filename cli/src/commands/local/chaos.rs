@@ -17,8 +17,8 @@ use mesos_pi as pi;
 use rand::{Rng as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use crate::commands::SHUTDOWN_TIMEOUT;
 use crate::local_cluster::{Cluster, DaemonId};
+use crate::node::SHUTDOWN_TIMEOUT;
 use crate::output::outln;
 
 const TASKS: u64 = 40;

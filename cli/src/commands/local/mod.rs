@@ -14,8 +14,9 @@ use indicatif::ProgressBar;
 use libprocess::Promise;
 use mesos_auth::access::AccessFlags;
 
-use super::{first, on_signals, wait_for};
+use super::on_signals;
 use crate::client::Client;
+use crate::futures::{first, wait_for};
 use crate::http::scheme;
 use crate::local_cluster::{Cluster, ClusterOptions, stored_size};
 use crate::output::outln;

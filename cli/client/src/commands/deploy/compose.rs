@@ -11,8 +11,7 @@ use mesos_discovery::ClusterFeatures;
 
 use crate::client::{Client, percent_encode};
 use crate::commands::services::DeploymentFlags;
-use crate::error::CommandError;
-use crate::names::is_missing;
+use crate::error::{CommandError, is_missing};
 use crate::output::counted;
 use crate::tenancy;
 

@@ -26,7 +26,7 @@ pub(crate) fn elapsed_secs(row: &JobRow) -> Option<f64> {
 }
 
 /// Returns the number of tasks in each state. A single job counts as one task.
-pub(super) fn counts(view: &JobView) -> BTreeMap<State, u64> {
+pub(crate) fn counts(view: &JobView) -> BTreeMap<State, u64> {
     match view.job.spec.array {
         Some(_) => {
             view.indices.iter().map(|(state, it)| (*state, it.len())).filter(|(_, n)| *n > 0).collect()
@@ -52,7 +52,7 @@ pub(crate) fn failure(row: &JobRow) -> String {
     }
 }
 
-pub(super) fn reason(reason: Reason) -> &'static str {
+pub(crate) fn reason(reason: Reason) -> &'static str {
     match reason {
         Reason::None => "about to be scheduled",
         Reason::Resources => "waiting for resources",
@@ -88,7 +88,7 @@ pub(crate) fn hosts(row: &JobRow) -> String {
 }
 
 /// Formats [`counts`]: `12 pending, 2 running`.
-pub(super) fn progress(view: &JobView) -> String {
+pub(crate) fn progress(view: &JobView) -> String {
     let parts =
         counts(view).into_iter().map(|(state, n)| format!("{} {}", number(n as f64), state_name(state)));
     parts.collect::<Vec<_>>().join(", ")

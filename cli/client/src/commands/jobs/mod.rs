@@ -1,6 +1,4 @@
-//! What the commands do with the jobs of the batch queue.
+//! How the commands reach the jobs of the batch queue, and describe them.
 
-pub(crate) mod control;
 pub mod describe;
 pub mod session;
-pub(crate) mod show;

@@ -9,8 +9,7 @@ use mesos_services::stacks::{Action, Cause, Phase, Plan, ServicePlan, StackPlan,
 
 use super::api::Services;
 use super::{report, why};
-use crate::error::CommandError;
-use crate::names::is_missing;
+use crate::error::{CommandError, is_missing};
 use crate::output::{outln, span};
 
 /// How long a service may make no progress before the reason is shown.
@@ -92,7 +91,7 @@ fn conclude(
     Ok(())
 }
 
-pub(super) fn is_transient(error: &anyhow::Error) -> bool {
+pub(crate) fn is_transient(error: &anyhow::Error) -> bool {
     matches!(
         error.downcast_ref(),
         None | Some(

@@ -7,7 +7,6 @@
 //! | `apply` | shows the scheduler's plan of a change, and applies it |
 //! | `follow`, `report` | wait for revisions, and report their progress and outcome |
 //! | `show`, `history`, `schedule` | describe services, stacks and revisions |
-//! | `run_once` | a one-off command beside a service |
 //! | `why` | explains why a service is waiting |
 
 pub(crate) mod api;
@@ -18,7 +17,6 @@ pub(super) mod history;
 pub(crate) mod policy;
 mod publish;
 mod report;
-pub(super) mod run_once;
 mod schedule;
 pub(super) mod show;
 pub(crate) mod why;

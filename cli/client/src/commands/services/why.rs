@@ -63,7 +63,7 @@ fn format(client: &Client, id: &str, answer: &str, problems: &[Problem], is_json
 }
 
 /// Returns why no agent takes an instance of a service, if that is what it waits for.
-pub(super) fn obstacle(services: &Services, id: &str) -> Option<String> {
+pub(crate) fn obstacle(services: &Services, id: &str) -> Option<String> {
     let problem = conditions_of(&services.client, id).ok()?.into_iter().find(|it| it.kind == "waiting")?;
     let detail = problem.detail?;
     // It begins with the number of instances that are up.

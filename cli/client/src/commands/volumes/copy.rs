@@ -15,12 +15,12 @@ use serde_json::json;
 use crate::change::Agent;
 use crate::client::with_query;
 use crate::commands::exec::running;
+use crate::commands::run_once::wait_until_started;
 use crate::commands::services::api::NOT_A_SCHEDULER;
-use crate::commands::services::run_once::wait_until_started;
 use crate::commands::services::{DeploymentFlags, Services, request};
-use crate::error::CommandError;
+use crate::error::{CommandError, is_missing};
 use crate::lists::{AGENTS, find};
-use crate::names::{is_missing, resolve};
+use crate::names::resolve;
 use crate::task_io::{Endpoint, SessionOptions, exec_session};
 use crate::tenancy::default_team;
 

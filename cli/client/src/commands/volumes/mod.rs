@@ -308,7 +308,7 @@ impl VolumeArgs {
 /// Has the service scheduler destroy a named volume. Returns false if the scheduler does not know it, or no longer.
 fn release(client: &Client, path: &str) -> anyhow::Result<bool> {
     match Services::of(client).ask::<serde_json::Value>("DELETE", path) {
-        Err(error) if crate::names::is_missing(&error) => Ok(false),
+        Err(error) if crate::error::is_missing(&error) => Ok(false),
         reply => Ok(!reply?.is_null()),
     }
 }

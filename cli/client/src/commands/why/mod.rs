@@ -12,9 +12,9 @@ use mesos_api::views::why::{About, Reason, RoleShare, Suggestion, WhyResponse};
 use super::jobs::session::QueueSession;
 use super::services::Services;
 use crate::client::{Client, ClusterFlags, with_query};
-use crate::error::CommandError;
+use crate::error::{CommandError, is_missing};
 use crate::lists::JsonFlags;
-use crate::names::{self, is_missing, or_unknown};
+use crate::names::{self, or_unknown};
 use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
 
 #[derive(Args, Debug, Clone)]
@@ -89,7 +89,7 @@ fn explain(client: &Client, word: &str, on: Option<&str>, is_json: bool) -> anyh
 
 fn explain_work(client: &Client, object: &Object, is_json: bool) -> anyhow::Result<(String, String)> {
     if object.kind == Kind::Job {
-        let text = super::jobs::show::explain(&QueueSession::of(client), &object.id.parse()?, is_json)?;
+        let text = super::job_show::explain(&QueueSession::of(client), &object.id.parse()?, is_json)?;
         return Ok((text.clone(), text));
     }
     let (services, mut whole, mut short) = (Services::of(client), String::new(), String::new());

@@ -43,8 +43,8 @@ pub(super) struct FlagChecker {
 }
 
 impl FlagChecker {
-    pub(super) fn new() -> FlagChecker {
-        FlagChecker { mesos: args::complete(crate::cli::command()), tried: BTreeMap::new() }
+    pub(super) fn new(mesos: Command) -> FlagChecker {
+        FlagChecker { mesos: args::complete(mesos), tried: BTreeMap::new() }
     }
 
     pub(super) fn check(&mut self, daemon: Daemon, flags: &Flags, subject: &Subject, report: &mut Report) {
@@ -192,7 +192,12 @@ mod tests {
     fn problems(daemon: Daemon, flags: &[(&str, &str)]) -> Vec<String> {
         let flags = flags.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let mut report = Report::default();
-        FlagChecker::new().check(daemon, &flags, &Subject::Agent("a".to_owned()), &mut report);
+        FlagChecker::new(crate::cli::command()).check(
+            daemon,
+            &flags,
+            &Subject::Agent("a".to_owned()),
+            &mut report,
+        );
         let text = report.to_string();
         let is_problem =
             |line: &&str| ["blocker: ", "unchecked: ", "note: "].iter().any(|it| line.starts_with(it));

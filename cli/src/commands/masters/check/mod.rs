@@ -56,7 +56,11 @@ struct FrameworksResponse {
 }
 
 /// Prints the report. Exits with 1 if something blocks the migration or could not be checked.
-pub(super) fn run(master: &HostPort, agent_credential: Option<&Path>) -> anyhow::Result<ExitCode> {
+pub(super) fn run(
+    master: &HostPort,
+    agent_credential: Option<&Path>,
+    mesos: clap::Command,
+) -> anyhow::Result<ExitCode> {
     let client = http::client();
     let agent_client = match agent_credential {
         Some(path) => client.clone().with_authorization(Account::read(path)?.basic()),
@@ -69,7 +73,7 @@ pub(super) fn run(master: &HostPort, agent_credential: Option<&Path>) -> anyhow:
     let frameworks: FrameworksResponse =
         get(&client, &leader, "/master/frameworks").with_context(|| context("frameworks"))?;
 
-    let (mut report, mut checker) = (Report::default(), FlagChecker::new());
+    let (mut report, mut checker) = (Report::default(), FlagChecker::new(mesos));
     let subject = Subject::Master(leader.to_string());
     match get::<FlagsResponse>(&client, &leader, "/master/flags") {
         Ok(response) => checker.check(Daemon::Master, &response.flags, &subject, &mut report),

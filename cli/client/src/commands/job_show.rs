@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use mesos_batch_api::{IndexSet, JobId, JobRef, JobView, State};
 use serde::Serialize;
 
-use super::describe::{self, overall_state, state_name};
-use super::session::QueueSession;
+use super::jobs::describe;
+use crate::commands::jobs::describe::{overall_state, state_name};
+use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::stderr_tail;
 use crate::lists::{List, amount, column};
 use crate::output::{Rows, megabytes, now, number, outln, print, seconds, span};

@@ -6,9 +6,9 @@ use anyhow::bail;
 use mesos_api::names::Object;
 use mesos_batch_api::{Action, JobRef, Refusal, State};
 
-use super::describe::overall_state;
-use super::session::QueueSession;
 use crate::change::ChangeFlags;
+use crate::commands::jobs::describe::overall_state;
+use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit;
 use crate::error::CommandError;
 use crate::output::outln;

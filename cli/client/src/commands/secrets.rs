@@ -1,7 +1,5 @@
 //! `mesos secrets`: lists, sets and removes the secrets of teams.
 
-mod references;
-
 use std::fs::File;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -13,7 +11,6 @@ use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRow, SetSecr
 use mesos_services::responses::ServiceRow;
 use mesos_services::stacks::{Apply, Change};
 
-pub(crate) use self::references::SecretReferenceFlags;
 use super::services::{DeploymentFlags, Services, request};
 use crate::change::ChangeFlags;
 use crate::error::CommandError;

@@ -10,11 +10,11 @@ use mesos_api::wait_status::shell_status_in;
 use mesos_services::stacks::{Change, Outcome, StackStatus};
 use nix::poll::{PollFd, PollFlags, poll};
 
-use super::api::{NOT_A_SCHEDULER, Services};
-use super::apply::{DeploymentFlags, request};
-use super::follow::is_transient;
-use super::why;
+use super::services::why;
 use crate::commands::logs;
+use crate::commands::services::api::{NOT_A_SCHEDULER, Services};
+use crate::commands::services::apply::{DeploymentFlags, request};
+use crate::commands::services::follow::is_transient;
 use crate::error::CommandError;
 
 const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
