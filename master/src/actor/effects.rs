@@ -8,7 +8,8 @@ use crate::actor::metrics::event_name;
 use crate::actor::send::send_to_driver;
 use crate::actor::streams::{heartbeat, v1_event};
 use crate::actor::{HEARTBEAT_INTERVAL, Master};
-use crate::cluster::effect::{Connection, Continuation, Effect, RequestId};
+use crate::cluster::effect::{Continuation, Effect, RequestId};
+use crate::cluster::records::framework::Connection;
 
 impl Master {
     pub(crate) fn perform(&mut self, effect: Effect, ctx: &mut Context<Self>) {

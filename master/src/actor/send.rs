@@ -7,7 +7,7 @@ use mesos_api::internal::RunTaskMessage;
 
 use crate::actor::Master;
 use crate::cluster::effect::{AgentMessage, AllocatorCall, FrameworkEvent, OperatorConversion};
-use crate::cluster::frameworks::framework_options;
+use crate::cluster::records::framework::framework_options;
 
 impl Master {
     /// Sends the batched calls to the allocator as one event. A single DECLINE can produce thousands.

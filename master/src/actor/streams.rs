@@ -9,7 +9,7 @@ use mesos_http::EventStream;
 use uuid::Uuid;
 
 use crate::cluster::effect::FrameworkEvent;
-use crate::cluster::tasks::complete_status;
+use crate::cluster::records::task::complete_status;
 
 /// The open streams, by stream ID.
 #[derive(Default)]

@@ -9,7 +9,7 @@ use mesos_auth::directory::nodes::NodeRole;
 use mesos_auth::{Action, Permissions};
 
 use crate::cluster::Cluster;
-use crate::cluster::effect::Connection;
+use crate::cluster::records::framework::Connection;
 
 /// Why the identity of a scheduler driver is rejected.
 #[derive(Debug, thiserror::Error)]

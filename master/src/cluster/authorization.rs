@@ -14,7 +14,7 @@ use mesos_auth::directory::teams::SCHEDULERS;
 use mesos_auth::{Action, Permissions};
 
 use crate::cluster::capabilities::FrameworkCapabilities;
-use crate::cluster::frameworks::{Framework, roles_of};
+use crate::cluster::records::framework::{Framework, roles_of};
 use crate::cluster::{Cluster, OperatorRequest};
 
 /// Why a framework or an operator is not authorized.

@@ -10,7 +10,7 @@ use mesos_api::v1::{AgentInfo, FrameworkId};
 use mesos_capacity::{AgentCapacity, Availability, Capacity, RoleCapacity, amounts, maintenance_window};
 
 use crate::cluster::Cluster;
-use crate::cluster::agents::Agent;
+use crate::cluster::records::agent::Agent;
 
 /// How long an unreachable agent of unknown size is expected to return.
 const UNKNOWN_AGENT_TIMEOUT: Duration = Duration::from_secs(3600);

@@ -13,25 +13,18 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::allocator::InverseOfferStatus;
 use mesos_api::v1::{
     AgentId, AgentInfo, Filters, FrameworkId, FrameworkInfo, OfferId, Unavailability, WeightInfo, agent_info,
-    scheduler,
 };
 use mesos_registry::{Operation, RegistryOperation};
 use uuid::Uuid;
 
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::records::framework::{Connection, OfferOptions};
+use crate::cluster::records::offer::OfferRecord;
+use crate::cluster::records::task::TaskRecord;
+use crate::cluster::reregistration::Reregistration;
 use crate::cluster::{ClusterChange, OperatorError};
 
 /// Identifies a pending operator request.
 pub(crate) type RequestId = u64;
-
-/// How the master reaches a framework.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Connection {
-    /// A scheduler driver, reached by libprocess messages.
-    Driver(Upid),
-    /// The streaming HTTP response to SUBSCRIBE.
-    Stream(Uuid),
-}
 
 /// A message to a framework. A driver receives it unchanged, and a stream receives the equivalent v1 event.
 #[derive(Debug, Clone, PartialEq)]
@@ -77,15 +70,6 @@ pub(crate) enum AgentMessage {
     /// Tells an agent that considers itself registered to reregister. Sent as a ping with `connected` unset.
     Disconnected,
     Shutdown(ShutdownMessage),
-}
-
-/// Settings outside [`FrameworkInfo`] that control a framework's offers.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct OfferOptions {
-    /// Roles for which offers are suppressed.
-    pub suppressed_roles: Vec<String>,
-    /// Per-role constraints on which agents are offered.
-    pub constraints: Option<scheduler::OfferConstraints>,
 }
 
 /// A message to the allocator.
@@ -186,6 +170,17 @@ pub(crate) enum AllocatorCall {
     },
 }
 
+impl AllocatorCall {
+    /// Returns the call that tells the allocator that the framework used nothing of `offer`.
+    pub(crate) fn pass_on(offer: &OfferRecord) -> AllocatorCall {
+        AllocatorCall::PassOn {
+            framework_id: offer.framework_id.clone(),
+            agent_id: offer.agent_id.clone(),
+            role: offer.role.clone(),
+        }
+    }
+}
+
 /// A timer event. `subscription` and `connection` hold the counter values from when the timer started. If the
 /// counter has advanced, the timer is stale and is ignored.
 #[derive(Debug, Clone, PartialEq)]
@@ -216,9 +211,9 @@ pub(crate) enum Timeout {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Continuation {
     /// Complete a new agent's registration.
-    Admitted(Box<crate::cluster::agents::PendingRegistration>),
+    Admitted(Box<PendingRegistration>),
     /// Complete an agent's reregistration.
-    Readmitted(Box<crate::cluster::agents::PendingReregistration>),
+    Readmitted(Box<PendingReregistration>),
     /// An agent missed its pings or did not reregister.
     MarkedUnreachable { id: AgentId, at: libprocess::Time, cause: &'static str },
     /// The agent unregistered, or another one replaced it.
@@ -324,4 +319,20 @@ pub(crate) enum Effect {
     UpdateRoleMetrics(FrameworkId),
     /// Remove the metrics of a framework.
     RemoveFrameworkMetrics(FrameworkId),
+}
+
+/// A registration waiting for its registry write.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct PendingRegistration {
+    pub pid: Upid,
+    pub id: AgentId,
+    pub message: RegisterSlaveMessage,
+}
+
+/// A reregistration waiting for its registry write.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct PendingReregistration {
+    pub pid: Upid,
+    pub id: AgentId,
+    pub reregistration: Reregistration,
 }

@@ -3,6 +3,9 @@
 //! Each event is a method of [`Cluster`]. It modifies the tables through `tables/`, which never calls an
 //! event, and records [`Effect`]s for the actor. This module does no I/O and reads no clock: the caller sets
 //! the time.
+//!
+//! From the bottom: `records/`, `validation/`, `effect`, `tables/`, and the events in `agents/`, `frameworks/`,
+//! `offers/`, `tasks/`, `reservations/` and `calls/`.
 
 pub(crate) mod agents;
 mod audit;
@@ -11,6 +14,7 @@ pub(crate) mod authorization;
 mod calls;
 pub(crate) mod capabilities;
 mod capacity;
+mod change;
 pub(crate) mod counters;
 pub(crate) mod effect;
 pub(crate) mod frameworks;
@@ -20,39 +24,44 @@ mod ids;
 mod invariant;
 pub(crate) mod offers;
 mod operator;
+mod operator_request;
 mod policy;
 mod preemption;
 mod quota;
+pub(crate) mod records;
 mod recovery;
 mod registry_results;
+pub(crate) mod reregistration;
 mod reservations;
+mod resource_format;
 mod secrets;
-mod tables;
+pub(crate) mod tables;
 mod task_users;
 pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
 mod unresponsive;
 pub(crate) mod validation;
+mod violation;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::change::ClusterChange;
+pub use self::operator_request::{OperatorError, OperatorRequest};
+pub use self::violation::InvariantViolation;
 pub(crate) use calls::UpdateRefused;
 pub(crate) use ids::Ids;
-pub use invariant::InvariantViolation;
 use libprocess::{Time, Upid};
 use mesos_api::hooks::Hooks;
 use mesos_api::v1::{AgentId, FrameworkId, MasterInfo, TaskId, TimeInfo, WeightInfo};
 use mesos_registry::Registry;
-pub use operator::{OperatorError, OperatorRequest};
 pub(crate) use tables::ChangeFeed;
-pub use tables::ClusterChange;
 
-use crate::cluster::agents::Agent;
 use crate::cluster::authentication::AuthenticatedPeers;
 use crate::cluster::effect::Effect;
-use crate::cluster::frameworks::Framework;
+use crate::cluster::records::agent::Agent;
+use crate::cluster::records::framework::Framework;
 use crate::cluster::tables::{
     Agents, Claim, Frameworks, OfferTable, OperatorRequests, Owners, Preemptions, Reconciliations, Recovery,
     RemovalQueue,
@@ -173,7 +182,7 @@ impl Cluster {
         &self,
         framework_id: &FrameworkId,
         task_id: &TaskId,
-    ) -> Option<&Arc<crate::cluster::tasks::TaskRecord>> {
+    ) -> Option<&Arc<crate::cluster::records::task::TaskRecord>> {
         self.frameworks.get(framework_id)?.tasks.get(task_id)
     }
 

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesos_api::roles::is_below;
-use mesos_api::roles::lineage;
+use mesos_api::roles::{is_below, lineage};
 use mesos_api::v1::AgentId;
 use mesos_registry::RegistryOperation;
 
@@ -116,7 +115,7 @@ impl Cluster {
 
     /// Copies each machine's maintenance window to its agents.
     fn apply_schedule(&mut self) {
-        let changed = |agent: &crate::cluster::agents::Agent| {
+        let changed = |agent: &crate::cluster::records::agent::Agent| {
             let planned =
                 self.machine_of_agent(&agent.info, &agent.pid).and_then(|machine| machine.unavailability);
             (agent.unavailability != planned).then(|| (agent.id.clone(), planned))

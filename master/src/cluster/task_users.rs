@@ -7,7 +7,7 @@ use mesos_auth::admission::{
 };
 
 use crate::cluster::Cluster;
-use crate::cluster::frameworks::Framework;
+use crate::cluster::records::framework::Framework;
 
 /// Replaces `nobody` in a group that also has images with their own users. Root in an image can leave setuid programs in
 /// the group's sandbox, which other processes of `nobody` on the host could run. No team is allocated this UID.

@@ -129,7 +129,7 @@ impl Process for Announcer {
 
 /// The next action on the election path.
 #[derive(Debug, PartialEq, Eq)]
-enum Step<'a> {
+enum ElectionAction<'a> {
     /// Announce this master.
     Create,
     /// Delete this stale znode, left by a master of the same group.
@@ -141,15 +141,15 @@ enum Step<'a> {
 }
 
 /// `children` lists the znodes at the path, each with whether its master belongs to this group.
-fn next_step<'a>(children: &'a [(Member, bool)], own: Option<&str>) -> Step<'a> {
+fn next_step<'a>(children: &'a [(Member, bool)], own: Option<&str>) -> ElectionAction<'a> {
     let Some((own, _)) = children.iter().find(|(child, _)| Some(&*child.name) == own) else {
         let foreign = children.iter().find(|(_, is_ours)| !is_ours);
-        return foreign.map_or(Step::Create, |(child, _)| Step::Foreign(child));
+        return foreign.map_or(ElectionAction::Create, |(child, _)| ElectionAction::Foreign(child));
     };
     // Never delete a higher sequence number. It does not shadow this master, and it may belong to the next
     // leader if this master lost leadership while waiting for ZooKeeper.
     let left = children.iter().find(|(child, is_ours)| *is_ours && child.sequence < own.sequence);
-    left.map_or(Step::Wait, |(child, _)| Step::Delete(child))
+    left.map_or(ElectionAction::Wait, |(child, _)| ElectionAction::Delete(child))
 }
 
 impl Children {
@@ -196,7 +196,7 @@ impl Children {
             }
         }
         match next_step(&children, own.as_deref()) {
-            Step::Create => {
+            ElectionAction::Create => {
                 let data = mesos_api::json::to_value(&wanted.info).to_string();
                 let created =
                     session.create_ephemeral_sequential(&format!("{path}/json.info_"), data.as_bytes())?;
@@ -204,11 +204,11 @@ impl Children {
                 tracing::info!(at = %self.address, name, "announced in ZooKeeper");
                 self.own = Some((wanted.info.id.clone(), name));
             }
-            Step::Delete(child) => session.delete(&format!("{path}/{}", child.name))?,
-            Step::Foreign(child) => {
+            ElectionAction::Delete(child) => session.delete(&format!("{path}/{}", child.name))?,
+            ElectionAction::Foreign(child) => {
                 return Err(AnnounceError::Foreign(self.address.clone(), child.name.clone()));
             }
-            Step::Wait => self.is_done = true,
+            ElectionAction::Wait => self.is_done = true,
         }
         Ok(())
     }
@@ -249,13 +249,13 @@ mod tests {
     #[test]
     fn a_leader_announces_itself_before_it_deletes_its_predecessor() {
         let before = [child(3, true)];
-        assert_eq!(next_step(&before, None), Step::Create);
+        assert_eq!(next_step(&before, None), ElectionAction::Create);
         let both = [child(3, true), child(4, true)];
         let own = Some(&*both[1].0.name);
-        assert_eq!(next_step(&both, own), Step::Delete(&both[0].0));
-        assert_eq!(next_step(&both[1..], own), Step::Wait);
+        assert_eq!(next_step(&both, own), ElectionAction::Delete(&both[0].0));
+        assert_eq!(next_step(&both[1..], own), ElectionAction::Wait);
         // The znode was deleted, or the session expired.
-        assert_eq!(next_step(&both[..1], own), Step::Create);
+        assert_eq!(next_step(&both[..1], own), ElectionAction::Create);
     }
 
     /// A master's progress within one poll. Any other event can interleave between stages.
@@ -297,13 +297,13 @@ mod tests {
                     self.looks[n] = PollStage::Listed(term, listed.collect());
                 }
                 PollStage::Listed(term, listed) => match next_step(&listed, self.own(n, term).as_deref()) {
-                    Step::Create => {
+                    ElectionAction::Create => {
                         self.n_created += 1;
                         let (new, _) = child(self.n_created, true);
                         self.own[n] = Some((term, new.name.clone()));
                         self.children.push((new, Some(n)));
                     }
-                    Step::Delete(old) => {
+                    ElectionAction::Delete(old) => {
                         let of_leader = self.own(self.leader, self.term);
                         assert_ne!(
                             of_leader.as_ref(),
@@ -320,7 +320,7 @@ mod tests {
                         );
                         self.n_deleted += 1;
                     }
-                    step => assert_eq!(step, Step::Wait),
+                    step => assert_eq!(step, ElectionAction::Wait),
                 },
             }
         }
@@ -366,9 +366,9 @@ mod tests {
     #[test]
     fn nothing_is_announced_beside_another_cluster() {
         let theirs = [child(3, false)];
-        assert_eq!(next_step(&theirs, None), Step::Foreign(&theirs[0].0));
+        assert_eq!(next_step(&theirs, None), ElectionAction::Foreign(&theirs[0].0));
         // The foreign znode has a higher sequence number, so clients still find this master.
         let later = [child(3, true), child(4, false)];
-        assert_eq!(next_step(&later, Some(&later[0].0.name)), Step::Wait);
+        assert_eq!(next_step(&later, Some(&later[0].0.name)), ElectionAction::Wait);
     }
 }

@@ -22,6 +22,7 @@ mod rows;
 mod skew;
 mod summary;
 mod tabs;
+mod totals;
 mod unanswered;
 mod value;
 mod viewer;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use libprocess::{Context, Time, Upid};
+use libprocess::{Context, Process, Time, Upid};
 use mesos_api::internal::{ClockReadingMessage, ReadClockMessage};
 use mesos_api::v1::AgentId;
 
-use super::{ViewSnapshot, viewer::Viewer};
+use super::ViewSnapshot;
 
 /// The largest skew that is not reported, in seconds. Readings with a longer round trip are discarded, so that the
 /// errors of two readings cannot add up to a report.
@@ -73,7 +73,7 @@ pub(super) struct SkewMonitor {
 
 impl SkewMonitor {
     /// Begins a round, and forgets the offsets of the peers that are not part of it.
-    pub(super) fn probe(&mut self, seen: &ViewSnapshot, ctx: &mut Context<Viewer>) {
+    pub(super) fn probe(&mut self, seen: &ViewSnapshot, ctx: &mut Context<impl Process>) {
         self.round += 1;
         let peers = self.peers(seen);
         Arc::make_mut(&mut self.offsets).0.retain(|daemon, _| peers.contains_key(daemon));

@@ -7,23 +7,8 @@ use mesos_api::views::{ClusterUsage, ResourceUsage, Summary};
 
 use super::ViewSnapshot;
 use super::rows::{agents, is_active, machines, state_name};
+use super::totals::RESOURCES;
 use crate::Snapshot;
-
-pub(crate) const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
-
-/// The total resources of all registered agents, in the order of [`RESOURCES`].
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Totals([f64; 4]);
-
-impl Totals {
-    pub(crate) fn of(snapshot: &Snapshot) -> Totals {
-        Totals(snapshot.sums.total.map(|[plain, revocable]| (plain + revocable) as f64 / 1e3))
-    }
-
-    pub(crate) fn amounts(&self) -> [(&'static str, f64); 4] {
-        std::array::from_fn(|n| (RESOURCES[n], self.0[n]))
-    }
-}
 
 fn usage(snapshot: &Snapshot) -> ClusterUsage {
     let mut all: [ResourceUsage; 4] = Default::default();

@@ -8,9 +8,10 @@ use mesos_api::resources::{Conversion, Entry, Resources};
 use mesos_api::v1::{AgentInfo, ExecutorId, ExecutorInfo, FrameworkId, Operation, TaskId};
 use mesos_auth::{Action, Permissions};
 
-use crate::cluster::agents::{Agent, AgentTotals, LostAgent};
-use crate::cluster::frameworks::{BoundedTasks, Framework};
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::records::agent::{Agent, LostAgent};
+use crate::cluster::records::framework::{BoundedTasks, Framework};
+use crate::cluster::records::sums::AgentTotals;
+use crate::cluster::records::task::TaskRecord;
 use crate::snapshot::Snapshot;
 
 impl Snapshot {

@@ -19,10 +19,12 @@ use mesos_auth::directory::Directory;
 use mesos_registry::{AgentAdminState, ByAge, LineageConflict, Registry};
 pub use report::Report;
 
-use crate::cluster::agents::{Agent, AgentMap, AgentTotals, Duplicate, LostAgent};
-use crate::cluster::frameworks::Framework;
-use crate::cluster::offers::{InverseOffers, Offers};
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::records::agent::{Agent, Duplicate, LostAgent};
+use crate::cluster::records::framework::Framework;
+use crate::cluster::records::offer::{InverseOffers, Offers};
+use crate::cluster::records::sums::AgentTotals;
+use crate::cluster::records::task::TaskRecord;
+use crate::cluster::tables::agent_map::AgentMap;
 
 /// Something beside the master that does not work. `mesos status` lists it as a problem.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]

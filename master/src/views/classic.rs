@@ -11,11 +11,11 @@ use mesos_http::json::{Array, Object};
 use mesos_http::{classic, write_version};
 
 use super::{Document, Write};
-use crate::cluster::agents::{Agent, sum};
-use crate::cluster::effect::Connection;
-use crate::cluster::frameworks::Framework;
-use crate::cluster::offers::OfferRecord;
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::records::agent::Agent;
+use crate::cluster::records::framework::{Connection, Framework};
+use crate::cluster::records::offer::OfferRecord;
+use crate::cluster::records::sums::sum;
+use crate::cluster::records::task::TaskRecord;
 use crate::redirect::write_leader;
 use crate::snapshot::Snapshot;
 

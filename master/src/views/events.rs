@@ -11,7 +11,7 @@ use mesos_api::v1::master::{Event, event};
 use mesos_auth::{Action, Permissions};
 use mesos_registry::AgentAdminState;
 
-use crate::cluster::frameworks::Framework;
+use crate::cluster::records::framework::Framework;
 use crate::cluster::{ClusterChange, time_info};
 use crate::snapshot::{limited_agent, sees_framework, with_visible_roles};
 use crate::views::reads;

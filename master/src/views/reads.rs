@@ -15,9 +15,10 @@ use mesos_api::v1::quota::{QuotaConfig, QuotaInfo, QuotaStatus};
 use mesos_api::v1::{AgentId, FrameworkId, InverseOffer, Resource, Role, WeightInfo, value};
 use mesos_auth::Action;
 
-use crate::cluster::agents::{Agent, machine_of, sum};
-use crate::cluster::frameworks::Framework;
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::records::agent::{Agent, machine_of};
+use crate::cluster::records::framework::Framework;
+use crate::cluster::records::sums::sum;
+use crate::cluster::records::task::TaskRecord;
 use crate::cluster::time_info;
 use crate::snapshot::{Snapshot, sees_framework};
 use crate::views::roles;

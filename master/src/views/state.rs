@@ -16,10 +16,9 @@ use mesos_http::json::Object;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-use super::reads;
-use crate::cluster::tasks::TaskRecord;
+use super::{Document, Write, reads};
+use crate::cluster::records::task::TaskRecord;
 use crate::snapshot::Snapshot;
-use crate::views::{Document, Write};
 
 /// Field numbers of the protobuf fields that are encoded by hand.
 mod field {

@@ -17,7 +17,8 @@ use mesos_detector::RetryAfter;
 
 use crate::actor::Master;
 use crate::actor::admission::queue::{PushResult, Queue, QueuedMessage};
-use crate::cluster::agents::{Load, Reregistration};
+use crate::cluster::reregistration::Reregistration;
+use crate::cluster::tables::reregistering::Load;
 
 /// Agents per batch: enough to justify a thread handoff, and about a millisecond of work for the master.
 const BATCH_SIZE: usize = 32;

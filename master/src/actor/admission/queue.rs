@@ -8,7 +8,7 @@ use bytes::Bytes;
 use libprocess::{Time, Upid};
 
 use crate::actor::admission::Bounds;
-use crate::cluster::agents::Load;
+use crate::cluster::tables::reregistering::Load;
 
 /// Initial estimate of the processing time per agent.
 const INITIAL_TIME_PER_AGENT: Duration = Duration::from_micros(100);

@@ -8,8 +8,7 @@ use mesos_http::{EventStream, Media};
 use uuid::Uuid;
 
 use crate::actor::Master;
-use crate::cluster::effect::{Connection, OfferOptions};
-use crate::cluster::frameworks::Subscription;
+use crate::cluster::records::framework::{Connection, OfferOptions, Subscription};
 use crate::cluster::validation::call::matching_principal;
 use crate::cluster::{UpdateRefused, validation};
 use crate::redirect::no_leader;

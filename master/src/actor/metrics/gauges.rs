@@ -10,7 +10,7 @@ use mesos_api::v1::{OperationState, TaskState};
 use crate::actor::Master;
 use crate::cluster::Cluster;
 use crate::cluster::counters::{OPERATIONS, name};
-use crate::cluster::frameworks::Framework;
+use crate::cluster::records::framework::Framework;
 
 /// Agent and operation gauges, cached until the next event.
 #[derive(Debug, Default)]

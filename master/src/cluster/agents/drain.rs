@@ -6,8 +6,8 @@ use mesos_api::v1::{AgentId, DrainConfig, DrainState, FrameworkId, OperationStat
 use mesos_registry::{Drain, Marked, RegistryOperation};
 
 use crate::cluster::effect::{AgentMessage, Continuation};
+use crate::cluster::records::task::TaskRecord;
 use crate::cluster::tables::AgentTransition;
-use crate::cluster::tasks::TaskRecord;
 use crate::cluster::{Cluster, ClusterChange, OperatorError, time_info};
 
 /// The message sent to a gone agent and to the frameworks with tasks on it.

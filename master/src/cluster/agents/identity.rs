@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
-use libprocess::{Time, Upid, quoted};
+use libprocess::{Upid, quoted};
 use mesos_api::internal::{LastRegistration, WorkDirEpoch};
 use mesos_api::v1::machine_info::Mode;
 use mesos_api::v1::{AgentId, AgentInfo, MachineId};
 use mesos_registry::{MachineKey, MachineRename, RegistryOperation};
 
-use super::{Agent, machine_id, machine_of};
 use crate::cluster::Cluster;
 use crate::cluster::effect::{AgentMessage, Continuation, Effect};
+use crate::cluster::records::agent::{Agent, Duplicate, machine_id, machine_of};
 
 /// If an agent still responds this long after another process claimed its ID, both are alive. The link to a
 /// machine that lost power is unresponsive after 4 s.
@@ -21,19 +21,6 @@ const DUPLICATE_CONFIRMED_AFTER: Duration = Duration::from_secs(10);
 const DUPLICATES_MAX: usize = 1_000;
 /// Maximum size of the strings in an epoch that the registry stores.
 const EPOCH_BYTES_MAX: usize = 1_024;
-
-/// A process that claims the ID of another agent, typically from a copy of the agent's work directory.
-#[derive(Debug, Clone)]
-pub struct Duplicate {
-    /// The ID that it claims.
-    pub id: AgentId,
-    /// The host name that it reports.
-    pub hostname: String,
-    since: Time,
-    /// See [`DUPLICATE_CONFIRMED_AFTER`]. A confirmed duplicate is also refused while the agent is down,
-    /// because its volumes are stale copies.
-    is_confirmed: bool,
-}
 
 fn responds(agent: &Agent) -> bool {
     agent.connected && !agent.unresponsive

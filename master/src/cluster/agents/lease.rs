@@ -9,9 +9,9 @@ use libprocess::Upid;
 use mesos_api::internal::{LeaseRenewedMessage, RenewLeaseMessage};
 use mesos_api::v1::AgentId;
 
-use super::Agent;
 use crate::cluster::Cluster;
 use crate::cluster::effect::AgentMessage;
+use crate::cluster::records::agent::Agent;
 
 impl Cluster {
     pub(super) fn lease_duration(&self) -> Duration {
@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     /// Returns whether the agent `id` at `from` has the address or the keys of another agent whose leased tasks may still run.
-    /// Admitting it would release those tasks, so it has to try again.
+    /// Admitting it would let those tasks be replaced, so it has to try again.
     pub(super) fn displaces_leased_tasks(&self, from: &Upid, id: Option<&AgentId>) -> bool {
         let at_address = self.agents.at(from).and_then(|it| self.agents.get(it));
         let of_node = self.node_of(from).into_iter().flat_map(|it| self.agents_of_node(it));

@@ -6,8 +6,8 @@ use mesos_api::v1::AgentId;
 use mesos_auth::directory::Directory;
 use mesos_auth::peers::{AGENT_PREFIX, agent_id_prefix, owns_agent_id};
 
-use super::Agent;
 use crate::cluster::Cluster;
+use crate::cluster::records::agent::Agent;
 
 const REVOKED: &str = "its node was removed from the cluster";
 

@@ -9,9 +9,9 @@ use mesos_api::resources::{Resources, upgrade_all};
 use mesos_api::v1::{AgentId, AgentInfo, Resource};
 use mesos_registry::{Refused, RegistryOperation};
 
-use crate::cluster::agents::{Agent, PendingRegistration};
 use crate::cluster::capabilities::AgentCapabilities;
-use crate::cluster::effect::{AgentMessage, Continuation};
+use crate::cluster::effect::{AgentMessage, Continuation, PendingRegistration};
+use crate::cluster::records::agent::{Agent, total};
 use crate::cluster::validation::agent::AgentError;
 use crate::cluster::{Cluster, validation};
 
@@ -220,32 +220,4 @@ impl Cluster {
             has_failed_operation: false,
         }
     }
-}
-
-/// Returns the agent's configured resources with its checkpointed reservations and persistent volumes
-/// applied. If the agent has shrunk, volumes take precedence, a scalar reservation gets what is left, and
-/// anything else that does not fit is omitted.
-pub(crate) fn total(info: &AgentInfo, checkpointed: &[mesos_api::v1::Resource]) -> Resources {
-    let configured = Resources::from_checked(&info.resources);
-    let checkpointed = Resources::from_checked(checkpointed);
-    let mut entries: Vec<_> = checkpointed.into_iter().collect();
-    let needed: Resources = entries.iter().map(|entry| entry.clone().before_operations()).collect();
-    if !configured.contains(&needed) {
-        entries.sort_by_key(|entry| !entry.is_persistent_volume());
-    }
-    let mut total = configured;
-    for mut entry in entries {
-        let plain = entry.clone().before_operations();
-        if !total.contains_entry(&plain) {
-            let missing = Resources::from_iter([plain.clone()]) - &total;
-            let left = plain.scalar().and_then(|amount| amount.checked_sub(missing.scalar(plain.name())));
-            if !left.is_some_and(|left| entry.shrink(left)) {
-                continue;
-            }
-        }
-        // A reservation or volume replaces the resources it was created from.
-        total.subtract(&entry.clone().before_operations());
-        total.push(entry);
-    }
-    total
 }

@@ -5,8 +5,8 @@ use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, OperationState, TaskState};
 use mesos_registry::{AgentAdminState, Marked, RegistryOperation};
 
-use crate::cluster::agents::{Agent, LostAgent};
 use crate::cluster::effect::{AllocatorCall, Continuation, Effect, Timeout};
+use crate::cluster::records::agent::{Agent, LostAgent};
 use crate::cluster::tables::AgentTransition;
 use crate::cluster::{Cluster, ClusterChange, time_info};
 

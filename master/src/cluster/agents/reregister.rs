@@ -16,9 +16,9 @@ use mesos_registry::{Refused, RegistryOperation};
 
 use super::drain::GONE;
 use crate::cluster::Cluster;
-use crate::cluster::agents::{PendingReregistration, Reregistration};
-use crate::cluster::effect::{AgentMessage, AllocatorCall, Continuation, Effect};
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::effect::{AgentMessage, AllocatorCall, Continuation, Effect, PendingReregistration};
+use crate::cluster::records::task::TaskRecord;
+use crate::cluster::reregistration::Reregistration;
 
 impl Cluster {
     #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mesos_api::v1::{AgentId, DrainConfig, DrainState, DurationInfo, Unavailability};
 use mesos_api::vacate::{self, VacateReason};
 
-use super::Agent;
+use crate::cluster::records::agent::Agent;
 use crate::cluster::{Cluster, time_info};
 
 /// How long a drain without a `max_grace_period` waits for schedulers.

@@ -3,10 +3,9 @@
 
 use libprocess::quoted;
 use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
-use mesos_api::resources::{ResourceError, Resources, downgrade_all, upgrade_all, validate};
+use mesos_api::resources::{ResourceError, Resources, validate};
 use mesos_api::secrets::{of_executor, of_task};
 use mesos_api::v1::offer::{Operation, operation};
-use mesos_api::v1::resource::AllocationInfo;
 use mesos_api::v1::scheduler::call::Accept;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{
@@ -15,12 +14,15 @@ use mesos_api::v1::{
 };
 
 use super::not_launched::RejectedTasks;
-use crate::cluster::agents::Agent;
 use crate::cluster::authorization::AuthorizationError;
-use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, FrameworkMetric};
+use crate::cluster::effect::{AgentMessage, AllocatorCall, FrameworkMetric};
+use crate::cluster::records::agent::Agent;
+use crate::cluster::records::framework::Connection;
+use crate::cluster::records::task::TaskRecord;
+use crate::cluster::reservations::error::NotRegistered;
 use crate::cluster::reservations::{AcceptedResources, OperationError};
+use crate::cluster::resource_format::{adapt_resources, prepare_resources};
 use crate::cluster::secrets::{ResolveError, SecretResolver};
-use crate::cluster::tasks::TaskRecord;
 use crate::cluster::validation::health::infer_health_check_type;
 use crate::cluster::validation::task::{LaunchTarget, TaskError};
 use crate::cluster::{Cluster, audit, validation};
@@ -42,15 +44,6 @@ enum LaunchError {
     Secret(#[from] ResolveError),
     #[error("Rejected by a hook: {}", quoted(.0))]
     Rejected(String),
-}
-
-/// The framework or the agent of an operation is not registered.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum NotRegistered {
-    #[error("The framework is not registered")]
-    Framework,
-    #[error("The agent is not registered")]
-    Agent,
 }
 
 impl Cluster {
@@ -418,7 +411,7 @@ impl Cluster {
         &self,
         framework_id: &FrameworkId,
         agent_id: &AgentId,
-    ) -> Result<(&crate::cluster::frameworks::Framework, &Agent), NotRegistered> {
+    ) -> Result<(&crate::cluster::records::framework::Framework, &Agent), NotRegistered> {
         let framework = self.frameworks.get(framework_id).ok_or(NotRegistered::Framework)?;
         let agent = self.agents.get(agent_id).ok_or(NotRegistered::Agent)?;
         Ok((framework, agent))
@@ -531,33 +524,11 @@ fn prepare(task: &mut TaskInfo, role: &str) -> Result<(), TaskError> {
     Ok(())
 }
 
-pub(crate) fn prepare_resources(resources: &mut [Resource], role: &str) -> Result<(), TaskError> {
-    upgrade_all(resources).map_err(|error| TaskError::InvalidResources { error: error.into() })?;
-    for resource in resources {
-        resource.allocation_info.get_or_insert_with(|| AllocationInfo { role: Some(role.to_owned()) });
-    }
-    Ok(())
-}
-
 /// Converts a task to the format that its agent understands.
 fn adapt(task: &mut TaskInfo, agent: &Agent) {
     adapt_resources(&mut task.resources, agent);
     if let Some(executor) = &mut task.executor {
         adapt_resources(&mut executor.resources, agent);
-    }
-}
-
-pub(crate) fn adapt_resources(resources: &mut [Resource], agent: &Agent) {
-    if !agent.capabilities.multi_role {
-        for resource in resources.iter_mut() {
-            resource.allocation_info = None;
-        }
-    }
-    if !agent.capabilities.reservation_refinement
-        && let Err(error) = downgrade_all(resources)
-    {
-        // This would be a bug: such an agent has no refined reservations.
-        tracing::error!(agent = %agent.id, %error, "resources cannot be converted to the agent's format");
     }
 }
 

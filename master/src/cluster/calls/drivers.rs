@@ -10,8 +10,7 @@ use mesos_api::v1::FrameworkId;
 use mesos_api::v1::offer::operation;
 use mesos_api::v1::scheduler::{Call, call};
 
-use crate::cluster::effect::{Connection, OfferOptions};
-use crate::cluster::frameworks::Subscription;
+use crate::cluster::records::framework::{Connection, OfferOptions, Subscription};
 use crate::cluster::{Cluster, validation};
 
 impl Cluster {

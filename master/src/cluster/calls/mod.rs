@@ -13,7 +13,6 @@ mod revive;
 mod shutdown;
 mod update_framework;
 
-pub(crate) use accept::{NotRegistered, adapt_resources, prepare_resources};
 use libprocess::quoted;
 use mesos_api::v1::FrameworkId;
 use mesos_api::v1::scheduler::Call;

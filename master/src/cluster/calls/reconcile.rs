@@ -7,7 +7,7 @@ use mesos_api::v1::{AgentId, FrameworkId, TaskId, TaskState, TimeInfo};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Effect, Timeout};
-use crate::cluster::tasks::{MasterStatus, TaskRecord};
+use crate::cluster::records::task::{MasterStatus, TaskRecord};
 
 /// The pause between the batches of an implicit reconciliation.
 const PAUSE: Duration = Duration::from_millis(20);

@@ -3,7 +3,7 @@
 use mesos_api::v1::{FrameworkId, FrameworkInfo};
 
 use crate::cluster::authorization::AuthorizationError;
-use crate::cluster::effect::OfferOptions;
+use crate::cluster::records::framework::OfferOptions;
 use crate::cluster::validation::framework::FrameworkError;
 use crate::cluster::{Cluster, ClusterChange, audit, validation};
 

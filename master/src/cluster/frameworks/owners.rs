@@ -3,9 +3,9 @@
 use mesos_api::v1::{FrameworkId, FrameworkInfo};
 use mesos_registry::{FrameworkOwner, Refused, RegistryOperation};
 
-use super::Subscription;
 use crate::cluster::Cluster;
 use crate::cluster::effect::Continuation;
+use crate::cluster::records::framework::Subscription;
 
 /// Maximum number of stored owner records.
 const OWNERS_MAX: usize = 100_000;

@@ -7,18 +7,16 @@ use mesos_api::internal::{
     FrameworkRegisteredMessage, FrameworkReregisteredMessage, ShutdownFrameworkMessage,
 };
 use mesos_api::v1::task_status::Reason;
-use mesos_api::v1::{FrameworkId, FrameworkInfo, TaskState};
+use mesos_api::v1::{FrameworkId, TaskState};
 use mesos_auth::Action;
 use mesos_auth::audit::{Entry, Outcome};
 use uuid::Uuid;
 
 use crate::cluster::authentication::AuthenticationError;
 use crate::cluster::authorization::AuthorizationError;
-use crate::cluster::effect::{
-    AgentMessage, AllocatorCall, Connection, Effect, FrameworkEvent, OfferOptions, Timeout,
-};
-use crate::cluster::frameworks::Framework;
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::effect::{AgentMessage, AllocatorCall, Effect, FrameworkEvent, Timeout};
+use crate::cluster::records::framework::{Connection, Framework, Subscription};
+use crate::cluster::records::task::TaskRecord;
 use crate::cluster::validation::framework::FrameworkError;
 use crate::cluster::{Cluster, ClusterChange, validation};
 
@@ -35,17 +33,6 @@ enum SubscribeError {
     Unauthorized(#[from] AuthorizationError),
     #[error(transparent)]
     Invalid(#[from] FrameworkError),
-}
-
-/// A request to subscribe.
-#[derive(Debug, Clone)]
-pub(crate) struct Subscription {
-    pub connection: Connection,
-    /// With `id` set if the framework subscribed before.
-    pub info: FrameworkInfo,
-    /// Whether a driver may replace a connected scheduler. An HTTP subscription always may.
-    pub force: bool,
-    pub options: OfferOptions,
 }
 
 impl Cluster {

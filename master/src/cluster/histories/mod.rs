@@ -27,14 +27,12 @@ use uuid::Uuid;
 use super::tests::{
     agent_capabilities, cluster_config, command, framework, launch, resources, unavailability,
 };
-use super::{Cluster, ClusterConfig};
-use crate::cluster::Ids;
+use super::{Cluster, ClusterConfig, Ids};
 use crate::cluster::counters::COUNTERS;
 use crate::cluster::effect::{
-    AgentMessage, AllocatorCall, Connection, Continuation, Effect, FrameworkEvent, OfferOptions, RequestId,
-    Timeout,
+    AgentMessage, AllocatorCall, Continuation, Effect, FrameworkEvent, RequestId, Timeout,
 };
-use crate::cluster::frameworks::Subscription;
+use crate::cluster::records::framework::{Connection, OfferOptions, Subscription};
 
 mod clients;
 mod end;

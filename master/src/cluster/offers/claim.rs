@@ -11,9 +11,9 @@ use mesos_api::v1::{AgentId, FrameworkId};
 use mesos_capacity::{CapacityRequest, quantities};
 
 use crate::cluster::Cluster;
-use crate::cluster::agents::Agent;
 use crate::cluster::capacity::usable;
 use crate::cluster::effect::AllocatorCall;
+use crate::cluster::records::agent::Agent;
 
 impl Cluster {
     /// Replaces the claim, and rescinds the offers that conflict with it.

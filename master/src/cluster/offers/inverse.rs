@@ -1,28 +1,17 @@
 //! Inverse offers, which ask frameworks to vacate agents before maintenance.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use imbl::OrdMap;
 use libprocess::quoted;
 use mesos_allocator::InverseAllocation;
 use mesos_api::internal::InverseOffersMessage;
 use mesos_api::v1::allocator::InverseOfferStatus;
 use mesos_api::v1::allocator::inverse_offer_status::Status;
-use mesos_api::v1::{AgentId, Filters, FrameworkId, InverseOffer, OfferId, Unavailability};
+use mesos_api::v1::{Filters, FrameworkId, InverseOffer, OfferId};
 
 use crate::cluster::effect::{Effect, FrameworkEvent, Timeout};
+use crate::cluster::records::offer::InverseOfferRecord;
 use crate::cluster::{Cluster, time_info};
-
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct InverseOfferRecord {
-    pub framework_id: FrameworkId,
-    pub agent_id: AgentId,
-    pub unavailability: Unavailability,
-}
-
-/// Offers and inverse offers share one sequence of ids.
-pub(crate) type InverseOffers = OrdMap<OfferId, Arc<InverseOfferRecord>>;
 
 impl Cluster {
     /// Sends the inverse offers that the allocator decided on.

@@ -10,8 +10,8 @@ use mesos_auth::directory::teams::SCHEDULERS;
 
 use crate::cluster::Cluster;
 use crate::cluster::capabilities::FrameworkCapabilities;
-use crate::cluster::effect::{Effect, FrameworkEvent, Timeout};
-use crate::cluster::offers::OfferRecord;
+use crate::cluster::effect::{AllocatorCall, Effect, FrameworkEvent, Timeout};
+use crate::cluster::records::offer::OfferRecord;
 
 /// Maximum number of offers per message. A driver replies to all of them at once, and its connection drops
 /// messages that overflow its buffer.
@@ -104,7 +104,7 @@ impl Cluster {
     /// Rescinds an offer or inverse offer that timed out.
     pub(crate) fn offer_timed_out(&mut self, id: &OfferId) {
         self.rescind_inverse_offer(id);
-        if let Some(pass_on) = self.offers.get(id).map(|offer| offer.pass_on()) {
+        if let Some(pass_on) = self.offers.get(id).map(|offer| AllocatorCall::pass_on(offer)) {
             tracing::info!(offer = %id, "offer timed out");
             self.rescind_offer(id);
             self.allocator(pass_on);

@@ -14,7 +14,7 @@ use mesos_api::v1::{ExecutorId, FrameworkId, TaskId, TaskState, TaskStatus, exec
 use victims::{Candidate, QuotaUsage};
 
 use crate::cluster::Cluster;
-use crate::cluster::agents::Agent;
+use crate::cluster::records::agent::Agent;
 
 /// Tasks of one framework.
 type Tasks = (FrameworkId, Vec<TaskId>);

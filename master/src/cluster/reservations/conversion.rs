@@ -7,8 +7,8 @@ use mesos_api::v1::resource::disk_info::source;
 use mesos_api::v1::{Resource, framework_info, volume};
 
 use super::error::{OperationError, VolumeError};
-use crate::cluster::agents::Agent;
-use crate::cluster::frameworks::Framework;
+use crate::cluster::records::agent::Agent;
+use crate::cluster::records::framework::Framework;
 
 /// The origin of an operation.
 #[derive(Debug, Clone, Copy)]

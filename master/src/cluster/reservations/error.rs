@@ -7,7 +7,6 @@ use mesos_api::v1::offer::operation;
 use mesos_api::v1::{AgentId, OperationId};
 
 use crate::cluster::authorization::AuthorizationError;
-use crate::cluster::calls::NotRegistered;
 use crate::cluster::validation::task::TaskError;
 
 /// Why an operation is rejected. A rejected operation changes nothing.
@@ -99,4 +98,13 @@ pub(crate) enum VolumeError {
     SharingNotSupported,
     #[error(transparent)]
     InvalidId(#[from] IdError),
+}
+
+/// The framework or the agent of an operation is not registered.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotRegistered {
+    #[error("The framework is not registered")]
+    Framework,
+    #[error("The agent is not registered")]
+    Agent,
 }

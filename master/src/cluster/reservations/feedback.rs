@@ -17,10 +17,10 @@ use mesos_api::v1::scheduler::call::{AcknowledgeOperationStatus, ReconcileOperat
 use mesos_api::v1::{AgentId, FrameworkId, Operation, OperationId, OperationState, OperationStatus, Uuid};
 
 use super::OperationError;
-use crate::cluster::agents::Agent;
-use crate::cluster::counters;
-use crate::cluster::effect::{AgentMessage, Connection, Effect, FrameworkEvent};
-use crate::cluster::{Cluster, OperatorError};
+use crate::cluster::effect::{AgentMessage, Effect, FrameworkEvent};
+use crate::cluster::records::agent::Agent;
+use crate::cluster::records::framework::Connection;
+use crate::cluster::{Cluster, OperatorError, counters};
 
 /// How long after an agent registers the master waits for an absent framework before acknowledging its
 /// operations itself.

@@ -4,7 +4,7 @@
 //! An agent checkpoints its reservations and volumes, and reports them when it reregisters.
 
 mod conversion;
-mod error;
+pub(super) mod error;
 mod feedback;
 mod release;
 
@@ -18,8 +18,8 @@ use mesos_api::v1::{AgentId, Filters, FrameworkId, OfferId};
 
 use self::conversion::{Requester, conversion};
 pub(crate) use self::error::OperationError;
-use crate::cluster::calls::{adapt_resources, prepare_resources};
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Effect, OperatorConversion, Timeout};
+use crate::cluster::resource_format::{adapt_resources, prepare_resources};
 use crate::cluster::secrets::SecretResolver;
 use crate::cluster::{Cluster, OperatorError};
 

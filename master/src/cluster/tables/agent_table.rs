@@ -15,9 +15,12 @@ use mesos_api::v1::{
 use mesos_registry::{AgentAdminState, ByAge, Registry};
 
 use crate::cluster::InvariantViolation;
-use crate::cluster::agents::{Agent, AgentMap, AgentTotals, Duplicate, LostAgent, Reregistering, total};
 use crate::cluster::capabilities::AgentCapabilities;
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::records::agent::{Agent, Duplicate, LostAgent, total};
+use crate::cluster::records::sums::AgentTotals;
+use crate::cluster::records::task::TaskRecord;
+use crate::cluster::tables::agent_map::AgentMap;
+use crate::cluster::tables::reregistering::Reregistering;
 
 /// Maximum number of removed agent IDs to remember.
 const REMOVED_MAX: usize = 100_000;

@@ -8,11 +8,12 @@ use mesos_api::v1::machine_info::Mode;
 use mesos_api::v1::{AgentId, AgentInfo, ExecutorInfo, MachineInfo, Unavailability};
 use mesos_registry::RegistryOperation;
 
-use super::{AgentTransition, ClusterChange};
+use super::AgentTransition;
 use crate::cluster::Cluster;
-use crate::cluster::agents::{Agent, machine_of};
+use crate::cluster::change::ClusterChange;
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Continuation, Effect, FrameworkEvent};
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::records::agent::{Agent, machine_of};
+use crate::cluster::records::task::TaskRecord;
 
 /// The removal cause when another agent takes over the address.
 const REPLACED: &str = "a new agent registered at the same address";

@@ -14,12 +14,11 @@ use mesos_api::v1::{
 use uuid::Uuid;
 
 use crate::cluster::InvariantViolation;
-use crate::cluster::agents::sum;
 use crate::cluster::capabilities::FrameworkCapabilities;
-use crate::cluster::effect::{Connection, OfferOptions};
-use crate::cluster::frameworks::Framework;
-use crate::cluster::offers::OfferRecord;
-use crate::cluster::tasks::{TaskRecord, Transition};
+use crate::cluster::records::framework::{Connection, Framework, OfferOptions};
+use crate::cluster::records::offer::OfferRecord;
+use crate::cluster::records::sums::sum;
+use crate::cluster::records::task::{TaskRecord, Transition};
 
 /// All frameworks, and their connections.
 #[derive(Debug, Clone, Default)]

@@ -7,10 +7,10 @@ use libprocess::Upid;
 use mesos_api::internal::UpdateFrameworkMessage;
 use mesos_api::v1::{FrameworkId, FrameworkInfo};
 
-use super::ClusterChange;
 use crate::cluster::Cluster;
-use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, Effect, OfferOptions};
-use crate::cluster::frameworks::Framework;
+use crate::cluster::change::ClusterChange;
+use crate::cluster::effect::{AgentMessage, AllocatorCall, Effect};
+use crate::cluster::records::framework::{Connection, Framework, OfferOptions};
 
 /// Up to this cluster size, framework updates go to every agent, as in Apache Mesos. Above it, they go only
 /// to agents that run the framework's tasks or executors.

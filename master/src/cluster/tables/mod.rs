@@ -4,6 +4,7 @@
 //! here pass one change to each table that it concerns, and record its effects. Event handlers (`agents/`, `frameworks/`,
 //! `tasks/`, `offers/`, `calls/`, `policy`) call them. Nothing here calls an event handler.
 
+pub(crate) mod agent_map;
 mod agent_table;
 mod agents;
 mod change;
@@ -18,6 +19,7 @@ mod preemptions;
 mod reconciliations;
 mod recovery;
 mod removal_queue;
+pub(crate) mod reregistering;
 mod resources;
 mod tasks;
 
@@ -26,7 +28,6 @@ use std::fmt::Display;
 
 pub(crate) use agent_table::{AgentTransition, Agents};
 pub(crate) use change::ChangeFeed;
-pub use change::ClusterChange;
 pub(crate) use claim::Claim;
 pub(crate) use framework_table::Frameworks;
 use libprocess::{Time, Upid, quoted};
@@ -44,8 +45,9 @@ pub(crate) use removal_queue::{RemovalCause, RemovalQueue};
 
 use crate::cluster::authentication::AuthenticatedPeers;
 use crate::cluster::effect::{
-    AgentMessage, AllocatorCall, Connection, Continuation, Effect, FrameworkEvent, FrameworkMetric,
+    AgentMessage, AllocatorCall, Continuation, Effect, FrameworkEvent, FrameworkMetric,
 };
+use crate::cluster::records::framework::Connection;
 use crate::cluster::{Cluster, ClusterConfig, Ids};
 
 impl Cluster {

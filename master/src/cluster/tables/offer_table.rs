@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mesos_api::v1::{FrameworkId, OfferId};
 
-use crate::cluster::offers::{InverseOfferRecord, InverseOffers, OfferRecord, Offers};
+use crate::cluster::records::offer::{InverseOfferRecord, InverseOffers, OfferRecord, Offers};
 
 /// Dereferences to the offers.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use mesos_api::v1::{AgentId, Filters, FrameworkId, OfferId};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{AllocatorCall, FrameworkEvent};
-use crate::cluster::offers::{InverseOfferRecord, OfferRecord};
+use crate::cluster::records::offer::{InverseOfferRecord, OfferRecord};
 
 impl Cluster {
     /// Removes an offer. The caller decides what happens to its resources.
@@ -34,7 +34,7 @@ impl Cluster {
     /// Discards an offer that its framework did not want, and passes the agent on to other frameworks.
     pub(crate) fn decline_offer(&mut self, id: &OfferId, filters: Option<Filters>) {
         let Some(offer) = self.take_offer(id) else { return };
-        let pass_on = offer.pass_on();
+        let pass_on = AllocatorCall::pass_on(&offer);
         self.recover_offer(offer, filters);
         self.allocator(pass_on);
     }

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_api::v1::FrameworkId;
 use mesos_registry::{FrameworkOwner, Registry};
 
-use crate::cluster::effect::Connection;
-use crate::cluster::frameworks::Subscription;
+use crate::cluster::records::framework::{Connection, Subscription};
 use crate::stored_services::stored_scheduler;
 
 /// An owner record limit was reached.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use mesos_api::v1::{FrameworkId, TaskId};
 
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::records::task::TaskRecord;
 
 /// A million updates at once would block the master for seconds and overflow the connection's buffer.
 const BATCH_MAX: usize = 2_000;

@@ -8,11 +8,12 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::task_status::{Reason, Source};
 use mesos_api::v1::{AgentId, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus};
 
-use super::{ChangeFeed, ClusterChange};
+use super::ChangeFeed;
 use crate::cluster::Cluster;
-use crate::cluster::agents::Agent;
+use crate::cluster::change::ClusterChange;
 use crate::cluster::effect::{AgentMessage, Effect, FrameworkEvent, FrameworkMetric};
-use crate::cluster::tasks::{MasterStatus, TaskRecord, Transition, complete_status};
+use crate::cluster::records::agent::Agent;
+use crate::cluster::records::task::{MasterStatus, TaskRecord, Transition, complete_status};
 
 impl Cluster {
     pub(crate) fn add_task(&mut self, mut task: TaskRecord) {

@@ -7,8 +7,8 @@ use mesos_api::v1::{AgentId, FrameworkId, TaskId, TaskState};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{AgentMessage, FrameworkEvent};
-use crate::cluster::frameworks::Framework;
-use crate::cluster::tasks::MasterStatus;
+use crate::cluster::records::framework::Framework;
+use crate::cluster::records::task::MasterStatus;
 
 /// Why a status update is counted as invalid.
 #[derive(Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 use prost::Message as _;
 
 use super::*;
-use crate::cluster::agents::Reregistration;
+use crate::cluster::reregistration::Reregistration;
 
 #[test]
 fn an_unreachable_agent_may_return_with_its_tasks() {

@@ -3,7 +3,7 @@
 use mesos_api::internal::{AgentCondition, AgentHealthMessage, agent_condition};
 
 use super::*;
-use crate::cluster::agents::Agent;
+use crate::cluster::records::agent::Agent;
 
 fn full_disk() -> Vec<AgentCondition> {
     vec![AgentCondition { r#type: Some(agent_condition::Type::DiskSpace.into()), message: "full".into() }]

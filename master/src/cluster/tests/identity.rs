@@ -5,7 +5,7 @@ use mesos_api::v1::resource::{ReservationInfo, reservation_info};
 use mesos_api::v1::{AgentId, MachineId};
 
 use super::*;
-use crate::cluster::agents::Agent;
+use crate::cluster::records::agent::Agent;
 
 fn s0() -> AgentId {
     id("S0").into()

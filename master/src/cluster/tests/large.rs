@@ -56,7 +56,7 @@ fn large_cluster_sends_framework_updates_only_to_its_agents() {
     assert_eq!(world.agent(2, "cpus:1").cluster.agents_to_notify(&id("0000").into()), [pid(1), pid(2)]);
     let idle = world.cluster.agents.get(&id("S1").into()).unwrap().clone();
     for n in 3..2_000 {
-        world.cluster.agents.insert(crate::cluster::agents::Agent {
+        world.cluster.agents.insert(crate::cluster::records::agent::Agent {
             id: n.to_string().into(),
             pid: pid(n),
             ..idle.clone()

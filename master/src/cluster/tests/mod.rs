@@ -21,12 +21,9 @@ use mesos_api::v1::{
 use mesos_registry::{Machines, Marked, Registry, RegistryOperation, Weights};
 use uuid::Uuid;
 
-use super::{Cluster, ClusterConfig};
-use crate::cluster::effect::{
-    AgentMessage, AllocatorCall, Connection, Effect, FrameworkEvent, OfferOptions, Timeout,
-};
-use crate::cluster::frameworks::Subscription;
-use crate::cluster::{Ids, OperatorError, OperatorRequest};
+use super::{Cluster, ClusterConfig, Ids, OperatorError, OperatorRequest};
+use crate::cluster::effect::{AgentMessage, AllocatorCall, Effect, FrameworkEvent, Timeout};
+use crate::cluster::records::framework::{Connection, OfferOptions, Subscription};
 
 mod agents;
 mod claim;

@@ -10,7 +10,7 @@ use mesos_api::resources::{ResourceError, Resources};
 use mesos_api::v1::{AgentId, AgentInfo, ExecutorId, FrameworkId, Resource, TaskId, TaskState};
 
 use super::limits::{self, LimitError};
-use crate::cluster::tasks::TaskRecord;
+use crate::cluster::records::task::{ListedResourcesError, TaskRecord};
 
 /// Why the registration or reregistration of an agent is rejected.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
@@ -69,6 +69,15 @@ pub(crate) enum AgentError {
     ResourceUpgrade(#[from] ResourceError),
     #[error(transparent)]
     Limit(#[from] LimitError),
+}
+
+impl From<ListedResourcesError> for AgentError {
+    fn from(error: ListedResourcesError) -> AgentError {
+        match error {
+            ListedResourcesError::Undecodable(error) => AgentError::UndecodableResources(error),
+            ListedResourcesError::Invalid(error) => AgentError::InvalidResources { error },
+        }
+    }
 }
 
 /// The oldest agent version that this master supports.

@@ -11,8 +11,7 @@ use mesos_api::v1::{FrameworkInfo, OfferFilters};
 use super::limits::{self, LimitError};
 use crate::cluster::ClusterConfig;
 use crate::cluster::capabilities::FrameworkCapabilities;
-use crate::cluster::effect::OfferOptions;
-use crate::cluster::frameworks::roles_of;
+use crate::cluster::records::framework::{OfferOptions, roles_of};
 
 /// Why a `FrameworkInfo`, its options or an update of them is invalid.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use libprocess::quoted;
 use mesos_api::v1::{AgentId, FrameworkId, OfferId};
 
-use crate::cluster::offers::{OfferRecord, Offers};
+use crate::cluster::records::offer::{OfferRecord, Offers};
 
 /// Why the offers in an ACCEPT call cannot be used.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]

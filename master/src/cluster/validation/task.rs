@@ -15,8 +15,8 @@ use super::container::ContainerError;
 use super::health::{CheckError, CommandError};
 use super::limits::LimitError;
 use super::{container, health, limits};
-use crate::cluster::agents::Agent;
-use crate::cluster::frameworks::Framework;
+use crate::cluster::records::agent::Agent;
+use crate::cluster::records::framework::Framework;
 
 /// Why a task, a task group or an executor is invalid. The text becomes the message of the TASK_ERROR update.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]

@@ -4,7 +4,7 @@ use mesos_allocator::explain::RoleView;
 
 use crate::Snapshot;
 use crate::lists::rows::agents;
-use crate::lists::summary::RESOURCES;
+use crate::lists::totals::RESOURCES;
 
 /// The singular and plural unit of each of the [`RESOURCES`].
 const UNITS: [[&str; 2]; 4] = [["CPU", "CPUs"], ["MB of memory"; 2], ["MB of disk"; 2], ["GPU", "GPUs"]];

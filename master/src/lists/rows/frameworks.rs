@@ -7,7 +7,7 @@ use mesos_api::views;
 use super::amount;
 use crate::Framework;
 use crate::lists::ViewSnapshot;
-use crate::lists::summary::Totals;
+use crate::lists::totals::Totals;
 use crate::lists::value::{Row, columns, non_empty, time};
 
 #[derive(Clone, Copy)]

@@ -1,9 +1,9 @@
 //! The row types of the list views, and their columns.
 
-mod agents;
-mod frameworks;
-mod machines;
-mod masters;
+pub(super) mod agents;
+pub(super) mod frameworks;
+pub(super) mod machines;
+pub(super) mod masters;
 mod offers;
 mod roles;
 mod tasks;

@@ -6,7 +6,7 @@ use mesos_api::v1::{AgentId, FrameworkId};
 use super::{About, Reason, Suggestion, WhyResponse};
 use crate::lists::ViewSnapshot;
 use crate::lists::rows::agents;
-use crate::lists::summary::RESOURCES;
+use crate::lists::totals::RESOURCES;
 
 pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &ViewSnapshot) -> WhyResponse {
     let agent = agents(&seen.snapshot).find(|agent| agent.has_id(id.as_str()));

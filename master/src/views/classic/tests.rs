@@ -6,7 +6,7 @@ use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo, TaskStatus};
 
 use super::*;
 use crate::cluster::capabilities::AgentCapabilities;
-use crate::cluster::effect::OfferOptions;
+use crate::cluster::records::framework::OfferOptions;
 
 fn resources(text: &str) -> Resources {
     Resources::parse(text, "*").unwrap()
@@ -71,7 +71,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
     framework.tasks = (0..n_tasks).map(|n| task(n, n_agents)).map(|it| (it.task_id.clone(), it)).collect();
     framework.completed_tasks = (n_tasks..2 * n_tasks).map(|n| task(n, n_agents)).collect();
     framework.used = (0..n_agents).map(agent).map(|it| (it.id.clone(), it.total_used())).collect();
-    let mut agents = crate::cluster::agents::AgentMap::default();
+    let mut agents = crate::cluster::tables::agent_map::AgentMap::default();
     (0..n_agents).for_each(|n| drop(agents.insert(agent(n))));
     Snapshot {
         directory: None,

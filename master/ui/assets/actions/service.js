@@ -23,13 +23,13 @@ async function apply(change, message, if_revisions) {
 }
 
 function Plan({ change }) {
-  const [settled, settle] = useState(change)
+  const [debounced, setDebounced] = useState(change)
   useEffect(() => {
-    const timer = setTimeout(() => settle(change), TYPING_PAUSE)
+    const timer = setTimeout(() => setDebounced(change), TYPING_PAUSE)
     return () => clearTimeout(timer)
   }, [JSON.stringify(change)])
-  const { reply, error } = useApi(APPLY, { change: settled, dry_run: true }, ONCE)
-  if (JSON.stringify(settled) !== JSON.stringify(change)) return
+  const { reply, error } = useApi(APPLY, { change: debounced, dry_run: true }, ONCE)
+  if (JSON.stringify(debounced) !== JSON.stringify(change)) return
   if (error) return html`<p class="bad">${error.message}</p>`
   const services = Object.values(reply?.stacks ?? {}).flatMap(it => Object.entries(it.services)).filter(([, it]) => it.action !== 'unchanged')
   return reply && html`<ul class="effects">

@@ -129,7 +129,7 @@ function Canvas({ groups, show, title, pick }) {
     drag([frame[0], frame[1], x, y])
   }
   const isFrame = frame && Math.hypot(frame[2] - frame[0], frame[3] - frame[1]) > DRAG_THRESHOLD
-  const release = event => {
+  const lift = event => {
     drag()
     if (isFrame) return pick(within(placed, ...box(frame)).map(({ row }) => row))
     const cell = frame && cellAt(at(event))
@@ -148,7 +148,7 @@ function Canvas({ groups, show, title, pick }) {
   return html`<div class="map" ref=${around} style=${{ height: `${placed?.height ?? 0}px` }}>
     <div class="said" ref=${samples} aria-hidden="true">${[0, 1, 2, 3, 4, 5].map(load => html`<i class="cell" data-load=${load}></i>`)}${states.map(state => html`<i class="state ${state}" data-state=${state}></i>`)}</div>
     <canvas ref=${canvas} class=${under ? 'over-cell' : ''} style=${{ width: `${placed?.width ?? 0}px`, height: `${placed?.height ?? 0}px` }} aria-hidden="true"
-      onPointerDown=${press} onPointerMove=${move} onPointerUp=${release} onPointerCancel=${() => drag()} onPointerLeave=${() => point()} onClick=${tap}></canvas>
+      onPointerDown=${press} onPointerMove=${move} onPointerUp=${lift} onPointerCancel=${() => drag()} onPointerLeave=${() => point()} onClick=${tap}></canvas>
     ${placed?.blocks.map(({ name, rows, x, y, width }) => html`<h2 key=${name} style=${{ left: `${x}px`, top: `${y}px`, width: `${width}px` }}>${title(name, rows)}</h2>`)}
     ${isFrame && html`<div class="band" style=${{ left: `${left}px`, top: `${top}px`, width: `${right - left}px`, height: `${bottom - top}px` }}></div>`}
     ${under && !frame && html`<${Tip} cell=${under} high=${placed.high} width=${width} />`}

@@ -4,7 +4,7 @@
 use mesos_api::resources::{Name, Resources};
 use mesos_api::v1::FrameworkId;
 
-use super::Agent;
+use crate::cluster::records::agent::Agent;
 
 /// The resources shown in metrics and the web UI.
 const NAMES: [Name; 4] = [Name::CPUS, Name::MEM, Name::DISK, Name::GPUS];

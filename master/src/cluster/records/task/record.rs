@@ -10,9 +10,9 @@ use mesos_api::wire::{self, WireValue};
 use prost::Message as _;
 use prost::encoding::{bytes, encode_varint, int32, message};
 
-use super::brief::TaskSummary;
-use super::field;
-use super::listed::state_of;
+use crate::cluster::records::task::brief::TaskSummary;
+use crate::cluster::records::task::field;
+use crate::cluster::records::task::listed::state_of;
 
 /// The size of what an update adds to an encoded task besides its status: a key, a length, a state and a UUID.
 const UPDATE_FIELDS_BYTES: usize = 24;

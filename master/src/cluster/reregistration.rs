@@ -13,9 +13,9 @@ use mesos_api::v1::{AgentInfo, FrameworkId, TaskId};
 use mesos_api::wire;
 use mesos_api::wire::WireValue;
 
-use crate::cluster::agents::sum;
-use crate::cluster::frameworks::single_role;
-use crate::cluster::tasks::{TaskDecoder, TaskRecord};
+use crate::cluster::records::framework::single_role;
+use crate::cluster::records::sums::sum;
+use crate::cluster::records::task::{TaskDecoder, TaskRecord};
 use crate::cluster::validation;
 use crate::cluster::validation::agent::AgentError;
 
@@ -65,7 +65,7 @@ impl Reregistration {
             Err(why) => (Vec::new(), Err(why)),
         };
         let total = match valid {
-            Ok(()) => crate::cluster::agents::total(&message.slave, &message.checkpointed_resources),
+            Ok(()) => crate::cluster::records::agent::total(&message.slave, &message.checkpointed_resources),
             Err(_) => Resources::new(),
         };
         let task_ids = tasks.iter().map(|task| (task.framework_id.clone(), task.task_id.clone())).collect();

@@ -6,16 +6,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesos_api::resources::{Resources, upgrade_all};
+use mesos_api::resources::{ResourceError, Resources, upgrade_all};
 use mesos_api::v1::resource::AllocationInfo;
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, Resource, TaskId, TaskState};
 use mesos_api::wire;
 use mesos_api::wire::WireValue;
 use prost::Message;
 
-use super::field;
-use super::record::TaskRecord;
-use crate::cluster::validation::agent::AgentError;
+use crate::cluster::records::task::field;
+use crate::cluster::records::task::record::TaskRecord;
+
+/// Why the resources of a listed task cannot be read.
+#[derive(Debug)]
+pub(crate) enum ListedResourcesError {
+    Undecodable(prost::DecodeError),
+    Invalid(ResourceError),
+}
 
 /// Decodes the tasks of one agent. Consecutive records share equal agent IDs, framework IDs and resources.
 pub(crate) struct TaskDecoder<'a> {
@@ -79,7 +85,7 @@ impl<'a> TaskDecoder<'a> {
     ///
     /// # Errors
     /// If its resources are invalid.
-    pub(crate) fn read(&mut self, task: &[u8]) -> Result<TaskRecord, AgentError> {
+    pub(crate) fn read(&mut self, task: &[u8]) -> Result<TaskRecord, ListedResourcesError> {
         self.resources.clear();
         self.rest.clear();
         let (mut task_id, mut framework_id, mut agent_id) = Default::default();
@@ -136,7 +142,7 @@ impl LastResources {
         wire: &[u8],
         framework_id: &FrameworkId,
         roles: &BTreeMap<FrameworkId, String>,
-    ) -> Result<&'a LastResources, AgentError> {
+    ) -> Result<&'a LastResources, ListedResourcesError> {
         let alike = |it: &LastResources| it.wire == wire && it.framework_id == *framework_id;
         let last = match before.take().filter(alike) {
             Some(last) => last,
@@ -149,9 +155,9 @@ impl LastResources {
         wire: &[u8],
         framework_id: &FrameworkId,
         role: Option<&String>,
-    ) -> Result<LastResources, AgentError> {
-        let invalid = |error| AgentError::InvalidResources { error };
-        let mut task = TaskResources::decode(wire).map_err(AgentError::UndecodableResources)?;
+    ) -> Result<LastResources, ListedResourcesError> {
+        let invalid = ListedResourcesError::Invalid;
+        let mut task = TaskResources::decode(wire).map_err(ListedResourcesError::Undecodable)?;
         upgrade_all(&mut task.resources).map_err(invalid)?;
         if let Some(role) = role {
             for it in &mut task.resources {
@@ -194,6 +200,7 @@ mod tests {
     use mesos_api::v1::{Label, Labels, Task, TaskStatus};
 
     use super::*;
+    use crate::cluster::validation::agent::AgentError;
 
     fn statuses(states: &[TaskState]) -> Vec<TaskStatus> {
         let status = |(n, state): (usize, &TaskState)| TaskStatus {
@@ -303,7 +310,7 @@ mod tests {
 
         let mut wrong = task("t");
         wrong.resources[0].scalar = Some(mesos_api::v1::value::Scalar { value: -1.0 });
-        let why = listed.read(&wrong.encode_to_vec()).unwrap_err().to_string();
+        let why = AgentError::from(listed.read(&wrong.encode_to_vec()).unwrap_err()).to_string();
         assert!(why.starts_with("Invalid resources: "), "{why}");
         assert_eq!(listed.read(&old.encode_to_vec()).unwrap(), read);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::{HashMap, OrdMap, Vector};
 use mesos_api::v1::AgentId;
 
-use super::Agent;
+use crate::cluster::records::agent::Agent;
 
 /// Agents in the order of their IDs, with lookup in constant time. Cloning copies no agents.
 ///
