@@ -154,11 +154,11 @@ impl Enum {
 #[derive(Clone, Copy)]
 pub(crate) struct Path<'a> {
     parent: Option<&'a Path<'a>>,
-    step: Step<'a>,
+    segment: PathSegment<'a>,
 }
 
 #[derive(Clone, Copy)]
-enum Step<'a> {
+enum PathSegment<'a> {
     Field(&'a str),
     Element(usize),
     Key(&'a str),
@@ -167,17 +167,17 @@ enum Step<'a> {
 impl<'a> Path<'a> {
     /// `parent.name`; without a parent, a field of the outermost message.
     pub(crate) fn field(parent: Option<&'a Path<'a>>, name: &'a str) -> Self {
-        Path { parent, step: Step::Field(name) }
+        Path { parent, segment: PathSegment::Field(name) }
     }
 
     /// `parent[index]`.
     pub(crate) fn element(parent: &'a Path<'a>, index: usize) -> Self {
-        Path { parent: Some(parent), step: Step::Element(index) }
+        Path { parent: Some(parent), segment: PathSegment::Element(index) }
     }
 
     /// `parent["key"]`.
     pub(crate) fn key(parent: &'a Path<'a>, key: &'a str) -> Self {
-        Path { parent: Some(parent), step: Step::Key(key) }
+        Path { parent: Some(parent), segment: PathSegment::Key(key) }
     }
 }
 
@@ -186,12 +186,14 @@ impl std::fmt::Display for Path<'_> {
         if let Some(parent) = self.parent {
             write!(f, "{parent}")?;
         }
-        match self.step {
-            Step::Field(name) if self.parent.is_some() => write!(f, ".{name}"),
-            Step::Field(name) => write!(f, "{name}"),
-            Step::Element(index) => write!(f, "[{index}]"),
+        match self.segment {
+            PathSegment::Field(name) if self.parent.is_some() => write!(f, ".{name}"),
+            PathSegment::Field(name) => write!(f, "{name}"),
+            PathSegment::Element(index) => write!(f, "[{index}]"),
             // A key is untrusted input and may be long.
-            Step::Key(key) => write!(f, "[{:?}]", key.chars().take(64).collect::<std::string::String>()),
+            PathSegment::Key(key) => {
+                write!(f, "[{:?}]", key.chars().take(64).collect::<std::string::String>())
+            }
         }
     }
 }

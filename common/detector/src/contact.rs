@@ -6,7 +6,7 @@ use std::time::Duration;
 use libprocess::{Backoff, Time, Upid};
 use rand::Rng;
 
-use crate::search::Step;
+use crate::search::SearchAction;
 use crate::{CONTENDER, HostPort, Leader, Lineage};
 
 /// Initial reconnect backoff. Doubles with each failure.
@@ -64,11 +64,11 @@ impl Contact {
     }
 
     /// Enters the linked phase, and returns the step that queries the master at `address`.
-    pub(crate) fn link(&mut self, address: SocketAddr, now: Time) -> Step {
+    pub(crate) fn link(&mut self, address: SocketAddr, now: Time) -> SearchAction {
         let target = Upid::new(CONTENDER, address);
         let ask_at = now + FIRST_RESPONSE_TIMEOUT;
         self.phase = Phase::Linked { target: target.clone(), own: None, ask_at, unanswered: 1 };
-        Step::Query(target)
+        SearchAction::Query(target)
     }
 
     /// Discards the last response after a failure, and schedules a retry with jittered exponential backoff.

@@ -6,7 +6,7 @@ use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Deferred, Limiter, Process, Timer, Upid};
 
 use crate::masters::FileError;
-use crate::search::{Search, Step};
+use crate::search::{Search, SearchAction};
 use crate::zookeeper::{self, Watch};
 use crate::{HostPort, Leader, LeaderIs, Lineage, LineageRefused, Masters, WatchLeader};
 
@@ -220,7 +220,7 @@ impl Detector {
     fn run_steps(&mut self, ctx: &mut Context<Self>) {
         for step in self.search.take_steps() {
             match step {
-                Step::Resolve(host) => {
+                SearchAction::Resolve(host) => {
                     let asked = host.clone();
                     let addresses = ctx.blocking(move || asked.resolve());
                     ctx.then(addresses, move |detector, addresses, ctx| {
@@ -230,11 +230,11 @@ impl Detector {
                         detector.run_steps(ctx);
                     });
                 }
-                Step::Query(contender) => {
+                SearchAction::Query(contender) => {
                     ctx.link(&contender);
                     ctx.send(&contender, WatchLeader {});
                 }
-                Step::Notify(leader, spread) => {
+                SearchAction::Notify(leader, spread) => {
                     match &leader {
                         Some(leader) if leader.id.is_empty() => {
                             tracing::info!(pid = %leader.pid, "assuming the only master is the leader");
@@ -246,20 +246,20 @@ impl Detector {
                     }
                     (self.on_change)(leader, spread);
                 }
-                Step::NotifyLineage(lineage) => {
+                SearchAction::NotifyLineage(lineage) => {
                     if let Some(on_lineage) = &self.on_lineage {
                         // The call fails only if the owner has exited.
                         let _ = on_lineage.call(lineage);
                     }
                 }
-                Step::Refuse(contender, newer) => {
+                SearchAction::Refuse(contender, newer) => {
                     if self.refusals.reserve_within(ctx.now(), Duration::ZERO).is_some() {
                         let master = contender.address();
                         tracing::warn!(%master, %newer, "refusing a master whose lineage predates a restore");
                     }
                     ctx.send(&contender, LineageRefused { newer });
                 }
-                Step::NotifyReachable(leader, spread) => (self.on_change)(Some(leader), spread),
+                SearchAction::NotifyReachable(leader, spread) => (self.on_change)(Some(leader), spread),
             }
         }
         if self.search.is_silent() && self.silences.reserve_within(ctx.now(), Duration::ZERO).is_some() {

@@ -28,7 +28,7 @@ const MAX_NAME: usize = 1024;
 
 /// An action for the detector actor to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum SearchAction {
     /// Resolve this host and pass the result to [`Search::resolved`].
     Resolve(HostPort),
     /// Link to this contender and query it for the leader.
@@ -63,7 +63,7 @@ pub(crate) struct Search {
     ever_answered: bool,
     reported_leader: Option<Leader>,
     spread: Duration,
-    steps: Vec<Step>,
+    steps: Vec<SearchAction>,
 }
 
 impl Search {
@@ -73,7 +73,7 @@ impl Search {
     }
 
     /// Drains the pending steps, in order.
-    pub(crate) fn take_steps(&mut self) -> Vec<Step> {
+    pub(crate) fn take_steps(&mut self) -> Vec<SearchAction> {
         std::mem::take(&mut self.steps)
     }
 
@@ -158,7 +158,7 @@ impl Search {
         }
     }
 
-    /// Handles the result of [`Step::Resolve`].
+    /// Handles the result of [`SearchAction::Resolve`].
     pub(crate) fn resolved(
         &mut self,
         host: &HostPort,
@@ -217,7 +217,7 @@ impl Search {
                 *target = contender.clone();
                 *ask_at = now + FIRST_RESPONSE_TIMEOUT;
                 *unanswered = 1;
-                self.steps.push(Step::Query(contender.clone()));
+                self.steps.push(SearchAction::Query(contender.clone()));
             } else {
                 *ask_at = now + REQUERY_INTERVAL.mul_f64(rng.random_range(0.75..=1.25));
                 *unanswered = 0;
@@ -237,10 +237,10 @@ impl Search {
     fn compare_lineage(&mut self, from: &Upid, reported: Lineage) {
         let newest = self.lineage.filter(|known| known.supersedes(reported)).unwrap_or(reported);
         if newest != reported {
-            self.steps.push(Step::Refuse(from.clone(), newest));
+            self.steps.push(SearchAction::Refuse(from.clone(), newest));
         } else if reported.generation > 0 && self.lineage != Some(reported) {
             (self.lineage, self.term, self.term_until) = (Some(reported), 0, None);
-            self.steps.push(Step::NotifyLineage(reported));
+            self.steps.push(SearchAction::NotifyLineage(reported));
         }
         for answer in self.contacts.iter_mut().filter_map(|contact| contact.answer.as_mut()) {
             if answer.lineage.is_some_and(|lineage| newest.supersedes(lineage)) {
@@ -253,7 +253,7 @@ impl Search {
     fn notify_if_leader_reachable(&mut self, node: SocketAddr) {
         let leader = self.reported_leader.as_ref().filter(|leader| leader.pid.address() == node);
         if let Some(leader) = leader {
-            self.steps.push(Step::NotifyReachable(leader.clone(), self.spread));
+            self.steps.push(SearchAction::NotifyReachable(leader.clone(), self.spread));
         }
     }
 
@@ -347,7 +347,7 @@ impl Search {
                     Some(address) => self.steps.push(contact.link(address, now)),
                     None => {
                         contact.phase = Phase::Resolving;
-                        self.steps.push(Step::Resolve(contact.host.clone()));
+                        self.steps.push(SearchAction::Resolve(contact.host.clone()));
                     }
                 },
                 Phase::Linked { target, ask_at, unanswered, .. } if *ask_at <= now => {
@@ -365,7 +365,7 @@ impl Search {
                         Backoff::new(FIRST_RESPONSE_TIMEOUT, UNANSWERED_MAX).after(*unanswered).delay();
                     *ask_at = now + wait.mul_f64(rng.random_range(0.75..=1.0));
                     *unanswered = unanswered.saturating_add(1);
-                    self.steps.push(Step::Query(target.clone()));
+                    self.steps.push(SearchAction::Query(target.clone()));
                 }
                 _ => {}
             }
@@ -412,7 +412,7 @@ impl Search {
         self.spread = spread;
         if news {
             self.reported_leader = leader.clone();
-            self.steps.push(Step::Notify(leader, spread));
+            self.steps.push(SearchAction::Notify(leader, spread));
         }
         news
     }

@@ -11,7 +11,7 @@ struct Harness {
     search: Search,
     now: Time,
     rng: SmallRng,
-    steps: Vec<Step>,
+    steps: Vec<SearchAction>,
 }
 
 fn at(n: u8) -> SocketAddr {
@@ -84,7 +84,7 @@ impl Harness {
     /// Returns the contenders queried since the last call.
     fn asked(&mut self) -> Vec<Upid> {
         let asked = self.steps.iter().filter_map(|step| match step {
-            Step::Query(pid) => Some(pid.clone()),
+            SearchAction::Query(pid) => Some(pid.clone()),
             _ => None,
         });
         let asked = asked.collect();
@@ -95,7 +95,7 @@ impl Harness {
     /// Returns the leaders reported since the last call.
     fn notifications(&mut self) -> Vec<Option<Leader>> {
         let notifications = self.steps.iter().filter_map(|step| match step {
-            Step::Notify(leader, _) => Some(leader.clone()),
+            SearchAction::Notify(leader, _) => Some(leader.clone()),
             _ => None,
         });
         let notifications = notifications.collect();
@@ -111,7 +111,7 @@ fn highest_term_wins() {
     let mut harness = Harness::new(3);
     assert_eq!(harness.asked(), [contender(1), contender(2), contender(3)]);
     harness.receive(1, leader_is(4, Some(1)));
-    assert_eq!(harness.steps, [Step::Notify(Some(leader(1)), Duration::from_millis(7))]);
+    assert_eq!(harness.steps, [SearchAction::Notify(Some(leader(1)), Duration::from_millis(7))]);
     harness.notifications();
     harness.receive(2, leader_is(5, Some(2)));
     assert_eq!(harness.notifications(), [Some(leader(2))]);
@@ -158,7 +158,8 @@ fn owner_is_notified_when_leader_is_reachable_again() {
         harness.receive(n, leader_is(4, Some(1)));
         harness.receive(n, leader_is(4, Some(1)));
     }
-    let again = |step: &&Step| matches!(step, Step::NotifyReachable(it, _) if *it == leader(1));
+    let again =
+        |step: &&SearchAction| matches!(step, SearchAction::NotifyReachable(it, _) if *it == leader(1));
     assert_eq!((harness.steps.iter().filter(again).count(), harness.notifications()), (1, vec![]));
 }
 
@@ -207,7 +208,7 @@ fn response_of_silent_master_expires_after_retries() {
     harness.notifications();
     for _ in 0..10 {
         let before = harness.now;
-        while !harness.steps.contains(&Step::Query(contender(1))) {
+        while !harness.steps.contains(&SearchAction::Query(contender(1))) {
             harness.advance(SECOND / 10);
         }
         assert!(harness.now - before < REQUERY_INTERVAL.mul_f64(1.3));
@@ -226,8 +227,8 @@ fn sole_master_without_contender_is_assumed_leader() {
     let unannounced = Leader::unannounced("master", at(1));
     let mut harness = Harness::new(1);
     harness.loses(1);
-    let tell = Step::Notify(Some(unannounced.clone()), Duration::MAX);
-    assert_eq!(harness.steps, [Step::Query(contender(1)), tell]);
+    let tell = SearchAction::Notify(Some(unannounced.clone()), Duration::MAX);
+    assert_eq!(harness.steps, [SearchAction::Query(contender(1)), tell]);
 
     let mut harness = Harness::new(1);
     harness.advance(FIRST_RESPONSE_TIMEOUT - Duration::from_millis(1));
@@ -280,7 +281,7 @@ fn masters_named_in_answers_are_asked_too_up_to_a_bound() {
 fn names_are_resolved_again_for_each_attempt() {
     let host: HostPort = "m1:5050".parse().unwrap();
     let mut harness = Harness::with(vec![host.clone(), HostPort::from(at(9))]);
-    assert!(harness.steps.contains(&Step::Resolve(host.clone())));
+    assert!(harness.steps.contains(&SearchAction::Resolve(host.clone())));
     let resolve = |harness: &mut Harness, found: &[u8]| {
         let found = match found.is_empty() {
             true => Err(io::Error::other("no such host")),
@@ -293,7 +294,7 @@ fn names_are_resolved_again_for_each_attempt() {
     };
     assert_eq!(resolve(&mut harness, &[]), []);
     harness.advance(RETRY_MAX);
-    assert!(harness.steps.contains(&Step::Resolve(host.clone())));
+    assert!(harness.steps.contains(&SearchAction::Resolve(host.clone())));
     // It has two addresses; the first did not work, so the other is tried.
     assert_eq!(resolve(&mut harness, &[1, 2]), [contender(2)]);
     harness.loses(2);
@@ -307,8 +308,8 @@ fn the_address_that_a_contender_advertises_is_used_if_it_can_be_reached() {
     harness.asked();
     // The master is reached at 10.0.0.1 but advertises 10.0.0.7.
     harness.receive_via(1, 7, leader_is(4, Some(7)));
-    let tell = Step::Notify(Some(leader(7)), Duration::from_millis(7));
-    assert_eq!(harness.steps, [Step::Query(contender(7)), tell]);
+    let tell = SearchAction::Notify(Some(leader(7)), Duration::from_millis(7));
+    assert_eq!(harness.steps, [SearchAction::Query(contender(7)), tell]);
     harness.notifications();
     harness.loses(1);
     harness.receive(7, leader_is(4, Some(7)));
@@ -367,7 +368,7 @@ fn the_masters_to_follow_can_change() {
     // Another cluster, of a lower term.
     harness.search.follow(vec![HostPort::from(at(3))], harness.now, &mut harness.rng);
     harness.take();
-    assert_eq!(harness.steps, [Step::Query(contender(3)), Step::Notify(None, Duration::MAX)]);
+    assert_eq!(harness.steps, [SearchAction::Query(contender(3)), SearchAction::Notify(None, Duration::MAX)]);
     harness.notifications();
     harness.receive(3, leader_is(1, Some(3)));
     harness.receive(1, leader_is(10, Some(1)));
@@ -410,13 +411,13 @@ fn a_restored_lineage_wins_over_any_term_and_never_expires() {
     let mut harness = Harness::new(2);
     harness.receive(1, LeaderIs { lineage: Some(old), ..leader_is(40, Some(1)) });
     harness.receive(2, LeaderIs { lineage: Some(new), ..leader_is(3, Some(2)) });
-    assert!(harness.steps.contains(&Step::NotifyLineage(new)));
+    assert!(harness.steps.contains(&SearchAction::NotifyLineage(new)));
     assert_eq!(harness.notifications(), [Some(leader(1)), Some(leader(2))]);
 
     harness.loses(2);
     harness.advance(3600 * SECOND);
     harness.receive(1, LeaderIs { lineage: Some(old), ..leader_is(41, Some(1)) });
-    assert!(harness.steps.contains(&Step::Refuse(contender(1), new)));
+    assert!(harness.steps.contains(&SearchAction::Refuse(contender(1), new)));
     assert_eq!(harness.notifications(), [None]);
 
     // Masters that start over with empty disks are another cluster.
