@@ -3,6 +3,9 @@
 //! It is a crate without dependencies, so contributors have nothing to install. See
 //! <https://github.com/matklad/cargo-xtask>.
 
+#[cfg(test)]
+mod layers;
+
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
