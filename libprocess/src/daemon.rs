@@ -5,20 +5,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use crate::ask::CANCELLED as ASK_CANCELLED;
-use crate::clock::Stalls;
-use crate::context::Context;
-use crate::exit::ExitReason;
+pub use crate::actor::ask::CANCELLED as ASK_CANCELLED;
+use crate::actor::context::Context;
+use crate::actor::handlers::Registration;
+use crate::actor::process::Process;
+#[cfg(feature = "http")]
+use crate::actor::routes::Route;
+use crate::actor::undeliverable::Header;
+use crate::actor::upid::Upid;
+use crate::base::clock::Stalls;
+use crate::base::reason::{ExitReason, Undeliverable};
 use crate::future::{Future, Promise};
-use crate::handlers::Registration;
 #[cfg(feature = "http")]
 use crate::http;
 use crate::message::Message;
 use crate::metrics::Queued;
-use crate::process::Process;
-use crate::undeliverable::{Header, Undeliverable};
-use crate::unhandled::{Delivery, MessagePath};
-use crate::upid::Upid;
+use crate::net::unhandled::{Delivery, MessagePath};
 
 /// Extends [`Context`] with encoded messages, connections and child processes of the operating system. Ordinary actors need none
 /// of this, and much of it has no effect in a simulation.
@@ -224,7 +226,7 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
         handler: impl Fn(http::Request) -> http::Answer + Send + Sync + 'static,
     ) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        let route = http::Route { shared: Some(Arc::new(handler)), ..http::Route::of::<P>(options) };
+        let route = Route { shared: Some(Arc::new(handler)), ..Route::of::<P>(options) };
         ctx.upid.mark_listed();
         ctx.node().add_route(ctx.upid.id(), &http::normalized(path), route);
     }
@@ -247,7 +249,7 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
         ctx.node().add_route(
             id,
             &path,
-            http::Route { served_by: Some(ctx.upid.clone()), ..http::Route::of::<P>(options) },
+            Route { served_by: Some(ctx.upid.clone()), ..Route::of::<P>(options) },
         );
         ctx.install_route(path, handler);
     }

@@ -1,6 +1,6 @@
 //! Entry points into the decoders of untrusted input, for the fuzz targets. Not a public API.
 
-use crate::http::fuzzing as http;
+use crate::server::fuzzing as http;
 use crate::transport::fuzzing as transport;
 
 /// Decodes a peer's frames in chunks of `size` bytes. Returns the number of frames.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::upid::Address;
+use crate::net::Address;
 
 /// What the processes of one node did during a recording.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::codec;
+use crate::codec::error::{DecodeError, EncodeError};
 
 /// The maximum size of a message between nodes.
 pub(crate) const MAX_BYTES: usize = 64 << 20;
@@ -88,35 +89,6 @@ macro_rules! generic_messages {
 }
 
 generic_messages!(Option<T>, Result<T, E>, Vec<T>);
-
-/// An error from encoding a message.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct EncodeError(String);
-
-impl EncodeError {
-    /// Creates an error that says why the value cannot be encoded.
-    pub fn new(reason: impl ToString) -> EncodeError {
-        EncodeError(reason.to_string())
-    }
-}
-
-/// An error from decoding a message body.
-#[derive(Debug, thiserror::Error)]
-#[error("could not decode `{message}`: {reason}")]
-pub struct DecodeError {
-    /// The wire name of the message.
-    pub message: String,
-    /// What is wrong with the body.
-    pub reason: String,
-}
-
-impl DecodeError {
-    /// Creates an error for the message with the wire name `message`.
-    pub fn new(message: impl Into<String>, reason: impl ToString) -> DecodeError {
-        DecodeError { message: message.into(), reason: reason.to_string() }
-    }
-}
 
 /// A message with its type erased.
 pub(crate) trait AnyMessage: Any + Send {

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use super::{AccessPolicy, Denied};
+use crate::base::quoted::quoted;
 use crate::http::{HeaderMap, header};
-use crate::quoted::quoted;
 
 /// Top-level domains that nobody can register: `localhost` (RFC 6761), ICANN's `internal`, and the domain of Mesos-DNS.
 const PRIVATE_DOMAINS: [&str; 3] = ["localhost", "internal", "mesos"];

@@ -61,7 +61,7 @@ fn by_netlink(peer: SocketAddr, local: SocketAddr) -> Option<Owner> {
     }
     request.extend([0; 4]); // Every interface.
     request.extend([0xff; 8]); // INET_DIAG_NOCOOKIE
-    let socket = crate::linux::sock_diag().ok()?;
+    let socket = crate::os::linux::sock_diag().ok()?;
     rustix::net::send(&socket, &request, SendFlags::empty()).ok()?;
     // The reply is ready when `send` returns: an `nlmsghdr` followed by an `inet_diag_msg`.
     let mut answer = [0; 512];

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::duration::{self, DurationError};
-use crate::quoted::quoted;
+use crate::base::duration::{self, DurationError};
+use crate::base::quoted::quoted;
 
 /// A text that is not a duration.
 #[derive(Debug, PartialEq, thiserror::Error)]

@@ -6,10 +6,10 @@ use std::fmt::Write;
 use serde_json::json;
 
 use super::read_only;
-use crate::context::Context;
+use crate::actor::context::Context;
+use crate::actor::process::Process;
+use crate::base::quoted::quoted;
 use crate::http::{Request, Response, RouteOptions, StatusCode};
-use crate::process::Process;
-use crate::quoted::quoted;
 
 /// Processes that the index omits.
 const HIDDEN: [&str; 2] = ["help", "__processes__"];

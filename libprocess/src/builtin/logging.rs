@@ -5,10 +5,10 @@ use std::sync::OnceLock;
 use parking_lot::Mutex;
 
 use super::{duration, read_only};
-use crate::context::Context;
+use crate::actor::context::Context;
+use crate::actor::process::Process;
+use crate::base::quoted::quoted;
 use crate::http::{Realm, Request, Response, StatusCode};
-use crate::process::Process;
-use crate::quoted::quoted;
 
 type Toggler = Box<dyn Fn(u32) + Send + Sync>;
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::{duration, read_only};
-use crate::context::Context;
+use crate::actor::context::Context;
+use crate::actor::process::Process;
+use crate::base::limiter::Limiter;
 use crate::future::{Future, Promise};
 use crate::http::{Answer, Principal, Realm, Request, Response, StatusCode};
-use crate::limiter::Limiter;
 use crate::metrics::Snapshot;
-use crate::process::Process;
 
 const RATE_LIMIT: &str = "LIBPROCESS_METRICS_SNAPSHOT_ENDPOINT_RATE_LIMIT";
 /// Maximum wait for the rate limiter. Requests that would wait longer are rejected, because each waiting

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::context::Context;
+use crate::actor::context::Context;
+use crate::actor::node::{NodeInner, SpawnError};
+use crate::actor::process::Process;
 use crate::daemon::DaemonContext;
 use crate::http::{Method, Request, Response, RouteOptions};
-use crate::node::{NodeInner, SpawnError};
-use crate::process::Process;
 
 /// Spawns the built-in processes, skipping any whose ID the program already uses.
 pub(crate) fn start(node: &Arc<NodeInner>) {

@@ -10,16 +10,16 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::read_only;
-use crate::context::Context;
+use crate::actor::context::Context;
+use crate::actor::event::{QueueContents, QueuedEvent};
+use crate::actor::node::NodeInner;
+use crate::actor::process::Process;
+use crate::actor::upid::Upid;
+use crate::base::quoted::quoted;
 use crate::daemon::DaemonContext;
-use crate::event::{QueueContents, QueuedEvent};
 use crate::future::Future;
 use crate::http::{Answer, Request, Response, RouteOptions, StatusCode};
 use crate::inspect::{Activity, FlowActivity, ProcessActivity, SentActivity};
-use crate::node::NodeInner;
-use crate::process::Process;
-use crate::quoted::quoted;
-use crate::upid::Upid;
 
 /// The most events that are listed for one process.
 const MAX_LISTED: usize = 100;
@@ -93,7 +93,9 @@ fn blocking_handler(upid: &Upid) -> Option<(&'static str, Duration)> {
 
 fn activity(node: Arc<NodeInner>, request: Request) -> Answer {
     let duration = request.query.get("duration").map_or(Some(DEFAULT_RECORDING), |text| {
-        crate::duration::parse(text).ok().filter(|duration| !duration.is_zero() && *duration <= MAX_RECORDING)
+        crate::base::duration::parse(text)
+            .ok()
+            .filter(|duration| !duration.is_zero() && *duration <= MAX_RECORDING)
     });
     let Some(duration) = duration else {
         let why = "`duration` must be more than zero and at most a minute, for example `500ms` or `5secs`.";

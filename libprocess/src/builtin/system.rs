@@ -1,9 +1,9 @@
 //! `/system/stats.json` and the `system/` metrics: the machine's load average, CPUs and memory.
 
 use super::read_only;
-use crate::context::Context;
+use crate::actor::context::Context;
+use crate::actor::process::Process;
 use crate::http::{Request, Response, StatusCode};
-use crate::process::Process;
 
 pub(super) struct System;
 
@@ -17,7 +17,7 @@ struct Stats {
 
 impl Stats {
     fn read() -> std::io::Result<Stats> {
-        let info = crate::linux::system()?;
+        let info = crate::os::linux::system()?;
         Ok(Stats {
             load: info.load,
             cpus: std::thread::available_parallelism().map_or(1, usize::from) as f64,

@@ -9,7 +9,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::message::{DecodeError, EncodeError};
+use super::error::{DecodeError, EncodeError};
 
 /// Limits the memory that a peer can make this node allocate while decoding, in bytes.
 const LIMIT: usize = 64 << 20;

@@ -33,12 +33,12 @@
 
 pub mod bincode;
 mod de;
+pub(crate) mod error;
 mod ser;
 
+use error::{DecodeError, EncodeError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::message::{DecodeError, EncodeError};
 
 /// The deepest nesting of options, newtypes, sequences, maps and structs. serde recurses for each level, so this
 /// limit keeps a peer from overflowing the stack.

@@ -3,8 +3,8 @@
 use serde::Serialize;
 use serde::ser::{self, Serializer};
 
+use super::error::EncodeError;
 use super::{MAX_DEPTH, MAX_NAME_LENGTH, MAX_NAMES, tag};
-use crate::message::EncodeError;
 
 type Result<T = ()> = std::result::Result<T, EncodeError>;
 

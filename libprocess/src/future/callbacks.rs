@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
 use super::Thunk;
-use crate::panic::catch_panic;
+use crate::base::panic::catch_panic;
 
 const MAX_DEPTH: usize = 32;
 

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use super::watchdog;
 use super::worker::{Worker, WorkerShared};
+use crate::actor::node::NodeInner;
 use crate::future::{Future, FutureError};
-use crate::node::NodeInner;
 
 /// A pool of arbiters, each a thread with an event loop and one worker. Nodes can share a runtime, and most
 /// programs use only the [global](Runtime::global) one.

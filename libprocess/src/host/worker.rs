@@ -20,14 +20,14 @@ use crossbeam_queue::SegQueue;
 use futures_util::task::AtomicWaker;
 
 use super::spin::{MAX_SPIN, SpinPolicy};
-use super::{Arena, QueueReader};
-use crate::clock::STALL_MIN;
-use crate::event::Event;
-use crate::exit::ExitReason;
-use crate::panic::{catch_panic, discard};
-use crate::process::{AnyCell, Flow};
-use crate::undeliverable::Undeliverable;
-use crate::upid::Upid;
+use crate::actor::event::Event;
+use crate::actor::hosting::{Arena, QueueReader};
+use crate::actor::process::{AnyCell, Flow};
+use crate::actor::upid::Upid;
+use crate::base::clock::STALL_MIN;
+use crate::base::panic::{catch_panic, discard};
+use crate::base::reason::{ExitReason, Undeliverable};
+use crate::future::FLUSH_INBOX;
 
 /// Maximum events per time slice, after which the worker yields to the arbiter's connections and timers.
 const SLICE_EVENTS_MAX: usize = 1024;
@@ -211,6 +211,7 @@ impl Worker {
         let address = Worker::start_in_arbiter(arbiter, move |_| {
             let local = Rc::new(WorkerLocal { shared: Arc::downgrade(&mine), ..WorkerLocal::default() });
             CURRENT.set(mine.id);
+            FLUSH_INBOX.set(Some(flush_inbox));
             LOCAL.with(|slot| *slot.borrow_mut() = Some(local.clone()));
             Worker { shared: mine, local, spin: SpinPolicy::default() }
         });

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::connection::State;
 use crate::future::{Future, Promise};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
+pub(crate) enum Phase {
     #[default]
     Serving,
     /// New clients are refused, and the others are closed after their current response.
@@ -35,11 +34,11 @@ struct Count {
 }
 
 /// Counts one client until it is dropped.
-pub(super) struct Client(Arc<Clients>);
+pub(crate) struct Client(Arc<Clients>);
 
 impl Clients {
     /// Returns `None` once the drain has begun.
-    pub(super) fn admit(self: &Arc<Self>) -> Option<Client> {
+    pub(crate) fn admit(self: &Arc<Self>) -> Option<Client> {
         let mut count = self.count.lock();
         (*self.phase.borrow() == Phase::Serving).then(|| {
             count.n_open += 1;
@@ -64,22 +63,12 @@ impl Clients {
         })
     }
 
-    fn enter(&self, next: Phase) {
-        self.phase.send_modify(|phase| *phase = next.max(*phase));
+    pub(crate) fn phase(&self) -> watch::Receiver<Phase> {
+        self.phase.subscribe()
     }
 
-    /// Applies the drain to a connection. Never returns.
-    pub(super) async fn follow<T>(&self, connection: &State) -> T {
-        let mut phase = self.phase.subscribe();
-        // Cannot fail, because `self` owns the sender.
-        let _ = phase.wait_for(|phase| *phase >= Phase::Draining).await;
-        if connection.is_client() {
-            connection.close_when_idle();
-            let _ = phase.wait_for(|phase| *phase == Phase::CutOff).await;
-            // A stream would otherwise end with its process, and look complete.
-            connection.abort();
-        }
-        std::future::pending().await
+    fn enter(&self, next: Phase) {
+        self.phase.send_modify(|phase| *phase = next.max(*phase));
     }
 }
 
@@ -90,5 +79,24 @@ impl Drop for Client {
         let waiting = if count.n_open == 0 { std::mem::take(&mut count.waiting) } else { Vec::new() };
         drop(count);
         waiting.into_iter().for_each(|promise| promise.set(()));
+    }
+}
+
+/// A handle for stopping a node's HTTP server.
+pub(crate) struct ServerHandle {
+    stop: watch::Sender<bool>,
+    stopped: Option<Future<()>>,
+}
+
+impl ServerHandle {
+    /// The server must stop when `stop` becomes true, and then complete `stopped`.
+    pub(crate) fn new(stop: watch::Sender<bool>, stopped: Future<()>) -> ServerHandle {
+        ServerHandle { stop, stopped: Some(stopped) }
+    }
+
+    /// Closes the listener and its connections. The future resolves once the port is released.
+    pub(crate) fn stop(mut self) -> Future<()> {
+        self.stop.send_replace(true);
+        self.stopped.take().unwrap_or_else(|| Future::ready(()))
     }
 }

@@ -1,12 +1,10 @@
 //! The authentication hook, called for each request before its body is read.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use super::{HeaderMap, Method, Principal, Realm, Response};
-use crate::node::NodeInner;
-use crate::panic::catch_panic;
-use crate::time::Time;
+use crate::base::time::Time;
 
 /// The request metadata passed to a [`Guard`].
 #[derive(Debug)]
@@ -52,60 +50,3 @@ pub type ResponseFilter =
 
 /// The part of a [`ResponseFilter`] that gets the response.
 pub type FilterResponse = Box<dyn FnOnce(Response) -> Response + Send>;
-
-/// A request that the guard has authenticated, kept for rechecks.
-pub(crate) struct AdmittedRequest {
-    /// Weak, because a connection must not keep its node alive.
-    node: Weak<NodeInner>,
-    principal: Principal,
-    realm: Option<Realm>,
-    is_authorized_by_route: bool,
-    method: Method,
-    path: String,
-    headers: HeaderMap,
-    peer: Option<SocketAddr>,
-    wall_time: Time,
-    untrusted: Option<String>,
-}
-
-impl AdmittedRequest {
-    pub(super) fn new(
-        node: &Arc<NodeInner>,
-        request: &RequestInfo<'_>,
-        principal: Principal,
-    ) -> AdmittedRequest {
-        AdmittedRequest {
-            node: Arc::downgrade(node),
-            principal,
-            realm: request.realm,
-            is_authorized_by_route: request.is_authorized_by_route,
-            method: request.method.clone(),
-            path: request.path.to_owned(),
-            headers: request.headers.clone(),
-            peer: request.peer,
-            wall_time: request.wall_time,
-            untrusted: request.untrusted.map(str::to_owned),
-        }
-    }
-
-    /// Asks the guard again. `certificate` is the name in the connection's client certificate.
-    pub(super) fn is_revoked(&self, certificate: Option<&str>) -> bool {
-        let Some(node) = self.node.upgrade() else { return false };
-        let request = RequestInfo {
-            realm: self.realm,
-            is_authorized_by_route: self.is_authorized_by_route,
-            method: &self.method,
-            path: &self.path,
-            headers: &self.headers,
-            peer: self.peer,
-            now: node.environment().now(),
-            wall_time: self.wall_time,
-            certificate,
-            untrusted: self.untrusted.as_deref(),
-            recheck: true,
-        };
-        // A panic must not stop the timer that all connections of this thread share.
-        let identified = catch_panic(|| node.identify(&request).ok().flatten());
-        !matches!(identified, Ok(Some(principal)) if principal == self.principal)
-    }
-}

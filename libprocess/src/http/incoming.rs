@@ -24,16 +24,16 @@ impl IncomingBody {
 }
 
 /// The connection's half of an [`IncomingBody`].
-pub(super) struct ChunkRequests(UnboundedReceiver<Promise<Option<Bytes>>>);
+pub(crate) struct ChunkRequests(UnboundedReceiver<Promise<Option<Bytes>>>);
 
-pub(super) fn incoming() -> (IncomingBody, ChunkRequests) {
+pub(crate) fn incoming() -> (IncomingBody, ChunkRequests) {
     let (ask, asked) = unbounded_channel();
     (IncomingBody(ask), ChunkRequests(asked))
 }
 
 impl ChunkRequests {
     /// Serves chunk requests from `payload` until the process drops the body or a read fails.
-    pub(super) async fn forward(mut self, payload: &mut Payload) {
+    pub(crate) async fn forward(mut self, payload: &mut Payload) {
         while let Some(next) = self.0.recv().await {
             match payload.next().await {
                 Some(Ok(piece)) => next.set(Some(piece)),

@@ -3,12 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use actix_web::dev::RequestHead;
 use actix_web::http::Uri;
 use bytes::Bytes;
 
 use super::encoding::query;
-use super::{HeaderValue, Method, Principal, Response, header};
+use super::{HeaderValue, Method, Principal, Response};
 use crate::future::Future;
 
 /// What was known about a request when it ended. A rejected request may lack the later fields.
@@ -54,44 +53,3 @@ impl ObservedRequest {
 /// response is sent when that future has settled. The response is `None` if the connection closed first, in which
 /// case the request may still take effect.
 pub type Observer = Arc<dyn Fn(&ObservedRequest, Option<&Response>) -> Option<Future<()>> + Send + Sync>;
-
-/// A request in progress. Reports on drop, so that a client cannot avoid the observer by disconnecting.
-pub(super) struct Observation(Option<(Observer, Box<ObservedRequest>)>);
-
-impl Observation {
-    pub(super) fn begin(
-        observer: Option<Observer>,
-        head: &RequestHead,
-        certificate: Option<&str>,
-    ) -> Observation {
-        let request = || ObservedRequest {
-            method: head.method.clone(),
-            uri: head.uri.clone(),
-            peer: head.peer_addr,
-            certificate: certificate.map(str::to_owned),
-            authorization: head.headers.get(header::AUTHORIZATION).cloned(),
-            content_type: head.headers.get(header::CONTENT_TYPE).cloned(),
-            route: None,
-            principal: None,
-            body: Bytes::new(),
-        };
-        Observation(observer.map(|observer| (observer, Box::new(request()))))
-    }
-
-    pub(super) fn update(&mut self, update: impl FnOnce(&mut ObservedRequest)) {
-        if let Some((_, request)) = &mut self.0 {
-            update(request);
-        }
-    }
-
-    pub(super) fn end(&mut self, response: Option<&Response>) -> Option<Future<()>> {
-        let (observer, request) = self.0.take()?;
-        observer(&request, response)
-    }
-}
-
-impl Drop for Observation {
-    fn drop(&mut self) {
-        let _ = self.end(None);
-    }
-}

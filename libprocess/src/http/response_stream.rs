@@ -8,11 +8,11 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::budget::{BODIES, Holder, Share};
 use crate::future::{Future, Promise};
+use crate::net::budget::{BODIES, Holder, Share};
 
 /// Maximum chunk size in bytes; larger bodies are split.
-pub(super) const CHUNK_SIZE: usize = 64 << 10;
+pub(crate) const CHUNK_SIZE: usize = 64 << 10;
 
 /// Maximum bytes buffered for one client. A slower client is disconnected; otherwise memory would be
 /// unbounded or the process would have to wait for its slowest client. When the shared budget is exceeded,

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::{BodyReader, BodyWriter, HeaderMap, HeaderName, HeaderValue, IncomingBody, Method, StatusCode};
+use crate::base::quoted::quoted;
 use crate::future::Future;
-use crate::quoted::quoted;
 
 /// An HTTP request.
 #[derive(Debug)]
@@ -276,25 +275,6 @@ impl RouteOptions {
     /// Accepts only this method.
     pub fn only(self, method: Method) -> RouteOptions {
         RouteOptions { methods: vec![method], ..self }
-    }
-}
-
-type Shared = Arc<dyn Fn(Request) -> Answer + Send + Sync>;
-
-/// An entry in a node's route table.
-#[derive(Clone)]
-pub(crate) struct Route {
-    pub(crate) options: RouteOptions,
-    /// Set if the handler runs outside the process.
-    pub(crate) shared: Option<Shared>,
-    /// The process that handles the route, if it is not the one that the path names.
-    pub(crate) served_by: Option<crate::Upid>,
-    pub(crate) authorizes_requests: bool,
-}
-
-impl Route {
-    pub(crate) fn of<P: crate::Process>(options: RouteOptions) -> Route {
-        Route { options, shared: None, served_by: None, authorizes_requests: P::AUTHORIZES_REQUESTS }
     }
 }
 

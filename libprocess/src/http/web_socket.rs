@@ -94,7 +94,7 @@ impl std::fmt::Debug for SocketBody {
 
 impl SocketBody {
     /// Spawns a task that reads the client's frames, and returns the outgoing body.
-    pub(super) fn start(self, payload: Payload) -> BodyReader {
+    pub(crate) fn start(self, payload: Payload) -> BodyReader {
         let SocketBody { reader, mut receive } = self;
         let answers = reader.watch();
         actix_rt::spawn(async move {

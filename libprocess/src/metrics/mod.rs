@@ -1,11 +1,10 @@
 //! Metrics: counters, gauges and timers with names like `master/tasks_running`.
 //!
-//! A metric created through [`Context::metrics`](crate::Context::metrics) is owned by that process and
+//! A metric created through [`Context::metrics`] is owned by that process and
 //! removed when it exits. A metric created through [`Node::metrics`](crate::Node::metrics) lives as long as
 //! the node. The same name always returns the same metric, so counts are never split. Reusing a name for a
 //! different kind replaces the metric and logs a warning.
 
-mod history;
 #[cfg(feature = "http")]
 mod labels;
 mod snapshot;
@@ -13,132 +12,19 @@ mod snapshot;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use history::History;
 #[cfg(feature = "http")]
 pub use labels::segment;
-use parking_lot::{Mutex, RwLock};
 pub use snapshot::{Kind, Sample, Snapshot};
 
-use crate::event::{EventKind, QueueContents};
+use crate::actor::context::Context;
+use crate::actor::metric_table::MetricTable;
+pub use crate::actor::metric_table::{Queued, Stopwatch, TimerMetric};
+use crate::actor::process::Process;
+use crate::actor::upid::Upid;
 use crate::future::Future;
-use crate::host::Environment;
-use crate::time::Time;
-use crate::upid::Upid;
-
-/// Computes a gauge's value from its process, which is passed as `Any`.
-pub(crate) type Pull = Arc<dyn Fn(&dyn Any) -> f64 + Send + Sync>;
-
-#[derive(Clone)]
-enum Metric {
-    Counter(Counter),
-    Gauge(Gauge),
-    Timer(TimerMetric),
-    Pull(Pull),
-    Queue(Queued),
-}
-
-/// A kind of event in a process's queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Queued {
-    /// Messages from any node.
-    Messages,
-    /// Calls: dispatches, timers and settled futures.
-    Dispatches,
-    /// HTTP requests.
-    Requests,
-}
-
-impl Queued {
-    /// The number of events of this kind.
-    fn count(self, queue: &QueueContents) -> usize {
-        queue.count(match self {
-            Queued::Messages => EventKind::Message,
-            Queued::Dispatches => EventKind::Dispatch,
-            Queued::Requests => EventKind::Http,
-        })
-    }
-}
-
-struct Entry {
-    metric: Metric,
-    owner: Option<Upid>,
-}
-
-/// All metrics of a node.
-pub(crate) struct MetricTable {
-    environment: Arc<dyn Environment>,
-    entries: RwLock<BTreeMap<Arc<str>, Entry>>,
-    #[cfg(feature = "http")]
-    hidden: std::sync::OnceLock<HiddenPrefixes>,
-    #[cfg(feature = "http")]
-    labels: RwLock<Vec<&'static str>>,
-}
-
-#[cfg(feature = "http")]
-type HiddenPrefixes = Box<dyn Fn(Option<&crate::http::Principal>) -> Vec<&'static str> + Send + Sync>;
-
-impl MetricTable {
-    pub(crate) fn new(environment: Arc<dyn Environment>) -> Arc<MetricTable> {
-        Arc::new(MetricTable {
-            environment,
-            entries: RwLock::default(),
-            #[cfg(feature = "http")]
-            hidden: std::sync::OnceLock::new(),
-            #[cfg(feature = "http")]
-            labels: RwLock::default(),
-        })
-    }
-
-    /// Removes the metrics of an exited process.
-    pub(crate) fn remove_all_of(&self, owner: &Upid) {
-        // Checked first with a read lock: most processes have no metrics, and a node may have thousands.
-        let any = self.entries.read().values().any(|entry| entry.owner.as_ref() == Some(owner));
-        if any {
-            self.entries.write().retain(|_, entry| entry.owner.as_ref() != Some(owner));
-        }
-    }
-
-    pub(crate) fn add_pull(&self, name: &str, owner: &Upid, pull: Pull) {
-        self.add(name, owner, Metric::Pull(pull));
-    }
-
-    pub(crate) fn add_queue(&self, name: &str, owner: &Upid, kind: Queued) {
-        self.add(name, owner, Metric::Queue(kind));
-    }
-
-    fn add(&self, name: &str, owner: &Upid, metric: Metric) {
-        self.entries.write().insert(name.into(), Entry { metric, owner: Some(owner.clone()) });
-    }
-
-    /// Returns the named metric if `existing` accepts its kind, otherwise creates it with `make`.
-    fn obtain<M: Clone>(
-        &self,
-        name: &str,
-        owner: Option<&Upid>,
-        existing: impl Fn(&Metric) -> Option<&M>,
-        make: impl FnOnce() -> (M, Metric),
-    ) -> M {
-        let mut entries = self.entries.write();
-        if let Some(entry) = entries.get_mut(name) {
-            if let Some(metric) = existing(&entry.metric) {
-                let metric = metric.clone();
-                if entry.owner.is_some() {
-                    // Ownership passes to the latest requester, because the previous owner may be about to
-                    // exit.
-                    entry.owner = owner.cloned();
-                }
-                return metric;
-            }
-            tracing::warn!(name, "a metric changes its kind; its previous value is lost");
-        }
-        let (handle, metric) = make();
-        entries.insert(name.into(), Entry { metric, owner: owner.cloned() });
-        handle
-    }
-}
+pub use crate::instruments::{Counter, Gauge};
 
 /// A handle to a node's metrics, scoped to one process or to the whole node. Cheap to clone.
 #[derive(Clone)]
@@ -154,44 +40,18 @@ impl Metrics {
 
     /// Returns the named counter, creating it if needed.
     pub fn counter(&self, name: &str) -> Counter {
-        self.table.obtain(
-            name,
-            self.owner.as_ref(),
-            |metric| if let Metric::Counter(counter) = metric { Some(counter) } else { None },
-            || {
-                let counter = Counter(Arc::default());
-                (counter.clone(), Metric::Counter(counter))
-            },
-        )
+        self.table.counter(name, self.owner.as_ref())
     }
 
     /// Returns the named gauge, creating it if needed.
     pub fn gauge(&self, name: &str) -> Gauge {
-        self.table.obtain(
-            name,
-            self.owner.as_ref(),
-            |metric| if let Metric::Gauge(gauge) = metric { Some(gauge) } else { None },
-            || {
-                let gauge = Gauge(Arc::new(AtomicU64::new(0f64.to_bits())));
-                (gauge.clone(), Metric::Gauge(gauge))
-            },
-        )
+        self.table.gauge(name, self.owner.as_ref())
     }
 
     /// Returns the named timer, creating it if needed. It is reported in milliseconds as `<name>_ms`. With a
     /// `window`, snapshots also include the count, minimum, maximum and percentiles over that window.
     pub fn timer(&self, name: &str, window: impl Into<Option<Duration>>) -> TimerMetric {
-        let window = window.into();
-        self.table.obtain(
-            &format!("{name}_ms"),
-            self.owner.as_ref(),
-            |metric| if let Metric::Timer(timer) = metric { Some(timer) } else { None },
-            || {
-                let recorder = Recorder::new(&self.table, window.unwrap_or(Duration::ZERO));
-                let timer = TimerMetric(Arc::new(TimerInner { recorder, windowed: window.is_some() }));
-                (timer.clone(), Metric::Timer(timer))
-            },
-        )
+        self.table.timer(name, window.into(), self.owner.as_ref())
     }
 
     /// Removes a metric, and returns whether it existed. Its handles keep working, but snapshots omit it. For
@@ -251,6 +111,22 @@ impl std::fmt::Debug for Metrics {
     }
 }
 
+impl<P: Process> Context<P> {
+    /// Returns this node's metrics. Metrics added through this handle are removed when this process exits.
+    pub fn metrics(&self) -> Metrics {
+        self.upid.mark_listed();
+        Metrics::new(self.node().metrics().clone(), Some(self.upid.clone()))
+    }
+
+    /// Adds a gauge that is sampled by calling `f` on this process for each snapshot. Replaces any metric
+    /// with the same name.
+    pub fn pull_gauge(&mut self, name: &str, f: impl Fn(&P) -> f64 + Send + Sync + 'static) {
+        self.upid.mark_listed();
+        let pull = move |process: &dyn Any| process.downcast_ref().map_or(f64::NAN, &f);
+        self.node().metrics().add_pull(name, &self.upid, Arc::new(pull));
+    }
+}
+
 /// Gauges whose names come and go, such as one for each queue.
 #[derive(Debug, Default)]
 pub struct GaugeSet(BTreeMap<String, f64>);
@@ -263,131 +139,5 @@ impl GaugeSet {
             metrics.gauge(name).set(*value);
         }
         self.0 = values;
-    }
-}
-
-/// Records values with their time.
-struct Recorder {
-    environment: Arc<dyn Environment>,
-    history: Mutex<History>,
-}
-
-impl Recorder {
-    fn new(table: &MetricTable, window: Duration) -> Recorder {
-        Recorder { environment: table.environment.clone(), history: Mutex::new(History::new(window)) }
-    }
-
-    fn record(&self, value: f64) {
-        let now = self.environment.now();
-        self.history.lock().push(now, value);
-    }
-}
-
-/// An integer counter, normally only incremented.
-#[derive(Clone)]
-pub struct Counter(Arc<AtomicI64>);
-
-impl Counter {
-    /// Adds one.
-    pub fn inc(&self) {
-        self.add(1);
-    }
-
-    /// Adds `n`.
-    pub fn add(&self, n: i64) {
-        self.0.fetch_add(n, Ordering::Relaxed);
-    }
-
-    /// Resets the counter to zero.
-    pub fn reset(&self) {
-        self.0.store(0, Ordering::Relaxed);
-    }
-
-    /// Returns the current value.
-    pub fn get(&self) -> i64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
-impl std::fmt::Debug for Counter {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Counter({})", self.get())
-    }
-}
-
-/// A value that goes up and down.
-#[derive(Clone)]
-pub struct Gauge(Arc<AtomicU64>);
-
-impl Gauge {
-    /// Sets the value.
-    pub fn set(&self, value: f64) {
-        self.0.store(value.to_bits(), Ordering::Relaxed);
-    }
-
-    /// Adds `by`, which may be negative.
-    pub fn add(&self, by: f64) {
-        let add = |bits| Some((f64::from_bits(bits) + by).to_bits());
-        // Always succeeds, because the closure always returns a value.
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
-    }
-
-    /// Returns the current value.
-    pub fn get(&self) -> f64 {
-        f64::from_bits(self.0.load(Ordering::Relaxed))
-    }
-}
-
-impl std::fmt::Debug for Gauge {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Gauge({})", self.get())
-    }
-}
-
-struct TimerInner {
-    recorder: Recorder,
-    windowed: bool,
-}
-
-/// A metric for durations.
-#[derive(Clone)]
-pub struct TimerMetric(Arc<TimerInner>);
-
-impl TimerMetric {
-    /// Records one measurement.
-    pub fn record(&self, took: Duration) {
-        self.0.recorder.record(took.as_secs_f64() * 1e3);
-    }
-
-    /// Starts a measurement on the node's clock. [`Stopwatch::stop`] records it.
-    pub fn start(&self) -> Stopwatch {
-        Stopwatch { timer: self.clone(), since: self.0.recorder.environment.now() }
-    }
-
-    /// The last measurement in milliseconds, if there is one.
-    pub fn last_ms(&self) -> Option<f64> {
-        self.0.recorder.history.lock().last()
-    }
-}
-
-impl std::fmt::Debug for TimerMetric {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "TimerMetric({:?} ms)", self.last_ms())
-    }
-}
-
-/// A running measurement. Dropping it records nothing.
-#[derive(Debug)]
-pub struct Stopwatch {
-    timer: TimerMetric,
-    since: Time,
-}
-
-impl Stopwatch {
-    /// Records the time since the start, and returns it.
-    pub fn stop(self) -> Duration {
-        let took = self.timer.0.recorder.environment.now() - self.since;
-        self.timer.record(took);
-        took
     }
 }

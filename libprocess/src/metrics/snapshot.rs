@@ -7,10 +7,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use super::{Metric, MetricTable, Pull, Queued};
-use crate::event::Event;
+use super::Queued;
+use crate::actor::event::Event;
+use crate::actor::metric_table::{Metric, MetricTable, Pull};
+use crate::actor::upid::Upid;
 use crate::future::{Future, Promise};
-use crate::upid::Upid;
 
 /// The Prometheus metric type of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,30 +1,25 @@
 //! `NodeBuilder`: configures and starts a node on the real host.
 
 use std::net::{IpAddr, SocketAddr};
+#[cfg(feature = "http")]
+use std::net::{TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use rand::Rng as _;
+use super::Node;
 #[cfg(feature = "http")]
-use {
-    crate::access::AccessPolicy,
-    crate::tls::{Tls, TlsContext, TlsError},
-    crate::transport::TcpTransport,
-    std::net::{TcpListener, ToSocketAddrs},
-};
-
-use super::{Node, NodeInner};
-use crate::clock::{ClockInner, Owner, Timer};
-use crate::entropy::os_rng;
-use crate::future::Promise;
+use crate::access::AccessPolicy;
+use crate::actor::hosting::Arena;
+use crate::actor::node::NodeInner;
+use crate::base::clock::ClockInner;
+use crate::host::environment::RealEnvironment;
 use crate::host::runtime::{Runtime, RuntimeError};
-use crate::host::{Arena, Environment, SubprocessRun, children, worker};
+use crate::net::Address;
 use crate::state::{FileStore, RealDisk};
-use crate::subprocess::{self, Subprocess};
-use crate::tasks::Task;
-use crate::time::Time;
-use crate::upid::{Address, Upid};
+#[cfg(feature = "http")]
+use crate::tls::{Tls, TlsContext, TlsError};
+#[cfg(feature = "http")]
+use crate::transport::TcpTransport;
 
 /// An error from starting a node.
 #[derive(Debug, thiserror::Error)]
@@ -101,7 +96,7 @@ impl NodeBuilder {
 
     /// Makes the node a client, which works behind NAT or a firewall: a peer with
     /// [`AliasForClients`](crate::access::PeerIdentity::AliasForClients) never needs to connect to it. That peer knows the node by an
-    /// [alias](Upid::is_alias), so it must reply to the sender of a message, and not to a PID inside the message.
+    /// [alias](crate::Upid::is_alias), so it must reply to the sender of a message, and not to a PID inside the message.
     pub fn client(mut self) -> NodeBuilder {
         self.is_client = true;
         self
@@ -151,7 +146,8 @@ impl NodeBuilder {
 
     fn start_listening(self, address: String, runtime: Runtime) -> Result<Node, StartError> {
         let listener = listen(&address).map_err(|source| StartError::Listen { address, source })?;
-        let secure = self.tls.map(|tls| TlsContext::start(tls, self.is_client, &runtime)).transpose()?;
+        let secure =
+            self.tls.map(|tls| TlsContext::start(tls, self.is_client, runtime.control())).transpose()?;
         let address = match (self.advertise_ip, self.advertise_port) {
             (Some(ip), Some(port)) => SocketAddr::new(ip, port),
             (ip, port) => advertised_address(&listener, ip, port).map_err(StartError::NoAddress)?,
@@ -255,7 +251,7 @@ fn advertised_address(
         None if !bound.ip().is_unspecified() => return Ok(SocketAddr::new(bound.ip(), port)),
         None => {}
     }
-    let ip = crate::interfaces::external_ips().first().copied().unwrap_or(crate::socket::LOCALHOST);
+    let ip = crate::net::interfaces::external_ips().first().copied().unwrap_or(crate::net::LOCALHOST);
     Ok(SocketAddr::new(ip, port))
 }
 
@@ -267,66 +263,4 @@ fn unroutable_address() -> Address {
     let [_, _, high, low] = (1 + n / PORTS).to_be_bytes();
     // 0.0.0.0/8 is never routed.
     SocketAddr::new(IpAddr::from([0, 0, high, low]), (1 + n % PORTS) as u16)
-}
-
-struct RealEnvironment {
-    clock: Arc<ClockInner>,
-    runtime: Runtime,
-}
-
-impl Environment for RealEnvironment {
-    fn now(&self) -> Time {
-        self.clock.now()
-    }
-
-    fn wall_time(&self) -> Time {
-        self.clock.wall_time()
-    }
-
-    fn stalls(&self) -> crate::Stalls {
-        // A blocked worker has not read its connections either.
-        let (stalls, blocked) = (self.clock.stalls(), worker::blocked());
-        let unblocked = blocked.last_end.map(|end| self.clock.time_at(end));
-        crate::Stalls { total: stalls.total + blocked.total, last_end: stalls.last_end.max(unblocked) }
-    }
-
-    fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer {
-        self.clock.schedule(after, owner, thunk)
-    }
-
-    fn cancel_timers(&self) {
-        self.clock.stop();
-    }
-
-    #[allow(clippy::disallowed_methods)]
-    fn seed(&self, _: &Upid) -> u64 {
-        os_rng().random()
-    }
-
-    fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        self.runtime.blocking(work);
-    }
-
-    fn spawn_task(&self, task: Task) {
-        // A process's tasks run on its own thread, so none is being polled when it exits.
-        if worker::is_worker_thread() {
-            drop(tokio::spawn(task));
-        } else {
-            self.runtime.control().spawn(task);
-        }
-    }
-
-    fn subprocess(&self, subprocess: Subprocess) -> SubprocessRun {
-        Box::pin(subprocess::run(subprocess))
-    }
-
-    fn dedicated_arena(&self, name: &str) -> Result<Option<Arc<dyn Arena>>, RuntimeError> {
-        Ok(Some(self.runtime.dedicated_worker(name)?))
-    }
-
-    fn reap(&self, os_pid: u32, promise: Promise<Option<i32>>) {
-        children::reap(os_pid, promise, |watch| {
-            self.runtime.control().spawn(watch.run());
-        });
-    }
 }

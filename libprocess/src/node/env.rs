@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::NodeBuilder;
+use crate::base::variable::EnvironmentError;
 use crate::builtin::is_rate_limit;
 use crate::tls::Variables;
-use crate::variable::EnvironmentError;
 
 const PREFIX: &str = "LIBPROCESS_";
 

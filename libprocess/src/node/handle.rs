@@ -1,24 +1,29 @@
 //! `Node`: a handle to a running node, and to its clock.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{NodeBuilder, NodeInner, SpawnError};
-use crate::clock::ClockInner;
-use crate::event::Event;
+use super::NodeBuilder;
+use crate::actor::event::Event;
+use crate::actor::node::{NodeInner, SpawnError};
+use crate::actor::process::Process;
+use crate::actor::upid::{Id, Pid, Upid};
+use crate::base::clock::ClockInner;
+use crate::base::reason::Undeliverable;
+use crate::base::time::Time;
+#[cfg(feature = "http")]
+use crate::builtin;
+use crate::extensions::supervision::{RestartPolicy, Supervised};
 use crate::future::{Future, Promise};
 use crate::host::runtime::Runtime;
 use crate::host::worker;
+#[cfg(feature = "http")]
+use crate::http;
 use crate::message::{Ask, Message};
 use crate::metrics::Metrics;
-use crate::process::Process;
-use crate::supervision::{RestartPolicy, Supervised};
-use crate::time::Time;
-use crate::undeliverable::Undeliverable;
-use crate::upid::{Address, Id, Pid, Upid};
+use crate::net::Address;
 #[cfg(feature = "http")]
-use crate::{builtin, http};
+use crate::server;
 
 /// A handle to a running node. Dropping the last handle does not stop the node; use
 /// [`shutdown`](Self::shutdown).
@@ -50,7 +55,7 @@ impl Node {
 
     #[cfg(feature = "http")]
     pub(super) fn serve(&self, listener: std::net::TcpListener) {
-        self.inner.add_server(http::serve(&self.inner, &self.runtime, listener, http::Port::Node));
+        self.inner.add_server(server::serve(&self.inner, &self.runtime, listener, server::Port::Node));
         builtin::start(&self.inner);
     }
 
@@ -65,7 +70,7 @@ impl Node {
         let failed = |source| super::StartError::Listen { address: address.to_owned(), source };
         let listener = super::builder::listen(address).map_err(failed)?;
         let bound = listener.local_addr().map_err(failed)?;
-        self.inner.add_server(http::serve(&self.inner, &self.runtime, listener, http::Port::Routes));
+        self.inner.add_server(server::serve(&self.inner, &self.runtime, listener, server::Port::Routes));
         Ok(bound)
     }
 
@@ -105,13 +110,13 @@ impl Node {
     /// Installs the filter that may replace the response to each HTTP request. Only the first call has an effect.
     #[cfg(feature = "http")]
     pub fn set_response_filter(&self, filter: http::ResponseFilter) {
-        let _ = self.inner.http.response_filter.set(filter);
+        self.inner.set_response_filter(filter);
     }
 
     /// Installs the observer that sees each HTTP request with its outcome. Only the first call has an effect.
     #[cfg(feature = "http")]
     pub fn set_observer(&self, observer: http::Observer) {
-        let _ = self.inner.http.observer.set(observer);
+        self.inner.set_observer(observer);
     }
 
     /// Starts serving the HTTP requests that [`NodeBuilder::hold_requests`] delays. Idempotent.
@@ -130,15 +135,11 @@ impl Node {
     }
 
     fn running(&self) -> Result<&Arc<NodeInner>, SpawnError> {
-        if self.inner.draining.load(Ordering::Acquire) {
-            Err(SpawnError::ShuttingDown)
-        } else {
-            Ok(&self.inner)
-        }
+        if self.inner.is_draining() { Err(SpawnError::ShuttingDown) } else { Ok(&self.inner) }
     }
 
-    pub(crate) fn next_arbiter(&self) -> &actix_rt::ArbiterHandle {
-        self.runtime.arbiter(self.inner.next_arena.fetch_add(1, Ordering::Relaxed))
+    pub(super) fn next_arbiter(&self) -> &actix_rt::ArbiterHandle {
+        self.runtime.arbiter(self.inner.next_turn())
     }
 
     /// Spawns a process that is replaced by a new result of `create` when it panics or fails. If it exceeds the

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{NodeInner, SpawnError};
+use crate::actor::node::{NodeInner, SpawnError};
+use crate::actor::process::Process;
+use crate::actor::upid::{Id, Pid, Upid};
+use crate::extensions::supervision::{RestartPolicy, Supervised};
 use crate::future::Future;
 use crate::message::{Ask, Message};
-use crate::process::Process;
+use crate::net::Address;
 use crate::state::StateStore;
-use crate::supervision::{RestartPolicy, Supervised};
-use crate::upid::{Address, Id, Pid, Upid};
 
 /// A reference to a real or simulated node, for libraries that work with both. No method blocks.
 ///
@@ -27,7 +28,7 @@ impl NodeRef {
     pub fn ping(&self, id: &str) -> Future<()> {
         let (promise, future) = crate::Promise::new();
         if let Some(upid) = self.0.find(id) {
-            upid.post(crate::event::Event::Names(promise));
+            upid.post(crate::actor::event::Event::Names(promise));
         }
         future.map(drop)
     }
@@ -100,7 +101,7 @@ impl NodeRef {
         let (abort, registration) = futures_util::future::AbortHandle::new_pair();
         promise.on_discard(move || abort.abort());
         self.0.environment().spawn_task(Box::pin(async move {
-            let answer = crate::http::answer_in_memory(&node, method, &path, headers, body);
+            let answer = crate::server::answer_in_memory(&node, method, &path, headers, body);
             if let Ok(response) = futures_util::future::Abortable::new(answer, registration).await {
                 promise.set(response);
             }

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use super::tasks::SimTask;
 use super::world::World;
-use crate::clock::{Owner, Stalls, Timer};
-use crate::event::Event;
+use crate::actor::event::Event;
+use crate::actor::hosting::{Arena, Environment, QueueReader, SubprocessRun, Task};
+use crate::actor::process::AnyCell;
+use crate::actor::upid::Upid;
+use crate::base::clock::{Owner, Stalls, Timer};
+use crate::base::time::Time;
 use crate::future::Promise;
-use crate::host::{Arena, Environment, QueueReader, SubprocessRun};
-use crate::process::AnyCell;
-use crate::subprocess::Subprocess;
-use crate::tasks::Task;
-use crate::time::Time;
-use crate::upid::Upid;
+use crate::os::subprocess::Subprocess;
 
 /// Holds the processes of a node. Weak, because a reference to a process can outlive the world.
 pub(super) struct SimArena {

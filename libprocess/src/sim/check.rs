@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::faults::{Fault, Faults};
 use super::{Seed, Simulation};
-use crate::panic::catch_panic;
+use crate::base::panic::catch_panic;
 
 /// The most runs that shrinking one failure may take.
 const MAX_SHRINK_RUNS: usize = 500;

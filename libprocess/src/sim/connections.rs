@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::world::{State, World};
-use crate::links::{Loss, SILENCE_LIMIT};
-use crate::upid::{Address, Upid};
+use crate::actor::links::{Loss, SILENCE_LIMIT};
+use crate::actor::upid::Upid;
+use crate::net::Address;
 
 /// Interval between liveness probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);

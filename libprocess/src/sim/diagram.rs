@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::fmt::Write;
 
 use super::world::START_TIME;
-use crate::time::Time;
-use crate::upid::Upid;
+use crate::actor::upid::Upid;
+use crate::base::time::Time;
 
-/// The most steps in a diagram. Earlier ones are dropped.
-const MAX_STEPS: usize = 200;
+/// The most entries in a diagram. Earlier ones are dropped.
+const MAX_ENTRIES: usize = 200;
 
-pub(super) enum Step {
+pub(super) enum Entry {
     Message {
         from: Upid,
         to: Upid,
@@ -23,17 +23,17 @@ pub(super) enum Step {
 
 #[derive(Default)]
 pub(super) struct Diagram {
-    steps: VecDeque<(Time, Step)>,
+    entries: VecDeque<(Time, Entry)>,
     n_dropped: usize,
 }
 
 impl Diagram {
-    pub(super) fn add(&mut self, at: Time, step: Step) {
-        if self.steps.len() == MAX_STEPS {
-            self.steps.pop_front();
+    pub(super) fn add(&mut self, at: Time, entry: Entry) {
+        if self.entries.len() == MAX_ENTRIES {
+            self.entries.pop_front();
             self.n_dropped += 1;
         }
-        self.steps.push_back((at, step));
+        self.entries.push_back((at, entry));
     }
 
     pub(super) fn to_mermaid(&self) -> String {
@@ -41,7 +41,7 @@ impl Diagram {
         let mut index = |upid: &Upid| {
             let label = match upid.id() {
                 "" => "outside".to_owned(),
-                id if crate::ask::token(id).is_some() => format!("ask@{}", upid.address()),
+                id if crate::actor::ask::token(id).is_some() => format!("ask@{}", upid.address()),
                 _ => upid.to_string(),
             };
             participants.iter().position(|known| *known == label).unwrap_or_else(|| {
@@ -50,21 +50,21 @@ impl Diagram {
             })
         };
         let earlier = (self.n_dropped > 0).then(|| (None, format!("{} earlier steps", self.n_dropped)));
-        let steps = self.steps.iter().map(|(at, step)| {
+        let entries = self.entries.iter().map(|(at, entry)| {
             let at = format!("{:.3} s", at.saturating_since(START_TIME).as_secs_f64());
-            match step {
-                Step::Message { from, to, name, is_lost } => {
+            match entry {
+                Entry::Message { from, to, name, is_lost } => {
                     let (arrow, lost) = if *is_lost { ("--x", " (lost)") } else { ("->>", "") };
                     let name = name.rsplit("::").next().unwrap_or(name);
                     (Some(format!("p{}{arrow}p{}", index(from), index(to))), format!("{at} {name}{lost}"))
                 }
-                Step::Note(process, text) => (
+                Entry::Note(process, text) => (
                     process.as_ref().map(|process| format!("Note over p{}", index(process))),
                     format!("{at} {text}"),
                 ),
             }
         });
-        let lines: Vec<_> = earlier.into_iter().chain(steps).collect();
+        let lines: Vec<_> = earlier.into_iter().chain(entries).collect();
         let mut text = "sequenceDiagram\n".to_owned();
         for (n, label) in participants.iter().enumerate() {
             let _ = writeln!(text, "    participant p{n} as {}", escaped(label));

@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 use rand::Rng as _;
 
 use super::world::{State, World};
+use crate::actor::hosting::Environment;
 use crate::future::{Future, Promise};
-use crate::host::Environment;
 use crate::state::Disk;
 
 /// The view that one incarnation of a node has of its machine's files.

@@ -2,12 +2,12 @@
 
 use std::fmt::Write;
 
-use super::diagram::{Diagram, Step};
-use crate::event::Event;
-use crate::exit::ExitReason;
-use crate::time::Time;
-use crate::undeliverable::Header;
-use crate::upid::Upid;
+use super::diagram::{Diagram, Entry};
+use crate::actor::event::Event;
+use crate::actor::undeliverable::Header;
+use crate::actor::upid::Upid;
+use crate::base::reason::ExitReason;
+use crate::base::time::Time;
 
 /// One line per event, and a digest of all lines.
 pub(super) struct Log {
@@ -53,7 +53,7 @@ impl Log {
             return;
         }
         if let Some((from, name)) = event.message() {
-            self.draw(at, || Step::Message {
+            self.draw(at, || Entry::Message {
                 from: from.clone(),
                 to: upid.clone(),
                 name: name.to_owned(),
@@ -92,7 +92,7 @@ impl Log {
     }
 
     pub(super) fn lost(&mut self, at: Time, Header { from, to, name }: Header<'_>, why: &str) {
-        self.draw(at, || Step::Message {
+        self.draw(at, || Entry::Message {
             from: from.clone(),
             to: to.clone(),
             name: name.to_owned(),
@@ -102,19 +102,19 @@ impl Log {
     }
 
     pub(super) fn exit(&mut self, at: Time, upid: &Upid, reason: &ExitReason) {
-        self.draw(at, || Step::Note(Some(upid.clone()), reason.truncated().to_string()));
+        self.draw(at, || Entry::Note(Some(upid.clone()), reason.truncated().to_string()));
         self.write(at, format_args!("{upid} {reason}"));
     }
 
     /// Adds a line that is also a note in the diagram.
     pub(super) fn note(&mut self, at: Time, what: std::fmt::Arguments<'_>) {
-        self.draw(at, || Step::Note(None, what.to_string()));
+        self.draw(at, || Entry::Note(None, what.to_string()));
         self.write(at, what);
     }
 
-    fn draw(&mut self, at: Time, step: impl FnOnce() -> Step) {
+    fn draw(&mut self, at: Time, entry: impl FnOnce() -> Entry) {
         if self.text.is_some() {
-            self.diagram.add(at, step());
+            self.diagram.add(at, entry());
         }
     }
 

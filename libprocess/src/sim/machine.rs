@@ -9,9 +9,9 @@ use rand::Rng as _;
 
 use super::SimNode;
 use super::world::{State, World};
-use crate::clock::{self, Stalls};
+use crate::base::clock::{self, Stalls};
+use crate::base::time::Time;
 use crate::node::NodeRef;
-use crate::time::Time;
 
 type Thunk = Box<dyn FnOnce() + Send>;
 

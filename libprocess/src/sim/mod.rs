@@ -28,27 +28,27 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng as _;
-
 pub use check::{Failure, check, try_check};
 pub use faults::Fault;
 pub use machine::{Clock, SimMachine};
 pub use network::Network;
+use rand::Rng as _;
 use world::World;
 
-use crate::context::Context;
-use crate::entropy::os_rng;
+use crate::actor::context::Context;
+use crate::actor::node::SpawnError;
+use crate::actor::process::Process;
+use crate::actor::upid::{Id, Pid, Upid};
+use crate::base::entropy::os_rng;
+use crate::base::panic::take_caught;
+use crate::base::time::Time;
+use crate::extensions::supervision::{RestartPolicy, Supervised};
 use crate::future::{Future, FutureError};
 #[cfg(feature = "http")]
 use crate::http::{HeaderMap, Method, Response};
 use crate::message::{Ask, Message};
-use crate::node::SpawnError;
-use crate::panic::take_caught;
-use crate::process::Process;
-use crate::subprocess::Subprocess;
-use crate::supervision::{RestartPolicy, Supervised};
-use crate::time::Time;
-use crate::upid::{Address, Id, Pid, Upid};
+use crate::net::Address;
+use crate::os::subprocess::Subprocess;
 
 /// The seed that determines all randomness in a simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,15 +11,16 @@ use rand::Rng as _;
 use super::SimNode;
 use super::flapping::Flapping;
 use super::world::{State, World};
-use crate::event::{Event, WireMessage};
-use crate::exit::ExitReason;
+use crate::actor::event::{Event, WireMessage};
+use crate::actor::node::NodeInner;
+use crate::actor::peer::Peer;
+use crate::actor::trace::TraceContext;
+use crate::actor::undeliverable::Header;
+use crate::actor::upid::Upid;
+use crate::base::reason::{ExitReason, Undeliverable};
+use crate::base::time::Time;
 use crate::message::{AnyMessage, Message};
-use crate::node::NodeInner;
-use crate::peer::Peer;
-use crate::time::Time;
-use crate::trace::TraceContext;
-use crate::undeliverable::{Header, Undeliverable};
-use crate::upid::{Address, Upid};
+use crate::net::Address;
 
 /// Interval at which a connection retransmits undelivered packets, modelling TCP.
 const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(200);

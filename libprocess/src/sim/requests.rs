@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::tasks::SimTask;
 use super::world::World;
 use crate::future::{Future, Promise};
-use crate::http::{self, HeaderMap, Method, Response};
+use crate::http::{HeaderMap, Method, Response};
+use crate::server::answer_in_memory;
 
 impl World {
     pub(super) fn request(
@@ -23,7 +24,7 @@ impl World {
         let path = path.to_owned();
         let world = Arc::downgrade(self);
         let task = async move {
-            let response = http::answer_in_memory(&inner, method, &path, headers, body).await;
+            let response = answer_in_memory(&inner, method, &path, headers, body).await;
             // A node that has crashed meanwhile sends no response.
             if world.upgrade().is_some_and(|world| world.is_alive(node, incarnation)) {
                 promise.set(response);

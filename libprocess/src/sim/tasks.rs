@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::world::World;
-use crate::tasks::Task;
+use crate::actor::hosting::Task;
 
 /// A task of one incarnation of a node. It is never polled after a crash.
 pub(super) struct SimTask {

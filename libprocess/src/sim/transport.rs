@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 
 use super::network::{Body, Packet};
 use super::world::World;
-use crate::exit::ExitReason;
+use crate::actor::hosting::Transport;
+use crate::actor::trace::TraceContext;
+use crate::actor::undeliverable::Header;
+use crate::actor::upid::Upid;
+use crate::base::reason::{ExitReason, Undeliverable};
 use crate::future::Promise;
-use crate::host::Transport;
 use crate::message::AnyMessage;
-use crate::trace::TraceContext;
-use crate::undeliverable::{Header, Undeliverable};
-use crate::upid::{Address, Upid};
+use crate::net::Address;
 
 /// What a real receiver holds before it stops reading, plus what the sender queues then.
 const MAX_UNHANDLED_BYTES: usize = 128 << 20;

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{StateStore, StoreError, Versioned};
+use crate::actor::hosting::Environment;
 use crate::future::{Future, Promise};
-use crate::host::Environment;
 
 /// One directory.
 pub(crate) trait Disk: Send + Sync {

@@ -7,108 +7,29 @@
 //! its epoch, so a replaced instance is fenced off. See Burrows, "The Chubby lock service", 2006, section 2.4.
 
 mod files;
-mod record;
 
 use std::sync::Arc;
 
 #[cfg(feature = "sim")]
 pub(crate) use files::Disk;
 pub(crate) use files::{FileStore, RealDisk};
-use record::Claim;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
+use crate::actor::context::Context;
+use crate::actor::event::Event;
+use crate::actor::process::Process;
+use crate::actor::record::{Claim, StateError, Writer};
+pub use crate::actor::store::{StateStore, StoreError, Versioned};
+use crate::base::reason::ExitReason;
 use crate::codec;
-use crate::context::Context;
-use crate::event::Event;
-use crate::exit::ExitReason;
 use crate::future::{Future, Promise};
-use crate::process::Process;
 
 /// The maximum size of a process's encoded state, in bytes.
 pub const MAX_BYTES: usize = 1 << 20;
 
-/// A stored value, and the version that its last write gave it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Versioned {
-    /// Differs from every earlier version of the same key.
-    pub version: u64,
-    /// At most [`MAX_BYTES`], plus a short header.
-    pub value: Vec<u8>,
-}
-
-/// Why a [`StateStore`] has not completed a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum StoreError {
-    /// The key does not have the expected version.
-    #[error("the value has changed")]
-    Conflict,
-    /// A write may or may not take effect. The request is retried.
-    #[error("{0}")]
-    Unavailable(String),
-    /// Retrying will not help.
-    #[error("{0}")]
-    Failed(String),
-}
-
-/// A durable map with compare-and-set. No method blocks. A future that fails counts as [`StoreError::Unavailable`].
-pub trait StateStore: Send + Sync {
-    /// Returns the value of `key`, if it has one.
-    fn read(&self, key: &str) -> Future<Result<Option<Versioned>, StoreError>>;
-
-    /// Replaces the value of `key` if its version is `expected`, where `None` stands for an absent key. Resolves to the new
-    /// version once the value is durable.
-    fn compare_and_set(
-        &self,
-        key: &str,
-        expected: Option<u64>,
-        value: Vec<u8>,
-    ) -> Future<Result<u64, StoreError>>;
-}
-
-#[derive(Clone, Debug, thiserror::Error)]
-enum StateError {
-    #[error("this node has no state store; set `NodeBuilder::state_dir`")]
-    NoStore,
-    #[error(
-        "state is stored by process ID, and a generated ID may name another process next time; use a fixed ID"
-    )]
-    GeneratedId,
-    #[error("call `load_state` first, and wait for its continuation")]
-    NotLoaded,
-    #[error("it has {0} bytes, and the limit is 1 MiB")]
-    TooLarge(usize),
-    #[error("a newer instance has loaded it")]
-    Fenced,
-    #[error("the stored record has an unknown format")]
-    UnknownFormat,
-    #[error("{0}")]
-    Codec(String),
-    #[error(transparent)]
-    Store(StoreError),
-}
-
-/// Writes the state of one process, one value at a time.
-pub(crate) struct Writer {
-    /// An error is final, because the process no longer knows what is stored.
-    claim: tokio::sync::Mutex<Result<Claim, StateError>>,
-    /// The latest value, until its write begins.
-    unsaved: parking_lot::Mutex<Option<Vec<u8>>>,
-    /// Decodes a value as `load_state` will. One that fails must not replace a good one.
-    check: fn(&[u8]) -> Result<(), StateError>,
-}
-
 fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, StateError> {
     codec::decode(std::any::type_name::<T>(), value).map_err(|error| StateError::Codec(error.to_string()))
-}
-
-impl Writer {
-    async fn flush(&self) -> Result<(), StateError> {
-        let mut locked = self.claim.lock().await;
-        let claim = locked.as_mut().map_err(|error| error.clone())?;
-        let Some(value) = self.unsaved.lock().take() else { return Ok(()) };
-        claim.write(&value).await.inspect_err(|error| *locked = Err(error.clone()))
-    }
 }
 
 impl<P: Process> Context<P> {

@@ -3,17 +3,19 @@
 //! Its types have no values, so a node cannot be configured with TLS, and the server and the transport need no `cfg`.
 //! An environment that asks for TLS is an error: the node never falls back to plain text.
 
+mod socket;
+
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use actix_rt::ArbiterHandle;
+pub(crate) use socket::Socket;
 use tokio::net::TcpStream;
 
-use crate::host::runtime::Runtime;
-use crate::socket::Socket;
-use crate::upid::Address;
-use crate::variable::EnvironmentError;
+use crate::base::variable::EnvironmentError;
+use crate::net::Address;
 
 /// TLS settings. Cannot be constructed without the `tls` feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +63,7 @@ impl Variables {
 pub(crate) struct TlsContext(Infallible);
 
 impl TlsContext {
-    pub(crate) fn start(settings: Tls, _: bool, _: &Runtime) -> Result<Arc<TlsContext>, TlsError> {
+    pub(crate) fn start(settings: Tls, _: bool, _: &ArbiterHandle) -> Result<Arc<TlsContext>, TlsError> {
         match settings.0 {}
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::Tls;
-use crate::variable::EnvironmentError;
+use crate::base::variable::EnvironmentError;
 
 const PREFIX: &str = "LIBPROCESS_SSL_";
 /// The legacy prefix.

@@ -8,6 +8,7 @@ mod environment;
 mod explain;
 mod read_ahead;
 mod secure;
+mod socket;
 mod subject;
 mod verifier;
 
@@ -20,6 +21,7 @@ pub use explain::explain;
 pub(crate) use explain::is_tls_error;
 pub(crate) use read_ahead::ReadAhead;
 pub(crate) use secure::TlsContext;
+pub(crate) use socket::Socket;
 pub(crate) use subject::CertificateSubject;
 
 /// A node's TLS settings. All files are PEM-encoded.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use actix_rt::ArbiterHandle;
 use parking_lot::{Mutex, RwLock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -15,13 +16,11 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::configuration::TlsConfigs;
-use super::explain::is_without_tls;
+use super::explain::{explain, is_without_tls};
 use super::subject::HostnameCache;
-use super::{CertificateSubject, ReadAhead, Tls, TlsError, explain};
-use crate::host::runtime::Runtime;
-use crate::recent::RecentAddresses;
-use crate::socket::{Socket, is_within_machine};
-use crate::upid::Address;
+use super::{CertificateSubject, ReadAhead, Socket, Tls, TlsError};
+use crate::net::recent::RecentAddresses;
+use crate::net::{Address, is_within_machine};
 
 /// Interval for polling the certificate files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -79,11 +78,11 @@ struct AddressMismatch {
 }
 
 impl TlsContext {
-    /// Loads the certificate files, and starts watching them for changes.
+    /// Loads the certificate files, and starts watching them for changes on `watcher`.
     pub(crate) fn start(
         settings: Tls,
         is_client: bool,
-        runtime: &Runtime,
+        watcher: &ArbiterHandle,
     ) -> Result<Arc<TlsContext>, TlsError> {
         if settings.identity.is_none() && !is_client {
             return Err(TlsError::MissingIdentity);
@@ -97,7 +96,7 @@ impl TlsContext {
             plain: RecentAddresses::default(),
             found: HostnameCache::default(),
         });
-        runtime.control().spawn(watch_files(Arc::downgrade(&secure)));
+        watcher.spawn(watch_files(Arc::downgrade(&secure)));
         Ok(secure)
     }
 
@@ -276,12 +275,13 @@ mod tests {
 
     #[test]
     fn a_changed_file_is_read_only_with_reload() {
-        let (runtime, ca) = (Runtime::new(1).unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let _system = actix_rt::System::new();
+        let (watcher, ca) = (actix_rt::Arbiter::new(), tempfile::NamedTempFile::new().unwrap());
         let pem = CertificateParams::default().self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
         for reload in [true, false] {
             std::fs::write(&ca, &pem).unwrap();
             let settings = Tls { reload, ..Tls::anonymous(Some(ca.path().into())) };
-            let context = TlsContext::start(settings, true, &runtime).unwrap();
+            let context = TlsContext::start(settings, true, &watcher.handle()).unwrap();
             let first = context.loaded.read().clone();
             std::fs::write(&ca, pem.repeat(2)).unwrap();
             context.reload_if_changed();

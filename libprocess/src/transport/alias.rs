@@ -7,7 +7,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::net::Ipv6Addr;
 
-use crate::upid::{ALIAS_PREFIX, Address};
+use crate::net::{ALIAS_PREFIX, Address};
 
 /// Derives keys and aliases with SipHash, a pseudorandom function, under a random secret of this node.
 #[derive(Default)]
@@ -36,7 +36,7 @@ mod tests {
         let [server, client, other_client]: [Aliases; 3] = Default::default();
         let alias = |client: &Aliases, to: &str| server.alias_of(&client.key_for(to.parse().unwrap()));
         let first = alias(&client, "10.0.0.1:5050");
-        assert!(crate::upid::is_alias(first));
+        assert!(crate::net::is_alias(first));
         assert_eq!(first, alias(&client, "10.0.0.1:5050"));
         assert_ne!(first, alias(&client, "10.0.0.2:5050"));
         assert_ne!(first, alias(&other_client, "10.0.0.1:5050"));

@@ -13,11 +13,12 @@ use super::connection::CloseReason;
 use super::outbox::Outbox;
 use super::write_all;
 use crate::access::PeerPolicy;
-use crate::socket::Socket;
-use crate::tcp_options::tolerate_outages;
-use crate::undeliverable::{Header, Undeliverable};
-use crate::unhandled::Origin;
-use crate::upid::Upid;
+use crate::actor::undeliverable::Header;
+use crate::actor::upid::Upid;
+use crate::base::reason::Undeliverable;
+use crate::net::tcp_options::tolerate_outages;
+use crate::net::unhandled::Origin;
+use crate::tls::Socket;
 
 const TICK: Duration = Duration::from_secs(1);
 /// Idle timeout, in ticks, for a connection that no link keeps open.

@@ -11,10 +11,10 @@ use super::connection::{CloseReason, Connection};
 use super::dial::dial;
 use super::handshake::{self, ConnectError, Refusal};
 use super::peer::Peer;
-use crate::links::Loss;
-use crate::quoted::quoted;
-use crate::socket::{Socket, client_ip};
-use crate::upid::{Address, is_alias};
+use crate::actor::links::Loss;
+use crate::base::quoted::quoted;
+use crate::net::{Address, client_ip, is_alias};
+use crate::tls::Socket;
 
 /// How long a peer that responded in plain HTTP is treated as an Apache libprocess node.
 pub(super) const APACHE_TTL: Duration = Duration::from_secs(600);

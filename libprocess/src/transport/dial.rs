@@ -6,9 +6,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::handshake::ConnectError;
-use crate::socket::Socket;
-use crate::tls::{TlsContext, explain};
-use crate::upid::{Address, is_alias};
+use crate::net::{Address, is_alias};
+use crate::tls::{Socket, TlsContext, explain};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -20,10 +20,9 @@ use super::idle::IdleConnections;
 use super::write_all;
 use crate::access::PeerPolicy;
 use crate::http::{Body, BodyWriter, HeaderValue, Outgoing, Response, StatusCode, header};
-use crate::socket::Socket;
-use crate::tcp_options::{fail_fast, tolerate_outages};
-use crate::tls::TlsContext;
-use crate::upid::Address;
+use crate::net::Address;
+use crate::net::tcp_options::{fail_fast, tolerate_outages};
+use crate::tls::{Socket, TlsContext};
 
 /// Timeout for connecting and receiving the start of the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

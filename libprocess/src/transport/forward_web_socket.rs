@@ -12,7 +12,7 @@ use super::forward::{PAUSE, WAITING_MAX};
 use super::write_all;
 use crate::future::Promise;
 use crate::http::{Outgoing, Response, WebSocket};
-use crate::socket::Socket;
+use crate::tls::Socket;
 
 /// Maximum size of a WebSocket message from the upstream node, in bytes.
 const TEXT_MAX: usize = 1 << 20;

@@ -170,7 +170,7 @@ impl SentNames {
             return Name::Known(recent);
         }
         // The reply address of an `ask` is used only once.
-        if text.len() > MAX_NUMBERED || text.starts_with(crate::ask::PREFIX) {
+        if text.len() > MAX_NUMBERED || text.starts_with(crate::actor::ask::PREFIX) {
             return Name::Once(text);
         }
         if let Some(&number) = self.numbers.get(text) {

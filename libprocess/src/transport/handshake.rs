@@ -16,12 +16,11 @@ use super::dial::dial;
 use super::keepalive::KeepaliveConfig;
 use super::{TcpTransport, proof, write_all};
 use crate::access::PeerIdentity;
+use crate::base::quoted::quoted;
 use crate::http::{Response, StatusCode};
-use crate::quoted::quoted;
-use crate::socket::{Socket, client_ip, is_within_machine};
-use crate::tls::{TlsContext, explain, is_tls_error};
-use crate::unhandled::Origin;
-use crate::upid::Address;
+use crate::net::unhandled::Origin;
+use crate::net::{Address, client_ip, is_within_machine};
+use crate::tls::{Socket, TlsContext, explain, is_tls_error};
 
 /// The version of the link protocol: its frames and its greeting.
 pub(super) const VERSION: u16 = 2;

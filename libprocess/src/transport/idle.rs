@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use crate::socket::Socket;
-use crate::upid::Address;
+use crate::net::Address;
+use crate::tls::Socket;
 
 /// Long enough for a client that polls a log.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,7 +12,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::links::SILENCE_LIMIT;
+use crate::actor::links::SILENCE_LIMIT;
 
 /// The time unit of this module. Ticks are counted instead of measuring elapsed time, so that a local stall
 /// is not mistaken for a silent peer.

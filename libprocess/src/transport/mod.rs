@@ -28,6 +28,7 @@ mod proof;
 mod reading;
 mod wire;
 
+use std::any::Any;
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -48,21 +49,21 @@ use tokio::sync::Semaphore;
 pub(crate) use wire::{admit_wire_sender, deliver_wire_message, is_wire_message, wire_sender};
 
 use crate::access::PeerPolicy;
-use crate::entropy::os_rng;
-use crate::exit::ExitReason;
+use crate::actor::hosting::Transport;
+use crate::actor::links::Loss;
+use crate::actor::node::NodeInner;
+use crate::actor::trace::TraceContext;
+use crate::actor::undeliverable::Header;
+use crate::actor::upid::Upid;
+use crate::base::entropy::os_rng;
+use crate::base::reason::{ExitReason, Undeliverable};
 use crate::future::{Future, Promise};
-use crate::host::Transport;
 use crate::host::runtime::Runtime;
 use crate::http::{Outgoing, Response, StatusCode};
-use crate::links::Loss;
-use crate::node::NodeInner;
-use crate::recent::RecentAddresses;
-use crate::socket::Socket;
-use crate::tls::TlsContext;
-use crate::trace::TraceContext;
-use crate::undeliverable::{Header, Undeliverable};
-use crate::unhandled::MessagePath;
-use crate::upid::{Address, Upid};
+use crate::net::Address;
+use crate::net::recent::RecentAddresses;
+use crate::net::unhandled::MessagePath;
+use crate::tls::{Socket, TlsContext};
 
 /// Maximum concurrent connection attempts; further attempts wait. Any client can make this node connect to
 /// addresses that never respond, and each attempt holds a file descriptor.
@@ -213,7 +214,8 @@ impl TcpTransport {
 
     /// The node's transport, if it is the one over TCP.
     pub(crate) fn of(node: &NodeInner) -> Option<Arc<TcpTransport>> {
-        node.transport()?.clone().as_tcp()
+        let transport: Arc<dyn Any + Send + Sync> = node.transport()?.clone();
+        transport.downcast().ok()
     }
 
     /// Returns the node's TLS context, if it uses TLS.
@@ -321,7 +323,7 @@ impl TcpTransport {
 
     fn unregister(&self, connection: &Arc<Connection>) {
         self.links.lock().remove(connection);
-        self.settle_if_closed();
+        self.finish_closing();
         let mut watchers = self.watchers.lock();
         for id in connection.watched() {
             if let Some(connections) = watchers.get_mut(&id) {
@@ -333,7 +335,7 @@ impl TcpTransport {
         }
     }
 
-    fn settle_if_closed(&self) {
+    fn finish_closing(&self) {
         if self.closed.load(Ordering::SeqCst) && self.links.lock().is_empty() {
             let closing = self.closing.lock().take();
             if let Some(done) = closing {
@@ -403,8 +405,7 @@ impl Transport for TcpTransport {
         // peer may advertise an address other than loopback.
         let there = peer.as_ref().and_then(|peer| peer.apache_ip());
         let is_here = at.ip().is_loopback() || at.ip() == self.own.ip();
-        let expected =
-            there.unwrap_or(if is_here { crate::socket::LOCALHOST } else { at.ip().to_canonical() });
+        let expected = there.unwrap_or(if is_here { crate::net::LOCALHOST } else { at.ip().to_canonical() });
         let has_name = name == at || ip.is_loopback() && at.ip().is_loopback() && name.port() == at.port();
         has_name
             && ip == expected
@@ -500,11 +501,7 @@ impl Transport for TcpTransport {
                 node.undeliverable_to_node(peer.address, n_dropped, &"this node has shut down")
             });
         }
-        self.settle_if_closed();
-    }
-
-    fn as_tcp(self: Arc<Self>) -> Option<Arc<TcpTransport>> {
-        Some(self)
+        self.finish_closing();
     }
 }
 

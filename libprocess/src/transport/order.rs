@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::upid::Address;
+use crate::net::Address;
 
 /// How long a new epoch waits for an earlier one that delivers nothing. This delays a reconnect that replaces a
 /// half-open link.

@@ -6,8 +6,8 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::budget::MESSAGES;
-use crate::undeliverable::Undeliverable;
+use crate::base::reason::Undeliverable;
+use crate::net::budget::MESSAGES;
 
 /// Maximum bytes queued for a peer. Further messages are dropped.
 pub(crate) const MAX_QUEUED: usize = 64 << 20;

@@ -14,11 +14,13 @@ use super::connection::Connection;
 use super::order::InboundStreams;
 use super::outbox::MAX_QUEUED;
 use crate::access::PeerPolicy;
-use crate::entropy::os_rng;
-use crate::trace::TraceContext;
-use crate::undeliverable::{Header, Undeliverable};
-use crate::unhandled::Origin;
-use crate::upid::{Address, Upid, is_alias};
+use crate::actor::trace::TraceContext;
+use crate::actor::undeliverable::Header;
+use crate::actor::upid::Upid;
+use crate::base::entropy::os_rng;
+use crate::base::reason::Undeliverable;
+use crate::net::unhandled::Origin;
+use crate::net::{Address, is_alias};
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 /// Maximum reconnect backoff, kept short so that a restarted peer is found quickly.

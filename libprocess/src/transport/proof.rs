@@ -26,9 +26,9 @@ use tokio::time::timeout;
 use super::dial::dial;
 use super::handshake::{ConnectError, Refusal, VERSION, header, read_head};
 use super::write_all;
-use crate::entropy::os_rng;
+use crate::base::entropy::os_rng;
+use crate::net::Address;
 use crate::tls::TlsContext;
-use crate::upid::Address;
 
 /// Timeout for the whole verification.
 pub(super) const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);

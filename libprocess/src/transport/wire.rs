@@ -8,11 +8,12 @@ use bytes::Bytes;
 use super::TcpTransport;
 use super::handshake::Refusal;
 use crate::access::Denied;
-use crate::event::{Event, WireMessage};
+use crate::actor::event::{Event, WireMessage};
+use crate::actor::node::NodeInner;
+use crate::actor::upid::Upid;
 use crate::http::{HeaderMap, Method, Response, StatusCode, header};
-use crate::node::NodeInner;
-use crate::unhandled::Unhandled;
-use crate::upid::{NOWHERE, Upid};
+use crate::net::NOWHERE;
+use crate::net::unhandled::Unhandled;
 
 const FROM: &str = "libprocess-from";
 
