@@ -355,6 +355,6 @@ fn an_output_that_was_edited_here_is_kept() {
         (shell.run(&submit).0, shell.run(&["wait", "fit"]).0, read("model")),
         (0, 0, "job\n".to_owned())
     );
-    shell.expect("submit --name=lazy --output=plot -- true", "", 9, "has not written its output `plot`");
-    shell.expect("wait lazy", "", 9, "has not written its output `plot`");
+    shell.expect("submit --name=lazy --output=plot -- true", "", 1, "has not written its output `plot`");
+    shell.expect("wait lazy", "", 1, "has not written its output `plot`");
 }

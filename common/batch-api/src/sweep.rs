@@ -65,6 +65,11 @@ impl Sweep {
         argv.iter().map(|word| self.expand(word, index, self.is_shell)).collect()
     }
 
+    /// Replaces the placeholders in a path.
+    pub fn path(&self, template: &str, index: u32) -> String {
+        self.expand(template, index, false)
+    }
+
     /// Returns the variables that a task gets in addition to the submitter's environment. A job that is not an array has
     /// no `index`, and no placeholders.
     pub fn variables(&self, index: Option<u32>) -> Vec<(String, String)> {

@@ -239,6 +239,23 @@ fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
 }
 
 #[test]
+fn a_dependency_with_outputs_in_an_unrelated_directory_is_refused() {
+    let output = run("mkdir a b; id=$(cd a; mesos submit -d --output=data -- 'echo new > data')
+        cd b; mesos submit --after=$id -- true 2>&1 | grep -o 'submit both jobs'");
+    assert_eq!(output, "submit both jobs\n");
+}
+
+#[test]
+fn a_task_without_its_own_output_fails_and_no_dependent_starts() {
+    let output = run("mesos submit -d --hold --name=a --array=1-3 --at-once=1 --output='o{}' -- '[ {} = 2 ] || touch o{}' >&2
+        mesos submit -d --name=b --after=a -- 'echo started' >&2; mesos promote a >&2
+        mesos wait a > ../summary 2>&1 || grep -o '2 succeeded, 1 failed' ../summary
+        mesos why a 2>&1 | grep -om1 'has not written its output `o2`'
+        mesos wait b 2> /dev/null || echo cancelled");
+    assert_eq!(output, "2 succeeded, 1 failed\nhas not written its output `o2`\ncancelled\n");
+}
+
+#[test]
 fn a_job_gets_the_unfetched_files_of_an_indirect_dependency() {
     let output = run("echo old > x; mesos submit -d --output=x --name=a -- 'echo new > x' >&2
         mesos submit --chdir=/ --name=b --after=a -- true

@@ -29,12 +29,12 @@ pub enum InvalidOutput {
 }
 
 impl Outputs {
-    /// Takes paths from [`Outputs::normalize`]. Any other text matches nothing.
+    /// Takes paths from [`Outputs::normalize`]. A placeholder such as `{}` or `{seed}` matches like `*`. Any other text matches nothing.
     pub fn new(patterns: impl IntoIterator<Item = String>) -> Outputs {
-        Outputs(patterns.into_iter().collect())
+        Outputs(patterns.into_iter().map(|it| without_placeholders(&it)).collect())
     }
 
-    /// Returns a path as it is declared: without `./` and a final `/`, and with `*` for placeholders such as `{}` and `{seed}`.
+    /// Returns a path as it is declared: without `./` and a final `/`.
     ///
     /// # Errors
     /// If the path could lead a job's files anywhere but to the user's own.
@@ -48,13 +48,13 @@ impl Outputs {
                 Component::Normal(name) if name.eq_ignore_ascii_case(".git") => {
                     return Err(InvalidOutput::Git);
                 }
-                Component::Normal(name) => names.push(without_placeholders(&name.to_string_lossy())),
+                Component::Normal(name) => names.push(name.to_string_lossy()),
                 _ => return Err(InvalidOutput::Outside),
             }
         }
         match names.first() {
             None => Err(InvalidOutput::Outside),
-            Some(first) if is_results_directory(Path::new(first)) => Err(InvalidOutput::Results),
+            Some(first) if is_results_directory(Path::new(&**first)) => Err(InvalidOutput::Results),
             Some(_) => Ok(names.join("/")),
         }
     }
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn an_output_is_below_the_directory_and_is_not_its_repository() {
-        assert_eq!(Outputs::normalize("./runs/{rate}-{}.pt/").as_deref(), Ok("runs/*-*.pt"));
+        assert_eq!(Outputs::normalize("./runs/{rate}-{}.pt/").as_deref(), Ok("runs/{rate}-{}.pt"));
         for text in ["", ".", "..", "a/../..", "/tmp"] {
             assert_eq!(Outputs::normalize(text), Err(InvalidOutput::Outside), "{text}");
         }
@@ -168,6 +168,7 @@ mod tests {
             (outputs.leads_to(Path::new(path)), outputs.covers(Path::new(path)))
         };
         assert_eq!(check("runs/a*-*.pt", "runs"), (true, false));
+        assert_eq!(check("runs/{rate}-{}.pt", "runs/1-2.pt"), (true, true));
         assert_eq!(check("runs/a*-*.pt", "runs/a1-2.pt"), (true, true));
         assert_eq!(check("runs/a*-*.pt", "runs/a-.pt/x"), (false, true));
         for (pattern, path) in

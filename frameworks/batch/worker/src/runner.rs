@@ -290,6 +290,9 @@ impl Runner {
         let mut outcome = Outcome::default();
         if let Some(workspace) = &mut self.workspace {
             self.shared.fail_on_error(workspace.return_files(&mut outcome));
+            if self.shared.attempts.lock().has_succeeded() {
+                self.shared.fail_on_error(workspace.check_outputs(&self.launch, attempt));
+            }
             // The message of a failure is its cause.
             if self.shared.attempts.lock().has_succeeded() {
                 outcome.message = workspace.warnings().join("; ");

@@ -207,6 +207,27 @@ impl Workspace {
         outside.into_iter().chain(self.missing.iter().filter(|_| self.result.node == 0).cloned()).collect()
     }
 
+    /// Fails if the copy lacks a declared output of the attempt. Call it after [`return_files`](Self::return_files).
+    ///
+    /// In a gang, any node may have the output, so only the submitter can tell.
+    pub(crate) fn check_outputs(&self, launch: &Launch, attempt: &Attempt) -> Result<(), WorkerError> {
+        if launch.nodes.len() > 1 {
+            return Ok(());
+        }
+        for declared in launch.job.spec.shipment.iter().flat_map(|it| &it.outputs) {
+            let path = match attempt.index {
+                Some(index) => launch.program.sweep.path(declared, index),
+                None => declared.clone(),
+            };
+            // A value may begin with `./`.
+            let output = Outputs::new(Outputs::normalize(&path));
+            if !self.known.paths().any(|it| output.covers(it)) {
+                return Err(WorkerError::MissingOutput(path));
+            }
+        }
+        Ok(())
+    }
+
     /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
     pub(crate) fn return_files(&mut self, outcome: &mut Outcome) -> Result<(), WorkerError> {
         let ArchiveName { index, sequence, .. } = self.result;

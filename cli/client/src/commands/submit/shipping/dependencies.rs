@@ -23,7 +23,7 @@ pub(super) struct Inherited {
 }
 
 impl Inherited {
-    /// Considers the jobs that were submitted from `root`.
+    /// Fails if a job with outputs was not submitted from `root`, because the new job would start without them.
     pub(super) fn of(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Inherited> {
         let mut inherited = Inherited::default();
         for JobView { job, .. } in ancestors(queue, spec, root)? {
@@ -35,13 +35,11 @@ impl Inherited {
             let directory = copy_of(id, root).unwrap_or(Path::new(&job.directory));
             // A relative path means that the job is from here, even if the directory has been renamed.
             if directory != root && !results.as_ref().is_some_and(|it| it.is_relative()) {
-                if directory.starts_with(root) || root.starts_with(directory) {
-                    bail!(CommandError::Conflict(format!(
-                        "the outputs of job {id} belong to {}; submit both jobs from one directory",
-                        directory.display()
-                    )));
-                }
-                continue;
+                bail!(CommandError::Conflict(format!(
+                    "the outputs of job {id} belong to {}; submit both jobs from one directory, or without --after once \
+                     `mesos wait {id}` has returned",
+                    directory.display()
+                )));
             }
             let remote = Remote::new(queue, shipment.id);
             if remote.has(INPUT)? && !remote.has(DISCARDED)? {
@@ -58,7 +56,7 @@ impl Inherited {
 }
 
 /// Returns the jobs that must succeed before the job `spec`, directly or not, oldest first. A job in between may have been
-/// fetched, or be from another directory, while the files of an earlier job are still on the masters.
+/// fetched, or have no outputs, while the files of an earlier job are still on the masters.
 fn ancestors(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Vec<JobView>> {
     let parents = |spec: &JobSpec| -> Vec<JobRef> {
         let required = spec.dependencies.iter().filter_map(|it| match it {

@@ -39,7 +39,8 @@ pub(crate) struct ShipFlags {
     #[arg(long = "ship", value_name = "WHEN", default_value = "auto", conflicts_with = "chdir")]
     ship: When,
     /// A file or directory that the job writes, such as model.pt or 'out-{}.csv'. It is saved while the job runs, given to the
-    /// next attempt and to dependent jobs, and copied here. The job then runs in a copy. Repeatable.
+    /// next attempt and to dependent jobs, and copied here. A task that ends without it has failed. The job then runs in a copy.
+    /// Repeatable.
     #[arg(long = "output", value_name = "PATH", value_parser = Outputs::normalize, action = ArgAction::Append, conflicts_with = "chdir")]
     pub(crate) outputs: Vec<String>,
 }
