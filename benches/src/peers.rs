@@ -79,7 +79,8 @@ impl Docker {
         self.call(&["run", "bench", program])
     }
 
-    fn call(&self, arguments: &[&str]) -> io::Result<f64> {
+    /// Returns the milliseconds that a `docker` command takes.
+    pub fn call(&self, arguments: &[&str]) -> io::Result<f64> {
         run(Command::new("docker")
             .arg("--host=unix:///run/docker.sock")
             .args(arguments)

@@ -1,12 +1,13 @@
-//! `cargo bench -p mesos-benches --bench peers [-- SYSTEM… METRIC…]`: Mesos beside Nomad, Slurm, HyperQueue and the floor, on
-//! one machine. Needs root and the release binary: run `cargo build --release` first. A run without arguments takes about
-//! three minutes, and rewrites `docs/pictures/peers.svg`.
+//! `cargo bench -p mesos-benches --bench peers [-- SYSTEM… METRIC…]`: Mesos beside Nomad, Docker Swarm, Slurm, HyperQueue and the
+//! floor, on one machine. Needs root and the release binary: run `cargo build --release` first. A run without arguments takes about
+//! five minutes, and rewrites `docs/pictures/peers.svg`.
 //!
 //! | system | where it is looked for |
 //! | --- | --- |
 //! | `mesos` | next to this benchmark. It runs without isolation, and with `--isolation=auto` as a package does |
 //! | `floor` | `sh -c`, and `xargs -P` with a process per core |
 //! | `nomad` | `$NOMAD`, or `nomad` on `PATH`; conda-forge has it |
+//! | `swarm` | `dockerd` and `docker` on `PATH`; Debian's `docker.io` |
 //! | `slurm` | `slurmctld` on `PATH` or in `/usr/sbin`; Debian's `slurmctld`, `slurmd` and `munge` |
 //! | `hyperqueue` | `$HYPERQUEUE_PYTHON`, or `python3`, with the package `hyperqueue` from PyPI |
 //!
@@ -15,6 +16,7 @@
 //! | `command` | from starting the system's client until the exit of `/bin/true` is known |
 //! | `tasks` | the same for 200 separate tasks of `/bin/true`, submitted at once |
 //! | `service` | from scaling a service of `sleep` until 100 instances run; the PSS that the system has gained meanwhile |
+//! | `stack` | for one Compose file and one image: from its deploy until it answers; from 0 to 50 replicas; their rolling update; the PSS of the system with them. Needs Debian's `busybox-static` |
 //! | `failover` | from SIGKILL to the leader of three servers until a new service is accepted |
 //!
 //! Each system must report every task as successful, and a task that exits with 3 as failed. The instances of a service are
@@ -26,6 +28,7 @@ mod mesos;
 mod nomad;
 mod plot;
 mod processes;
+mod stack;
 
 use std::time::{Duration, Instant};
 
@@ -35,8 +38,8 @@ use mesos_benches::shell::Shell;
 use mesos_benches::slurm::Slurm;
 use mesos_benches::{Result, chosen_parts, host, is_full, ms, note, percentile, print_load, sized};
 
-const SYSTEMS: [&str; 5] = ["mesos", "floor", "nomad", "slurm", "hyperqueue"];
-const METRICS: [&str; 4] = ["command", "tasks", "service", "failover"];
+const SYSTEMS: [&str; 6] = ["mesos", "floor", "nomad", "swarm", "slurm", "hyperqueue"];
+const METRICS: [&str; 5] = ["command", "tasks", "service", "stack", "failover"];
 /// No further run of a measurement starts after this time.
 const REPEAT_FOR: Duration = Duration::from_secs(10);
 /// Nomad needs most of a minute for the tasks.
@@ -50,6 +53,10 @@ const TASKS: Metric = ("200 separate tasks of /bin/true", "tasks/s");
 const SERVICE: Metric = ("A service from 0 to 100 instances", "s");
 const MEMORY: Metric = ("Memory beside each instance", "MB");
 const FAILOVER: Metric = ("Leader killed, until a change is accepted", "s");
+const DEPLOY: Metric = ("A Compose file, until it answers", "s");
+const SCALE: Metric = ("An image from 0 to 50 replicas", "s");
+const UPDATE: Metric = ("Rolling update of 50, 10 at a time", "s");
+const STACK_MEMORY: Metric = ("The system's memory with 50 replicas", "MB");
 
 #[derive(Default)]
 struct Results {
@@ -158,8 +165,10 @@ fn main() {
             // Slurm resolves `localhost` with AI_ADDRCONFIG, which ignores 127.0.0.1. See getaddrinfo(3).
             shell()?.run("ip address add 127.0.0.2/8 dev lo")?;
         }
-        let (mut results, benches) =
-            (Results::default(), [mesos::bench, floor, nomad::bench, slurm, hyperqueue::bench]);
+        let (mut results, benches) = (
+            Results::default(),
+            [mesos::bench, floor, nomad::bench, stack::on_swarm, slurm, hyperqueue::bench],
+        );
         for (n, (system, bench)) in SYSTEMS.into_iter().zip(benches).enumerate() {
             if chosen.iter().any(|it| it == system) || is_chosen(system, &SYSTEMS) && (is_full() || n < 2) {
                 bench(&mut results)?;

@@ -23,6 +23,7 @@ pub(crate) fn bench(results: &mut Results) -> Result<()> {
         let cgroup = format!("mesos-bench-{}", std::process::id());
         on_one_agent(results, "Mesos, isolated", &["--isolation=auto", &format!("--cgroups_root={cgroup}")])?;
         remove_cgroups(&cgroup);
+        crate::stack::on_mesos(results)?;
     }
     if is_chosen("failover", &METRICS) {
         results.add(FAILOVER, "Mesos", median(5, fail_over)?);

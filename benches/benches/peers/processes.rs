@@ -1,45 +1,92 @@
-//! The descendants of this process: the daemons of a system, its supervisors, and the instances of its service.
+//! The processes of a system: its daemons, its supervisors, and the instances of its service.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::path::PathBuf;
+use std::{fs, io};
 
 /// The program that an instance runs.
 const INSTANCE: &str = "sleep";
 
-/// Returns the PID and the name of each descendant. See proc_pid_stat(5).
-fn descendants() -> io::Result<Vec<(u32, String)>> {
-    let mut children: BTreeMap<u32, Vec<(u32, String)>> = BTreeMap::new();
-    let parse = |stat: &str| {
+struct Process {
+    pid: u32,
+    parent: u32,
+    name: String,
+}
+
+impl Process {
+    /// See proc_pid_stat(5).
+    fn parse(stat: &str) -> Option<Process> {
         let (pid, rest) = stat.split_once(" (")?;
         let (name, rest) = rest.rsplit_once(") ")?;
-        Some((rest.split(' ').nth(1)?.parse().ok()?, (pid.parse().ok()?, name.to_owned())))
-    };
-    for entry in std::fs::read_dir("/proc")?.flatten() {
-        let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
-        if let Some((parent, child)) = parse(&stat) {
-            children.entry(parent).or_default().push(child);
+        let parent = rest.split(' ').nth(1)?.parse().ok()?;
+        Some(Process { pid: pid.parse().ok()?, parent, name: name.to_owned() })
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/{name}", self.pid).into()
+    }
+
+    /// Returns the proportional set size (PSS) in bytes, or `None` if the process has exited.
+    fn pss(&self) -> Option<f64> {
+        let rollup = fs::read_to_string(self.file("smaps_rollup")).ok()?;
+        let kib = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
+        Some(kib.trim_end_matches("kB").trim().parse::<f64>().ok()? * 1024.0)
+    }
+}
+
+/// Returns the processes that `is_root` selects, and their descendants, without this process.
+fn trees(is_root: impl Fn(&Process) -> bool) -> io::Result<Vec<Process>> {
+    let (mut pending, mut children) = (Vec::new(), BTreeMap::<u32, Vec<Process>>::new());
+    for entry in fs::read_dir("/proc")?.flatten() {
+        let stat = fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
+        match Process::parse(&stat) {
+            Some(process) if process.pid == std::process::id() => {}
+            Some(process) if is_root(&process) => pending.push(process),
+            Some(process) => children.entry(process.parent).or_default().push(process),
+            None => {}
         }
     }
-    let (mut found, mut parents) = (Vec::new(), vec![std::process::id()]);
-    while let Some(parent) = parents.pop() {
-        let of_parent = children.remove(&parent).unwrap_or_default();
-        parents.extend(of_parent.iter().map(|(pid, _)| *pid));
-        found.extend(of_parent);
+    let mut found = Vec::new();
+    while let Some(process) = pending.pop() {
+        pending.extend(children.remove(&process.pid).unwrap_or_default());
+        found.push(process);
     }
     Ok(found)
 }
 
-pub(crate) fn n_instances() -> io::Result<usize> {
-    Ok(descendants()?.iter().filter(|(_, name)| name == INSTANCE).count())
+fn descendants() -> io::Result<Vec<Process>> {
+    trees(|it| it.parent == std::process::id())
 }
 
-/// Returns the proportional set size (PSS) of all descendants but the instances, in bytes.
+/// Also finds daemons that have detached from this process, provided that it has left the host's network.
+fn of_this_network() -> io::Result<Vec<Process>> {
+    let own = fs::read_link("/proc/thread-self/ns/net")?;
+    trees(|it| fs::read_link(it.file("ns/net")).is_ok_and(|namespace| namespace == own))
+}
+
+fn pss_without_instances(processes: &[Process]) -> f64 {
+    processes.iter().filter(|it| it.name != INSTANCE).filter_map(Process::pss).sum()
+}
+
+pub(crate) fn n_instances() -> io::Result<usize> {
+    Ok(descendants()?.iter().filter(|it| it.name == INSTANCE).count())
+}
+
+/// Returns the PSS of all descendants but the instances, in bytes.
 pub(crate) fn overhead_bytes() -> io::Result<f64> {
-    let pss = |pid: u32| {
-        let rollup = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
-        let kib = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
-        kib.trim_end_matches("kB").trim().parse::<f64>().ok()
+    Ok(pss_without_instances(&descendants()?))
+}
+
+/// Like [`overhead_bytes`], for a system whose daemons detach.
+pub(crate) fn daemon_bytes() -> io::Result<f64> {
+    Ok(pss_without_instances(&of_this_network()?))
+}
+
+/// Returns the first argument of each instance of a system whose daemons detach.
+pub(crate) fn arguments_of_instances() -> io::Result<Vec<String>> {
+    let argument = |process: &Process| {
+        let command_line = fs::read_to_string(process.file("cmdline")).ok()?;
+        command_line.split('\0').nth(1).map(str::to_owned)
     };
-    let others = descendants()?.into_iter().filter(|(_, name)| name != INSTANCE);
-    Ok(others.filter_map(|(pid, _)| pss(pid)).sum::<f64>() * 1024.0)
+    Ok(of_this_network()?.iter().filter(|it| it.name == INSTANCE).filter_map(argument).collect())
 }
