@@ -294,9 +294,9 @@ fn a_service_that_waits_for_quota_says_so() {
 fn the_runbook_of_a_problem_opens() {
     let cluster = Cluster::builder().open().master_flags(&["--services"]).start();
     cluster.ok(&["run", "web", "--cpus=0.1", "--no-wait", "--", "exit 1"]);
-    let link = format!("see http://127.0.0.1:{}/docs/runbooks.md#an-app-crashes", cluster.port);
+    let link = format!("see http://127.0.0.1:{}/docs/runbooks.md#a-service-crashes", cluster.port);
     eventually(SOON, "the problem has a link", || cluster.run(&["why", "web"]).stdout.contains(&link));
-    assert!(get(cluster.port, "/docs/runbooks.md").unwrap().1.contains("id=\"an-app-crashes\""));
+    assert!(get(cluster.port, "/docs/runbooks.md").unwrap().1.contains("id=\"a-service-crashes\""));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Clone, Debug, Args, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct OversubscriptionFlags {
-    /// Estimator for the revocable resources to offer (docs/oversubscription.md). `fixed:resources=cpus:4`
+    /// Estimator for the revocable resources to offer (docs/allocator.md). `fixed:resources=cpus:4`
     /// offers a fixed amount. `measured:margin=0.2,window=5mins` offers the CPUs that tasks left unused for 5
     /// minutes, minus 20% of their allocation.
     #[arg(long, value_name = "NAME:KEY=VALUE,…", default_value = "none")]

@@ -365,9 +365,8 @@ fn roles_with_a_framework_weight_quota_or_reservation_are_listed() {
     assert_eq!((page.n_roles, names), (7, vec!["ops", "ops/db"]));
 }
 
-/// The example in the documentation matches the actual response.
 #[test]
-fn docs_example_matches_response() {
+fn the_json_of_an_explanation_is_stable() {
     let mut cluster = AllocatorFixture::default();
     cluster.run(
         "framework spark role=analytics | agent a1 cpus:8;mem:16000 | agent a2 cpus:4;mem:8000 | run
@@ -378,6 +377,5 @@ fn docs_example_matches_response() {
         ExplainQuery { agent: Some(&agent), page: Page { limit: 20, offset: 0 }, ..ExplainQuery::default() };
     let answer = cluster.allocator.explain(cluster.now, &framework_id("spark"), &question).unwrap();
     let answer = serde_json::to_string_pretty(&answer).unwrap();
-    let docs = include_str!("../../../docs/allocator.md");
-    assert!(docs.contains(&answer), "docs/allocator.md should show\n{answer}");
+    assert_eq!(answer, include_str!("explain.json").trim_end());
 }

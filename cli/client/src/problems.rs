@@ -88,14 +88,14 @@ mod tests {
             detail: Some("on a17".into()),
             since: Some(now() - 360.0),
             command: "mesos why /mail".into(),
-            runbook: "runbooks.md#an-app-crashes".into(),
+            runbook: "runbooks.md#a-service-crashes".into(),
             ..Problem::default()
         };
         let text = entry(&problem, &["no route".to_owned()], true);
         assert!(text.starts_with(
             "! Service /mail failed  on a17  for 6 min\n    stderr: no route\n    mesos why /mail\n    see "
         ));
-        assert!(text.ends_with("docs/runbooks.md#an-app-crashes\n"), "{text}");
+        assert!(text.ends_with("docs/runbooks.md#a-service-crashes\n"), "{text}");
         let past = Problem { state: Problem::PAST.into(), happened: Some(1), runbook: "".into(), ..problem };
         assert_eq!(entry(&past, &[], false), "- Service /mail failed  on a17  6 min ago\n");
     }

@@ -21,7 +21,7 @@ use crate::{Accounts, Acls, AuthPolicy, Managed, extend, gate};
 #[derive(Clone, Debug, Default, Args, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct HttpFlags {
-    /// ACLs, as JSON or the path of a JSON file (see docs/security.md). By default, all requests are
+    /// ACLs, as JSON or the path of a JSON file (see docs/apache-security.md). By default, all requests are
     /// authorized.
     #[arg(long, value_name = "JSON|FILE")]
     pub acls: Option<String>,

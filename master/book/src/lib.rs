@@ -1,4 +1,4 @@
-//! Serves the book. A page keeps the name of its source, so `docs/runbooks.md#an-app-crashes` in a message is also its path on
+//! Serves the book. A page keeps the name of its source, so `docs/runbooks.md#a-service-crashes` in a message is also its path on
 //! every master.
 
 use std::collections::BTreeMap;

@@ -86,7 +86,7 @@ test('numbers match /state', async () => {
 
 // To renew them: tests/e2e/ui/run target/debug/mesos shots && cp shots/pictures/* docs/pictures
 test('screenshots for the README and the book', async () => {
-  const shown = { tasks: 'tbody tr:nth-child(8)', agents: 'tbody tr:nth-child(6)', why: 'main table tbody tr' }
+  const shown = { agents: 'tbody tr:nth-child(6)', why: 'main table tbody tr' }
   for (const [name, drawn] of Object.entries(shown)) {
     const page = await open(browser, cluster, pages()[name][0], { scheme: 'light', width: 1280, height: 660 })
     await page.waitForSelector(drawn, { state: 'attached' })

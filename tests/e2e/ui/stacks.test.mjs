@@ -122,18 +122,6 @@ test('a stack shows its dependencies and endpoints, and its search finds a line 
   await page.context().close()
 })
 
-test('screenshots for the README and the book', async () => {
-  await cluster.mesos('submit', '--name=train', '--detach', '--array=1-40', '--cpus=4', '--', 'test {} -lt 13 || exec sleep 3000')
-  for (const scheme of ['light', 'dark']) {
-    const page = await open(browser, cluster, '', { scheme, width: 1280, height: 760 })
-    await page.getByText('12 of 40 done').waitFor()
-    await page.getByRole('link', { name: '/shop', exact: true }).waitFor()
-    await page.screenshot({ path: `${shots}/pictures/overview-${scheme}.png` })
-    await page.context().close()
-  }
-  await cluster.mesos('stop', 'train')
-})
-
 test('a service is run, scaled, updated, rolled back and removed', async () => {
   const page = await open(browser, cluster, '#/stacks')
   const dialog = page.getByRole('dialog')
@@ -296,4 +284,20 @@ test('a service that cannot start has a page, where it can be changed', async ()
   await until('it is scaled', async () => (await services('/apps/pair')).app.instances === 0)
   assert.deepEqual(page.complaints, [])
   await page.context().close()
+})
+
+// This takes the README's picture.
+test('without its failing services, the cluster is shown as healthy', async () => {
+  await cluster.mesos('rm', '--yes', 'greedy', 'report')
+  apps.push('/wiki')
+  await cluster.mesos('run', 'wiki', '--replicas=2', '--cpus=1', '--mem=8G', '--min-healthy=0secs', '--', sleeps.cmd)
+  await cluster.mesos('submit', '--name=train', '--detach', '--array=1-40', '--cpus=4', '--mem=4G', '--', 'test {} -lt 13 || exec sleep 3000')
+  for (const scheme of ['light', 'dark']) {
+    const page = await open(browser, cluster, '', { scheme, width: 1280, height: 660 })
+    await page.getByText('12 of 40 done').waitFor()
+    await page.getByRole('heading', { name: /No problems/i }).waitFor()
+    await page.screenshot({ path: `${shots}/pictures/overview-${scheme}.png` })
+    await page.context().close()
+  }
+  await cluster.mesos('stop', 'train')
 })

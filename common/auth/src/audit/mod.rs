@@ -1,4 +1,4 @@
-//! The audit log: one JSON line for each change, exec session, login and refusal. See `docs/audit.md`.
+//! The audit log: one JSON line for each change, exec session, login and refusal.
 //!
 //! HTTP requests are recorded by an observer of the whole node, so a route cannot forget to. The master adds the calls
 //! of schedulers, whose outcome is not in a response.

@@ -200,7 +200,8 @@ fn neither_a_reset_nor_a_short_stall_causes_an_election() {
     }
 }
 
-/// See `docs/failover.md` for the calculation.
+/// A member that has acknowledged a heartbeat does not vote for 16 ticks, which is at least 750 ms. The lease lasts 675 ms from when the
+/// heartbeat was sent, so it tolerates a clock drift of 10 %.
 #[test]
 fn a_lease_expires_before_members_may_vote_again() {
     for (lease, n_ticks) in [(LEASE, ELECTION_TICKS), (SHORT_LEASE, SHORT_PROMISE_TICKS)] {

@@ -71,15 +71,15 @@ kinds! {
         ReportTruncated: "report_truncated", "a-scheduler-has-more-problems-than-are-listed";
     }
     workloads {
-        Crashing: "an-app-crashes";
-        CheckFailing: "an-app-fails-a-check";
-        Waiting: "an-app-cannot-be-placed";
-        AgentAbsent: "an-app-is-on-an-absent-agent";
-        Degraded: "an-app-has-too-few-instances";
+        Crashing: "a-service-crashes";
+        CheckFailing: "a-service-fails-a-check";
+        Waiting: "a-service-cannot-be-placed";
+        AgentAbsent: "a-service-is-on-an-absent-agent";
+        Degraded: "a-service-has-too-few-instances";
         DeploymentStuck: "a-deployment-is-stuck";
-        AddressFailing: "an-address-of-an-app-does-not-work";
-        DataLost: "an-app-lost-its-data";
-        VolumeDetached: "an-app-has-a-detached-volume";
+        AddressFailing: "an-address-of-a-service-does-not-work";
+        DataLost: "a-service-lost-its-data";
+        VolumeDetached: "a-service-has-a-detached-volume";
     }
 }
 

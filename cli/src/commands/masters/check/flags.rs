@@ -176,7 +176,7 @@ fn isolator(name: &str) -> Option<Finding> {
         Err(error) => Some(finding(
             Severity::Blocker,
             error.to_string(),
-            "Remove the isolator from the list. docs/containers.md describes the built-in isolators.",
+            "Remove the isolator from the list. `mesos agent --help` lists the built-in isolators.",
         )),
     }
 }
