@@ -27,15 +27,16 @@ mod policy;
 mod quota;
 pub mod sorter;
 mod tables;
+mod violation;
 
 pub use actor::AllocatorProcess;
 pub use allocation::{AgentAllocation, Allocation, FrameworkAllocation, InverseAllocation};
 pub use allocator::Allocator;
 pub use error::AllocatorError;
-pub use invariants::InvariantViolation;
 use libprocess::Time;
 pub use mesos_api::resources::Conversion;
 pub use options::{FrameworkOptions, MinAllocatableError, Options, parse_min_allocatable_resources};
 pub use policy::{Claimant, FairSharing, Policy, Rank, SharedPolicy, StrictPriority};
 pub use quota::Quota;
 pub use tables::agents::{order_key, turns_seed};
+pub use violation::InvariantViolation;

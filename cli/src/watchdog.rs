@@ -7,10 +7,8 @@ use std::time::Duration;
 use libprocess::{Node, Upid};
 
 use crate::Mesos;
+use crate::extend::{CHECKS_MAX, INTERVAL};
 
-pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
-/// A handler or a call of an extension is blocked once it has outlasted this many checks.
-pub(crate) const CHECKS_MAX: u32 = 30;
 /// A call that is seen in this many checks has run for a whole interval, which can cost a master its leadership.
 const CHECKS_SLOW: u32 = 2;
 

@@ -1,23 +1,14 @@
 //! Checks that no folder of any crate is part of an import cycle among sibling modules.
 //!
 //! Files that are siblings may import each other. The check reads the paths that start with `crate` or `super`, outside
-//! of tests. It does not follow re-exports, so a name counts for the module that its path names.
+//! of tests. A name that an ancestor imports or re-exports counts for the module that it comes from.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Directories that are not checked.
-const EXEMPT: &[&str] = &[
-    "benches",
-    "libprocess", // Temporary: its cycles are not removed yet.
-];
-
-/// The imports that may close a cycle, as (importer, imported).
-const ALLOWED: &[(&str, &str)] = &[
-    // Mutual recursion: following a job fetches its files, which first follows the jobs that it depends on.
-    ("cli/client/src/commands/submit/shipping", "cli/client/src/commands/submit/follow"),
-];
+const EXEMPT: &[&str] = &["benches"];
 
 /// A module's file or folder from the root of the repository, without `.rs` or `mod.rs`.
 type Module = PathBuf;
@@ -76,15 +67,33 @@ fn imports(code: &str) -> Vec<String> {
     paths
 }
 
+/// Returns the path from which a top-level `use` in `code` takes `name`.
+fn origin(code: &str, name: &str) -> Option<String> {
+    let mut paths = Vec::new();
+    for (start, keyword) in code.match_indices("use ") {
+        let before = code[..start].rsplit('\n').next().unwrap();
+        if before.is_empty() || before.starts_with("pub") {
+            expand("", &code[start + keyword.len()..], &mut paths);
+        }
+    }
+    paths.into_iter().find(|path| path.rsplit("::").next() == Some(name))
+}
+
 /// Returns the innermost module that `path` names, as seen from the module `from`.
 fn resolve(from: &Module, path: &str, modules: &BTreeMap<Module, String>) -> Module {
     let mut module = from.clone();
     for segment in path.split("::") {
         match segment {
             "crate" => module = from.ancestors().find(|it| it.ends_with("src")).unwrap().to_owned(),
+            "self" => {}
             "super" => _ = module.pop(),
             _ if modules.contains_key(&module.join(segment)) => module.push(segment),
-            _ => break,
+            _ => {
+                let is_ancestor = module != *from && from.starts_with(&module);
+                let origin =
+                    modules.get(&module).filter(|_| is_ancestor).and_then(|code| origin(code, segment));
+                return origin.map_or(module.clone(), |path| resolve(&module, &path, modules));
+            }
         }
     }
     module
@@ -98,10 +107,8 @@ fn sibling_graph(modules: &BTreeMap<Module, String>) -> Graph {
             // A module and its ancestors may import each other.
             let Some(depth) = from.iter().zip(&to).position(|(a, b)| a != b) else { continue };
             let [importer, imported] = [from, &to].map(|it| Module::from_iter(it.iter().take(depth + 1)));
-            if !ALLOWED.contains(&(importer.to_str().unwrap(), imported.to_str().unwrap())) {
-                let ties = graph.entry(importer).or_default().entry(imported).or_default();
-                ties.insert(format!("{} uses {path}", from.display()));
-            }
+            let ties = graph.entry(importer).or_default().entry(imported).or_default();
+            ties.insert(format!("{} uses {path}", from.display()));
         }
     }
     graph

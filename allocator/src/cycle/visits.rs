@@ -17,7 +17,7 @@
 //! | | *parked*: inactive because no agent could offer it anything | its role's limits leave less than the minimum amounts | a cycle runs after the limits leave more |
 //! | | *woken*: its cached decisions are valid, but some agents were not visited for it | it is unparked and was not fresh before | the next full cycle runs |
 //!
-//! Clients are parked in `quota/consumption.rs` and `tables/bookkeeping.rs`. The decision cache is in
+//! Clients are parked in `allocator/consumption.rs` and `allocator/bookkeeping.rs`. The decision cache is in
 //! `tables/agents.rs`.
 
 use crate::tables::bits::BitSet;

@@ -8,8 +8,6 @@
 //! headroom       = free - required: what may be offered beyond guarantees
 //! ```
 
-mod consumption;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

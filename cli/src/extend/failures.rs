@@ -3,12 +3,15 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use libprocess::{Context, NodeRef, Process};
 use mesos_api::parts::Monitor;
 
-use crate::watchdog::{CHECKS_MAX, INTERVAL};
-
+/// The time between two checks, here and in the watchdog.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+/// A handler or a call of an extension is blocked once it has outlasted this many checks.
+pub(crate) const CHECKS_MAX: u32 = 30;
 /// An extension keeps failing if it has failed `FAILURES_MIN` times within this many intervals.
 const N_INTERVALS: usize = 300;
 const FAILURES_MIN: u64 = 3;
@@ -90,8 +93,6 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

@@ -18,6 +18,7 @@ use mesos_auth::flags::HttpFlags;
 use mesos_batch_api::protocol::Launch;
 use mesos_batch_api::{Job, Program};
 
+pub(crate) use self::failures::{CHECKS_MAX, INTERVAL};
 use self::failures::{Counted, Watcher};
 use crate::output_file::write_durably;
 

@@ -30,6 +30,7 @@ pub mod access;
 mod account_token;
 mod accounts;
 mod acls;
+mod action;
 pub mod admission;
 #[cfg(feature = "server")]
 pub mod audit;
@@ -64,7 +65,8 @@ pub mod token;
 
 pub use account_token::AccountToken;
 pub use accounts::{Account, Accounts, CredentialError, InvalidAccounts};
-pub use acls::{AclEntryError, Acls, Action, InvalidAcls, Scope};
+pub use acls::{AclEntryError, Acls, InvalidAcls, Scope};
+pub use action::Action;
 #[cfg(feature = "server")]
 pub use gate::{AuthPolicy, session};
 pub use managed::Managed;

@@ -11,6 +11,7 @@ use mesos_api::try_eprintln;
 use mesos_api::v1::FrameworkId;
 
 pub use crate::command::ExecutorCommand;
+pub use crate::scheduler::AuthFailure;
 use crate::{Outcome, QueueError, Scheduler, SchedulerDriver};
 
 /// The `failover_timeout` of a framework that lives as long as its program. A master cannot tell a reset connection from
@@ -59,26 +60,6 @@ impl NoMaster {
         framework: Option<&FrameworkId>,
     ) -> Option<NoMaster> {
         (framework.is_none() && since_start > MASTER_TIMEOUT).then(|| NoMaster(why.to_owned()))
-    }
-}
-
-/// Why a master rejected a framework's identity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AuthFailure {
-    /// The principal is unknown, or the secret is wrong.
-    InvalidCredentials,
-    /// The master requires authentication, and the driver has no account.
-    NotAuthenticated,
-}
-
-impl AuthFailure {
-    /// Classifies the message of [`Scheduler::error`]. Apache's `FrameworkErrorMessage` has no code, so its fixed text
-    /// (`Master::validateFrameworkAuthentication` in `src/master/master.cpp`) is recognized here, and nowhere else.
-    pub fn from_message(message: &str) -> Option<AuthFailure> {
-        if message == mesos_auth::cram_md5::AuthenticationError::Wrong.to_string() {
-            return Some(AuthFailure::InvalidCredentials);
-        }
-        message.contains("is not authenticated").then_some(AuthFailure::NotAuthenticated)
     }
 }
 

@@ -4,7 +4,6 @@
 //! Each entry names principals and objects. The first entry that matches a request decides it. If none
 //! matches, `permissive` decides.
 
-mod action;
 mod custom;
 mod teams;
 
@@ -16,10 +15,9 @@ use std::sync::Arc;
 use mesos_api::parts::Extensions;
 use serde_json::{Map, Value};
 
-pub use self::action::Action;
-use self::action::{LISTS, ObjectKind};
 use self::custom::CustomAuthorizers;
 use self::teams::TeamAcls;
+use crate::action::{Action, LISTS, ObjectKind};
 use crate::directory::teams::is_allocated_uid;
 use crate::directory::{Directory, SharedDirectory};
 use crate::extend::Authorizer;

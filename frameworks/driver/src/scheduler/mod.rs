@@ -1,5 +1,6 @@
 //! Scheduler driver: the half of a framework that answers offers.
 
+mod auth_failure;
 mod calls;
 mod handle;
 mod launch_backoff;
@@ -9,6 +10,7 @@ mod session;
 
 use std::time::Duration;
 
+pub use auth_failure::AuthFailure;
 pub use calls::{InvalidFramework, SchedulerCalls, ids_of, refuse_for};
 pub use handle::SchedulerDriver;
 use mesos_api::inspection::{InspectTask, Inspection};

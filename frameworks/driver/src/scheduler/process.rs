@@ -17,13 +17,13 @@ use mesos_auth::cram_md5::AuthenticationError;
 use mesos_auth::{Account, cram_md5};
 use mesos_detector::{Follower, Leader, Masters, RetryAfter};
 
+use super::auth_failure::AuthFailure;
 use super::launch_backoff::LaunchBackoff;
 use super::reconciliation::UnconfirmedTasks;
 use super::session::{Registration, Session};
 use super::{Scheduler, SchedulerCalls, SchedulerOptions, refuse_for};
 use crate::Outcome;
 use crate::backoff::{REGISTRATION_BACKOFF_MAX, spread_over};
-use crate::run::AuthFailure;
 
 /// How often in a row a driver authenticates again, before it gives up on a master that keeps refusing it as unauthenticated.
 const REAUTHENTICATIONS_MAX: u32 = 5;

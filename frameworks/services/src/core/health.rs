@@ -3,19 +3,9 @@
 use serde_json::Value;
 
 use super::crashes::CrashKind;
-use super::instance::instance_of;
+use super::instance::{CheckFailure, instance_of};
 use super::{EventKind, InstanceEvent, Services, Timestamp};
 use crate::spec::{PathId, ServiceSpec};
-
-/// The latest result of a failing health or readiness check.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct CheckFailure {
-    /// The check's answer, or why there was none.
-    pub(crate) cause: String,
-    /// Whether the task answered. A task that is still starting does not. Every result from an agent counts
-    /// as an answer, because the agent has already waited for the delay.
-    pub(crate) is_answer: bool,
-}
 
 impl Services {
     /// Keeps the result of a check for reports. `n` is the index of a health check, or `None` for the readiness check.

@@ -7,7 +7,7 @@ use mesos_api::v1::{CheckStatusInfo, TaskState};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-use super::{CheckFailure, Timestamp};
+use super::Timestamp;
 use crate::spec::PathId;
 
 /// An instance and its task. It is persisted before launch, so that no task
@@ -206,6 +206,16 @@ impl Health {
             }
         }
     }
+}
+
+/// The latest result of a failing health or readiness check.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct CheckFailure {
+    /// The check's answer, or why there was none.
+    pub(crate) cause: String,
+    /// Whether the task answered. A task that is still starting does not. Every result from an agent counts
+    /// as an answer, because the agent has already waited for the delay.
+    pub(crate) is_answer: bool,
 }
 
 impl Task {

@@ -21,7 +21,7 @@
 //! | `restore`, `receipt` | comparing restored state with what runs, and taking back unchanged tasks |
 //! | `clock` | steps of the wall clock |
 //! | `index` | services by role, and the service ports and addresses in use |
-//! | `event` | what subscribers are told |
+//! | `event`, `transition` | what subscribers are told about services, and about revisions |
 //! | `stored` | persistence |
 
 mod addresses;
@@ -66,6 +66,7 @@ mod stored;
 mod tasks;
 #[cfg(test)]
 pub(super) mod tests;
+mod transition;
 mod volumes;
 
 pub(crate) use self::master_limits::MasterLimits;
@@ -75,8 +76,7 @@ pub(super) use self::spec::Spec;
 pub(super) use addresses::has_overlay;
 pub(super) use agents::SEARCH_ROUND;
 pub(super) use event::{Event, EventKind, InstanceEvent};
-pub(super) use health::CheckFailure;
-pub(super) use instance::{Address, Instance, Phase, Task};
+pub(super) use instance::{Address, CheckFailure, Instance, Phase, Task};
 pub(super) use launch::{ExtraVariables, needs_of, variable_name};
 pub(super) use managed::ManagedService;
 pub(super) use mesos_api::Timestamp;
@@ -85,9 +85,9 @@ pub(super) use pool::Mismatch;
 pub(super) use ports::{AssignedPort, assigned_ports, check_address};
 pub(super) use shares::check_shares;
 pub(super) use stacks::{
-    ChangeError, Deletion, Edit, Edits, OneOff, Refresh, Request, Revision, SERVICES_MAX, Stack, Transition,
-    Turnover,
+    ChangeError, Edit, Edits, OneOff, Refresh, Request, Revision, SERVICES_MAX, Stack, Turnover,
 };
+pub(super) use transition::{Deletion, Transition};
 
 use super::access::Audience;
 use super::spec::PathId;

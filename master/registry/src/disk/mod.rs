@@ -4,7 +4,6 @@
 //! | --- | --- |
 //! | `log` | writes the Raft log with raft-engine, and verifies it at startup |
 //! | `acknowledged` | the sequence number of the last acknowledged write, in a separate file |
-//! | `guard` | a file system wrapper with a read-only mode, which latches the first I/O error |
 //! | `system` | the real file system |
 //! | `reserve` | the space that keeps the log writable on a full disk |
 //! | `memory` | an in-memory disk for simulations |
@@ -18,20 +17,18 @@ mod backup;
 #[cfg(test)]
 mod faults;
 mod files;
-mod guard;
 mod import;
 mod log;
 mod memory;
 mod reserve;
-#[cfg(test)]
-mod restarts;
 mod restore;
 mod system;
+#[cfg(test)]
+mod tests;
 
 pub use backup::{Backup, BackupError};
 pub use files::write_private;
 pub(super) use files::{FENCED, read_lineage, write_lineage};
-use guard::GuardedFileSystem;
 pub use import::{ImportError, import_answer, import_log};
 pub(super) use log::Log;
 pub use log::{LogError, scrub};

@@ -6,13 +6,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::bail;
-use clap::{ArgAction, Args};
+use clap::{ArgAction, Args, ValueEnum};
 use mesos_batch_api::{
     Array, Command, Gpus, JobSpec, Memory, Program, Request, Submission, Sweep, Warning, hostlist,
 };
+use mesos_batch_shipping::Outputs;
 
 use super::results::Inputs;
-use super::shipping::ShipFlags;
 use super::sweep::SweepFlags;
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
@@ -111,6 +111,28 @@ pub(crate) struct SubmitFlags {
     pub(super) logging_level: String,
     #[command(flatten)]
     pub(super) cluster: ClusterFlags,
+}
+
+#[derive(Args, Debug, Clone)]
+pub(super) struct ShipFlags {
+    /// When the job runs in a copy of this directory, which lacks what .gitignore and .mesosignore list.
+    #[arg(long = "ship", value_name = "WHEN", default_value = "auto", conflicts_with = "chdir")]
+    pub(super) ship: When,
+    /// A file or directory that the job writes, such as model.pt or 'out-{}.csv'. It is saved while the job runs, given to the
+    /// next attempt and to dependent jobs, and copied here. A task that ends without it has failed. The job then runs in a copy.
+    /// Repeatable.
+    #[arg(long = "output", value_name = "PATH", value_parser = Outputs::normalize, action = ArgAction::Append, conflicts_with = "chdir")]
+    pub(super) outputs: Vec<String>,
+}
+
+#[derive(ValueEnum, Debug, Clone, Copy)]
+pub(super) enum When {
+    /// On agents that do not share the directory.
+    Auto,
+    /// On all agents, so that later edits do not affect the job.
+    Always,
+    /// Run only on agents that share the directory.
+    Never,
 }
 
 #[derive(Debug, thiserror::Error)]

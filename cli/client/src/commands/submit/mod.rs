@@ -17,11 +17,11 @@ use mesos_batch_api::{Dependency, JobRef, JobView, Output, Program, State, Submi
 
 pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
-pub(crate) use self::follow::wait;
+pub(crate) use self::follow::{fetch, wait};
 pub(crate) use self::output::{print_output, stderr_tail};
 use self::results::{Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};
+pub(crate) use self::shipping::check_retry;
 pub use self::shipping::repair_shipments;
-pub(crate) use self::shipping::{check_retry, fetch};
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::QueueSession;
 use crate::error::CommandError;

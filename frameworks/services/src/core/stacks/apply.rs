@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{ChangeError, Edit, Edits, Removal, Request, Revision, Transition};
+use super::{ChangeError, Edit, Edits, Removal, Request, Revision};
 use crate::access::Audience;
 use crate::core::rollout::Rollout;
 use crate::core::spec::Spec;
-use crate::core::{ManagedService, Services, Timestamp};
+use crate::core::{ManagedService, Services, Timestamp, Transition};
 use crate::spec::PathId;
 use crate::stacks::{Action, Cause, RevisionState};
 

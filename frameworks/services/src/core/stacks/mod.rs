@@ -39,7 +39,6 @@ pub(crate) use self::results::OneOff;
 use self::results::Results;
 use super::Timestamp;
 use super::spec::Spec;
-use crate::access::Audience;
 use crate::spec::{PathId, length_of};
 use crate::stacks::{Action, Cause, RevisionState};
 
@@ -90,35 +89,6 @@ struct Removal {
     version: Timestamp,
     /// Whether it stays until the revision is good.
     is_pruned: bool,
-}
-
-/// The start or the end of a stack's latest revision, or the deletion of a service.
-#[derive(Debug, Clone)]
-pub(crate) enum Transition {
-    Started {
-        stack: PathId,
-        request_id: String,
-        version: Timestamp,
-        changes: BTreeMap<PathId, Action>,
-        audience: Audience,
-    },
-    Ended {
-        stack: PathId,
-        is_good: bool,
-    },
-    Deleted(Box<Deletion>),
-}
-
-/// The last spec of a deleted service.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Deletion {
-    pub(crate) id: PathId,
-    pub(crate) spec: Spec,
-    /// The version of that spec, and the version that removed it.
-    pub(crate) since: Timestamp,
-    pub(crate) until: Timestamp,
-    /// The service's first version.
-    pub(crate) created: Timestamp,
 }
 
 impl Revision {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Request, Stack, Transition};
+use super::{Request, Stack};
 use crate::core::rollout::Halt;
-use crate::core::{ManagedService, Services, Timestamp};
+use crate::core::{ManagedService, Services, Timestamp, Transition};
 use crate::spec::{FailureAction, PathId, ServiceSpec};
 use crate::stacks::{Action, Cause, Failure, FailureReason, NoRollback, RevisionState};
 

@@ -10,11 +10,12 @@ use raft::eraftpb::HardState;
 use raft_engine::Engine;
 use raft_engine::env::{FileSystem, Permission};
 
+use super::guard::GuardedFileSystem;
 use super::{
     EntryExt, GROUP, HEAD, Head, LogError, SNAPSHOT, Sizes, catch_engine_panic, corrupt, disk_error,
     open_engine,
 };
-use crate::disk::{GuardedFileSystem, acknowledged};
+use crate::disk::acknowledged;
 use crate::raft::{Stored, StoredSnapshot};
 
 /// How the log contradicts the `acknowledged` file.

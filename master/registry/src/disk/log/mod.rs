@@ -5,6 +5,7 @@
 //! startup the log must agree with both.
 
 mod contents;
+mod guard;
 mod scrub;
 
 use std::fs::File;
@@ -20,9 +21,10 @@ use raft::eraftpb::Entry;
 use raft_engine::env::FileSystem;
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
+use self::guard::GuardedFileSystem;
 pub use self::scrub::scrub;
 use super::acknowledged::AckWatermark;
-use super::{Disk, GuardedFileSystem, Job, System};
+use super::{Disk, Job, System};
 use crate::raft::{Stored, StoredSnapshot, Write};
 
 /// The engine region that holds the head and the snapshot.

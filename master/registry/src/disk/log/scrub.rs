@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use super::contents::{Contents, Writer};
+use super::guard::GuardedFileSystem;
 use super::{LogError, Sizes};
-use crate::disk::{GuardedFileSystem, System};
+use crate::disk::System;
 
 /// A purge or a rotation during a read looks like damage, but not several times in a row.
 const ATTEMPTS: usize = 3;

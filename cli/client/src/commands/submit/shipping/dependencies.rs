@@ -8,7 +8,7 @@ use mesos_batch_api::{Dependency, Job, JobId, JobRef, JobSpec, JobView, Shipment
 use mesos_batch_shipping::Remote;
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
 
-use super::download::{has_stored_files, recreate_results};
+use super::files::{has_stored_files, recreate_results};
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::results::local_directory;

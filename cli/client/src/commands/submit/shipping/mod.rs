@@ -1,8 +1,7 @@
-//! The submitter's side of shipping: uploads the working directory, and fetches the files that the job wrote.
+//! The submitter's side of shipping: uploads the working directory, and tracks which of the job's files are fetched.
 
 mod dependencies;
-mod download;
-mod fetcher;
+mod files;
 mod upload;
 
 use std::cell::Cell;
@@ -17,13 +16,12 @@ use mesos_batch_shipping::{Outputs, ShipError, Transport};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::dependencies::unfetched_ancestors;
-pub(crate) use self::download::{check_retry, fetch};
-pub(super) use self::download::{
-    discard_unused, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched, recreate_results,
-    runs_in_copy,
+pub(crate) use self::files::check_retry;
+pub(super) use self::files::{
+    LOST, discard, discard_unused, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched,
+    recreate_results, runs_in_copy,
 };
-pub(super) use self::fetcher::Fetcher;
-pub(super) use self::upload::{ShipFlags, list_input, prepare};
+pub(super) use self::upload::{OnDemand, Upload, list_input, prepare};
 use super::results::open_if_present;
 use crate::commands::jobs::session::QueueSession;
 use crate::output::now;
@@ -68,7 +66,7 @@ pub fn repair_shipments(queue: &QueueSession) -> anyhow::Result<BTreeSet<String>
 }
 
 /// Returns a [`Progress`](mesos_batch_shipping::Progress) that shows a long transfer on stderr.
-fn progress(verb: &'static str) -> impl Fn(f64) {
+pub(super) fn progress(verb: &'static str) -> impl Fn(f64) {
     let bar = crate::progress::bar("{msg} {wide_bar} {percent}%, {eta} left").with_message(verb);
     bar.set_length(1000);
     let (started, reported_at) = (now(), Cell::new(now()));
@@ -86,33 +84,33 @@ fn progress(verb: &'static str) -> impl Fn(f64) {
 /// file exists.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Marker {
+pub(super) struct Marker {
     /// The outputs of the job and of its dependencies, for an upload on demand.
-    shipped_outputs: Outputs,
+    pub(super) shipped_outputs: Outputs,
     /// Whether the results were fetched after the job had ended.
-    is_collected: bool,
+    pub(super) is_collected: bool,
     /// The sequence numbers of the fetched results, by worker.
-    fetched: BTreeMap<u64, IndexSet>,
+    pub(super) fetched: BTreeMap<u64, IndexSet>,
     /// Their array indices, by the number of restarts and then by node.
-    attempts: BTreeMap<u32, BTreeMap<u32, IndexSet>>,
+    pub(super) attempts: BTreeMap<u32, BTreeMap<u32, IndexSet>>,
     /// The saves that were fetched without a result of their attempt.
-    saves: BTreeSet<String>,
+    pub(super) saves: BTreeSet<String>,
 }
 
 impl Marker {
-    fn has_result(&self, result: &ArchiveName) -> bool {
+    pub(super) fn has_result(&self, result: &ArchiveName) -> bool {
         self.fetched.get(&result.worker).is_some_and(|it| it.contains(result.sequence))
     }
 
     /// Returns whether a result of the archive's task and node has been fetched for the attempt after `restarts` others.
-    fn has_attempt(&self, archive: &ArchiveName, restarts: u32) -> bool {
+    pub(super) fn has_attempt(&self, archive: &ArchiveName, restarts: u32) -> bool {
         self.attempts
             .get(&restarts)
             .and_then(|it| it.get(&archive.node))
             .is_some_and(|it| it.contains(archive.index))
     }
 
-    fn add_result(&mut self, result: &ArchiveName) {
+    pub(super) fn add_result(&mut self, result: &ArchiveName) {
         self.fetched.entry(result.worker).or_default().insert(result.sequence);
         self.attempts
             .entry(result.restarts)
@@ -123,18 +121,18 @@ impl Marker {
     }
 
     /// Returns whether all files of the row's attempt have been fetched.
-    fn has_files_of(&self, row: &JobRow) -> bool {
+    pub(super) fn has_files_of(&self, row: &JobRow) -> bool {
         let nodes = self.attempts.get(&row.restarts).into_iter().flat_map(BTreeMap::values);
         nodes.filter(|it| it.contains(row.index.unwrap_or(1))).count() >= row.n_archives as usize
     }
 
-    fn read(path: &Path) -> anyhow::Result<Option<Marker>> {
+    pub(super) fn read(path: &Path) -> anyhow::Result<Option<Marker>> {
         let parsed =
             open_if_present(path)?.map(|file| serde_json::from_reader(std::io::BufReader::new(file)));
         parsed.transpose().with_context(|| format!("cannot read {}", path.display()))
     }
 
-    fn write(&self, path: &Path) -> anyhow::Result<()> {
+    pub(super) fn write(&self, path: &Path) -> anyhow::Result<()> {
         crate::output_file::write_durably(path, 0o666, serde_json::to_vec(self)?)
     }
 }

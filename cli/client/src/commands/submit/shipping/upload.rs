@@ -6,7 +6,6 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use clap::{ArgAction, Args, ValueEnum};
 use indicatif::HumanBytes;
 use libprocess::Upid;
 use mesos_batch_api::{ShipMode, Shipment, Submission};
@@ -16,7 +15,7 @@ use mesos_batch_shipping::{InvalidOutput, Outputs, Remote, ShipError, Tree, is_g
 use super::dependencies::Inherited;
 use super::{Marker, progress};
 use crate::commands::jobs::session::QueueSession;
-use crate::commands::submit::SubmitFlags;
+use crate::commands::submit::flags::{ShipFlags, SubmitFlags, When};
 use crate::commands::submit::results::{Receipt, results_directory};
 use crate::error::CommandError;
 use crate::output::{counted, outln};
@@ -32,28 +31,6 @@ const PRECAUTION_BYTES_MAX: u64 = 8 << 20;
 /// The masters are asked whether a worker wants the directory at doubling intervals between these bounds.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(3);
-
-#[derive(Args, Debug, Clone)]
-pub(crate) struct ShipFlags {
-    /// When the job runs in a copy of this directory, which lacks what .gitignore and .mesosignore list.
-    #[arg(long = "ship", value_name = "WHEN", default_value = "auto", conflicts_with = "chdir")]
-    ship: When,
-    /// A file or directory that the job writes, such as model.pt or 'out-{}.csv'. It is saved while the job runs, given to the
-    /// next attempt and to dependent jobs, and copied here. A task that ends without it has failed. The job then runs in a copy.
-    /// Repeatable.
-    #[arg(long = "output", value_name = "PATH", value_parser = Outputs::normalize, action = ArgAction::Append, conflicts_with = "chdir")]
-    pub(crate) outputs: Vec<String>,
-}
-
-#[derive(ValueEnum, Debug, Clone, Copy)]
-enum When {
-    /// On agents that do not share the directory.
-    Auto,
-    /// On all agents, so that later edits do not affect the job.
-    Always,
-    /// Run only on agents that share the directory.
-    Never,
-}
 
 /// Decides how a job gets its directory, and what is uploaded for it.
 #[expect(clippy::disallowed_methods, reason = "not an actor")]
@@ -194,14 +171,14 @@ fn seems_shared(queue: &QueueSession, directory: &Path) -> bool {
         })
 }
 
-pub(super) struct Upload {
-    pub(super) shipment: u64,
-    pub(super) role: String,
-    pub(super) root: PathBuf,
+pub(crate) struct Upload {
+    pub(crate) shipment: u64,
+    pub(crate) role: String,
+    pub(crate) root: PathBuf,
     /// The results directory, relative to `root`. It is not shipped.
-    pub(super) results: PathBuf,
+    pub(crate) results: PathBuf,
     /// They are shipped even if they are ignored.
-    pub(super) outputs: Outputs,
+    pub(crate) outputs: Outputs,
 }
 
 impl Upload {
@@ -269,7 +246,7 @@ impl Upload {
     }
 
     /// Starts a thread that uploads whenever a worker asks for the directory. After a restore, workers ask again.
-    pub(super) fn on_demand(self, queue: QueueSession, mut is_uploaded: bool) -> std::io::Result<OnDemand> {
+    pub(crate) fn on_demand(self, queue: QueueSession, mut is_uploaded: bool) -> std::io::Result<OnDemand> {
         let (stop, stopped) = channel();
         let run = move || {
             let (remote, mut interval) = (self.remote(&queue), POLL_MIN);
@@ -298,6 +275,6 @@ impl Upload {
 }
 
 /// Dropping it stops the thread.
-pub(super) struct OnDemand {
+pub(crate) struct OnDemand {
     _stop: Sender<()>,
 }

@@ -2,6 +2,11 @@
 //!
 //! Events update the state (`events/`), and allocation cycles compute offers from it (`cycle/`).
 
+mod bookkeeping;
+mod consumption;
+mod names;
+mod role_stats;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 

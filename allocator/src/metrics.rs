@@ -1,7 +1,5 @@
 //! The allocator's metrics, under the names that Mesos uses.
 
-mod role_stats;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

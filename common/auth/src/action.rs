@@ -2,7 +2,7 @@
 
 /// How an ACL's objects are matched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ObjectKind {
+pub(crate) enum ObjectKind {
     /// By exact name.
     Names,
     /// As roles: `eng/%` matches every role below `eng`.
@@ -20,7 +20,7 @@ macro_rules! actions {
         pub enum Action { $($(#[$doc])* $action,)* }
 
         /// For each action: its ACL name, the JSON key of its objects, and how they are matched.
-        pub(super) const LISTS: &[(Action, &str, &str, ObjectKind)] = &[$((Action::$action, $list, $objects, ObjectKind::$kind),)*];
+        pub(crate) const LISTS: &[(Action, &str, &str, ObjectKind)] = &[$((Action::$action, $list, $objects, ObjectKind::$kind),)*];
     };
 }
 
@@ -143,7 +143,7 @@ impl Action {
         LISTS.iter().map(|(action, ..)| *action)
     }
 
-    pub(super) fn kind(self) -> ObjectKind {
+    pub(crate) fn kind(self) -> ObjectKind {
         // The macro lists the actions in the order of their discriminants.
         LISTS[self as usize].3
     }

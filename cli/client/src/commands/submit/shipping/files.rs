@@ -1,74 +1,20 @@
-//! `mesos cp JOB`, and what other commands need to know about the files of a job.
+//! What commands need to know about the files of a job, and their removal from the masters.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, bail};
 use mesos_batch_api::{Job, JobRow, JobView, Output, Shipment};
 use mesos_batch_shipping::protocol::{ArchiveName, DISCARDED, INPUT, SHARED};
 use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 
-use super::{Fetcher, Marker};
-use crate::commands::jobs::describe::overall_state;
+use super::Marker;
 use crate::commands::jobs::session::QueueSession;
-use crate::commands::submit::results::{Receipt, Results, local_directory};
+use crate::commands::submit::results::{Receipt, Results};
 use crate::error::CommandError;
-use crate::output::{counted, outln};
 
-pub(super) const LOST: &str =
+pub(crate) const LOST: &str =
     "the masters no longer have its files: they were released, have expired, or were lost in a restore";
-
-/// Fetches to the directory that the job was submitted from, or only its results to `to`. Then deletes the masters' copy if
-/// `discards`.
-pub(crate) fn fetch(
-    queue: &QueueSession,
-    word: &str,
-    to: Option<PathBuf>,
-    discards: bool,
-) -> anyhow::Result<()> {
-    let view = queue.view(queue.resolve(word)?.id.into())?;
-    let (job, id) = (&view.job, view.job.id);
-    let missing = || {
-        CommandError::NotFound(format!(
-            "the masters have no files of job {id} for you: it ran in a shared directory, or they were fetched or have expired"
-        ))
-    };
-    let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else {
-        bail!(missing())
-    };
-    if Remote::new(queue, shipment.id).records()?.is_empty() {
-        bail!(missing());
-    }
-    if discards && !overall_state(&view).is_terminal() {
-        bail!(CommandError::Conflict(format!("job {id} has not ended; fetch its files without --release")));
-    }
-    if let Some(root) = &to {
-        fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
-    }
-    let elsewhere = to.zip(Path::new(name).file_name()).map(|(root, name)| root.join(name));
-    let Some(directory) = elsewhere.or_else(|| local_directory(job)) else {
-        bail!(CommandError::Usage(format!(
-            "the results directory of job {id} is not here, or a later job has taken it over; name a directory, as in `mesos cp {id} .`"
-        )));
-    };
-    let Some(_lock) = Results::lock(&directory)? else {
-        bail!(CommandError::Conflict(format!("another process is fetching to `{}`", directory.display())));
-    };
-    let marker = Marker::read(&shipment.marker(&directory))?;
-    // The masters delete discarded files with a delay. A second fetch could undo later changes.
-    if marker.is_none()
-        && Receipt::read(&directory)?.is_some()
-        && Remote::new(queue, shipment.id).has(DISCARDED)?
-    {
-        bail!(missing());
-    }
-    let n_files = Fetcher::new(queue, job, shipment, &directory, marker.unwrap_or_default())?.fetch_all()?;
-    outln!("fetched {} to {}", counted(n_files as f64, "file"), directory.display());
-    if discards {
-        discard(queue, shipment.id, &shipment.marker(&directory))?;
-    }
-    Ok(())
-}
 
 pub(super) fn has_stored_files(queue: &QueueSession, shipment: &Shipment) -> Result<bool, ShipError> {
     let records = Remote::new(queue, shipment.id).records()?;
@@ -185,7 +131,7 @@ pub(crate) fn discard_unused(
 }
 
 /// The marker goes first: a marker without a shipment means that files have expired.
-pub(super) fn discard(queue: &QueueSession, shipment: u64, marker: &Path) -> anyhow::Result<()> {
+pub(crate) fn discard(queue: &QueueSession, shipment: u64, marker: &Path) -> anyhow::Result<()> {
     if marker.exists() {
         fs::remove_file(marker).with_context(|| format!("cannot remove {}", marker.display()))?;
     }

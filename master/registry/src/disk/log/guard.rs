@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
-use crate::disk::log::LogError;
+use super::LogError;
 
 /// The file, action and cause of an I/O error.
 type Failure = (PathBuf, &'static str, Arc<io::Error>);

@@ -1,4 +1,9 @@
-//! Follows a job until it ends, records its results, and reports the outcome.
+//! Follows a job until it ends, fetches its files, records its results, and reports the outcome.
+//!
+//! Following and fetching are mutually recursive: before a job's files are fetched, its dependencies are followed.
+
+mod cp;
+mod fetcher;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,10 +14,12 @@ use mesos_batch_api::{IndexSet, Job, JobId, JobRow, JobView, Progress, Reason, S
 use mesos_batch_shipping::is_results_directory;
 use mesos_driver::run::ProgressObserver;
 
+pub(crate) use self::cp::fetch;
+use self::fetcher::Fetcher;
 use super::output::LiveOutput;
 use super::results::{Journal, Receipt, Results, local_directory, results_directory};
 use super::shipping::{
-    Fetcher, mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
+    mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
 };
 use super::{array_tasks, interrupt, job_of};
 use crate::commands::jobs::describe::{self, overall_state};
@@ -62,7 +69,7 @@ fn lock_results(job: &Job) -> anyhow::Result<Option<Results>> {
 }
 
 /// Fetches the files of the job's dependencies, oldest first, so that the directory changes in the order in which the jobs ran.
-pub(super) fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
+fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
     for view in unfetched_ancestors(queue, job)? {
         let mut results = lock_results(&view.job)?;
         let mut follower = Follower::new(queue, &view.job, results.as_mut());

@@ -18,13 +18,13 @@ use mesos_batch_api::{
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
 use mesos_batch_shipping::{Outputs, Remote, ShipError, Writers, is_credential, is_git_directory};
 
-use super::download::{LOST, discard};
-use super::upload::{OnDemand, Upload};
-use super::{Marker, progress, repair_shipments};
+use super::fetch_dependencies;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
-use crate::commands::submit::follow::fetch_dependencies;
 use crate::commands::submit::results::{Receipt, local_directory};
+use crate::commands::submit::shipping::{
+    LOST, Marker, OnDemand, Upload, discard, progress, repair_shipments,
+};
 use crate::output::counted;
 
 /// A listing costs the masters time for each record, so a follower lists a large shipment less often.
@@ -38,7 +38,7 @@ const SANDBOXES_SHOWN_MAX: usize = 20;
 
 /// Tasks have succeeded, but their files are not all where they should be.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Incomplete {
+pub(super) enum Incomplete {
     #[error(
         "job {job} replaces its saves faster than they can be downloaded, so only a part is here; repeat this, or use `mesos wait {job}`"
     )]
@@ -167,7 +167,7 @@ impl Destination {
 }
 
 /// Fetches the files of a job as its tasks end. Its caller holds the lock on the results.
-pub(crate) struct Fetcher<'a> {
+pub(super) struct Fetcher<'a> {
     queue: &'a QueueSession,
     job: &'a Job,
     shipment: &'a Shipment,
@@ -187,7 +187,7 @@ pub(crate) struct Fetcher<'a> {
 
 impl<'a> Fetcher<'a> {
     /// Also uploads the directory if a worker asks for it. Returns `None` if the job has nothing left to fetch.
-    pub(crate) fn start(
+    pub(super) fn start(
         queue: &'a QueueSession,
         job: &'a Job,
         results: Option<&Path>,
@@ -245,7 +245,7 @@ impl<'a> Fetcher<'a> {
     /// Fetches the files of the tasks that have ended. Call it before recording the tasks, because a recorded success never
     /// runs again.
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-    pub(crate) fn update(&mut self, progress: &Progress) -> anyhow::Result<()> {
+    pub(super) fn update(&mut self, progress: &Progress) -> anyhow::Result<()> {
         if progress.is_done || progress.results.iter().any(|row| !self.marker.has_files_of(row)) {
             if !progress.active.is_empty() {
                 std::thread::sleep(PAUSE_PER_RECORD * self.n_records);
@@ -269,12 +269,12 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Returns the tasks that have succeeded, but whose files are lost.
-    pub(crate) fn lost(&self) -> &IndexSet {
+    pub(super) fn lost(&self) -> &IndexSet {
         &self.lost
     }
 
     /// Takes successes whose rows the history has dropped, for which only the loss of the whole shipment shows.
-    pub(crate) fn check_unseen(&mut self, tasks: &IndexSet) -> anyhow::Result<()> {
+    pub(super) fn check_unseen(&mut self, tasks: &IndexSet) -> anyhow::Result<()> {
         if !tasks.is_empty()
             && self.shipment.is_uploaded
             && !Remote::new(self.queue, self.shipment.id).has(INPUT)?
@@ -314,7 +314,7 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Discards the shipment of a job that has succeeded. Any other job may be retried.
-    pub(crate) fn finish(mut self, view: &JobView) -> anyhow::Result<Option<Incomplete>> {
+    pub(super) fn finish(mut self, view: &JobView) -> anyhow::Result<Option<Incomplete>> {
         let (marker, failure) = (self.marker_path(), self.take_failure());
         if self.to.n_files > 0 && self.job.spec.array.is_none() {
             let results = self.to.root.join(&self.to.results);

@@ -1,0 +1,69 @@
+//! `mesos cp JOB`: fetches the files that a job has so far.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use mesos_batch_api::Output;
+use mesos_batch_shipping::Remote;
+use mesos_batch_shipping::protocol::DISCARDED;
+
+use super::fetcher::Fetcher;
+use crate::commands::jobs::describe::overall_state;
+use crate::commands::jobs::session::QueueSession;
+use crate::commands::submit::results::{Receipt, Results, local_directory};
+use crate::commands::submit::shipping::{Marker, discard};
+use crate::error::CommandError;
+use crate::output::{counted, outln};
+
+/// Fetches to the directory that the job was submitted from, or only its results to `to`. Then deletes the masters' copy if
+/// `discards`.
+pub(crate) fn fetch(
+    queue: &QueueSession,
+    word: &str,
+    to: Option<PathBuf>,
+    discards: bool,
+) -> anyhow::Result<()> {
+    let view = queue.view(queue.resolve(word)?.id.into())?;
+    let (job, id) = (&view.job, view.job.id);
+    let missing = || {
+        CommandError::NotFound(format!(
+            "the masters have no files of job {id} for you: it ran in a shared directory, or they were fetched or have expired"
+        ))
+    };
+    let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else {
+        bail!(missing())
+    };
+    if Remote::new(queue, shipment.id).records()?.is_empty() {
+        bail!(missing());
+    }
+    if discards && !overall_state(&view).is_terminal() {
+        bail!(CommandError::Conflict(format!("job {id} has not ended; fetch its files without --release")));
+    }
+    if let Some(root) = &to {
+        fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
+    }
+    let elsewhere = to.zip(Path::new(name).file_name()).map(|(root, name)| root.join(name));
+    let Some(directory) = elsewhere.or_else(|| local_directory(job)) else {
+        bail!(CommandError::Usage(format!(
+            "the results directory of job {id} is not here, or a later job has taken it over; name a directory, as in `mesos cp {id} .`"
+        )));
+    };
+    let Some(_lock) = Results::lock(&directory)? else {
+        bail!(CommandError::Conflict(format!("another process is fetching to `{}`", directory.display())));
+    };
+    let marker = Marker::read(&shipment.marker(&directory))?;
+    // The masters delete discarded files with a delay. A second fetch could undo later changes.
+    if marker.is_none()
+        && Receipt::read(&directory)?.is_some()
+        && Remote::new(queue, shipment.id).has(DISCARDED)?
+    {
+        bail!(missing());
+    }
+    let n_files = Fetcher::new(queue, job, shipment, &directory, marker.unwrap_or_default())?.fetch_all()?;
+    outln!("fetched {} to {}", counted(n_files as f64, "file"), directory.display());
+    if discards {
+        discard(queue, shipment.id, &shipment.marker(&directory))?;
+    }
+    Ok(())
+}
