@@ -81,7 +81,7 @@ pub(crate) fn run_framework<T, E: Into<anyhow::Error>>(
             FAILOVER_TIMEOUT.as_secs()
         )
     });
-    signalled_with_notice(stop_signals(), || notice.unwrap_or_default())?.settled(|_| CANCEL.cancel());
+    signalled_with_notice(stop_signals(), || notice.unwrap_or_default())?.on_complete(|_| CANCEL.cancel());
     let mut cluster = None;
     let (refuse, refused) = channel();
     let masters = match masters {

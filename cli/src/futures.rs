@@ -8,7 +8,7 @@ use libprocess::{Future, Promise};
 /// Blocks until the future resolves. Returns `None` if it was abandoned.
 pub(crate) fn wait_for<T: Send + 'static>(future: Future<T>) -> Option<T> {
     let (sender, receiver) = mpsc::channel();
-    future.settled(move |outcome| {
+    future.on_complete(move |outcome| {
         let _ = sender.send(outcome.ok());
     });
     receiver.recv().ok().flatten()
@@ -20,7 +20,7 @@ pub(crate) fn first<T: Send + 'static>(futures: impl IntoIterator<Item = Future<
     let promise = Arc::new(Mutex::new(Some(promise)));
     for future in futures {
         let promise = promise.clone();
-        future.settled(move |outcome| {
+        future.on_complete(move |outcome| {
             let taken = promise.lock().ok().and_then(|mut promise| promise.take());
             if let (Some(promise), Ok(value)) = (taken, outcome) {
                 promise.set(value);

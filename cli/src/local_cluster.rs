@@ -276,7 +276,7 @@ impl Cluster {
         let [Daemon { running: Some((node, master)), .. }] = &self.masters[..] else { return };
         let is_recovering = || matches!(master.serves().wait(RECOVERY_TIMEOUT), Ok(false));
         crate::poll::poll(RECOVERY_TIMEOUT, Duration::from_millis(1), is_recovering, |it| !it);
-        node.release_requests();
+        node.resume_requests();
     }
 
     fn start_master_on(
@@ -287,7 +287,7 @@ impl Cluster {
         let mut master = self.mesos.start_master(node, flags)?;
         let (_, abandoned) = Promise::new();
         let failed = self.failed.clone();
-        std::mem::replace(&mut master.fatal, abandoned).settled(move |why| {
+        std::mem::replace(&mut master.fatal, abandoned).on_complete(move |why| {
             // The future is abandoned when the cluster stops this master.
             if let Ok(why) = why
                 && let Some(promise) = failed.lock().ok().and_then(|mut promise| promise.take())

@@ -195,8 +195,8 @@ pub(crate) fn start(
     if let Some(ApiPort { node: port, .. }) = port {
         master.protect(&port);
         port.spawn(services::ID, Port(services.clone()))?;
-        port.release_requests();
-        node.wait(&services).settled(move |_| drop(port.shutdown()));
+        port.resume_requests();
+        node.wait(&services).on_complete(move |_| drop(port.shutdown()));
     }
     Ok(())
 }

@@ -348,7 +348,7 @@ impl SimulatedCluster {
         let answer = self.sim.request_with(node, method, path, headers, body.to_owned());
         let answered = Arc::new(Mutex::new(None));
         let answers = answered.clone();
-        answer.settled(move |answer| *answers.lock() = Some(answer.ok()));
+        answer.on_complete(move |answer| *answers.lock() = Some(answer.ok()));
         while answered.lock().is_none() && self.sim.now() < end {
             self.step(end);
         }

@@ -18,7 +18,7 @@ pub(super) fn detached<P: Process, A: Send + 'static>(
         caller.call(|_, ctx| {
             let answered = ctx.blocking(call);
             ctx.then(answered, |_, answered, ctx| {
-                promise.settle(answered);
+                promise.complete(answered);
                 ctx.terminate_self();
             });
         });

@@ -124,7 +124,7 @@ impl Registrars {
             let registrar = node.spawn(Id::prefix("registrar"), registrar)?;
             let info = MasterInfo { id: nth.to_string(), ..MasterInfo::default() };
             let sender = sender.clone();
-            registrar.dispatch(move |it, ctx| it.recover(info, ctx)).flatten().settled(move |result| {
+            registrar.dispatch(move |it, ctx| it.recover(info, ctx)).flatten().on_complete(move |result| {
                 // The other registrars never become leader; their futures fail at shutdown.
                 if let Ok(Ok(_)) = result {
                     let _ = sender.send(nth);

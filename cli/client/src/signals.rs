@@ -51,7 +51,7 @@ pub fn signalled_with_notice(
     let ((first, future), (second, repeated)) = (Promise::new(), Promise::new());
     ABORTS_ON_SIGINT.store(true, Ordering::SeqCst);
     on_signals(kinds, vec![first, second])?;
-    repeated.settled(|signal| {
+    repeated.on_complete(|signal| {
         if signal.is_ok() {
             exit_interrupted(&notice());
         }

@@ -135,7 +135,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     } else {
         services::start(&own_node, &master, queue, services.max_shipping_size, None, user)?;
     }
-    own_node.release_requests();
+    own_node.resume_requests();
     crate::name_services::warn_if_ignored();
     let version = mesos_http::VERSION;
     tracing::info!(version, address = %own_node.address(), id = master.info.id, masters, "master started");

@@ -50,7 +50,7 @@ impl Counted {
         Counted::new(name, n_failures, move || {
             let (n_waited, waited) = (waited.fetch_add(1, Ordering::Relaxed), waited.clone());
             if n_waited == 0 {
-                node.ping(&id).settled(move |_| waited.store(0, Ordering::Relaxed));
+                node.ping(&id).on_complete(move |_| waited.store(0, Ordering::Relaxed));
             }
             n_waited
         })

@@ -252,7 +252,7 @@ impl Cluster {
             let closed = node.shutdown_gracefully(LOCAL_STOP_TIMEOUT).outcome();
             closed.map(|closed| dropped.and(closed.map_err(ActorError::Node)))
         });
-        after(stopped, move || launcher.shutdown().outcome().map(|_| Ok(()))).settled(move |result| {
+        after(stopped, move || launcher.shutdown().outcome().map(|_| Ok(()))).on_complete(move |result| {
             let result = result.unwrap_or(Err(ActorError::Stopped));
             let before = std::mem::replace(&mut *phase.lock(), Phase::ShutDown(result.clone()));
             if let Phase::ShuttingDown(waiting) = before {

@@ -191,7 +191,7 @@ impl Agent {
         };
         let (host, exited) = Host::spawn(node, &request.task_id, types, request.proxy.clone())?;
         let (upid, events) = (host.upid().clone(), request.events.clone());
-        exited.settled(move |exited| {
+        exited.on_complete(move |exited| {
             if let Ok(Some(ending)) = exited {
                 events.call(InstanceEvent::Exited(ending));
             }
@@ -234,7 +234,7 @@ impl EmulatedScheduler {
                 }
                 scheduler.place();
             });
-            reply.settled(move |reply| _ = answered.call(reply));
+            reply.on_complete(move |reply| _ = answered.call(reply));
         }
         ctx.delay(PING_TIMEOUT, Self::ping);
     }

@@ -53,7 +53,7 @@ impl ActorTypes {
             let thread = ThreadLease::least_used();
             let actor =
                 ctx.spawn_dedicated_child(&format!("actor-{}", thread.0), start.name.as_str(), actor)?;
-            actor.exited().settled(|_| drop(thread));
+            actor.exited().on_complete(|_| drop(thread));
             Ok(Instance { upid: actor.upid().clone(), barrier: Box::new(move || actor.dispatch(|_, _| ())) })
         };
         self.0.insert(type_name::<P>(), (TypeId::of::<P>(), construct));

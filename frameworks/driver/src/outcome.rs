@@ -23,7 +23,7 @@ pub(super) struct OutcomeReceiver {
 impl OutcomeReceiver {
     pub(super) fn of(outcome: Future<Outcome>) -> OutcomeReceiver {
         let (sender, receiver) = channel();
-        outcome.settled(move |outcome| {
+        outcome.on_complete(move |outcome| {
             // Fails only when the driver's handle was dropped.
             let _ = sender.send(outcome.unwrap_or_else(|_| actor_terminated()));
         });

@@ -117,7 +117,7 @@ pub fn wait_for_result<S: Scheduler, T: Send + 'static, E: Send + 'static>(
 ) -> Result<T, E> {
     let (sender, receiver) = channel();
     // Fails only when the run was cancelled.
-    result.settled(move |result| _ = sender.send(result));
+    result.on_complete(move |result| _ = sender.send(result));
     let result = loop {
         match receiver.recv_timeout(CANCEL_POLL) {
             Ok(Ok(result)) => break result,

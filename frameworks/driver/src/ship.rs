@@ -63,7 +63,7 @@ struct Server(Node);
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.0.shutdown().settled(drop);
+        self.0.shutdown().on_complete(drop);
     }
 }
 

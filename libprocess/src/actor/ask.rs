@@ -86,7 +86,7 @@ impl<R: Message> IntoReply<R> for R {
 impl<R: Message> IntoReply<R> for Future<R> {
     fn send<P: Process>(self, to: Upid, ctx: &mut Context<P>) {
         let (upid, trace, job) = (ctx.upid().clone(), crate::actor::trace::current(), ctx.job());
-        self.settled(move |reply| match (reply, upid.node()) {
+        self.on_complete(move |reply| match (reply, upid.node()) {
             (Ok(reply), Some(node)) => {
                 // Sent from here, because the process may be about to exit.
                 crate::actor::trace::within(trace, || node.send(&upid, &to, reply));
@@ -192,7 +192,7 @@ impl NodeInner {
         promise.on_discard(move || {
             _ = node.upgrade().map(|node| node.finish_ask(token, Err(FutureError::Discarded)))
         });
-        let complete = Box::new(move |reply: Result<Event, _>| promise.settle(reply.and_then(read_reply)));
+        let complete = Box::new(move |reply: Result<Event, _>| promise.complete(reply.and_then(read_reply)));
         let from = self.start_ask(token, asker, to, timeout, complete);
         self.send(&from, to, request);
         future

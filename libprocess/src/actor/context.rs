@@ -199,7 +199,7 @@ impl<P: Process> Context<P> {
         f: impl FnOnce(&mut P, Result<T, FutureError>, &mut Context<P>) + Send + 'static,
     ) {
         let (upid, trace, job) = (self.upid.clone(), trace::current(), self.job());
-        future.settled(move |result| {
+        future.on_complete(move |result| {
             let event = Event::continuation::<P>(move |process, ctx| {
                 ctx.work.job = Some(job);
                 f(process, result, ctx);
@@ -218,7 +218,7 @@ impl<P: Process> Context<P> {
         let (promise, mapped) = Promise::new();
         promise.forward_discard(future.discarder());
         self.then(future, move |process, result, ctx| {
-            promise.settle(result.map(|value| f(process, value, ctx)))
+            promise.complete(result.map(|value| f(process, value, ctx)))
         });
         mapped
     }

@@ -113,7 +113,7 @@ impl<P: Process> Context<P> {
         if let Some(announce) = announce {
             let (pause, (promise, confirmed)) = (self.pause(), Promise::new());
             announce.call(Some(promise));
-            confirmed.settled(move |_| drop(pause));
+            confirmed.on_complete(move |_| drop(pause));
         }
     }
 
@@ -278,7 +278,8 @@ impl GroupSync {
                 if waiters.is_empty() {
                     return sync.announce_to_all(ctx);
                 }
-                sync.exchange(true, ctx).settled(|_| waiters.into_iter().for_each(|waiter| waiter.set(())));
+                sync.exchange(true, ctx)
+                    .on_complete(|_| waiters.into_iter().for_each(|waiter| waiter.set(())));
             });
         }
         self.queued.get_or_insert_default().extend(waiter);

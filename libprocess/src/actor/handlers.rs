@@ -335,8 +335,8 @@ impl<P: Process> Handlers<P> {
                 http::Answer::Now(response) => promise.set(response),
                 http::Answer::Later(future) => {
                     let job = ctx.job();
-                    future.settled(move |response| {
-                        promise.settle(response);
+                    future.on_complete(move |response| {
+                        promise.complete(response);
                         drop(job);
                     });
                 }

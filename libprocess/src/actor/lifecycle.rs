@@ -160,7 +160,7 @@ impl NodeInner {
         let children = self.wait_or_abandon(children);
         let (node, upid) = (self.weak(), upid.clone());
         let late_failure = children.map(|()| returned.unwrap_or_else(|| Future::ready(None))).flatten();
-        late_failure.settled(move |late_failure| {
+        late_failure.on_complete(move |late_failure| {
             if let Some((node, late_failure)) = node.upgrade().zip(late_failure.ok()) {
                 node.unregister(&upid, late_failure.filter(|_| reason.is_normal()).unwrap_or(reason));
             }

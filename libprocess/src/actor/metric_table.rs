@@ -31,7 +31,7 @@ pub(crate) enum Metric {
 pub enum Queued {
     /// Messages from any node.
     Messages,
-    /// Calls: dispatches, timers and settled futures.
+    /// Calls: dispatches, timers and completed futures.
     Dispatches,
     /// HTTP requests.
     Requests,

@@ -280,7 +280,7 @@ impl NodeInner {
         let (elapsed, source) = Promise::new();
         let timer = self.environment.schedule(duration, None, Box::new(move || elapsed.set(())));
         promise.on_discard(move || _ = timer.cancel());
-        source.settled(move |result| promise.settle(result));
+        source.on_complete(move |result| promise.complete(result));
         future
     }
 

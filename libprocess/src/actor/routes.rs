@@ -75,7 +75,7 @@ impl NodeInner {
         self.http.is_held.send_replace(hold);
     }
 
-    pub(crate) async fn requests_released(&self) {
+    pub(crate) async fn requests_resumed(&self) {
         if *self.http.is_held.borrow() {
             // Cannot fail, because `self` owns the sender.
             let _ = self.http.is_held.subscribe().wait_for(|is_held| !is_held).await;

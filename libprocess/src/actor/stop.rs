@@ -97,15 +97,15 @@ impl NodeInner {
         let (node, (promise, future)) = (self.clone(), Promise::new());
         let began = self.environment.now();
         let left = move |node: &Self| timeout.saturating_sub(node.environment.now().saturating_since(began));
-        self.drain_http(timeout / 2).settled(move |drained| {
-            node.stop_all(node.roots(), left(&node)).settled(move |stopped| {
+        self.drain_http(timeout / 2).on_complete(move |drained| {
+            node.stop_all(node.roots(), left(&node)).on_complete(move |stopped| {
                 node.transport().inspect(|transport| transport.flush_within(left(&node)));
-                node.shutdown().settled(move |closed| {
+                node.shutdown().on_complete(move |closed| {
                     let flushed = match node.transport().map_or(0, |transport| transport.n_unflushed()) {
                         0 => Ok(()),
                         n => Err(FutureError::Stop(StopError::Unflushed(n))),
                     };
-                    promise.settle(stopped.and(drained).and(closed).and(flushed));
+                    promise.complete(stopped.and(drained).and(closed).and(flushed));
                 });
             });
         });
@@ -152,11 +152,11 @@ impl NodeInner {
         stop_in_turn(roots);
 
         let (promise, future) = Promise::new();
-        Future::select([exited, terminated.flatten().map(|()| false)]).settled(move |has_exited| {
+        Future::select([exited, terminated.flatten().map(|()| false)]).on_complete(move |has_exited| {
             if !matches!(has_exited, Ok((_, true))) {
                 report.add(StopError::Stuck);
             }
-            promise.settle(report.result());
+            promise.complete(report.result());
         });
         future
     }
@@ -166,7 +166,7 @@ fn stop_in_turn(mut roots: Vec<Upid>) {
     while let Some(root) = roots.pop() {
         if let Some(node) = root.node().filter(|_| !root.has_exited()) {
             stop_tree(root.clone());
-            return node.wait_for_instances([&root]).settled(|_| stop_in_turn(roots));
+            return node.wait_for_instances([&root]).on_complete(|_| stop_in_turn(roots));
         }
     }
 }
@@ -175,14 +175,14 @@ fn stop_in_turn(mut roots: Vec<Upid>) {
 fn stop_tree(upid: Upid) {
     let (promise, drained) = Promise::new();
     upid.post(Event::Drain(promise));
-    drained.settled(move |drained| {
+    drained.on_complete(move |drained| {
         let (Ok(was_quiet), Some(node)) = (drained, upid.node()) else { return };
         match node.newest_child_of(&upid) {
             _ if !was_quiet => stop_tree(upid),
             None => upid.terminate(),
             Some(child) => {
                 stop_tree(child.clone());
-                node.wait_for_instances([&child]).settled(|_| stop_tree(upid));
+                node.wait_for_instances([&child]).on_complete(|_| stop_tree(upid));
             }
         }
     });

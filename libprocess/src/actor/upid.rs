@@ -641,7 +641,7 @@ impl<P: Process> Pid<P> {
         self.post_call(move |process, ctx| match catch_panic(|| f(process, ctx)) {
             Ok(value) => promise.set(value),
             Err(panic) => {
-                promise.settle(Err(panic.clone().into()));
+                promise.complete(Err(panic.clone().into()));
                 panic.resume()
             }
         });

@@ -37,7 +37,7 @@ impl<P: Process> Context<P> {
         let (promise, future) = Promise::new();
         let (upid, held) = (self.upid.clone(), (self.job(), self.running()));
         self.node().environment().blocking(Box::new(move || {
-            promise.settle(catch_panic(work).map_err(|panic| work_panicked(&upid, panic)));
+            promise.complete(catch_panic(work).map_err(|panic| work_panicked(&upid, panic)));
             drop(held);
         }));
         future
@@ -73,7 +73,7 @@ impl<P: Process> Context<P> {
         let (upid, held) = (self.upid.clone(), (job, self.running()));
         self.node().environment().spawn_task(Box::pin(async move {
             if let Ok(result) = Abortable::new(AssertUnwindSafe(task).catch_unwind(), registration).await {
-                promise.settle(result.map_err(|payload| work_panicked(&upid, Panic::caught(payload))));
+                promise.complete(result.map_err(|payload| work_panicked(&upid, Panic::caught(payload))));
             }
             drop(held);
         }));

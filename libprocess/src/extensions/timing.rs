@@ -18,7 +18,7 @@ impl<P: Process> Context<P> {
         let (elapsed, source) = Promise::new();
         let timer = self.delay(duration, move |_, _| elapsed.set(()));
         promise.on_discard(move || _ = timer.cancel());
-        source.settled(move |result| promise.settle(result));
+        source.on_complete(move |result| promise.complete(result));
         future
     }
 
@@ -32,14 +32,14 @@ impl<P: Process> Context<P> {
         let promise = Arc::new(Mutex::new(Some(promise)));
         let complete = move |result| {
             let promise = promise.lock().take();
-            promise.map(|promise| promise.settle(result))
+            promise.map(|promise| promise.complete(result))
         };
         let expire = complete.clone();
         let timer = self.timeout(timeout, move |_, _| {
             expire(Err(FutureError::TimedOut(timeout)));
             source.discard();
         });
-        future.settled(move |result| {
+        future.on_complete(move |result| {
             timer.cancel();
             complete(result);
         });
@@ -102,7 +102,7 @@ impl<P: Process, T: Send + 'static, R: Send + 'static> Loop<P, T, R> {
             match result.map(|value| (self.finish)(process, value, ctx)) {
                 Ok(ControlFlow::Continue(())) => self.iterate(process, ctx),
                 Ok(ControlFlow::Break(value)) => self.promise.set(value),
-                Err(error) => self.promise.settle(Err(error)),
+                Err(error) => self.promise.complete(Err(error)),
             }
         });
     }

@@ -1,6 +1,6 @@
 //! Runs the callbacks of futures on a bounded stack.
 //!
-//! A callback usually settles the next future of a chain, which runs the next callback. A long chain would
+//! A callback usually completes the next future of a chain, which runs the next callback. A long chain would
 //! overflow the stack, so callbacks beyond a fixed depth are queued, and the outermost callback runs them.
 
 use std::cell::{Cell, RefCell};

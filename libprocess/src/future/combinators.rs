@@ -7,23 +7,23 @@ use parking_lot::Mutex;
 use super::{Discarder, Future, FutureError, Promise};
 
 impl<T: Send + 'static> Future<T> {
-    /// Returns a future that `f` settles, given this future's result.
+    /// Returns a future that `f` completes, given this future's result.
     fn chain<U: Send + 'static>(
         self,
         f: impl FnOnce(Result<T, FutureError>, Promise<U>) + Send + 'static,
     ) -> Future<U> {
         let (promise, future) = Promise::new();
         promise.forward_discard(self.discarder());
-        self.settled(move |result| f(result, promise));
+        self.on_complete(move |result| f(result, promise));
         future
     }
 
-    /// Maps the value with `f`, which runs like a [`settled`](Self::settled) callback. If `f` panics, the new future
+    /// Maps the value with `f`, which runs like an [`on_complete`](Self::on_complete) callback. If `f` panics, the new future
     /// fails with [`FutureError::Panicked`].
     pub fn map<U: Send + 'static>(self, f: impl FnOnce(T) -> U + Send + 'static) -> Future<U> {
         self.chain(move |result, promise| match result {
             Ok(value) => promise.set_with(|| f(value)),
-            Err(error) => promise.settle(Err(error)),
+            Err(error) => promise.complete(Err(error)),
         })
     }
 
@@ -44,11 +44,11 @@ impl<T: Send + 'static> Future<T> {
         let join = Arc::new(Mutex::new(Join { missing: futures.len(), values, promise: Some(promise) }));
         for (index, future) in futures.into_iter().enumerate() {
             let join = join.clone();
-            future.settled(move |result| {
+            future.on_complete(move |result| {
                 let finished = join.lock().add(index, result);
-                // The lock is released, because settling a promise runs user code.
+                // The lock is released, because completing a promise runs user code.
                 if let Some((promise, values)) = finished {
-                    promise.settle(values);
+                    promise.complete(values);
                 }
             });
         }
@@ -73,7 +73,7 @@ impl<T: Send + 'static> Future<T> {
         let race = Arc::new(Mutex::new((futures.len(), Some(promise))));
         for (index, future) in futures.into_iter().enumerate() {
             let (race, sources) = (race.clone(), sources.clone());
-            future.settled(move |result| {
+            future.on_complete(move |result| {
                 let winner = {
                     let (n_pending, promise) = &mut *race.lock();
                     *n_pending -= 1;
@@ -81,7 +81,7 @@ impl<T: Send + 'static> Future<T> {
                 };
                 if let Some(promise) = winner {
                     sources.iter().for_each(Discarder::discard);
-                    promise.settle(result.map(|value| (index, value)));
+                    promise.complete(result.map(|value| (index, value)));
                 }
             });
         }
@@ -124,7 +124,7 @@ impl<T: Send + 'static> Future<Future<T>> {
     pub fn flatten(self) -> Future<T> {
         self.chain(|result, promise| match result {
             Ok(inner) => promise.follow(inner),
-            Err(error) => promise.settle(Err(error)),
+            Err(error) => promise.complete(Err(error)),
         })
     }
 }

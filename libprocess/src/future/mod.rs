@@ -139,11 +139,11 @@ impl<T: Send + 'static> Promise<T> {
 
     /// Fulfills the promise. Any callback on the future runs on the calling thread.
     pub fn set(self, value: T) {
-        self.settle(Ok(value));
+        self.complete(Ok(value));
     }
 
     /// Fulfills the promise, or fails it.
-    pub fn settle(mut self, result: Result<T, FutureError>) {
+    pub fn complete(mut self, result: Result<T, FutureError>) {
         if let Some(shared) = self.0.take() {
             shared.complete(State::Complete(Some(result)));
         }
@@ -151,13 +151,13 @@ impl<T: Send + 'static> Promise<T> {
 
     /// Fulfills the promise with the result of `compute`, or fails it with its panic.
     pub(crate) fn set_with(self, compute: impl FnOnce() -> T) {
-        self.settle(catch_panic(compute).map_err(Panic::logged));
+        self.complete(catch_panic(compute).map_err(Panic::logged));
     }
 
-    /// Settles this promise with the result of `future`. If this promise's future is discarded, so is `future`.
+    /// Completes this promise with the result of `future`. If this promise's future is discarded, so is `future`.
     pub fn follow(self, future: Future<T>) {
         self.forward_discard(future.discarder());
-        future.settled(move |result| self.settle(result));
+        future.on_complete(move |result| self.complete(result));
     }
 
     /// Calls `stop` if the future is [discarded](Future::discard) before it has a value: at once if it already
@@ -227,7 +227,7 @@ impl<T: Send> Discard for Shared<T> {
 pub struct Discarder(Weak<dyn Discard>);
 
 impl Discarder {
-    /// Discards the future, unless it is already settled.
+    /// Discards the future, unless it is already complete.
     pub fn discard(&self) {
         if let Some(shared) = self.0.upgrade() {
             shared.discard();
@@ -250,13 +250,13 @@ impl<T: Send + 'static> Future<T> {
     /// A future that has already failed.
     pub fn failed(error: FutureError) -> Future<T> {
         let (promise, future) = Promise::new();
-        promise.settle(Err(error));
+        promise.complete(Err(error));
         future
     }
 
-    /// Calls `f` with the result: immediately if the future is settled, otherwise on the thread that settles
+    /// Calls `f` with the result: immediately if the future is complete, otherwise on the thread that completes
     /// it. In an actor, use [`Context::then`](crate::Context::then), which runs `f` on the actor.
-    pub fn settled(self, f: impl FnOnce(Result<T, FutureError>) + Send + 'static) {
+    pub fn on_complete(self, f: impl FnOnce(Result<T, FutureError>) + Send + 'static) {
         let mut state = self.0.state.lock();
         if let State::Pending { callback, .. } = &mut *state {
             *callback = Some(Box::new(move |result| callbacks::run(Box::new(move || f(result)))));
@@ -283,7 +283,7 @@ impl<T: Send + 'static> Future<T> {
         Discarder(shared)
     }
 
-    /// Blocks the current thread until the future is settled, for at most `at_most`.
+    /// Blocks the current thread until the future is complete, for at most `at_most`.
     ///
     /// Never call this in a handler: it would block every process on the same arbiter, and can deadlock with
     /// the process that sets the value.

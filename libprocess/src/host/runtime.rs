@@ -64,7 +64,7 @@ impl Runtime {
             .map_err(|_| RuntimeError(std::io::Error::other("the first thread exited during startup")))
     }
 
-    /// Runs a single-worker runtime on the current thread until the future returned by `start` is settled.
+    /// Runs a single-worker runtime on the current thread until the future returned by `start` is complete.
     /// Intended for small programs with many instances, where each extra thread costs time and memory. A slow handler
     /// delays everything there, including timers, and is not reported.
     ///

@@ -50,6 +50,6 @@ impl ObservedRequest {
 }
 
 /// Called with each request and its response, on an HTTP thread. It must not block; if it returns a future, the
-/// response is sent when that future has settled. The response is `None` if the connection closed first, in which
+/// response is sent when that future is complete. The response is `None` if the connection closed first, in which
 /// case the request may still take effect.
 pub type Observer = Arc<dyn Fn(&ObservedRequest, Option<&Response>) -> Option<Future<()>> + Send + Sync>;

@@ -24,7 +24,7 @@ pub struct WebSocket(BodyWriter);
 impl WebSocket {
     /// Accepts a WebSocket upgrade request. The handler must return the resulting response.
     ///
-    /// `receive` is called with each text message. The next message is read only once its future is settled,
+    /// `receive` is called with each text message. The next message is read only once its future is complete,
     /// which applies backpressure to the client.
     ///
     /// # Errors

@@ -178,7 +178,7 @@ pub(super) fn take(table: &MetricTable, timeout: Option<Duration>) -> Future<Sna
             Some(_) => {
                 let waiting = upid.queue_contents(0);
                 let upid = upid.clone();
-                waiting.settled(move |events| {
+                waiting.on_complete(move |events| {
                     if let Ok(events) = events {
                         let sample = |(name, kind): (Arc<str>, Queued)| Sample {
                             name,

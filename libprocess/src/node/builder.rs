@@ -137,7 +137,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Makes HTTP requests wait until [`Node::release_requests`], so that a client that connects during startup
+    /// Makes HTTP requests wait until [`Node::resume_requests`], so that a client that connects during startup
     /// gets a late response instead of an error. Messages are not delayed.
     pub fn hold_requests(mut self, hold: bool) -> NodeBuilder {
         self.holds_requests = hold;

@@ -121,7 +121,7 @@ impl Node {
 
     /// Starts serving the HTTP requests that [`NodeBuilder::hold_requests`] delays. Idempotent.
     #[cfg(feature = "http")]
-    pub fn release_requests(&self) {
+    pub fn resume_requests(&self) {
         self.inner.hold_requests(false);
     }
 

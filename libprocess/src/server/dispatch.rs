@@ -191,7 +191,7 @@ async fn answer_with_body(
         let refusal = Response::text(StatusCode::SERVICE_UNAVAILABLE, "This node is shutting down.");
         return Err(refusal.header("Connection", "close"));
     }
-    node.requests_released().await;
+    node.requests_resumed().await;
     let target = find(&node, raw).await.and_then(|target| match port {
         Port::Routes if Id::from(target.upid.id()).checked().is_err() => {
             Err(Response::new(StatusCode::NOT_FOUND))

@@ -239,7 +239,7 @@ impl Simulation {
         self.wait(reply, timeout)
     }
 
-    /// Runs the simulation until `future` is settled.
+    /// Runs the simulation until `future` is complete.
     ///
     /// # Errors
     ///

@@ -279,7 +279,7 @@ impl<'a> Network<'a> {
         state.injects(true, format_args!("{action} {one} and {other}"))
     }
 
-    /// Holds back everything that arrives at `to` from `from`, until it is released. Use it to force a race. Unlike
+    /// Holds back everything that arrives at `to` from `from`, until [`resume`](Self::resume). Use it to force a race. Unlike
     /// with a [cut](Self::cut), nothing is lost, and neither node becomes unresponsive.
     pub fn hold(&mut self, from: SimNode, to: SimNode) -> &mut Self {
         self.world.state.lock().network.held.entry((from.0, to.0)).or_default();
@@ -294,7 +294,7 @@ impl<'a> Network<'a> {
     }
 
     /// Delivers the oldest [held](Self::hold) message, and keeps holding the others. Returns false if none is held.
-    pub fn release_next(&mut self, from: SimNode, to: SimNode) -> bool {
+    pub fn deliver_next(&mut self, from: SimNode, to: SimNode) -> bool {
         loop {
             let next =
                 self.world.state.lock().network.held.get_mut(&(from.0, to.0)).and_then(VecDeque::pop_front);
@@ -308,8 +308,8 @@ impl<'a> Network<'a> {
     }
 
     /// Delivers all [held](Self::hold) messages in order, and stops holding.
-    pub fn release(&mut self, from: SimNode, to: SimNode) -> &mut Self {
-        while self.release_next(from, to) {}
+    pub fn resume(&mut self, from: SimNode, to: SimNode) -> &mut Self {
+        while self.deliver_next(from, to) {}
         self.world.state.lock().network.held.remove(&(from.0, to.0));
         self
     }

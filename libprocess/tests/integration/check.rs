@@ -65,7 +65,7 @@ fn every_lost_message_is_logged_once() {
 }
 
 #[test]
-fn held_messages_are_released_in_order() {
+fn held_messages_are_delivered_in_order() {
     let (mut sim, [a, b]) = simulation();
     let (inbox, received) = Inbox::<u32>::new();
     let inbox = sim.spawn(b, "inbox", inbox).unwrap();
@@ -76,9 +76,9 @@ fn held_messages_are_released_in_order() {
     sim.network().hold(a, b);
     (1..=3_u32).for_each(|n| sim.send(a, &inbox, n));
     assert_eq!((run(&mut sim), sim.network().held(a, b)), (vec![], vec![u32::name().to_owned(); 3]));
-    sim.network().release_next(a, b);
+    sim.network().deliver_next(a, b);
     assert_eq!(run(&mut sim), [1]);
-    sim.network().release(a, b);
+    sim.network().resume(a, b);
     sim.send(a, &inbox, 4_u32);
     assert_eq!(run(&mut sim), [2, 3, 4]);
 }

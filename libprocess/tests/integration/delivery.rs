@@ -30,7 +30,7 @@ fn wait_resolves_when_a_remote_process_exits_and_not_before() {
     let (here, there) = (listening(), listening());
     let (inbox, received) = Inbox::<u32>::spawn(&there);
     let (exited, has_exited) = channel();
-    here.wait(&inbox).settled(move |result| exited.send(result).unwrap());
+    here.wait(&inbox).on_complete(move |result| exited.send(result).unwrap());
     here.send(&inbox, 1_u32);
     received.recv_timeout(SOON).unwrap();
     assert!(has_exited.try_recv().is_err());

@@ -16,7 +16,7 @@ fn a_value_passes_through_map_and_flatten() {
 }
 
 #[test]
-fn a_settled_future_does_not_overtake_what_its_producer_sent_before() {
+fn a_complete_future_does_not_overtake_what_its_producer_sent_before() {
     let (tell, told) = mpsc::channel();
     let node = Node::local().unwrap();
     let process = node.spawn("idle", crate::support::Idle).unwrap();
@@ -59,7 +59,7 @@ fn promise_is_not_cancelled_while_its_future_or_callback_exists() {
     let (promise, future) = Promise::new();
     assert!(!promise.is_cancelled());
     let (tell, told) = mpsc::channel();
-    future.settled(move |result: Result<u64, _>| tell.send(result).unwrap());
+    future.on_complete(move |result: Result<u64, _>| tell.send(result).unwrap());
     assert!(!promise.is_cancelled(), "the future is gone, but a callback waits");
     promise.set(1);
     assert_eq!(told.recv(), Ok(Ok(1)));

@@ -326,7 +326,7 @@ fn a_graceful_shutdown_waits_for_a_peer_that_does_not_read_or_reports_it() {
         let (done, results) = mpsc::channel();
         sender
             .shutdown_gracefully(if resumes { SOON } else { 3 * SECOND })
-            .settled(move |it| _ = done.send(it));
+            .on_complete(move |it| _ = done.send(it));
         if resumes {
             // Longer than a plain shutdown waits.
             assert!(results.recv_timeout(6 * SECOND).is_err());

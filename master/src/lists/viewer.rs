@@ -105,8 +105,8 @@ impl Viewer {
         let (snapshot, now) = (Arc::new(snapshot), ctx.wall_time().as_secs_f64());
         let (monotonic, clocks) = (ctx.now(), self.skew.offsets.clone());
         let (promise, seen) = Promise::new();
-        roles.settled(move |roles| {
-            masters.settled(move |masters| {
+        roles.on_complete(move |roles| {
+            masters.on_complete(move |masters| {
                 // An error means that the allocator or the registrar has terminated, so the process is about
                 // to exit.
                 if let (Ok(roles), Ok((masters, stores))) = (roles, masters) {

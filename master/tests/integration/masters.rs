@@ -184,7 +184,7 @@ impl SimulatedMasterGroup {
 
     fn get(&mut self, n: usize, path: &str) -> Option<Response> {
         let (tell, told) = std::sync::mpsc::channel();
-        self.sim.request(self.nodes[n], Method::GET, path, "").settled(move |response| {
+        self.sim.request(self.nodes[n], Method::GET, path, "").on_complete(move |response| {
             let _ = tell.send(response);
         });
         // Some responses are rendered on another thread.

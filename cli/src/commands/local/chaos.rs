@@ -48,10 +48,10 @@ pub(crate) fn run(
 ) -> anyhow::Result<ExitCode> {
     let (sender, events) = mpsc::channel();
     let on_interrupt = sender.clone();
-    interrupted.settled(move |_| drop(on_interrupt.send(Event::Interrupted)));
+    interrupted.on_complete(move |_| drop(on_interrupt.send(Event::Interrupted)));
     let on_failure = sender.clone();
     if let Some(fatal) = cluster.fatal() {
-        fatal.settled(move |why| drop(why.map(|why| on_failure.send(Event::Failed(why)))));
+        fatal.on_complete(move |why| drop(why.map(|why| on_failure.send(Event::Failed(why)))));
     }
     let cancel = Cancel::new();
     let (masters, cancelled) = (cluster.masters()?, cancel.clone());

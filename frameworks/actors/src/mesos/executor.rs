@@ -130,7 +130,7 @@ impl ActorExecutor {
 
     fn kill(&mut self, calls: &mut Calls) {
         let Some(Instance { task_id, node, host, .. }) = &self.instance else { return };
-        node.stop(host, GRACE_PERIOD).settled(drop);
+        node.stop(host, GRACE_PERIOD).on_complete(drop);
         let task_id = task_id.clone();
         calls.timeout(GRACE_PERIOD, |executor, calls| {
             executor.report(task_id, TaskState::TaskKilled, None, None, calls)

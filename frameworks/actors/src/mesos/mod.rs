@@ -116,14 +116,15 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), 
         let why = launcher.driver.with(|scheduler, _| scheduler.why_no_master.take()).wait(timeout);
         Err(ConnectError::NoMaster(why.ok().flatten().unwrap_or(no_answer)))
     });
-    registered.inspect_err(|_| Future::all([launcher.shutdown(), actors_node.shutdown()]).settled(drop))?;
+    registered
+        .inspect_err(|_| Future::all([launcher.shutdown(), actors_node.shutdown()]).on_complete(drop))?;
     Ok((actors_node, launcher))
 }
 
 impl Launcher for MesosLauncher {
     fn launch(&self, request: LaunchRequest) {
         let events = request.events.clone();
-        self.driver.with(|scheduler, calls| scheduler.launch(request, calls)).settled(move |queued| {
+        self.driver.with(|scheduler, calls| scheduler.launch(request, calls)).on_complete(move |queued| {
             if queued.is_err() {
                 events.call(InstanceEvent::FrameworkRemoved("its driver has stopped".to_owned()));
             }
@@ -131,7 +132,7 @@ impl Launcher for MesosLauncher {
     }
 
     fn kill(&self, task_id: String) {
-        self.driver.with(move |scheduler, calls| scheduler.kill(&task_id, calls)).settled(drop);
+        self.driver.with(move |scheduler, calls| scheduler.kill(&task_id, calls)).on_complete(drop);
     }
 
     fn shutdown(&self) -> Future<()> {

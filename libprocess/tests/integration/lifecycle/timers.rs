@@ -109,7 +109,7 @@ fn a_timers_destructor_may_use_timers_when_the_node_shuts_down() {
     pid.dispatch(move |_, ctx| ctx.delay(hour, move |_: &mut Idle, _| promise.set(()))).wait(SOON).unwrap();
     let other = pid.dispatch(move |_, ctx| ctx.delay(hour, |_: &mut Idle, _| ())).wait(SOON).unwrap();
     let (tell, told) = mpsc::channel();
-    future.settled(move |_| {
+    future.on_complete(move |_| {
         other.cancel();
         tell.send(()).unwrap();
     });

@@ -251,7 +251,7 @@ fn the_next_leader_has_what_the_last_one_acknowledged() {
             let elected = elected.clone();
             let recovered =
                 pid.dispatch(|registrar, ctx| registrar.recover(Default::default(), ctx)).flatten();
-            recovered.settled(move |registry| {
+            recovered.on_complete(move |registry| {
                 if let Ok(Ok(registry)) = registry {
                     elected.send((n, registry)).ok();
                 }

@@ -70,6 +70,6 @@ impl Group {
         self.sim
             .dispatch(&pid, move |registrar, ctx| registrar.apply(operation, ctx))
             .flatten()
-            .settled(move |result| *answer.lock() = Some(result.map_err(|_| ())));
+            .on_complete(move |result| *answer.lock() = Some(result.map_err(|_| ())));
     }
 }

@@ -31,7 +31,7 @@ impl Group {
         let answered = Arc::clone(&answer);
         let pid = self.pids[n].clone().unwrap();
         let asked = self.sim.dispatch(&pid, change).flatten();
-        asked.settled(move |result| *answered.lock() = result.ok());
+        asked.on_complete(move |result| *answered.lock() = result.ok());
         let deadline = self.sim.now() + Duration::from_secs(60);
         while answer.lock().is_none() {
             assert!(self.sim.now() < deadline, "no answer: {}", self.describe());

@@ -155,6 +155,6 @@ impl Group {
                 Goal::Transfer(n) => registrar.transfer(at(n), ctx),
             })
             .flatten()
-            .settled(move |result| *answer.lock() = Some(result.map_err(|_| ())));
+            .on_complete(move |result| *answer.lock() = Some(result.map_err(|_| ())));
     }
 }

@@ -106,7 +106,7 @@ fn a_follower_names_the_leader() {
         .sim
         .dispatch(&follower, |registrar, ctx| registrar.apply(operation, ctx))
         .flatten()
-        .settled(move |result| *answered.lock() = result.ok());
+        .on_complete(move |result| *answered.lock() = result.ok());
     group.run_for(Duration::from_millis(100));
     assert_eq!(answer.lock().take(), Some(Err(RegistrarError::NotLeading { leader: leader_upid })));
 }
@@ -124,7 +124,7 @@ fn many_operations_can_wait_at_once() {
         let asked = group.sim.dispatch(&pid, move |registrar, ctx| {
             registrar.apply(Operation::from(RegistryOperation::AdmitAgent(info)), ctx)
         });
-        asked.flatten().settled(move |result| outcomes.lock().push(result.ok()));
+        asked.flatten().on_complete(move |result| outcomes.lock().push(result.ok()));
     }
     group.run_for(Duration::from_secs(5));
     let outcomes = outcomes.lock();

@@ -83,7 +83,7 @@ fn requests_wait_while_the_lease_of_a_leader_is_interrupted() {
     );
     let (tell, told) = std::sync::mpsc::channel();
     let answer = world.sim.request_with(node, Method::POST, "/api/v1/scheduler", headers, call);
-    answer.settled(move |response| drop(tell.send(response)));
+    answer.on_complete(move |response| drop(tell.send(response)));
     world.sim.run_for(Duration::from_millis(50));
     assert!(!may_act(&mut world), "it waits");
     assert!(told.try_recv().is_err(), "it waits");

@@ -124,7 +124,7 @@ impl Api {
         let host = if path.starts_with("/v") { services::ID } else { mesos_batch::ID };
         let (sender, answers) = mpsc::channel();
         let answer = self.simulation.request(self.node, method, &format!("/{host}{path}"), body);
-        answer.settled(move |answer| _ = sender.send(answer));
+        answer.on_complete(move |answer| _ = sender.send(answer));
         let mut answer = None;
         let waited = self.simulation.run_until(Duration::from_secs(60), |_| {
             answer = answers.try_recv().ok();

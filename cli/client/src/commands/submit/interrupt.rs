@@ -23,7 +23,7 @@ pub(super) fn catch(queue: &QueueSession, job: Option<JobId>) -> anyhow::Result<
         let queue = queue.with_timeout(std::time::Duration::MAX);
         // On a thread of its own, so that a second Ctrl-C exits while no master responds.
         signalled_with_notice(vec![SignalKind::interrupt()], notice)?
-            .settled(move |_| _ = std::thread::spawn(move || cancel(&queue)));
+            .on_complete(move |_| _ = std::thread::spawn(move || cancel(&queue)));
     }
     Ok(())
 }
