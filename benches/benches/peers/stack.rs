@@ -80,7 +80,7 @@ pub(crate) fn on_mesos(results: &mut Results) -> Result<()> {
     let images = cluster.dir.path().join("images");
     std::fs::create_dir(&images)?;
     image().save(&images.join("bench:latest.tar"));
-    // Docker has the image already.
+    // Both systems have run the image once before they are timed.
     cluster.ok(&["execute", "--image=bench:latest", "--", "/bin/sleep", "0"]);
     measure(results, "Mesos", |file| {
         cluster.ok(&["deploy", file, "--stack=bench", "--yes", "--no-wait"]);
@@ -104,11 +104,13 @@ pub(crate) fn on_swarm(results: &mut Results) -> Result<()> {
     let cgroup = format!("mesos-bench-swarm-{}", std::process::id());
     let docker = Docker::start(&shell.directory, &cgroup, &image().layers[0])?;
     docker.call(&["swarm", "init", "--advertise-addr=127.0.0.2"])?;
-    measure(results, "Swarm", |file| {
+    docker.call(&["run", "--rm", "bench", "/bin/sleep", "0"])?;
+    let measured = measure(results, "Swarm", |file| {
         docker.call(&["stack", "deploy", "--resolve-image=never", "--compose-file", file, "bench"])?;
         Ok(())
-    })?;
+    });
     docker.call(&["swarm", "leave", "--force"])?;
     drop(docker);
-    until("Swarm's containers have exited", || Ok(remove_cgroups(&cgroup)))
+    until("Swarm's containers have exited", || Ok(remove_cgroups(&cgroup)))?;
+    measured
 }

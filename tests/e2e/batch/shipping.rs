@@ -251,7 +251,7 @@ fn a_task_without_its_own_output_fails_and_no_dependent_starts() {
         mesos submit -d --name=b --after=a -- 'echo started' >&2; mesos promote a >&2
         mesos wait a > ../summary 2>&1 || grep -o '2 succeeded, 1 failed' ../summary
         mesos why a 2>&1 | grep -om1 'has not written its output `o2`'
-        mesos wait b 2> /dev/null || echo cancelled");
+        mesos wait b 2>&1 | grep -o cancelled");
     assert_eq!(output, "2 succeeded, 1 failed\nhas not written its output `o2`\ncancelled\n");
 }
 
