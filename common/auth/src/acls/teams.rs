@@ -199,6 +199,11 @@ mod tests {
             [false, false, true]
         );
         assert!(!of("bob").is_barred_from_user("eng-user"));
+
+        let mut directory = Directory::clone(&shared.get());
+        directory.remove_account("alice").unwrap();
+        shared.set(Arc::new(directory));
+        assert!(of("bob").is_barred_from_user("alice"));
     }
 
     #[test]
