@@ -239,6 +239,11 @@ fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
 }
 
 #[test]
+fn a_gang_without_its_output_fails_the_fetch() {
+    assert_eq!(run("mesos submit --output='rank-*' --nodes=2 -- true >&2 || echo $?"), "9\n");
+}
+
+#[test]
 fn a_dependency_with_outputs_in_an_unrelated_directory_is_refused() {
     let output = run("mkdir a b; id=$(cd a; mesos submit -d --output=data -- 'echo new > data')
         cd b; mesos submit --after=$id -- true 2>&1 | grep -o 'submit both jobs'");
@@ -247,7 +252,7 @@ fn a_dependency_with_outputs_in_an_unrelated_directory_is_refused() {
 
 #[test]
 fn a_task_without_its_own_output_fails_and_no_dependent_starts() {
-    let output = run("mesos submit -d --hold --name=a --array=1-3 --at-once=1 --output='o{}' -- '[ {} = 2 ] || touch o{}' >&2
+    let output = run("echo stale > o2; mesos submit -d --hold --name=a --array=1-3 --at-once=1 --output='o{}' -- '[ {} = 2 ] || touch o{}' >&2
         mesos submit -d --name=b --after=a -- 'echo started' >&2; mesos promote a >&2
         mesos wait a > ../summary 2>&1 || grep -o '2 succeeded, 1 failed' ../summary
         mesos why a 2>&1 | grep -om1 'has not written its output `o2`'

@@ -64,6 +64,11 @@ impl Outputs {
         self.0.is_empty()
     }
 
+    /// Returns whether both have one of their outputs in common.
+    pub fn overlaps(&self, other: &Outputs) -> bool {
+        self.0.iter().any(|it| other.0.contains(it))
+    }
+
     /// Returns whether a relative path is an output, or is below one.
     pub fn covers(&self, path: &Path) -> bool {
         self.0.iter().any(|it| covers(it, path))

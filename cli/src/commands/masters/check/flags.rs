@@ -85,7 +85,7 @@ impl FlagChecker {
                 Severity::Note,
                 "--acls may hide roles, frameworks and tasks from this check".to_owned(),
                 "Pass --credential with a principal that may view all of them. The ACLs themselves carry over. For the built-in \
-                 schedulers, allow the principals `services` and `jobs` (docs/migration.md, step 1).",
+                 schedulers, allow the principals `services` and `jobs` (docs/apache-security.md#acls).",
             )),
             _ if IGNORED_WITH_PURPOSE.contains(&name) => Some(finding(
                 Severity::Note,

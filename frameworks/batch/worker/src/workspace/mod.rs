@@ -52,6 +52,8 @@ pub(crate) struct Workspace {
     snapshot: Option<Snapshot>,
     /// Describes the outputs that the latest attempt has not returned.
     missing: Vec<String>,
+    /// The outputs that the latest attempt has returned, including those of the task's earlier attempts.
+    returned: Tree,
     /// The files that the current attempt has not written.
     known: Tree,
     /// The files that exist only here, by the array index of their writer, with the number of restarts before its attempt.
@@ -113,6 +115,7 @@ impl Workspace {
             is_restored: false,
             snapshot: None,
             missing: Vec::new(),
+            returned: Tree::default(),
             known: Tree::default(),
             unreturned: BTreeMap::new(),
             siblings: BTreeSet::new(),
@@ -207,21 +210,22 @@ impl Workspace {
         outside.into_iter().chain(self.missing.iter().filter(|_| self.result.node == 0).cloned()).collect()
     }
 
-    /// Fails if the copy lacks a declared output of the attempt. Call it after [`return_files`](Self::return_files).
+    /// Fails if the attempt lacks a declared output. Call it after [`return_files`](Self::return_files).
     ///
-    /// In a gang, any node may have the output, so only the submitter can tell.
+    /// A single job may leave an output as it was shipped. The copy of an array also has the files of other tasks, so each must
+    /// write its own. In a gang, any node may have the output, so only the submitter can tell.
     pub(crate) fn check_outputs(&self, launch: &Launch, attempt: &Attempt) -> Result<(), WorkerError> {
         if launch.nodes.len() > 1 {
             return Ok(());
         }
         for declared in launch.job.spec.shipment.iter().flat_map(|it| &it.outputs) {
-            let path = match attempt.index {
-                Some(index) => launch.program.sweep.path(declared, index),
-                None => declared.clone(),
+            let (path, files) = match attempt.index {
+                Some(index) => (launch.program.sweep.path(declared, index), &self.returned),
+                None => (declared.clone(), &self.known),
             };
             // A value may begin with `./`.
             let output = Outputs::new(Outputs::normalize(&path));
-            if !self.known.paths().any(|it| output.covers(it)) {
+            if !files.paths().any(|it| output.covers(it)) {
                 return Err(WorkerError::MissingOutput(path));
             }
         }
@@ -256,6 +260,7 @@ impl Workspace {
             format!("{it:?} is a symlink to no output and no file, so what it leads to does not come back")
         });
         self.missing = missing.chain(stray).collect();
+        self.returned = declared.clone();
         // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
         if written.is_empty() && self.result.restarts == 0 {
             return Ok(());

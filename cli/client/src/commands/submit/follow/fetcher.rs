@@ -16,7 +16,7 @@ use mesos_batch_api::{
     IndexSet, Job, JobId, JobRef, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
 };
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
-use mesos_batch_shipping::{Outputs, Remote, ShipError, Writers, is_credential, is_git_directory};
+use mesos_batch_shipping::{Outputs, Remote, ShipError, Tree, Writers, is_credential, is_git_directory};
 
 use super::fetch_dependencies;
 use crate::commands::jobs::describe::overall_state;
@@ -332,10 +332,13 @@ impl<'a> Fetcher<'a> {
         if self.awaits_dependencies {
             fetch_dependencies(self.queue, self.job)?;
         }
-        let is_absent =
-            |it: &String| !it.contains(['*', '{']) && self.to.root.join(it).symlink_metadata().is_err();
-        let unwritten =
-            self.to.receipt.outputs.iter().find(|it| is_absent(it)).cloned().map(Incomplete::Unwritten);
+        // A worker checks the outputs of a job on one node. Those of a gang meet only here.
+        let mut unwritten = None;
+        if view.job.spec.nodes > Some(1) && !self.to.outputs.is_empty() {
+            let present = Tree::outputs(&self.to.root, &self.to.outputs)?;
+            unwritten =
+                self.to.outputs.missing_from(&present).next().map(|it| Incomplete::Unwritten(it.to_owned()));
+        }
         discard(self.queue, self.shipment.id, &marker).map(|()| failure.or(unwritten))
     }
 

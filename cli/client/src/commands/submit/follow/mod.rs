@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use mesos_batch_api::{IndexSet, Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
-use mesos_batch_shipping::is_results_directory;
+use mesos_batch_shipping::{Outputs, is_results_directory};
 use mesos_driver::run::ProgressObserver;
 
 pub(crate) use self::cp::fetch;
@@ -85,7 +85,8 @@ pub(super) fn fetch_predecessors(queue: &QueueSession, name: &str, outputs: &[St
     let entries = std::fs::read_dir(".")?.flatten().map(|it| PathBuf::from(it.file_name()));
     let others = entries.filter(|it| is_results_directory(it) && *it != results_directory(name));
     let mut receipts = Vec::from_iter(others.filter_map(|it| Receipt::read(&it).ok()?));
-    receipts.retain(|it| !it.is_collected && it.outputs.iter().any(|it| outputs.contains(it)));
+    let outputs = Outputs::new(outputs.to_vec());
+    receipts.retain(|it| !it.is_collected && Outputs::new(it.outputs.clone()).overlaps(&outputs));
     receipts.sort_by_key(|it| it.id);
     for receipt in receipts {
         if let Some(view) = job_of(queue, &receipt)?
