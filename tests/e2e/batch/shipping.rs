@@ -280,6 +280,16 @@ fn following_a_job_fetches_its_dependencies_first() {
 }
 
 #[test]
+fn an_array_that_is_older_than_its_dependency_is_refused() {
+    let output = run("prep() { N=$1 mesos submit --name=prep --output=data -- 'echo $N > data' >&2; }
+        fit() { mesos submit $1 --name=fit --after=prep --array=1-2 --output='f{}' -- cp data 'f{}' >&2; }
+        prep 1; fit; fit; cat f2
+        prep 2; fit || echo $?; fit -d || echo $?
+        rm -r fit.results; fit; cat f2");
+    assert_eq!(output, "1\n6\n6\n2\n");
+}
+
+#[test]
 fn a_retried_pipeline_is_fetched_in_order() {
     let output = run("echo 0 > f
         mesos submit -d --hold --output=ck --output=f --output=n --name=a -- '[ -e ck ] || { touch ck; exit 3; }; sleep 0.3; echo 1 | tee f n' >&2

@@ -57,7 +57,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let rest = indices.difference(&results.journal.succeeded);
     let all = array_tasks(indices.len());
     if rest != indices && earlier.is_none() {
-        warn_of_newer_dependencies(&queue, &flags, &directory)?;
+        refuse_stale_results(&queue, &flags, &directory)?;
     }
     if rest != indices
         && let Some(script) = Receipt::read(&directory)?.and_then(|it| it.script).filter(Script::has_changed)
@@ -121,22 +121,22 @@ fn digest(flags: &SubmitFlags, submission: &Submission, inputs: &Inputs) -> Stri
     )
 }
 
-/// Tasks that have succeeded are not run again, even if a dependency has run since.
-fn warn_of_newer_dependencies(
-    queue: &QueueSession,
-    flags: &SubmitFlags,
-    directory: &Path,
-) -> anyhow::Result<()> {
-    let Some(receipt) = Receipt::read(directory)? else { return Ok(()) };
+/// Fails if a dependency is newer than the results, because the tasks that have succeeded would not run again.
+fn refuse_stale_results(queue: &QueueSession, flags: &SubmitFlags, directory: &Path) -> anyhow::Result<()> {
+    // The receipt of an unanswered submission has no time.
+    let Some(receipt) = Receipt::read(directory)?.filter(|it| it.id.is_some()) else { return Ok(()) };
     for word in &flags.after {
-        // An unknown dependency is reported at the submission.
-        if let Ok(view) = queue.resolve(word).and_then(|job| queue.view(job))
-            && view.job.submitted_at > receipt.submitted_at
-        {
-            eprintln!(
-                "warning: the results in {} are older than job {word}, and do not have its output; remove them to run those tasks again",
-                directory.display()
-            );
+        // As in `dependency`, results in this directory hide other jobs of that name.
+        let view = match Journal::read(&results_directory(word))?.indices() {
+            Some(_) => submitted_here(queue, word)?,
+            // An unknown dependency is reported at the submission.
+            None => queue.resolve(word).and_then(|job| queue.view(job)).ok(),
+        };
+        if view.is_some_and(|it| it.job.submitted_at > receipt.submitted_at) {
+            let directory = directory.display();
+            bail!(CommandError::Conflict(format!(
+                "the results in {directory} are older than job {word}; remove {directory} to run all tasks again"
+            )));
         }
     }
     Ok(())
