@@ -73,6 +73,24 @@ impl ProcessGroup {
         mesos_process_tree::signal_by_number(self.leader.as_raw().cast_unsigned(), signal);
     }
 
+    /// Signals the outermost processes that have a handler, or else the leader. A shell would die of the signal, and not forward it.
+    pub(crate) fn signal_handlers(&self, signal: i32) {
+        let (mut pending, mut handlers) = (vec![self.leader.as_raw().cast_unsigned()], BTreeSet::new());
+        while let Some(pid) = pending.pop() {
+            if catches(pid, signal) {
+                handlers.insert(pid);
+            } else {
+                pending.extend(mesos_process_tree::children(pid));
+            }
+        }
+        if handlers.is_empty() {
+            self.signal_leader(signal);
+        }
+        for pid in handlers {
+            mesos_process_tree::signal_by_number(pid, signal);
+        }
+    }
+
     pub(crate) fn signal(&self, signal: i32) {
         // SAFETY: killpg(3) takes no pointers. nix has no names for real-time signals.
         unsafe { libc::killpg(self.leader.as_raw(), signal) };
@@ -201,7 +219,7 @@ fn catches(pid: u32, signal: i32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let mask =
         status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
+    (1..=64).contains(&signal) && mask.is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
 }
 
 pub(crate) fn kill_all() {

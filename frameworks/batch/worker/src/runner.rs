@@ -14,7 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use libprocess::Deferred;
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::{Attempt, AttemptId, Endpoint, Launch, Outcome, Report, Termination};
-use mesos_batch_api::{Exit, SignalTarget, State, Usage};
+use mesos_batch_api::{Exit, Origin, SignalTarget, State, Usage};
 use mesos_batch_shipping::ShipError;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::poll::{PollFd, PollFlags, poll};
@@ -369,6 +369,13 @@ impl Runner {
         match action {
             Action::Signal(signal, SignalTarget::Steps) => self.steps.signal(signal, None),
             Action::Signal(signal, SignalTarget::Step(id)) => self.steps.signal(signal, Some(id)),
+            // `--warn-before` is meant for the program, whereas Slurm's `--signal=B:…` is meant for the shell.
+            Action::Signal(signal, SignalTarget::Main)
+                if self.launch.job.spec.origin == Origin::Submit
+                    && self.launch.program.warning.as_ref().is_some_and(|it| it.signal == signal) =>
+            {
+                execution.main.iter().for_each(|it| it.signal_handlers(signal))
+            }
             Action::Signal(signal, SignalTarget::Main) => {
                 execution.main.iter().for_each(|it| it.signal_leader(signal))
             }
