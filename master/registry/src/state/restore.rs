@@ -48,6 +48,10 @@ impl Registry {
             self.order(id, &RegistryOperation::DeactivateAgent(id.clone()))?;
         }
         self.replace_versions(version);
+        // A directory that was never changed belongs to a cluster without teams, and is not stored.
+        if self.directory.version > 0 {
+            Arc::make_mut(&mut self.directory).skip_ids_after_restore();
+        }
         let agents = self.admitted.keys().cloned().collect();
         self.set_pending_restore(Some(PendingRestore { taken_at_ms, agents, cancelled_drains }));
         Ok(())
@@ -57,9 +61,27 @@ impl Registry {
 #[cfg(test)]
 mod tests {
     use mesos_api::v1::AgentInfo;
+    use mesos_auth::directory::Directory;
+    use mesos_auth::directory::teams::TeamChange;
 
     use super::*;
     use crate::state::{AgentAdminState, Drain, StoreChange};
+
+    #[test]
+    fn a_new_team_does_not_get_the_ids_of_one_that_a_restore_has_lost() {
+        let add_team = |registry: &Registry| {
+            let mut directory = Directory::clone(&registry.directory);
+            directory.change_team("eng", &TeamChange::Add { users: Vec::new() }).unwrap();
+            directory.teams.remove("eng").unwrap()
+        };
+        let mut registry = Registry::default();
+        Arc::make_mut(&mut registry.directory).version = 1;
+        let lost = add_team(&registry);
+        registry.begin_restore(None, 7).unwrap();
+        let new = add_team(&registry);
+        assert_ne!(new.users, lost.users);
+        assert_ne!(new.number, lost.number);
+    }
 
     #[test]
     fn a_restore_cancels_drains_and_invalidates_store_versions() {

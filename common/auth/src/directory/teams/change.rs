@@ -17,6 +17,13 @@ const NAME_MAX: usize = 32;
 /// Allocated UIDs start above the ranges that systemd and `useradd` give to containers, and below 2^31, which
 /// some programs read as negative. See <https://systemd.io/UIDS-GIDS/>.
 const FIRST_UID: u64 = 1_900_000_001;
+/// The number of UIDs from [`FIRST_UID`] to 2^31.
+const UIDS_MAX: u32 = ((1 << 31) - FIRST_UID) as u32;
+
+/// More teams than a cluster is expected to add between two backups. [`TeamIds::RANGES`] allows this for over 40 restores.
+const TEAMS_SKIPPED: u32 = 256;
+/// More UIDs than a cluster is expected to allocate between two backups.
+const UIDS_SKIPPED: u32 = 100_000;
 
 /// The role in which the services scheduler keeps the volumes of apps that are in no team.
 const ROLE_OF_VOLUMES: &str = "marathon";
@@ -175,6 +182,13 @@ impl Directory {
         Ok(())
     }
 
+    /// Skips the UIDs and [`TeamIds`] that may have been allocated since this directory was backed up, because they still own
+    /// files on the agents. Skips at most half of those that are left, so that a restore never uses them up.
+    pub fn skip_ids_after_restore(&mut self) {
+        self.n_teams_added += TEAMS_SKIPPED.min(TeamIds::RANGES.saturating_sub(self.n_teams_added) / 2);
+        self.n_uids_allocated += UIDS_SKIPPED.min(UIDS_MAX.saturating_sub(self.n_uids_allocated) / 2);
+    }
+
     /// A new member gets a UID.
     pub(in crate::directory) fn set_member(&mut self, team: &mut Team, account: &str, level: Level) {
         team.insert_members(account.to_owned(), level);
@@ -275,6 +289,15 @@ mod tests {
         let first = commit(add(&[]));
         assert_eq!(commit(TeamChange::Remove), None);
         assert_ne!(commit(add(&[])), first);
+    }
+
+    #[test]
+    fn a_restore_leaves_ids_for_a_new_team() {
+        let (n_teams_added, n_uids_allocated) = (TeamIds::RANGES - 1, UIDS_MAX - 1);
+        let mut directory = Directory { n_teams_added, n_uids_allocated, ..Directory::default() };
+        directory.skip_ids_after_restore();
+        directory.change_team("eng", &add(&[])).unwrap();
+        assert!(is_allocated_uid(&directory.teams["eng"].users[0]));
     }
 
     #[test]
