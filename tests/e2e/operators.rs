@@ -49,6 +49,9 @@ fn operator_changes_weights_quotas_reservations_and_volumes() {
         ),
         ("admin quota remove eng", 0, "eng: no quota\nTo undo: mesos admin quota set eng --guarantee"),
         ("admin quota remove eng", 6, "Role 'eng' has no quota set"),
+        ("admin quota set eng --limit=cpu:1", 6, "no agent has the resource `cpu`"),
+        ("admin quota set eng --limit=cpu:1 --force", 0, "eng: limit cpu – → 1"),
+        ("admin quota remove eng", 0, "eng: no quota"),
         (
             "reservations add HOST disk:100;cpus:1 --role=eng --dry-run",
             8,
