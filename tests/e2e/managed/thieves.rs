@@ -299,6 +299,10 @@ fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
     });
     let pinned = cluster.dir.path().join("people/alice/mesos/login-alice/authority.crt");
     assert_eq!(fs::read_to_string(pinned).unwrap(), new_ca.pem());
+    let stale = tempfile::tempdir().unwrap();
+    fs::write(stale.path().join("authority.crt"), loot.keys.authority.anchor().pem()).unwrap();
+    let stale_keys = format!("--keys={}", stale.path().display());
+    assert_eq!(alice.ok(&["admin", "accounts", "fingerprint", &stale_keys]), new_ca.fingerprint());
     let nested = format!("{} slurm squeue -h -o %i", binary().display());
     let in_job = [
         "slurm",

@@ -194,10 +194,7 @@ pub(crate) fn run(AccountsFlags { command, list }: AccountsFlags) -> anyhow::Res
             client.request("DELETE", &format!("/tokens/{id}"), &())?;
             outln!("revoked the token {id} of {account}");
         }
-        AccountsCommand::Fingerprint(cluster) => {
-            cluster.masters()?;
-            outln!("{}", ca_fingerprint()?);
-        }
+        AccountsCommand::Fingerprint(cluster) => outln!("{}", ca_fingerprint(&cluster.client()?)?),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -221,7 +218,7 @@ fn add(
     if let Some(password) = generated {
         outln!("password: {password}");
     }
-    if !tokens_only && let Ok(fingerprint) = ca_fingerprint() {
+    if !tokens_only && let Ok(fingerprint) = ca_fingerprint(&client) {
         let masters: Vec<_> = client.masters().iter().map(ToString::to_string).collect();
         outln!(
             "sign in with: mesos login {} --account {name} --fingerprint {fingerprint}",
@@ -279,10 +276,17 @@ fn or_own(name: Option<String>) -> Result<String, CommandError> {
     name.ok_or_else(|| CommandError::Usage("name an account, or sign in with `mesos login`".to_owned()))
 }
 
-fn ca_fingerprint() -> anyhow::Result<String> {
+/// Asks the leader, if it can be verified, because the CA that this command trusts may predate a rotation.
+fn ca_fingerprint(client: &Client) -> anyhow::Result<String> {
     let file = http::tls()
         .and_then(|tls| tls.ca.as_ref())
         .context("no CA is configured; sign in with `mesos login`, or pass --keys")?;
+    // Only a cluster from `mesos init` serves its CA.
+    if http::tls().is_some_and(|tls| tls.verify && !tls.support_downgrade)
+        && let Ok(pem) = http::send(&client.leader()?, "GET", "/master/authority", "")?.into_ok_body()
+    {
+        return Ok(mesos_auth::authority::fingerprint(&pem)?);
+    }
     let pem =
         std::fs::read_to_string(file).with_context(|| format!("could not read `{}`", file.display()))?;
     Ok(mesos_auth::authority::fingerprint(&pem)?)
