@@ -231,6 +231,10 @@ fn deploy_applies_definition_files() {
     world.check(&["restart", "pair"], 0, "/pair: 1 running");
     world.check(&["scale", "pair", "0"], 0, "/pair: ");
     world.check(&["rollback", "pair"], 0, "instances: 0 → 1");
+    world.check(&["scale", "pair", "0"], 0, "instances: 1 → 0");
+    world.check(&["scale", "pair", "1"], 0, "instances: 0 → 1");
+    let refused = world.check(&["rollback", "pair"], 2, "pass --yes to confirm");
+    assert!(refused.contains("/pair: the rollback stops it"), "{refused}");
     world.check(&["show", "pair"], 0, "pair.instance-");
     world.check(&["rm", "pair", "--yes"], 0, "/pair: removed");
 }

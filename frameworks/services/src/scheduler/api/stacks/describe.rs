@@ -8,7 +8,7 @@ use serde_json::json;
 use super::diff;
 use crate::core::{Edit, Edits, OneOff, Request, Services, Spec, Turnover};
 use crate::spec::{Limit, PathId, RolloutPolicy, ServiceSpec, TaskTemplate, name_label};
-use crate::stacks::{Action, Plan, ServicePlan, StackPlan};
+use crate::stacks::{Action, Cause, Plan, ServicePlan, StackPlan};
 
 /// Compares with what runs, which is not the latest revision if that has failed or has not ended.
 pub(super) fn plan(
@@ -51,6 +51,13 @@ pub(super) fn plan(
                 risks.extend(other_writer(services, request, id, new));
             }
             plan.needs_confirmation |= edit.action == Action::Remove || !risks.is_empty();
+            // `stop` makes a revision too, so a rollback can stop a service although nobody has asked for that.
+            let has_instances = edit.base.as_ref().is_some_and(|it| it.written.instances > 0);
+            if request.cause == Cause::Rollback && has_instances && new.is_some_and(|it| it.instances == 0) {
+                plan.needs_confirmation = true;
+                plan.warnings
+                    .push(format!("{id}: the rollback stops it, because it was stopped in that revision"));
+            }
             let is_new =
                 edit.old.as_ref().zip(new).is_none_or(|(old, new)| !old.written.has_same_template(new));
             let advice = new.filter(|_| is_new).into_iter().flat_map(advice);
