@@ -130,6 +130,9 @@ pub struct Plan {
     pub groups: BTreeMap<String, Vec<String>>,
     /// What can lose requests or data. For display.
     pub warnings: Vec<String>,
+    /// Those of the `warnings` that say that the change hides the data of a volume, or gives it a second writer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub risks: Vec<String>,
     /// Whether a person should see the plan first: it removes something, changes several running services, or puts
     /// data at risk.
     pub needs_confirmation: bool,

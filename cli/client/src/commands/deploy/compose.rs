@@ -8,6 +8,7 @@ use clap::{ArgAction, Args};
 use mesos_auth::directory::secrets::{CLUSTER_OWNER, SecretError, SecretName, SetSecret, VALUE_MAX};
 use mesos_compose::{File, Options, Project, SecretStore, Stack, StackNetwork, Target};
 use mesos_discovery::ClusterFeatures;
+use mesos_services::stacks::Plan;
 
 use crate::client::{Client, percent_encode};
 use crate::commands::services::DeploymentFlags;
@@ -31,7 +32,7 @@ pub(super) struct ComposeFlags {
     /// Also deploy the Compose services with this profile. Repeatable.
     #[arg(long = "profile", value_name = "NAME", action = ArgAction::Append)]
     profiles: Vec<String>,
-    /// Treat warnings about Compose files as errors.
+    /// Treat warnings about Compose files, and about the data in volumes, as errors.
     #[arg(long = "strict")]
     strict: bool,
     /// Resolve every tag again. By default, a service keeps its digest until its `image` changes, unless its tag is `latest` or it
@@ -44,6 +45,17 @@ pub(super) struct ComposeFlags {
     /// Where --build pushes to. Defaults to the context's registry (`mesos contexts add NAME --registry`).
     #[arg(long = "registry", value_name = "HOST[/PATH]", value_parser = crate::contexts::registry)]
     registry: Option<String>,
+}
+
+impl ComposeFlags {
+    /// With `--strict`, refuses a plan that puts data at risk. Its other warnings are advice, which a correct file can get too.
+    pub(super) fn check_plan(&self, plan: &Plan) -> anyhow::Result<()> {
+        if self.strict && !plan.risks.is_empty() {
+            let risks = plan.risks.join("\n");
+            bail!(CommandError::Usage(format!("{risks}\nnothing was changed, because of --strict")));
+        }
+        Ok(())
+    }
 }
 
 /// Tells a Compose file from Marathon's JSON: by its extension, or else by its contents.
@@ -168,4 +180,22 @@ pub(super) fn store_secrets(stack: &Stack, client: &Client) -> anyhow::Result<()
         client.request("POST", &format!("/secrets/{name}"), &SetSecret::new(value))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strict_refuses_a_risk_to_data_but_not_advice() {
+        let strict = ComposeFlags { strict: true, ..ComposeFlags::default() };
+        let advised = Plan { warnings: vec!["no health check".to_owned()], ..Plan::default() };
+        let risky = Plan { risks: vec!["no longer mounted".to_owned()], ..Plan::default() };
+        strict.check_plan(&advised).unwrap();
+        ComposeFlags::default().check_plan(&risky).unwrap();
+        let error = strict.check_plan(&risky).unwrap_err();
+        assert!(
+            matches!(error.downcast_ref(), Some(CommandError::Usage(why)) if why.contains("no longer mounted"))
+        );
+    }
 }

@@ -126,7 +126,9 @@ fn deploy_project(files: &[mesos_compose::File], flags: &DeployFlags) -> anyhow:
     };
     let services = flags.go.services()?;
     let planned_secrets = stack.secrets.keys().cloned().collect();
-    let confirmed = flags.go.confirm(&services, Apply { planned_secrets, ..request(change) }, |_| None)?;
+    let apply = Apply { planned_secrets, ..request(change) };
+    let confirmed =
+        flags.go.confirm(&services, apply, |plan| flags.compose.check_plan(plan).map(|()| None))?;
     if !flags.go.change.dry_run {
         compose::store_secrets(&stack, &services.client)?;
     }
@@ -160,7 +162,7 @@ fn import(mut files: Definitions, flags: &DeployFlags) -> anyhow::Result<ExitCod
     };
     let confirmed = flags
         .go
-        .confirm(&services, request(change), |plan| stateful::overwritten(plan, &running, &exported))?;
+        .confirm(&services, request(change), |plan| Ok(stateful::overwritten(plan, &running, &exported)))?;
     flags.go.execute(&services, confirmed)
 }
 

@@ -47,20 +47,20 @@ impl DeploymentFlags {
 
     /// Shows the plan of `request`, applies it, and waits.
     pub(crate) fn apply(&self, services: &Services, request: Apply) -> anyhow::Result<ExitCode> {
-        let confirmed = self.confirm(services, request, |_| None)?;
+        let confirmed = self.confirm(services, request, |_| Ok(None))?;
         self.execute(services, confirmed)
     }
 
     /// Prints the plan, and asks for confirmation if the scheduler or `risk` calls for it. With `--dry-run`, fails unless the plan
-    /// changes nothing.
+    /// changes nothing. An error of `risk` refuses the plan.
     pub(crate) fn confirm(
         &self,
         services: &Services,
         request: Apply,
-        risk: impl FnOnce(&Plan) -> Option<String>,
+        risk: impl FnOnce(&Plan) -> anyhow::Result<Option<String>>,
     ) -> anyhow::Result<Confirmed> {
         let plan = services.apply(&Apply { dry_run: true, ..request.clone() })?;
-        let risk = risk(&plan);
+        let risk = risk(&plan)?;
         crate::output::record("plan", &plan);
         plan.warnings.iter().chain(&risk).for_each(|warning| eprintln!("warning: {warning}"));
         if self.change.dry_run && !plan.is_empty() {

@@ -51,6 +51,7 @@ pub(super) fn plan(
                 risks.extend(other_writer(services, request, id, new));
             }
             plan.needs_confirmation |= edit.action == Action::Remove || !risks.is_empty();
+            plan.risks.extend(risks.iter().map(|it| format!("{id}: {it}")));
             // `stop` makes a revision too, so a rollback can stop a service although nobody has asked for that.
             let has_instances = edit.base.as_ref().is_some_and(|it| it.written.instances > 0);
             if request.cause == Cause::Rollback && has_instances && new.is_some_and(|it| it.instances == 0) {
