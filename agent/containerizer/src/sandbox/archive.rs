@@ -138,7 +138,12 @@ fn unpack(mut input: impl Read, to: &Path) -> io::Result<Option<Header>> {
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(geteuid().is_root());
     let (mut root, mut directories) = (None, Vec::new());
-    for entry in archive.entries()? {
+    let mut entries = archive.entries()?.peekable();
+    // `tar` writes such an archive when it fails. That of an empty volume has its root directory.
+    if entries.peek().is_none() {
+        return Err(io::Error::other("the archive has no entries; the command that made it may have failed"));
+    }
+    for entry in entries {
         let mut entry = entry?;
         let path: PathBuf = entry.path()?.components().filter(|it| *it != Component::CurDir).collect();
         // The tar crate would unpack the map of holes as the file's contents.
@@ -181,6 +186,16 @@ fn unpack(mut input: impl Read, to: &Path) -> io::Result<Option<Header>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_archive_without_entries_is_refused_but_an_empty_volume_is_copied() {
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let error = import(to.path(), &[0_u8; 10240][..]).unwrap_err();
+        assert!(error.to_string().contains("no entries"), "{error}");
+        let mut archive = Vec::new();
+        export(from.path(), &mut archive).unwrap();
+        import(to.path(), &archive[..]).unwrap();
+    }
 
     #[test]
     fn only_one_whole_archive_is_imported() {
