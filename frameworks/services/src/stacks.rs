@@ -437,7 +437,7 @@ pub enum Phase {
     Canary,
     /// Its instances have become stable.
     Ready,
-    /// It has been ready, but now has too few instances.
+    /// It has been ready, but now has too few instances, or no healthy one.
     Degraded,
     /// Its instances have exited with status 0.
     Completed,

@@ -110,6 +110,9 @@ pub(super) fn progress(status: &ServiceStatus) -> String {
         Phase::Completed => "finished".to_owned(),
         Phase::Scheduled(schedule) => format!("scheduled {}", schedule::describe(schedule)),
         Phase::Failed(reason) => reason.to_string(),
+        Phase::Degraded if status.is_checked && running > 0 && status.healthy == 0 => {
+            format!("{running} of {} running, none healthy", status.wanted)
+        }
         Phase::Degraded => format!("{running} of {} running", status.wanted),
         Phase::Ready if status.endpoints.is_empty() => format!("{running} running"),
         Phase::Ready => {

@@ -37,9 +37,17 @@ impl Services {
             Some(schedule) => Phase::Scheduled(schedule.clone()),
             None if managed.has_given_up() => Phase::Failed(FailureReason::Exited),
             None if managed.has_completed() => Phase::Completed,
-            None if self.n_up(managed) < managed.wanted => Phase::Degraded,
+            None if self.n_up(managed) < managed.wanted || self.has_only_unhealthy(managed) => {
+                Phase::Degraded
+            }
             None => Phase::Ready,
         }
+    }
+
+    /// Returns whether instances run, but none passes its health checks. After a failover, that is unknown until they are checked.
+    fn has_only_unhealthy(&self, managed: &ManagedService) -> bool {
+        let mut up = managed.instances.values().filter(|it| self.is_up(it)).peekable();
+        up.peek().is_some() && up.all(|it| !it.is_healthy() && !it.awaits_check)
     }
 
     fn n_up(&self, managed: &ManagedService) -> usize {
