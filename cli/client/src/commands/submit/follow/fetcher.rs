@@ -334,7 +334,7 @@ impl<'a> Fetcher<'a> {
         }
         // A worker checks the outputs of a job on one node. Those of a gang meet only here.
         let mut unwritten = None;
-        if view.job.spec.nodes > Some(1) && !self.to.outputs.is_empty() {
+        if view.job.spec.request.nodes > Some(1) && !self.to.outputs.is_empty() {
             let present = Tree::outputs(&self.to.root, &self.to.outputs)?;
             unwritten =
                 self.to.outputs.missing_from(&present).next().map(|it| Incomplete::Unwritten(it.to_owned()));
