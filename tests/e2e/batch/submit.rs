@@ -175,7 +175,7 @@ fn an_interrupted_execute_prints_the_last_output_of_its_task() {
 fn the_warning_reaches_a_program_behind_a_shell() {
     let shell = Shell::new();
     shell.write("train.sh", "trap 'echo saved; exit' USR1; while :; do sleep 0.1; done");
-    shell.expect("submit --time=60secs --warn-before=57secs -- sh train.sh | cat > log", 0, "succeeded");
+    shell.expect("submit --time=60secs --warn-before=57secs -- sh train.sh | cat > log", 0, "");
     assert_eq!(shell.read("log"), "saved\n");
 }
 

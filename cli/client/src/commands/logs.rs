@@ -345,14 +345,14 @@ pub(crate) fn follow(cluster: ClusterFlags, filter: String) -> anyhow::Result<Ex
     run(LogsFlags { tasks: vec![filter], follow: true, cluster, ..LogsFlags::default() })
 }
 
-/// Prints the log of an agent or of the leading master.
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 /// Opens the log directory of the agent with this name, or of the leading master if `agent` is `None`.
 pub(super) fn daemon_logs(client: &Client, agent: Option<&str>) -> anyhow::Result<Sandbox> {
     let agent = agent.map(|name| find(&AGENTS, client, name, "")).transpose()?;
     Ok(Sandbox::of_daemon(client, agent.map(|it| text(&it, "id"))))
 }
 
+/// Prints the log of an agent or of the leading master.
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let agent = flags.agent.as_deref();
     let sandbox = daemon_logs(client, agent)?;

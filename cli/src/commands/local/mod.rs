@@ -58,7 +58,7 @@ pub(crate) struct LocalFlags {
     /// Run the scheduler of stacks and services.
     #[arg(long = "services", default_value_t = true, action = clap::ArgAction::Set)]
     services: bool,
-    /// Port of the API for older clients (docs/marathon.md). Additional masters use consecutive ports. Defaults to 8080, or an ephemeral
+    /// Port of the API for older clients (docs/migration.md). Additional masters use consecutive ports. Defaults to 8080, or an ephemeral
     /// port with --port=0. The default port is released when a service publishes it.
     #[arg(long = "services-port", value_name = "PORT")]
     services_port: Option<u16>,

@@ -29,7 +29,7 @@ use crate::output::counted;
   mesos deploy --build                       first build and push the images of services with `build`
   mesos deploy --dry-run                     print the plan without applying it
   mesos deploy --prune                       also remove the stack's services that are not in the file
-  mesos deploy web.json                      services in JSON, such as an export of another scheduler (docs/marathon.md)
+  mesos deploy web.json                      services in JSON, such as an export of another scheduler (docs/migration.md)
   mesos deploy shop/                         a directory's Compose file, or else all of its JSON files
 
 Applies the files as the next revision of their stack (docs/rollbacks.md), and waits until that has ended. Exits with 0 if it is good
