@@ -80,10 +80,8 @@ pub(crate) fn tasks(client: &Client, wanted: &str) -> anyhow::Result<Vec<Task>> 
         let find = |states: &str, n: usize| {
             let mut tasks = Vec::new();
             for name in &names {
-                let mut found =
-                    latest(client, &format!("{name} {} {states}:{TERMINAL_STATES}", terms.join(" ")), n)?;
-                found.retain(|it| !tasks.contains(it));
-                tasks.extend(found);
+                let filter = format!("{name} {} {states}:{TERMINAL_STATES}", terms.join(" "));
+                tasks.extend(latest(client, &filter, n)?);
             }
             anyhow::Ok(tasks)
         };
@@ -92,10 +90,17 @@ pub(crate) fn tasks(client: &Client, wanted: &str) -> anyhow::Result<Vec<Task>> 
             tasks.splice(..0, find("state", 1)?.pop());
         }
         if !tasks.is_empty() {
-            return Ok(tasks);
+            return Ok(without_duplicates(tasks));
         }
     }
     Ok(Vec::new())
+}
+
+/// Keeps the first row of each task. A task that changes its state between two queries has two rows that differ.
+fn without_duplicates(mut tasks: Vec<Task>) -> Vec<Task> {
+    let mut seen = BTreeSet::new();
+    tasks.retain(|task| seen.insert(task.key()));
+    tasks
 }
 
 /// Returns the latest failed tasks that match.
