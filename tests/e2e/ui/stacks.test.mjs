@@ -131,6 +131,7 @@ test('a service is run, scaled, updated, rolled back and removed', async () => {
   await dialog.getByText('Invalid JSON').waitFor()
   await dialog.getByLabel('Spec').fill(example)
   await dialog.getByLabel('ID', { exact: true }).fill('/page')
+  await dialog.locator('.effects').getByText('/page', { exact: true }).waitFor()
   await dialog.getByRole('button', { name: 'Run', exact: true }).click()
   await page.getByRole('link', { name: 'page', exact: true }).click()
   await heading(page, '/page')

@@ -90,7 +90,7 @@ export function toast(text, undo) {
  * - `fields`: the form's inputs: `{ name, label, value, hint, type, required }`; the type `area` is a textarea
  * - `describe`, `command`: functions from the field values to a description and to the equivalent CLI command
  * - `warning`: a data loss warning, shown above the fields
- * - `preview`: the effect of the current values, shown below the fields
+ * - `preview`: the effect of the current values, shown below the fields. Not while the action runs, which changes that effect
  * - `confirmText`: the name that the user must type to confirm
  * - `does`: the label of the submit button, if it differs from `button`
  * - `run`: performs the action, and returns the toast's text or `[text, undo]`
@@ -135,7 +135,7 @@ function Dialog({ button, does = button, title, fields = [], describe, warning, 
           : html`<input name=${name} type=${type} min=${type === 'number' ? 0 : undefined} placeholder=${hint} required=${required} autocomplete="off" autocapitalize="off" autofocus=${n === 0} value=${type === 'checkbox' ? undefined : values[name]} checked=${values[name] === true}
           onInput=${({ target }) => set({ ...values, [name]: type === 'checkbox' ? target.checked : target.value })} />`}</label>`)}
       ${confirmText && html`<label><span>To confirm, type <b>${confirmText}</b></span> <input name="kills" autocomplete="off" autocapitalize="off" autofocus=${fields.length === 0} value=${typed} onInput=${event => type(event.target.value)} /></label>`}
-      ${preview?.(values)}
+      ${!isBusy && preview?.(values)}
       ${command && html`<${Command} text=${command(values)} />`}
       ${error && html`<p class="bad refused" role="alert">${error}</p>`}
       <div class="actions">
