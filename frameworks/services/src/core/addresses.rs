@@ -22,10 +22,10 @@ fn is_in_stack(service: &ServiceSpec) -> bool {
 }
 
 impl ManagedService {
-    /// Returns the specs that are enforced or still run, newest first.
+    /// Returns the specs that are the target or still run, newest first.
     pub(crate) fn live_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         let running = self.instances.values().filter(|it| !it.is_waiting()).map(|it| it.version);
-        let versions: BTreeSet<_> = running.chain([self.enforced]).collect();
+        let versions: BTreeSet<_> = running.chain([self.target]).collect();
         versions.into_iter().rev().filter_map(|version| self.versions.get(&version)).map(|it| &**it)
     }
 
@@ -60,11 +60,11 @@ impl Services {
         let changed: BTreeSet<_> = owners.chain(&self.dirty.services).cloned().collect();
         self.changed.extend(changed.iter().cloned());
         let services = self.dirty.services.iter().filter(|id| {
-            self.all.get(*id).is_some_and(|it| it.virtual_ip.is_none() && is_in_stack(it.service()))
+            self.all.get(*id).is_some_and(|it| it.virtual_ip.is_none() && is_in_stack(it.latest_spec()))
         });
         let instances = self.dirty.instances.iter().filter_map(|id| {
             let (owner, instance) = self.instance(id)?;
-            let service = self.all.get(owner)?.of(instance);
+            let service = self.all.get(owner)?.spec_of(instance);
             (instance.overlay_ip.is_none() && has_overlay(service)).then(|| (owner.clone(), Some(id.clone())))
         });
         let wanted: Vec<_> = services.map(|id| (id.clone(), None)).chain(instances).collect();
@@ -121,7 +121,7 @@ impl Services {
             .collect();
         let present = self.addressed().take_while(|_| !wanted.is_empty());
         let present =
-            present.flat_map(|(id, it)| it.live_specs().chain([&**it.service()]).map(move |spec| (id, spec)));
+            present.flat_map(|(id, it)| it.live_specs().chain([&**it.latest_spec()]).map(move |spec| (id, spec)));
         for (id, spec) in present.chain(changed()) {
             let is_taken = |host: &String| wanted.get(host).is_some_and(|team| *team != spec.team(id));
             if let Some(host) = hosts(id, spec).into_iter().find(is_taken) {
@@ -171,12 +171,12 @@ impl Services {
             if is_in_stack(service) {
                 let old = self.all.get(id).filter(|it| it.virtual_ip.is_some());
                 n_needed +=
-                    (1 + service.instances).saturating_sub(old.map_or(0, |it| 1 + it.service().instances));
+                    (1 + service.instances).saturating_sub(old.map_or(0, |it| 1 + it.latest_spec().instances));
             }
         }
         let others = self.addressed().filter(|(id, it)| !changes.contains_key(*id) && !it.is_being_deleted);
         for (_, other) in others.take_while(|_| !ports.is_empty()) {
-            let latest = other.service().template.network.published_ports().into_iter().map(|(port, _)| port);
+            let latest = other.latest_spec().template.network.published_ports().into_iter().map(|(port, _)| port);
             for port in latest.chain(other.live_ports()) {
                 if let Some(id) = ports.get(&(port.port, port.protocol)) {
                     return conflict(id, port);

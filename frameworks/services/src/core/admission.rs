@@ -38,7 +38,7 @@ impl Services {
                 (Some(service), old) if service.instances > 0 || old.is_none() => {
                     limits.check(id, service)?
                 }
-                (None, Some(old)) if old.service().template.has_persistent_volumes() => {
+                (None, Some(old)) if old.latest_spec().template.has_persistent_volumes() => {
                     limits.check_deletion(&format!("the volumes of {id}"))?;
                 }
                 _ => {}
@@ -61,7 +61,7 @@ impl Services {
             service.template.role = Some(default);
             return self.check_accepted_roles(service);
         };
-        let old = self.all.get(id).and_then(|managed| managed.service().role());
+        let old = self.all.get(id).and_then(|managed| managed.latest_spec().role());
         let allowed = [Some(&*default), Some(&*self.settings.role), of_group.as_deref(), old];
         if !allowed.contains(&Some(&*role)) {
             let allowed: BTreeSet<_> = allowed.into_iter().flatten().collect();
@@ -95,19 +95,19 @@ impl Services {
             return Ok(());
         };
         // A spec that the service has not moved to has created nothing.
-        if !managed.service().template.has_persistent_volumes()
-            || !managed.enforced().template.has_persistent_volumes()
+        if !managed.latest_spec().template.has_persistent_volumes()
+            || !managed.target_spec().template.has_persistent_volumes()
                 && managed.instances.values().all(|it| it.volumes.is_empty())
         {
             return Ok(());
         }
-        if !managed.service().template.persistent_volumes().eq(service.template.persistent_volumes()) {
+        if !managed.latest_spec().template.persistent_volumes().eq(service.template.persistent_volumes()) {
             return Err(Invalid::value(
                 "/template/mounts",
                 "Persistent volumes can not be updated: delete the service, or create another one",
             ));
         }
-        if managed.service().role() != service.role() {
+        if managed.latest_spec().role() != service.role() {
             return Err(Invalid::value(
                 "/template/role",
                 "can not change: the persistent volumes are reserved for the old one",
@@ -119,7 +119,7 @@ impl Services {
     /// Assigns a port to every service port that is 0.
     fn assign_ports(&self, changes: &mut BTreeMap<PathId, Option<ServiceSpec>>) -> Result<(), ChangeError> {
         let old_ports = |id: &PathId| {
-            self.all.get(id).map(|it| it.service().template.network.service_ports()).unwrap_or_default()
+            self.all.get(id).map(|it| it.latest_spec().template.network.service_ports()).unwrap_or_default()
         };
         let mut n_replaced: BTreeMap<u16, usize> = BTreeMap::new();
         changes.keys().flat_map(old_ports).for_each(|port| *n_replaced.entry(port).or_default() += 1);

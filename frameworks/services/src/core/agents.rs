@@ -99,7 +99,7 @@ impl Services {
                 managed.search = None;
                 has_waited_in_vain |= needs_offers;
             }
-            roles.extend(managed.enforced().role().filter(|_| needs_offers).map(str::to_owned));
+            roles.extend(managed.target_spec().role().filter(|_| needs_offers).map(str::to_owned));
         }
         if has_waited_in_vain {
             for agent in self.agents.by_id.values_mut() {

@@ -52,7 +52,7 @@ impl Services {
     /// Restarts the timeouts that an earlier scheduler stored, where they do not fit this scheduler's clock.
     pub(crate) fn adopt_stored_times(&mut self, now: Timestamp) {
         for managed in self.all.values_mut() {
-            let (inactive, expunge) = match managed.enforced().on_unreachable() {
+            let (inactive, expunge) = match managed.target_spec().on_unreachable() {
                 Unreachable::Replace { after_seconds, forget_after_seconds } => {
                     (after_seconds, forget_after_seconds)
                 }

@@ -33,7 +33,7 @@ enum Class {
 struct Actions {
     /// Instance IDs.
     stop: Vec<String>,
-    /// The number of instances to launch with the enforced version.
+    /// The number of instances to launch with the target version.
     launch: usize,
     /// The number of instances to launch with the last healthy version.
     restore: usize,
@@ -47,9 +47,9 @@ impl Instance {
 }
 
 impl ManagedService {
-    /// Counts the instances by their configuration. Drains and maintenance are ignored: no revision waits for them.
+    /// Counts the instances by their template. Drains and maintenance are ignored: no revision waits for them.
     pub(crate) fn counts(&self) -> Counts {
-        self.count(&|it| self.classify(it, it.config != self.config))
+        self.count(&|it| self.classify(it, it.template_id != self.template_id))
     }
 
     /// Returns whether exactly the target number of instances is up to date and stable. A scheduled run does not count.
@@ -68,13 +68,13 @@ impl ManagedService {
     pub(super) fn launchable_versions(&self, now: Timestamp) -> impl Iterator<Item = Timestamp> + use<> {
         let restores = self.to_restore > 0 && self.restore_delay.until <= now;
         let launches = self.to_launch > self.to_restore && self.delay.until <= now;
-        self.last_healthy().filter(|_| restores).into_iter().chain(launches.then_some(self.enforced))
+        self.last_healthy().filter(|_| restores).into_iter().chain(launches.then_some(self.target))
     }
 
     /// Returns the version that fills gaps during an upgrade. It must fit the offers and volumes of the new version.
     fn restorable_version(&self) -> Option<Timestamp> {
         let version = self.fallback_version()?;
-        let (old, new) = (self.versions.get(&version)?, self.enforced());
+        let (old, new) = (self.versions.get(&version)?, self.target_spec());
         (old.role() == new.role() && old.template.persistent_volumes().eq(new.template.persistent_volumes()))
             .then_some(version)
     }
@@ -120,20 +120,20 @@ impl ManagedService {
 
     /// The capacity that remains once the planned stops are complete.
     fn n_staying(&self) -> usize {
-        self.n_instances(|it| it.is_staying() && it.is_running() && it.is_proven(self.config))
+        self.n_instances(|it| it.is_staying() && it.is_running() && it.is_proven(self.template_id))
     }
 
     fn limits(&self, wanted: usize) -> Limits {
-        let service = self.enforced();
+        let service = self.target_spec();
         let parallelism = service.update.rollout.map_or(0, |it| it.parallelism);
         Limits::new(wanted, self.strategy(), parallelism, service.stops_first())
     }
 
     /// The runs of a migration must not overlap, nor by default the runs of a schedule.
     fn strategy(&self) -> Capacity {
-        match self.is_once() || (self.schedule.is_some() && self.enforced().needs_lease()) {
+        match self.is_once() || (self.schedule.is_some() && self.target_spec().needs_lease()) {
             true => Capacity::STOP_FIRST,
-            false => self.enforced().capacity(),
+            false => self.target_spec().capacity(),
         }
     }
 
@@ -182,19 +182,19 @@ impl ManagedService {
     /// Replaces the outdated instances. Capacity that is lost meanwhile is restored with the last healthy version.
     fn upgrade(&self) -> Actions {
         let limits = self.limits(self.wanted);
-        let config = self.restorable_version().and_then(|version| self.configs.get(&version).copied());
-        let class_of = |it: &Instance| match self.classify(it, it.config != self.config || it.is_evicted) {
-            Some(Class::OldUnhealthy) if Some(it.config) == config && it.is_staying() => {
+        let template_id = self.restorable_version().and_then(|version| self.template_ids.get(&version).copied());
+        let class_of = |it: &Instance| match self.classify(it, it.template_id != self.template_id || it.is_evicted) {
+            Some(Class::OldUnhealthy) if Some(it.template_id) == template_id && it.is_staying() => {
                 Some(Class::Restoring)
             }
             class => class,
         };
         let counts = self.count(&class_of);
         let lost =
-            config.map_or(0, |_| self.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
-        let room = if self.enforced().template.has_persistent_volumes() {
+            template_id.map_or(0, |_| self.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
+        let room = if self.target_spec().template.has_persistent_volumes() {
             // An old version must not get data that the new version has written.
-            self.n_instances(|it| it.is_waiting() && it.spare_since.is_none() && it.config != self.config)
+            self.n_instances(|it| it.is_waiting() && it.spare_since.is_none() && it.template_id != self.template_id)
         } else if limits.has_volumes {
             self.wanted.saturating_sub(counts.all())
         } else {
@@ -202,7 +202,7 @@ impl ManagedService {
         };
         // If the upgrade also scales up, the old version cannot reach `keep`, but its instances must still be able to move.
         let may_leave =
-            config.is_some() && self.capacity < limits.keep && self.n_staying() >= self.capacity.max(1);
+            template_id.is_some() && self.capacity < limits.keep && self.n_staying() >= self.capacity.max(1);
         let mut actions = self.step(limits, lost.saturating_sub(counts.restoring).min(room), &class_of);
         let unneeded = counts.restoring.saturating_sub(lost);
         actions.stop.extend(self.select(unneeded, |it| class_of(it) == Some(Class::Restoring)));
@@ -214,7 +214,7 @@ impl ManagedService {
         if self.is_being_deleted {
             return Actions::default();
         }
-        let is_current = |it: &Instance| it.config == self.config;
+        let is_current = |it: &Instance| it.template_id == self.template_id;
         let n_restores = |old: &Actions| self.restorable_version().map_or(0, |_| old.launch);
         match self.hold() {
             Some(Hold::Canaries(n)) => {
@@ -239,7 +239,7 @@ impl ManagedService {
                         && !it.is_stable
                         && it.is_unpublished
                         && it.volumes.is_empty()
-                        && !self.enforced().stops_first()
+                        && !self.target_spec().stops_first()
                 };
                 // If there are too many instances, as after canaries, those of the unfinished version stop first.
                 let serves = |it: &Instance| !has_failed(it) && it.is_staying() && it.is_healthy();
@@ -266,7 +266,7 @@ impl ManagedService {
     /// Returns for how many seconds the service has been waiting for nothing but a suitable offer.
     fn secs_without_room(&self, now: Timestamp) -> u64 {
         let is_changing =
-            |it: &Instance| it.is_being_killed() || (it.is_active() && !it.is_proven(self.config));
+            |it: &Instance| it.is_being_killed() || (it.is_active() && !it.is_proven(self.template_id));
         let since =
             self.queue.since.filter(|_| self.to_launch > 0 && !self.instances.values().any(is_changing));
         since.map_or(0, |since| now.secs_since(since.max(self.delay.until)))
@@ -279,9 +279,9 @@ impl ManagedService {
             return None;
         }
         let fixed: Vec<_> =
-            self.enforced().template.network.ports.iter().filter_map(|port| port.host_port()).collect();
+            self.target_spec().template.network.ports.iter().filter_map(|port| port.host_port()).collect();
         let blocks = |it: &Instance| {
-            it.config != self.config
+            it.template_id != self.template_id
                 && it.task.iter().flat_map(|task| &task.ports).any(|port| fixed.contains(port))
                 && self
                     .queue
@@ -304,7 +304,7 @@ impl Services {
         self.drive(id, now);
     }
 
-    /// Moves a service one step toward its desired state.
+    /// Moves a service one step toward its spec.
     pub(super) fn converge(&mut self, id: &PathId, now: Timestamp) {
         self.changed.insert(id.clone());
         self.dequeue(id);
@@ -336,7 +336,7 @@ impl Services {
         } else {
             managed.queue.since.get_or_insert(now);
             self.queued.insert(id.clone());
-            self.index.queued.insert(id, managed.enforced());
+            self.index.queued.insert(id, managed.target_spec());
         }
         if managed.instances.values().any(|it| it.is_stranded() || managed.is_stranded_with_named_volume(it))
         {
@@ -395,7 +395,7 @@ impl Services {
     fn schedule_wakeup(&mut self, id: &PathId, now: Timestamp) {
         let Some(managed) = self.all.get(id) else { return };
         let needs_replacement =
-            |it: &Instance| it.is_active() && (it.is_evicted || it.config != managed.config);
+            |it: &Instance| it.is_active() && (it.is_evicted || it.template_id != managed.template_id);
         let may_give_way = managed.to_launch > 0 && managed.instances.values().any(needs_replacement);
         let times = [managed.next_transition(), may_give_way.then(|| now.after_secs(1))];
         self.wakeups.extend(times.into_iter().flatten().min().map(|at| (id.clone(), at)));

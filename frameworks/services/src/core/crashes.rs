@@ -32,7 +32,7 @@ pub(super) struct Crashes {
     /// When `count` last changed.
     at: Timestamp,
     uptime_secs: u64,
-    pub(super) config: Timestamp,
+    pub(super) template_id: Timestamp,
     has_recovered: bool,
 }
 
@@ -56,12 +56,12 @@ impl ManagedService {
         message: Option<&str>,
         now: Timestamp,
     ) {
-        let Some(instance) = self.instances.get(instance_of(task_id)).filter(|it| it.config == self.config)
+        let Some(instance) = self.instances.get(instance_of(task_id)).filter(|it| it.template_id == self.template_id)
         else {
             return;
         };
         let uptime_secs = uptime_secs(instance, now);
-        let series = self.crashes.as_ref().filter(|it| it.config == self.config && uptime_secs < SERIES_SECS);
+        let series = self.crashes.as_ref().filter(|it| it.template_id == self.template_id && uptime_secs < SERIES_SECS);
         let check = instance.task.as_ref().and_then(|task| task.failing_checks.values().next_back());
         // Instances that crash together count once.
         let n_new = u32::from(series.is_none_or(|it| instance.staged_at >= it.at));
@@ -73,14 +73,14 @@ impl ManagedService {
             kind,
             at: series.map(|it| it.at).filter(|at| instance.staged_at < *at).unwrap_or(now),
             uptime_secs,
-            config: self.config,
+            template_id: self.template_id,
             has_recovered: false,
         });
     }
 
     /// The crashes of the current spec, unless the service has recovered.
     pub(super) fn ongoing_crashes(&self) -> Option<&Crashes> {
-        self.crashes.as_ref().filter(|it| !it.has_recovered && it.config == self.config)
+        self.crashes.as_ref().filter(|it| !it.has_recovered && it.template_id == self.template_id)
     }
 
     /// Marks the service as recovered once all wanted instances are healthy and have stayed up.
@@ -91,7 +91,7 @@ impl ManagedService {
         // A change that fails must still be able to name the crash.
         let is_changing = self.rollout.progress.is_some();
         let current =
-            self.instances.values().filter(|it| it.config == self.config && (it.is_stable || !is_changing));
+            self.instances.values().filter(|it| it.template_id == self.template_id && (it.is_stable || !is_changing));
         crashes.has_recovered =
             current.filter(|it| it.is_healthy() && uptime_secs(it, now) >= needed).count() >= self.wanted;
     }

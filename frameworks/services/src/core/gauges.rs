@@ -15,7 +15,7 @@ impl Services {
         let mut gauges = BTreeMap::new();
         for (id, managed) in self.all.iter().filter(|(_, it)| !it.is_being_deleted).take(SERVICES_MAX) {
             let up = || managed.instances.values().filter(|it| self.is_up(it));
-            let requests = || managed.placed_instances().map(|it| &managed.of(it).template.resources);
+            let requests = || managed.placed_instances().map(|it| &managed.spec_of(it).template.resources);
             let values = [
                 ("instances_wanted", managed.wanted as f64),
                 ("instances_running", up().count() as f64),

@@ -35,7 +35,7 @@ impl Coverage {
 
 impl ManagedService {
     pub(crate) fn is_global(&self) -> bool {
-        self.enforced().mode.is_global()
+        self.target_spec().mode.is_global()
     }
 
     /// Returns the IDs of the agents that should have an instance.
@@ -47,7 +47,7 @@ impl ManagedService {
         self.coverage.0.retain(|agent, it| it.n_silent_ticks < SILENT_TICKS_MAX && !is_vacating(agent));
         let eligible = self.coverage.0.iter().filter(|(_, it)| !it.is_excluded).map(|(agent, _)| agent);
         // New constraints remove no instance until they have proven to match some agent.
-        let is_proven = self.placed_instances().any(|it| it.config == self.config && it.is_stable);
+        let is_proven = self.placed_instances().any(|it| it.template_id == self.template_id && it.is_stable);
         let kept = self.placed_instances().filter(|it| match it.phase {
             Phase::Unreachable(_) => true,
             _ => !is_proven && it.is_active() && !it.is_evicted,
@@ -55,12 +55,12 @@ impl ManagedService {
         eligible.chain(kept.map(|it| &it.agent_id)).cloned().collect()
     }
 
-    /// Returns whether `agent` already has its instance of `config`, or has that instance's volumes. An old version
+    /// Returns whether `agent` already has its instance of `template_id`, or has that instance's volumes. An old version
     /// only fills gaps, so any proven instance makes it unnecessary.
-    pub(super) fn covers(&self, agent: &str, config: Timestamp) -> bool {
+    pub(super) fn covers(&self, agent: &str, template_id: Timestamp) -> bool {
         let mut here = self.instances.values().filter(|it| it.agent_id == agent);
         let suffices =
-            |it: &Instance| it.config == config || (config != self.config && it.is_proven(self.config));
+            |it: &Instance| it.template_id == template_id || (template_id != self.template_id && it.is_proven(self.template_id));
         here.any(|it| (suffices(it) && !it.is_being_killed()) || !it.volumes.is_empty())
     }
 }
@@ -70,7 +70,7 @@ impl Services {
     pub(super) fn discover_agents(&mut self, offers: &[Offer], now: Timestamp) {
         for id in self.global.clone() {
             let Some(managed) = self.all.get_mut(&id) else { continue };
-            let (service, region) = (managed.enforced().clone(), self.settings.region.as_deref());
+            let (service, region) = (managed.target_spec().clone(), self.settings.region.as_deref());
             for offer in offers.iter().filter(|it| is_for_role(it, &service) && !is_in_maintenance(it, now)) {
                 let is_excluded = !constraints::are_satisfied(
                     &service.template.constraints,

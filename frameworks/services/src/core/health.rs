@@ -26,7 +26,7 @@ impl Services {
         let instance_id = instance_of(task_id);
         let Some(id) = self.owners.get(instance_id).cloned() else { return };
         let Some(managed) = self.all.get_mut(&id) else { return };
-        let Some(service) = managed.instances.get(instance_id).map(|it| managed.of(it).clone()) else {
+        let Some(service) = managed.instances.get(instance_id).map(|it| managed.spec_of(it).clone()) else {
             return;
         };
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };

@@ -27,9 +27,9 @@ impl ByRole {
 
 #[derive(Default)]
 pub(super) struct Index {
-    /// [`Services::queued`](super::Services::queued), by the role of the enforced spec.
+    /// [`Services::queued`](super::Services::queued), by the role of the target spec.
     pub(super) queued: ByRole,
-    /// The services whose latest or enforced spec has a role, as of the last write to the store.
+    /// The services whose latest or target spec has a role, as of the last write to the store.
     by_role: ByRole,
     /// How often the latest specs use each service port.
     service_ports: BTreeMap<u16, usize>,
@@ -40,7 +40,7 @@ pub(super) struct Index {
 impl Index {
     /// Adds a service that was loaded or has a new spec.
     pub(super) fn insert(&mut self, id: &PathId, managed: &ManagedService) {
-        for port in managed.service().template.network.service_ports() {
+        for port in managed.latest_spec().template.network.service_ports() {
             *self.service_ports.entry(port).or_default() += 1;
         }
         let has_address =
@@ -52,7 +52,7 @@ impl Index {
 
     /// Undoes [`insert`](Self::insert), before a service is removed or gets a new spec.
     pub(super) fn remove(&mut self, id: &PathId, managed: &ManagedService) {
-        for port in managed.service().template.network.service_ports() {
+        for port in managed.latest_spec().template.network.service_ports() {
             match self.service_ports.get_mut(&port) {
                 Some(n @ 2..) => *n -= 1,
                 _ => _ = self.service_ports.remove(&port),
@@ -64,7 +64,7 @@ impl Index {
     /// Records the current roles of a service. `None` means that it was removed.
     pub(super) fn set_roles(&mut self, id: &PathId, managed: Option<&ManagedService>) {
         self.by_role.remove(id);
-        for service in managed.into_iter().flat_map(|it| [it.service(), it.enforced()]) {
+        for service in managed.into_iter().flat_map(|it| [it.latest_spec(), it.target_spec()]) {
             self.by_role.insert(id, service);
         }
     }

@@ -34,8 +34,8 @@ pub(crate) struct Instance {
     pub(crate) role: String,
     /// The spec version that the instance was launched with.
     pub(crate) version: Timestamp,
-    /// See [`ManagedService::config`](super::Managed::config).
-    pub(crate) config: Timestamp,
+    /// See [`ManagedService::template_id`](super::ManagedService::template_id).
+    pub(crate) template_id: Timestamp,
     pub(crate) staged_at: Timestamp,
     /// Orders a service's instances by launch, even if the clock was set in between.
     pub(crate) sequence: u64,
@@ -300,9 +300,9 @@ impl Instance {
         self.is_running() && self.task.as_ref().is_none_or(is_fine)
     }
 
-    /// Returns whether the instance is stable, or served before the upgrade to `config` began.
-    pub(super) fn is_proven(&self, config: Timestamp) -> bool {
-        self.is_stable || (self.config != config && !self.is_unpublished)
+    /// Returns whether the instance is stable, or served before the upgrade to `template_id` began.
+    pub(super) fn is_proven(&self, template_id: Timestamp) -> bool {
+        self.is_stable || (self.template_id != template_id && !self.is_unpublished)
     }
 
     /// Returns whether the master has no contact with the instance's agent.

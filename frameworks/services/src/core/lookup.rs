@@ -23,7 +23,7 @@ impl Services {
         group: &'a PathId,
         client: &'a Permissions,
     ) -> impl Iterator<Item = (&'a PathId, &'a ManagedService)> {
-        self.within(group).filter(move |(_, managed)| may_view_service(client, managed.service()))
+        self.within(group).filter(move |(_, managed)| may_view_service(client, managed.latest_spec()))
     }
 
     pub(crate) fn has_service(&self, id: &PathId) -> bool {
@@ -38,7 +38,7 @@ impl Services {
     ) -> impl Iterator<Item = (&'a PathId, &'a ServiceSpec)> {
         let kept = self.within(group).filter(|(id, _)| !request.services.contains_key(*id));
         let changed = request.services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?)));
-        kept.map(|(id, it)| (id, &**it.service())).chain(changed.filter(|(id, _)| id.is_within(group)))
+        kept.map(|(id, it)| (id, &**it.latest_spec())).chain(changed.filter(|(id, _)| id.is_within(group)))
     }
 
     /// Returns whether the service `id` exists after `request`.

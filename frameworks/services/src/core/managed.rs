@@ -29,14 +29,14 @@ pub(crate) struct ManagedService {
     /// Whether the service has moved to any of its specs. Until then it wants no instances.
     pub(super) is_started: bool,
     /// The version that instances currently converge to. It lags behind the latest until the service may move.
-    pub(crate) enforced: Timestamp,
+    pub(crate) target: Timestamp,
     /// The current target instance count.
     pub(crate) wanted: usize,
-    /// The configuration that instances must have; all others are replaced. It is identified by the version
+    /// The template that instances must have; all others are replaced. It is identified by the version
     /// that introduced it, or by the version of a restart.
-    pub(crate) config: Timestamp,
-    /// The configuration of each version.
-    pub(super) configs: BTreeMap<Timestamp, Timestamp>,
+    pub(crate) template_id: Timestamp,
+    /// The template of each version.
+    pub(super) template_ids: BTreeMap<Timestamp, Timestamp>,
     /// The first version, which may no longer be kept.
     pub(crate) created: Timestamp,
     /// The wall-clock time of the latest change. Its version may be later.
@@ -54,7 +54,7 @@ pub(crate) struct ManagedService {
     /// Assigned when the service joins a stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) virtual_ip: Option<super::addresses::VirtualIp>,
-    /// The instance count that the enforced version asks for, if `wanted` is derived from it: see `restart`.
+    /// The instance count that the target version asks for, if `wanted` is derived from it: see `restart`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) requested: Option<usize>,
     #[serde(default, skip_serializing_if = "Exits::is_empty")]
@@ -135,10 +135,10 @@ impl ManagedService {
             versions: [(version, spec.effective(id))].into(),
             unpinned: None,
             is_started: false,
-            enforced: version,
+            target: version,
             wanted: 0,
-            config: spec.config,
-            configs: [(version, spec.config)].into(),
+            template_id: spec.template_id,
+            template_ids: [(version, spec.template_id)].into(),
             created: version,
             changed_at: version,
             is_being_deleted: false,
@@ -165,48 +165,48 @@ impl ManagedService {
     }
 
     pub(crate) fn latest(&self) -> Timestamp {
-        self.versions.last_key_value().map_or(self.enforced, |(version, _)| *version)
+        self.versions.last_key_value().map_or(self.target, |(version, _)| *version)
     }
 
     /// Returns the latest spec, as the client wrote it.
-    pub(crate) fn service(&self) -> &Arc<ServiceSpec> {
+    pub(crate) fn latest_spec(&self) -> &Arc<ServiceSpec> {
         self.unpinned.as_ref().or(self.versions.values().next_back()).expect("a service has a version")
     }
 
     /// Returns whether the service runs to completion once for each template.
     pub(crate) fn is_once(&self) -> bool {
-        self.enforced().mode.is_once()
+        self.target_spec().mode.is_once()
     }
 
     /// Returns the spec that instances currently converge to.
-    pub(crate) fn enforced(&self) -> &Arc<ServiceSpec> {
-        self.versions.get(&self.enforced).unwrap_or_else(|| self.service())
+    pub(crate) fn target_spec(&self) -> &Arc<ServiceSpec> {
+        self.versions.get(&self.target).unwrap_or_else(|| self.latest_spec())
     }
 
     /// Returns the spec that `instance` was launched with.
-    pub(crate) fn of(&self, instance: &Instance) -> &Arc<ServiceSpec> {
-        self.versions.get(&instance.version).unwrap_or_else(|| self.enforced())
+    pub(crate) fn spec_of(&self, instance: &Instance) -> &Arc<ServiceSpec> {
+        self.versions.get(&instance.version).unwrap_or_else(|| self.target_spec())
     }
 
     /// Returns whether volumes tie `instance` to its agent.
     pub(super) fn has_volumes(&self, instance: &Instance) -> bool {
-        !instance.volumes.is_empty() || self.of(instance).template.has_named_volumes()
+        !instance.volumes.is_empty() || self.spec_of(instance).template.has_named_volumes()
     }
 
-    /// Returns the configuration of the latest version.
-    pub(crate) fn latest_config(&self) -> Timestamp {
-        self.configs.get(&self.latest()).copied().unwrap_or(self.config)
+    /// Returns the template of the latest version.
+    pub(crate) fn latest_template_id(&self) -> Timestamp {
+        self.template_ids.get(&self.latest()).copied().unwrap_or(self.template_id)
     }
 
     /// Sets the latest spec, and forgets the versions that are no longer in use.
     pub(super) fn add_version(&mut self, id: &PathId, spec: &Spec, version: Timestamp) {
-        self.configs.insert(version, spec.config);
+        self.template_ids.insert(version, spec.template_id);
         self.versions.insert(version, spec.effective(id));
         self.unpinned = spec.image.as_ref().map(|_| spec.written.clone());
         let launched = self.instances.values().map(|it| it.version);
-        let used: BTreeSet<_> = launched.chain([version, self.enforced]).chain(self.last_healthy()).collect();
+        let used: BTreeSet<_> = launched.chain([version, self.target]).chain(self.last_healthy()).collect();
         self.versions.retain(|version, _| used.contains(version));
-        self.configs.retain(|version, _| used.contains(version));
+        self.template_ids.retain(|version, _| used.contains(version));
     }
 
     /// Returns the [`Instance::sequence`] of the next launch.
@@ -217,11 +217,11 @@ impl ManagedService {
     /// Increases the launch backoff after an instance has failed or finished. Outdated instances have a backoff of their
     /// own, so that neither version of an upgrade delays the other.
     pub(crate) fn record_failure(&mut self, instance_id: &str, now: Timestamp) {
-        let backoff = self.enforced().template.restart.backoff;
+        let backoff = self.target_spec().template.restart.backoff;
         let [initial_ms, max_ms] =
             [backoff.initial_seconds, backoff.max_seconds].map(|it| it.saturating_mul(1000));
-        let is_outdated = self.instances.get(instance_id).is_some_and(|it| it.config != self.config);
-        let has_policy = self.enforced().update.rollout.is_some();
+        let is_outdated = self.instances.get(instance_id).is_some_and(|it| it.template_id != self.template_id);
+        let has_policy = self.target_spec().update.rollout.is_some();
         let delay = if is_outdated { &mut self.restore_delay } else { &mut self.delay };
         // If each of 20 instances counted, the third attempt and the rollback would take minutes.
         if has_policy && now < delay.until {

@@ -220,7 +220,7 @@ impl Services {
 
     /// Returns the clients that may see the service `id`.
     pub(super) fn audience(&self, id: &PathId) -> Audience {
-        Audience::of(self.all.get(id).map(|managed| &**managed.service()))
+        Audience::of(self.all.get(id).map(|managed| &**managed.latest_spec()))
     }
 
     /// Returns the starts and ends of revisions since the last call.
@@ -228,7 +228,7 @@ impl Services {
         std::mem::take(&mut self.transitions)
     }
 
-    /// Moves a service toward its desired state, and reconciles its stack.
+    /// Moves a service toward its spec, and reconciles its stack.
     pub(super) fn drive(&mut self, id: &PathId, now: Timestamp) {
         self.touch(id);
         self.converge(id, now);
@@ -264,7 +264,7 @@ impl Services {
     fn kill_within(&mut self, id: &str, grace_secs: Option<u32>, now: Timestamp) {
         let Some(owner) = self.owners.get(id).cloned() else { return };
         let Some(managed) = self.all.get_mut(&owner) else { return };
-        let Some(service) = managed.instances.get(id).map(|it| managed.of(it).clone()) else { return };
+        let Some(service) = managed.instances.get(id).map(|it| managed.spec_of(it).clone()) else { return };
         let Some(instance) = managed.instances.get_mut(id).filter(|it| !it.is_waiting()) else { return };
         if instance.task.as_ref().is_some_and(|task| !task.has_terminated()) {
             self.effects.push(Effect::Kill {

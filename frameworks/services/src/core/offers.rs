@@ -21,7 +21,7 @@ impl Services {
         let is_waiting = |id| self.all.get(id).is_some_and(|it| it.launchable_versions(now).next().is_some());
         let roles =
             self.index.queued.iter().filter(|(_, ids)| ids.iter().any(is_waiting)).map(|(role, _)| role);
-        let watching = self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.enforced().role());
+        let watching = self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.target_spec().role());
         let pulling = self.waiting_pulls().filter_map(|(.., spec)| spec.role());
         roles
             .chain(watching)
@@ -69,8 +69,8 @@ pub(super) fn fit(
     now: Timestamp,
     uuid: &mut impl FnMut() -> Uuid,
 ) -> Result<(Instance, InstanceResources), Mismatch> {
-    let is_restore = version != managed.enforced;
-    let (service, config) = managed.launched_as(version);
+    let is_restore = version != managed.target;
+    let (service, template_id) = managed.launched_as(version);
     if !is_for_role(offer, &service) {
         return Err(Mismatch::UnfulfilledRole);
     }
@@ -86,23 +86,23 @@ pub(super) fn fit(
     }
     let n_waiting = waiting.len();
     if is_restore && matches!(managed.hold(), None | Some(Hold::Halted(Halt::Frozen))) {
-        waiting.retain(|it| it.config != managed.config);
+        waiting.retain(|it| it.template_id != managed.template_id);
     }
     // A failing version must not spread to the volumes of other instances.
-    waiting.sort_by_key(|it| it.config != config);
+    waiting.sort_by_key(|it| it.template_id != template_id);
     let again = waiting.into_iter().find(|it| it.agent_id == agent && has_volumes(pool, it));
     if again.is_none() {
         // Ignore outdated and evicted instances, which are about to be replaced.
         let others = managed
             .instances
             .values()
-            .filter(|it| it.config == config && !it.is_being_killed() && (it.is_waiting() || !it.is_evicted));
+            .filter(|it| it.template_id == template_id && !it.is_being_killed() && (it.is_waiting() || !it.is_evicted));
         if !constraints::are_satisfied(
             &service.template.constraints,
             offer,
             others,
             settings.region.as_deref(),
-        ) || (is_global && managed.covers(agent, config))
+        ) || (is_global && managed.covers(agent, template_id))
         {
             return Err(Mismatch::UnfulfilledConstraint);
         }
@@ -126,7 +126,7 @@ pub(super) fn fit(
     busy.claim(&instance)?;
     *pool = left;
     instance.launches += 1;
-    (instance.version, instance.config, instance.staged_at) = (version, config, now);
+    (instance.version, instance.template_id, instance.staged_at) = (version, template_id, now);
     instance.spare_since = None;
     instance.reset_for_launch();
     Ok((instance, taken))

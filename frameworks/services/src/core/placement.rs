@@ -107,11 +107,11 @@ impl<'a> OfferPlan<'a> {
 }
 
 impl ManagedService {
-    /// Returns the spec and the configuration of the instances that start with `version`.
+    /// Returns the spec and the template of the instances that start with `version`.
     pub(super) fn launched_as(&self, version: Timestamp) -> (Arc<ServiceSpec>, Timestamp) {
-        let service = self.versions.get(&version).unwrap_or_else(|| self.enforced());
-        let config = self.configs.get(&version).copied().filter(|_| version != self.enforced);
-        (service.clone(), config.unwrap_or(self.config))
+        let service = self.versions.get(&version).unwrap_or_else(|| self.target_spec());
+        let template_id = self.template_ids.get(&version).copied().filter(|_| version != self.target);
+        (service.clone(), template_id.unwrap_or(self.template_id))
     }
 
     /// Returns whether a launch may wait for a better agent. An instance with volumes has no choice.
@@ -165,9 +165,9 @@ impl Services {
         version: Timestamp,
         plans: &[OfferPlan<'_>],
     ) -> BinaryHeap<Reverse<(Rank, Candidate)>> {
-        let (service, config) = managed.launched_as(version);
+        let (service, template_id) = managed.launched_as(version);
         let avoids_gpus = !managed.is_global() && service.template.resources.gpus == 0;
-        let ranks = managed.ranks(config);
+        let ranks = managed.ranks(template_id);
         let rank = |agent: &str| Rank {
             wastes_gpus: avoids_gpus && self.agents.by_id.get(agent).is_some_and(|it| it.has_gpus),
             ..ranks.get(agent).copied().unwrap_or_default()
@@ -209,7 +209,7 @@ impl Services {
         let mut demand = self.volume_demand(id, version, &mut *uuid);
         let Some(managed) = self.all.get_mut(id) else { return };
         let expects_unknown_agents = self.agents.is_incomplete() && managed.may_wait();
-        let (is_restore, sequence) = (version != managed.enforced, managed.next_sequence());
+        let (is_restore, sequence) = (version != managed.target, managed.next_sequence());
         let mut n_missing =
             if is_restore { managed.to_restore } else { managed.to_launch - managed.to_restore };
         let (mut tried, mut has_launched, mut needs_offers) = (BTreeSet::new(), false, false);
@@ -256,7 +256,7 @@ impl Services {
                     }
                 };
                 instance.sequence = sequence;
-                plan.launch(id, managed.of(&instance), &instance, taken);
+                plan.launch(id, managed.spec_of(&instance), &instance, taken);
                 self.owners.insert(instance.id.clone(), id.clone());
                 self.dirty.instances.insert(instance.id.clone());
                 managed.instances.insert(instance.id.clone(), instance);

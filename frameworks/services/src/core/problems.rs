@@ -52,7 +52,7 @@ impl Services {
         for (id, managed) in &self.all {
             let n_up = managed.instances.values().filter(|it| self.is_up(it)).count();
             let it = Diagnosis { services: self, id, managed, n_up, now };
-            let detached = self.named_volumes.detached_of(id, managed.enforced());
+            let detached = self.named_volumes.detached_of(id, managed.target_spec());
             let (waiting, absent) = match it.unavailable_volumes() {
                 _ if detached.iter().any(|it| self.named_volumes.blocks_start(it)) => (None, None),
                 Some(problem) => (Some(problem), None),
@@ -92,7 +92,7 @@ struct Diagnosis<'a> {
 
 impl Diagnosis<'_> {
     fn problem(&self, condition: Condition, summary: &str, cause: &str) -> WorkloadProblem {
-        let (service, id) = (self.managed.enforced(), self.id.to_string());
+        let (service, id) = (self.managed.target_spec(), self.id.to_string());
         let separator = if cause.is_empty() { "" } else { "; " };
         let detail = format!("{} of {} up{separator}{cause}", self.n_up, self.managed.wanted);
         let user = service.template.process.user.clone();
@@ -168,7 +168,7 @@ impl Diagnosis<'_> {
             Some(_) => DEPLOYMENT_GRACE_SECS,
             // The first probe often comes before the task listens, so wait for the second.
             None => {
-                let check = self.managed.of(instance).template.readiness_check.as_ref();
+                let check = self.managed.spec_of(instance).template.readiness_check.as_ref();
                 CHECK_GRACE_SECS + check.map_or(0, |it| u64::from(it.interval_seconds))
             }
         };
@@ -189,7 +189,7 @@ impl Diagnosis<'_> {
     fn unavailable_volumes(&self) -> Option<WorkloadProblem> {
         let managed = self.managed;
         let is_down = |it: &Instance| !it.is_active() || it.is_evicted;
-        let named = self.services.named_volumes.of(self.id, managed.enforced());
+        let named = self.services.named_volumes.of(self.id, managed.target_spec());
         let needs_named = managed.wanted > 0 && managed.instances.values().all(is_down);
         let named = named.into_iter().filter(|_| needs_named).map(|it| (&it.agent_id, &it.host));
         let resident = managed.instances.values().filter(|it| {
@@ -238,7 +238,7 @@ impl Diagnosis<'_> {
         if managed.to_launch == 0 || managed.delay.until > self.now {
             return None;
         }
-        let named = self.services.named_volumes.of(self.id, managed.enforced());
+        let named = self.services.named_volumes.of(self.id, managed.target_spec());
         let (cause, needs) = match self.hosts(|it| it.is_waiting() && it.spare_since.is_none()) {
             _ if !named.is_empty() => {
                 (format!("can run only on {}, which has its named volumes", named[0].host), None)
@@ -263,7 +263,7 @@ impl Diagnosis<'_> {
 
     /// Describes why offers were declined. Returns `None` for amounts, which the master compares with all agents.
     fn describe(&self, mismatch: Mismatch) -> Option<String> {
-        let service = self.managed.enforced();
+        let service = self.managed.target_spec();
         Some(match mismatch {
             Mismatch::UnfulfilledConstraint if self.managed.is_global() && self.n_up > 0 => {
                 "it needs room on every agent".to_owned()
@@ -289,7 +289,7 @@ impl Diagnosis<'_> {
 
     /// The CPUs, memory, disk and GPUs of one instance.
     fn needs(&self) -> [f64; 4] {
-        let service = self.managed.enforced();
+        let service = self.managed.target_spec();
         let task = [
             service.template.resources.cpus,
             service.template.resources.mem,
@@ -350,7 +350,7 @@ impl Diagnosis<'_> {
         (self.managed.is_being_deleted || !self.managed.has_moved() || !self.managed.is_settled()).then(
             || WorkloadProblem {
                 grace_secs: if is_down { LAUNCH_GRACE_SECS } else { DEPLOYMENT_GRACE_SECS },
-                progress: self.managed.enforced.0 + self.managed.counts().new as u64,
+                progress: self.managed.target.0 + self.managed.counts().new as u64,
                 ..self.problem(
                     Condition::DeploymentStuck,
                     "has not finished its deployment",
@@ -388,8 +388,8 @@ impl Diagnosis<'_> {
             .data_loss
             .as_ref()
             .filter(|it| self.now.0.abs_diff(it.at.0) / 1000 < DATA_LOSS_SECS)?;
-        // A restart or a new configuration acknowledges the loss. Scaling does not: it may be what starts the empty volume.
-        (self.managed.latest_config() <= loss.version).then(|| WorkloadProblem {
+        // A restart or a new template acknowledges the loss. Scaling does not: it may be what starts the empty volume.
+        (self.managed.latest_template_id() <= loss.version).then(|| WorkloadProblem {
             detail: "the agent with its persistent volumes was marked gone".to_owned(),
             happened_at: Some(loss.at.0 as f64 / 1000.0),
             ..self.problem(Condition::DataLost, &format!("lost its data on {}", loss.host), "")

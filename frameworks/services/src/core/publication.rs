@@ -35,7 +35,7 @@ impl ManagedService {
 
     /// Returns whether the instance runs and passes its checks, or `None` if a result is missing after a failover.
     pub(super) fn is_ready(&self, instance: &Instance) -> Option<bool> {
-        let has_gate = || self.of(instance).template.readiness_check.is_some();
+        let has_gate = || self.spec_of(instance).template.readiness_check.is_some();
         if !instance.is_running() || instance.is_withdrawn() {
             Some(false)
         } else if instance.is_checked() && instance.awaits_check {
@@ -51,8 +51,8 @@ impl ManagedService {
 
     fn min_healthy_secs(&self) -> f64 {
         let is_first = self.last_healthy().is_none()
-            && self.instances.values().all(|it| it.config == self.config && !it.is_evicted);
-        match (self.enforced().update.rollout, is_first) {
+            && self.instances.values().all(|it| it.template_id == self.template_id && !it.is_evicted);
+        match (self.target_spec().update.rollout, is_first) {
             (Some(policy), _) => policy.min_healthy_seconds,
             (None, false) => UNSUPERVISED_MIN_HEALTHY_SECS,
             (None, true) => 0.0,
@@ -61,9 +61,9 @@ impl ManagedService {
 
     /// Returns when to kill an instance whose withdrawal was confirmed at `confirmed`.
     fn stop_time(&self, confirmed: Timestamp) -> Timestamp {
-        let policy = self.enforced().update.rollout;
+        let policy = self.target_spec().update.rollout;
         let delay = policy.map_or(UNSUPERVISED_SHUTDOWN_DELAY_SECS, |it| it.shutdown_delay_seconds);
-        after(confirmed, delay + if self.enforced().has_ingress_routes() { INGRESS_DELAY_SECS } else { 0.0 })
+        after(confirmed, delay + if self.target_spec().has_ingress_routes() { INGRESS_DELAY_SECS } else { 0.0 })
     }
 
     /// Returns when to kill an instance that is withdrawn now, if no confirmation arrives.
@@ -83,7 +83,7 @@ impl Services {
     /// Updates which instances of a service are stable and published.
     pub(super) fn update_publication(&mut self, id: &PathId, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let (min_healthy, config) = (managed.min_healthy_secs(), managed.config);
+        let (min_healthy, template_id) = (managed.min_healthy_secs(), managed.template_id);
         let readiness: Vec<_> = managed.instances.values().map(|it| managed.is_ready(it)).collect();
         let (mut has_reachable, mut has_proven) = (false, false);
         for (instance, &is_ready) in managed.instances.values_mut().zip(&readiness) {
@@ -95,7 +95,7 @@ impl Services {
                 self.dirty.instances.insert(instance.id.clone());
             }
             if is_ready.unwrap_or(!instance.is_unpublished) {
-                let is_proven = instance.is_proven(config);
+                let is_proven = instance.is_proven(template_id);
                 has_proven |= is_proven;
                 has_reachable |= is_proven && !instance.is_absent();
             }
@@ -166,7 +166,7 @@ impl Services {
         let mut affected = Vec::new();
         for (id, managed) in &mut self.all {
             let mut has_changed = false;
-            let (is_pinned, is_once) = (managed.enforced().template.has_named_volumes(), managed.is_once());
+            let (is_pinned, is_once) = (managed.target_spec().template.has_named_volumes(), managed.is_once());
             for instance in managed.instances.values_mut().filter(|it| !it.is_waiting()) {
                 let is_absent = self.absent_agents.contains(&instance.agent_id);
                 // An instance with volumes cannot move, so it serves for as long as possible.

@@ -46,7 +46,7 @@ impl Services {
         for instance_id in offered.filter_map(|it| owner_of(&it.reservations)) {
             let Some(id) = self.owners.get(instance_id).cloned() else { continue };
             let Some(managed) = self.all.get_mut(&id) else { continue };
-            let service = managed.enforced().clone();
+            let service = managed.target_spec().clone();
             let Some(instance) = managed.instances.get_mut(instance_id) else { continue };
             let may_move = instance.is_waiting() || instance.is_stranded();
             if !may_move || instance.agent_id == offer.agent_id.as_str() {
@@ -72,7 +72,7 @@ impl Services {
             |it: &Instance| it.agent_id == offer.agent_id.as_str() && role.is_none_or(|role| role == it.role);
         let queued = self.queued.iter().filter_map(|id| self.all.get_key_value(id));
         let mut unreserved = Vec::new();
-        for (id, managed) in queued.filter(|(_, it)| it.enforced().template.has_persistent_volumes()) {
+        for (id, managed) in queued.filter(|(_, it)| it.target_spec().template.has_persistent_volumes()) {
             for instance in
                 managed.instances.values().filter(|it| it.is_waiting() && !it.has_run() && is_here(it))
             {
@@ -101,7 +101,7 @@ impl Services {
         &self,
         is_wanted: impl Fn(&Instance) -> bool,
     ) -> impl Iterator<Item = (String, &str)> {
-        let resident = self.all.values().filter(|it| it.enforced().template.has_persistent_volumes());
+        let resident = self.all.values().filter(|it| it.target_spec().template.has_persistent_volumes());
         let instances = resident.flat_map(|it| it.instances.values()).filter(move |it| is_wanted(it));
         instances.map(|it| (it.task_id(), &*it.agent_id))
     }

@@ -9,7 +9,7 @@ use crate::spec::PathId;
 use crate::spec::Restart;
 use crate::stacks::Fault;
 
-/// The exits of the current configuration. They are stored, so that a failover runs nothing twice.
+/// The exits of the current template. They are stored, so that a failover runs nothing twice.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Exits {
@@ -57,22 +57,22 @@ impl ManagedService {
     pub(super) fn has_given_up_upgrade(&self) -> bool {
         self.has_given_up()
             && (self.fallback_version().is_some()
-                || self.placed_instances().any(|it| it.config != self.config))
+                || self.placed_instances().any(|it| it.template_id != self.template_id))
     }
 
     /// Takes `wanted` as the number of instances that the spec asks for. Failed instances get another try, unless they are the
     /// result of a one-off service or of a scheduled run.
-    pub(super) fn begin_lifecycle(&mut self, is_new_config: bool) {
-        let is_derived = self.is_global() || self.enforced().template.restart.condition != Restart::Always;
+    pub(super) fn begin_lifecycle(&mut self, is_new_template: bool) {
+        let is_derived = self.is_global() || self.target_spec().template.restart.condition != Restart::Always;
         self.requested = is_derived.then_some(self.wanted);
-        if !is_new_config && (self.is_once() || self.schedule.is_some()) {
+        if !is_new_template && (self.is_once() || self.schedule.is_some()) {
             return;
         }
         let mut completed = std::mem::take(&mut self.exits).completed;
         if !self.is_global() || self.wanted == 0 {
             completed.truncate(self.wanted);
         }
-        if !is_new_config {
+        if !is_new_template {
             self.exits.completed = completed;
         }
     }
@@ -108,13 +108,13 @@ impl Services {
     pub(super) fn record_exit(&mut self, id: &PathId, instance_id: &str, status: &TaskStatus) -> bool {
         let Some(managed) = self.all.get_mut(id) else { return false };
         let Some(instance) = managed.instances.get(instance_id) else { return false };
-        let service = managed.enforced().clone();
+        let service = managed.target_spec().clone();
         let policy = service.template.restart;
         let has_exited = matches!(status.state(), TaskState::TaskFinished | TaskState::TaskFailed)
             && status.reason() != task_status::Reason::ContainerLaunchFailed
             && !is_lost_with_agent(status);
         let counts = has_exited || service.has_one_attempt() && !instance.is_wiped;
-        if policy.condition == Restart::Always || !counts || instance.config != managed.config {
+        if policy.condition == Restart::Always || !counts || instance.template_id != managed.template_id {
             return false;
         }
         let n_instances = (managed.wanted + managed.exits.len()) as u64;

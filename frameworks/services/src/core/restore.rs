@@ -133,7 +133,7 @@ impl Services {
         };
         let mut differences = Vec::new();
         for (id, managed) in self.all.iter().filter(|(id, _)| defined.contains(id)) {
-            let named = self.named_volumes.of(id, managed.service()).into_iter();
+            let named = self.named_volumes.of(id, managed.latest_spec()).into_iter();
             let named = named
                 .filter(|it| is_gone(&it.id, &it.agent_id) && !has_copy(&it.id))
                 .map(|it| (&it.id, &it.host));
@@ -177,7 +177,7 @@ impl Services {
 
     fn describe_volume(&self, volume: &NamedVolume, state: VolumeState) -> Difference {
         let object = format!("volume {} on {}", volume.id, volume.host);
-        let mut mounted = self.all.iter().flat_map(|(id, it)| self.named_volumes.of(id, it.service()));
+        let mut mounted = self.all.iter().flat_map(|(id, it)| self.named_volumes.of(id, it.latest_spec()));
         if state != VolumeState::Detached {
             let advice = ", but no app mounts it; to use it, deploy the newer definition before you accept";
             let advice = if mounted.any(|it| it.id == volume.id) { "" } else { advice };
@@ -242,7 +242,7 @@ impl Services {
     /// Adds a stopped instance on existing volumes. Returns `None` if they do not match the spec.
     fn adopt(&mut self, id: PathId, instance_id: &str, reservation: &Reservation<'_>) -> Option<()> {
         let managed = self.all.get_mut(&id)?;
-        let service = managed.service().clone();
+        let service = managed.latest_spec().clone();
         let find = |path: &str| reservation.volumes.iter().find(|it| it.container_path == path).cloned();
         let volumes: Vec<_> =
             service.template.persistent_volumes().map(|(path, _)| find(path)).collect::<Option<_>>()?;
@@ -254,7 +254,7 @@ impl Services {
             launches: 1,
             role: reservation.role.to_owned(),
             version: managed.latest(),
-            config: managed.latest_config(),
+            template_id: managed.latest_template_id(),
             staged_at: managed.latest(),
             task: Some(Task::new(Vec::new(), false, Timestamp(0))),
             volumes,
@@ -273,16 +273,16 @@ impl Services {
         let Some(managed) = self.all.get_mut(id).filter(|it| self.unfinished.contains(&it.stack)) else {
             return;
         };
-        let configs: Vec<_> =
-            managed.instances.values().filter(|it| is_current(it, inventory)).map(|it| it.config).collect();
-        if managed.fallback_version().is_some() && configs.iter().all(|it| *it == managed.config) {
+        let template_ids: Vec<_> =
+            managed.instances.values().filter(|it| is_current(it, inventory)).map(|it| it.template_id).collect();
+        if managed.fallback_version().is_some() && template_ids.iter().all(|it| *it == managed.template_id) {
             managed.rollout.healthy = None;
         }
-        if configs.is_empty() && (managed.service().may_change_data() || managed.enforced().may_change_data())
+        if template_ids.is_empty() && (managed.latest_spec().may_change_data() || managed.target_spec().may_change_data())
         {
             self.stacks.entry(managed.stack.clone()).and_modify(|it| it.note_changed_data(id));
             self.dirty.stacks.insert(managed.stack.clone());
-            if managed.config != managed.latest_config() {
+            if managed.template_id != managed.latest_template_id() {
                 (managed.is_started, managed.wanted, managed.requested) = (false, 0, None);
                 managed.schedule.iter_mut().for_each(|it| it.next_run_at = None);
             }
@@ -345,7 +345,7 @@ impl Services {
             launches,
             role: spec.role()?.to_owned(),
             version: managed.latest(),
-            config: managed.latest_config(),
+            template_id: managed.latest_template_id(),
             staged_at: now,
             sequence: managed.next_sequence(),
             overlay_ip: receipt.overlay_ip,
@@ -375,7 +375,7 @@ impl Services {
     ) -> Vec<Difference> {
         let mut differences = Vec::new();
         for (id, managed) in self.all.iter_mut().filter(|(_, it)| !it.is_being_deleted) {
-            let wanted = managed.service().instances;
+            let wanted = managed.latest_spec().instances;
             let members = managed.instances.values_mut().filter(|it| is_member(it));
             let (in_use, mut missing): (Vec<_>, Vec<_>) =
                 members.partition(|it| running.contains_key(it.id.as_str()));
@@ -401,7 +401,7 @@ impl Services {
         inventory: &Inventory<'_>,
     ) {
         for managed in self.all.values_mut() {
-            let service = managed.service().clone();
+            let service = managed.latest_spec().clone();
             managed.instances.retain(|id, instance| {
                 if is_current(instance, inventory) {
                     return true;
@@ -458,7 +458,7 @@ fn describe(
     inventory: &Inventory<'_>,
 ) -> Vec<Difference> {
     let (wanted, version) = (turnover.wanted, managed.latest());
-    let hold = managed.hold().filter(|_| managed.latest_config() == managed.config);
+    let hold = managed.hold().filter(|_| managed.latest_template_id() == managed.template_id);
     let definition = match (hold, managed.last_healthy()) {
         (Some(Hold::Canaries(_)), Some(old)) => {
             format!("as defined at {old}, with its unpromoted canaries as defined at {version}")
@@ -466,9 +466,9 @@ fn describe(
         (Some(Hold::Halted(_)), Some(old)) => format!("as defined at {old}, because its upgrade is paused"),
         _ => format!("as defined at {version}"),
     };
-    let replacement = match managed.enforced {
-        enforced if managed.is_started && enforced != version => format!(
-            "runs {id} as defined at {enforced}, and as defined at {version} only once the images and its dependencies are ready"
+    let replacement = match managed.target {
+        target if managed.is_started && target != version => format!(
+            "runs {id} as defined at {target}, and as defined at {version} only once the images and its dependencies are ready"
         ),
         _ => format!("restarts with, or rolls back to, {id} {definition}"),
     };
@@ -482,7 +482,7 @@ fn describe(
         stopped.map(|it| Consequence::Kill.of(inventory.describe(it), &end)).collect();
     for task in turnover.replaced.iter().flat_map(tasks) {
         let unmounted =
-            unmounted_volumes(id, &[managed.enforced(), managed.service()], task, volumes).join(", ");
+            unmounted_volumes(id, &[managed.target_spec(), managed.latest_spec()], task, volumes).join(", ");
         let mut detail = replacement.clone();
         if !unmounted.is_empty() {
             detail += &format!("; it then runs without the data in the volume {unmounted}, which is kept");
@@ -501,7 +501,7 @@ fn describe(
             .push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", turnover.current)));
     } else if running.len() < wanted {
         let mut detail = format!("scales from {} to {wanted}, {definition}", running.len());
-        if managed.service().template.restart.condition != Restart::Always && !managed.service().is_server() {
+        if managed.latest_spec().template.restart.condition != Restart::Always && !managed.latest_spec().is_server() {
             detail += "; it runs once more even if it has completed since the backup";
         }
         differences.push(Consequence::Start.of(object, detail));
@@ -516,7 +516,7 @@ fn describe(
 }
 
 fn has_other_digest(managed: &ManagedService, task: &v1::Task) -> bool {
-    let pinned = managed.enforced().template.image.as_ref().and_then(|it| it.name.split_once('@'));
+    let pinned = managed.target_spec().template.image.as_ref().and_then(|it| it.name.split_once('@'));
     Receipt::of(task)
         .and_then(|it| it.image)
         .zip(pinned)

@@ -56,7 +56,7 @@ pub(super) struct Progress {
 impl ManagedService {
     /// Returns whether the instances converge to the latest spec.
     pub(crate) fn has_moved(&self) -> bool {
-        self.is_started && self.enforced == self.latest()
+        self.is_started && self.target == self.latest()
     }
 
     /// Returns whether the latest spec has been ready, or has completed. Later crashes do not change that.
@@ -66,7 +66,7 @@ impl ManagedService {
 
     /// Returns whether an upgrade is pending or unfinished.
     pub(super) fn is_upgrading(&self) -> bool {
-        self.config != self.latest_config() || self.has_two_versions()
+        self.template_id != self.latest_template_id() || self.has_two_versions()
     }
 
     fn has_two_versions(&self) -> bool {
@@ -77,9 +77,9 @@ impl ManagedService {
         self.rollout.healthy
     }
 
-    /// Returns the last healthy version, unless the instances already converge to its configuration.
+    /// Returns the last healthy version, unless the instances already converge to its template.
     pub(super) fn fallback_version(&self) -> Option<Timestamp> {
-        self.last_healthy().filter(|version| self.configs.get(version) != Some(&self.config))
+        self.last_healthy().filter(|version| self.template_ids.get(version) != Some(&self.template_id))
     }
 
     pub(crate) fn hold(&self) -> Option<Hold> {
@@ -98,7 +98,7 @@ impl ManagedService {
     /// Applies the state of the revision, and promotes canaries that need no person. Returns whether anything changed.
     pub(super) fn set_halt(&mut self, halt: Option<Halt>) -> bool {
         let promotes = halt.is_none()
-            && self.enforced().update.rollout.is_some_and(|it| it.auto_promote)
+            && self.target_spec().update.rollout.is_some_and(|it| it.auto_promote)
             && self.has_stable_canaries();
         if promotes {
             self.promote();
@@ -109,7 +109,7 @@ impl ManagedService {
     /// Returns the number of canaries, until they are promoted.
     pub(super) fn n_canaries(&self) -> Option<usize> {
         self.fallback_version().filter(|_| self.rollout.awaits_promotion)?;
-        Some(self.enforced().update.rollout?.canaries.min(self.wanted)).filter(|n| *n > 0)
+        Some(self.target_spec().update.rollout?.canaries.min(self.wanted)).filter(|n| *n > 0)
     }
 
     pub(super) fn has_stable_canaries(&self) -> bool {
@@ -121,11 +121,11 @@ impl ManagedService {
     }
 
     pub(super) fn outdated_instances(&self) -> impl Iterator<Item = &Instance> {
-        self.instances.values().filter(|it| it.config != self.config && !it.is_waiting())
+        self.instances.values().filter(|it| it.template_id != self.template_id && !it.is_waiting())
     }
 
     fn current_instances(&self) -> impl Iterator<Item = &Instance> {
-        self.instances.values().filter(|it| it.config == self.config && it.is_active())
+        self.instances.values().filter(|it| it.template_id == self.template_id && it.is_active())
     }
 
     /// Returns the number of up-to-date instances that the upgrade needs for now.
@@ -141,27 +141,27 @@ impl ManagedService {
         self.rollout.progress = None;
     }
 
-    /// Prepares the replacement of all instances. Call this before the latest version is enforced.
+    /// Prepares the replacement of all instances. Call this before the latest version becomes the target.
     fn begin_upgrade(&mut self, is_rollback: bool) {
-        let new = self.service().clone();
+        let new = self.latest_spec().clone();
         if self.counts().new > 0 && (self.rollout.healthy.is_none() || self.is_settled()) {
             // The version may not have been ready as a whole.
-            self.rollout.healthy = Some(self.enforced);
+            self.rollout.healthy = Some(self.target);
         }
         // No earlier version may run in the place of a one-off service or of a scheduled run.
-        if [&new, self.enforced()].iter().any(|it| !it.mode.is_continuous()) {
+        if [&new, self.target_spec()].iter().any(|it| !it.mode.is_continuous()) {
             self.rollout.healthy = None;
         }
         let healthy = self.last_healthy().and_then(|it| self.versions.get(&it));
         let is_restart = healthy.is_some_and(|it| it.has_same_template(&self.versions[&self.latest()]));
         self.rollout.awaits_promotion = !is_rollback && !is_restart && self.wanted > 0;
-        (self.config, self.crashes, self.delay) = (self.latest_config(), None, LaunchBackoff::default());
+        (self.template_id, self.crashes, self.delay) = (self.latest_template_id(), None, LaunchBackoff::default());
     }
 
     /// Records that the latest spec is ready, or has completed.
     pub(super) fn finish_rollout(&mut self) {
-        let healthy = (self.wanted > 0 && self.schedule.is_none()).then_some(self.enforced);
-        self.rollout = Rollout { healthy, done: Some(self.enforced), ..Rollout::default() };
+        let healthy = (self.wanted > 0 && self.schedule.is_none()).then_some(self.target);
+        self.rollout = Rollout { healthy, done: Some(self.target), ..Rollout::default() };
     }
 
     fn n_crashes(&self) -> u32 {
@@ -224,7 +224,7 @@ impl ManagedService {
         }
     }
 
-    /// Returns the latest crash of the current configuration, or else a failing check.
+    /// Returns the latest crash of the current template, or else a failing check.
     pub(super) fn fault(&self) -> Option<Fault> {
         if self.has_given_up() {
             return self.exits.fault.clone();
@@ -267,7 +267,7 @@ impl Services {
         now: Timestamp,
     ) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let old = std::mem::replace(&mut managed.is_started, true).then(|| managed.enforced().clone());
+        let old = std::mem::replace(&mut managed.is_started, true).then(|| managed.target_spec().clone());
         self.dirty.services.insert(id.clone());
         managed.rollout.progress = None;
         if managed.continue_run(now) {
@@ -275,16 +275,16 @@ impl Services {
             return;
         }
         managed.finish_run(now);
-        let (is_new_config, wanted_before) = (managed.config != managed.latest_config(), managed.wanted);
-        if is_new_config {
+        let (is_new_template, wanted_before) = (managed.template_id != managed.latest_template_id(), managed.wanted);
+        if is_new_template {
             managed.begin_upgrade(is_rollback);
         }
-        managed.enforced = managed.latest();
-        let new = managed.enforced().clone();
+        managed.target = managed.latest();
+        let new = managed.target_spec().clone();
         managed.wanted = new.instances;
         managed.begin_schedule(now);
-        managed.begin_lifecycle(is_new_config);
-        if !result.is_empty() && (is_new_config || old.is_none()) {
+        managed.begin_lifecycle(is_new_template);
+        if !result.is_empty() && (is_new_template || old.is_none()) {
             managed.exits = Exits::completed_on(result);
         }
         let n_more = managed.wanted.saturating_sub(wanted_before);
@@ -302,7 +302,7 @@ impl Services {
         managed.finish_run(now);
         (managed.is_being_deleted, managed.wanted, managed.requested, managed.schedule) =
             (true, 0, None, None);
-        let (old, stack) = (managed.enforced().clone(), managed.stack.clone());
+        let (old, stack) = (managed.target_spec().clone(), managed.stack.clone());
         self.dirty.services.insert(id.clone());
         self.emit_check_events(id, Some(&old), None, now);
         self.converge(id, now);

@@ -34,12 +34,12 @@ impl ManagedService {
 
     /// Enforces the latest version, if the active run can continue under it. Returns whether it can.
     pub(super) fn continue_run(&mut self, now: Timestamp) -> bool {
-        let new = self.service();
+        let new = self.latest_spec();
         if !self.has_active_run() || new.instances == 0 || new.mode.schedule().is_none() {
             return false;
         }
-        (self.enforced, self.config) = (self.latest(), self.latest_config());
-        self.instances.values_mut().for_each(|instance| instance.config = self.config);
+        (self.target, self.template_id) = (self.latest(), self.latest_template_id());
+        self.instances.values_mut().for_each(|instance| instance.template_id = self.template_id);
         self.change_schedule(now);
         true
     }
@@ -52,7 +52,7 @@ impl ManagedService {
         }
     }
 
-    /// Follows the enforced version. A run that is already due stays due.
+    /// Follows the target version. A run that is already due stays due.
     fn change_schedule(&mut self, now: Timestamp) {
         let due = self.schedule.as_ref().and_then(|it| it.next_run_at).filter(|at| *at <= now);
         self.plan_next_run(now);
@@ -60,7 +60,7 @@ impl ManagedService {
     }
 
     fn plan_next_run(&mut self, now: Timestamp) {
-        let (service, old) = (self.enforced().clone(), self.schedule.take());
+        let (service, old) = (self.target_spec().clone(), self.schedule.take());
         let schedule = service.mode.schedule().filter(|_| !self.is_being_deleted);
         self.schedule = schedule.map(|schedule| ScheduleStatus {
             cron: schedule.cron.clone(),
@@ -115,11 +115,11 @@ impl Services {
     /// Starts a run now. Its predecessor must have ended.
     pub(crate) fn start_run(&mut self, id: &PathId, now: Timestamp) -> Result<(), RunError> {
         let is_scheduled =
-            |it: &&mut ManagedService| it.schedule.is_some() || it.service().mode.schedule().is_some();
+            |it: &&mut ManagedService| it.schedule.is_some() || it.latest_spec().mode.schedule().is_some();
         let managed = self.all.get_mut(id).filter(is_scheduled).ok_or(RunError::NotScheduled)?;
         if managed.schedule.is_none() {
             return Err(RunError::NotDeployed);
-        } else if managed.enforced().instances == 0 {
+        } else if managed.target_spec().instances == 0 {
             return Err(RunError::Suspended);
         }
         if managed.has_active_run() || !managed.instances.is_empty() {
@@ -127,7 +127,7 @@ impl Services {
         }
         managed.finish_run(now);
         managed.schedule.iter_mut().for_each(|it| it.is_active = true);
-        managed.wanted = managed.enforced().instances;
+        managed.wanted = managed.target_spec().instances;
         managed.crashes = None;
         managed.begin_lifecycle(true);
         self.dirty.services.insert(id.clone());

@@ -14,11 +14,11 @@ pub(crate) struct Spec {
     /// As the client wrote it, with its role and service ports assigned.
     pub(crate) written: Arc<ServiceSpec>,
     /// Identifies the template by the version that introduced it. Specs with the same template share instances.
-    pub(crate) config: Timestamp,
+    pub(crate) template_id: Timestamp,
     pub(crate) image: Option<ResolvedImage>,
-    /// Whether it has its `config` from a restart.
+    /// Whether it has its `template_id` from a restart.
     pub(crate) is_restart: bool,
-    /// The version that last changed the template. Unlike `config`, it ignores restarts and does not return to an earlier time.
+    /// The version that last changed the template. Unlike `template_id`, it ignores restarts and does not return to an earlier time.
     pub(crate) changed_at: Timestamp,
 }
 
@@ -42,7 +42,7 @@ impl Spec {
 
     /// Returns whether the instances of one spec would do for the other. That a restart was requested does not matter.
     pub(super) fn has_same_template(&self, other: &Spec) -> bool {
-        self.config == other.config
+        self.template_id == other.template_id
             || self.image == other.image && self.written.has_same_template(&other.written)
     }
 }

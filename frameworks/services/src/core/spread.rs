@@ -10,7 +10,7 @@ use crate::spec::ScaleDown;
 pub(super) struct Rank {
     /// Whether the agent has GPUs that the service does not need.
     pub(super) wastes_gpus: bool,
-    /// The instances with the same configuration, which remain after an upgrade.
+    /// The instances with the same template, which remain after an upgrade.
     pub(super) n_peers: usize,
     pub(super) n_instances: usize,
 }
@@ -30,7 +30,7 @@ struct Crowding<'a> {
 
 impl<'a> Crowding<'a> {
     fn new(managed: &'a ManagedService) -> Crowding<'a> {
-        let grouping = managed.enforced().template.constraints.iter().filter(|it| it.operator == "GROUP_BY");
+        let grouping = managed.target_spec().template.constraints.iter().filter(|it| it.operator == "GROUP_BY");
         let mut crowding =
             Crowding { fields: grouping.map(|it| it.field_name.as_str()).collect(), counts: BTreeMap::new() };
         for instance in managed.placed_instances() {
@@ -72,12 +72,12 @@ impl ManagedService {
         self.instances.values().filter(|it| !it.is_being_killed() && !it.is_waiting())
     }
 
-    /// Ranks the agents that have instances, by agent ID, for an instance of `config`.
-    pub(super) fn ranks(&self, config: Timestamp) -> BTreeMap<&str, Rank> {
+    /// Ranks the agents that have instances, by agent ID, for an instance of `template_id`.
+    pub(super) fn ranks(&self, template_id: Timestamp) -> BTreeMap<&str, Rank> {
         let mut ranks: BTreeMap<&str, Rank> = BTreeMap::new();
         for instance in self.placed_instances() {
             let rank = ranks.entry(&instance.agent_id).or_default();
-            rank.n_peers += usize::from(instance.config == config);
+            rank.n_peers += usize::from(instance.template_id == template_id);
             rank.n_instances += 1;
         }
         ranks
@@ -93,7 +93,7 @@ impl ManagedService {
         if candidates.len() <= n {
             return candidates.into_iter().map(|it| it.id.clone()).collect();
         }
-        let is_youngest_first = self.enforced().scale_down == ScaleDown::YoungestFirst;
+        let is_youngest_first = self.target_spec().scale_down == ScaleDown::YoungestFirst;
         candidates.sort_by_key(|it| {
             let age = [it.sequence, it.staged_at.0].map(|n| if is_youngest_first { n } else { u64::MAX - n });
             (!it.is_healthy(), age)

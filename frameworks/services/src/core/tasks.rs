@@ -139,7 +139,7 @@ impl Services {
         now: Timestamp,
     ) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let spec = managed.enforced();
+        let spec = managed.target_spec();
         let ends_with_agent = spec.has_one_attempt() && spec.on_unreachable() != Unreachable::Wait;
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         if state == TaskState::TaskUnreachable {
@@ -210,7 +210,7 @@ impl Services {
 
     fn unreachable(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let strategy = managed.enforced().on_unreachable();
+        let strategy = managed.target_spec().on_unreachable();
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         let before = instance.phase;
         let since = match before {
@@ -287,7 +287,7 @@ impl Services {
     ) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let is_last_attempt =
-            managed.enforced().has_one_attempt() && managed.instances.len() <= managed.wanted;
+            managed.target_spec().has_one_attempt() && managed.instances.len() <= managed.wanted;
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
         instance.is_wiped |= !instance.has_run() && has_never_started(status);
@@ -318,7 +318,7 @@ impl Services {
         }
         if let Some(instance) = managed.instances.remove(instance_id) {
             self.owners.remove(instance_id);
-            self.dirty.volumes |= self.named_volumes.add_orphans(id, managed.of(&instance), &instance);
+            self.dirty.volumes |= self.named_volumes.add_orphans(id, managed.spec_of(&instance), &instance);
             if has_volumes {
                 self.free(&instance, now);
             }

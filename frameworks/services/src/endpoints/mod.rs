@@ -73,10 +73,10 @@ impl AppEndpoints {
         let instances = managed.instances.values().filter(|it| managed.is_published(it));
         AppEndpoints {
             app: id.clone(),
-            audience: Audience::of([&**managed.service()]),
-            labels: managed.service().template.labels.clone(),
-            ports: managed.service().template.network.ports.iter().map(port).collect(),
-            instances: instances.map(|it| endpoints(it, managed.of(it))).collect(),
+            audience: Audience::of([&**managed.latest_spec()]),
+            labels: managed.latest_spec().template.labels.clone(),
+            ports: managed.latest_spec().template.network.ports.iter().map(port).collect(),
+            instances: instances.map(|it| endpoints(it, managed.spec_of(it))).collect(),
         }
     }
 

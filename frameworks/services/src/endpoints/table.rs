@@ -155,22 +155,22 @@ fn has_had_routes(stack: &Stack) -> bool {
 
 fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<PublishedPort>) -> table::Service {
     // The names exist before a deployment reaches the service, because other services resolve them when they start.
-    let definitions = [&**managed.service()].into_iter().chain(managed.live_specs());
+    let definitions = [&**managed.latest_spec()].into_iter().chain(managed.live_specs());
     let networks: Vec<_> = definitions.map(|it| &it.template.network).collect();
     let mut memberships: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (network, aliases) in
-        managed.live_specs().chain([&**managed.service()]).flat_map(|it| it.networks(id))
+        managed.live_specs().chain([&**managed.latest_spec()]).flat_map(|it| it.networks(id))
     {
         memberships.entry(network).or_default().extend(aliases);
     }
     let name = id.parts().next_back().unwrap_or_default();
     let aliases: BTreeSet<_> =
         networks.iter().flat_map(|it| &it.aliases).map(String::as_str).filter(|it| *it != name).collect();
-    let ports = managed.service().template.network.ports.iter();
+    let ports = managed.latest_spec().template.network.ports.iter();
     let instances = managed.instances.values().filter(|it| !it.is_waiting());
     table::Service {
-        team: managed.service().team(id).map(str::to_owned),
-        routes: managed.enforced().ingress_routes(id).ok().flatten().map(|it| it.routes),
+        team: managed.latest_spec().team(id).map(str::to_owned),
+        routes: managed.target_spec().ingress_routes(id).ok().flatten().map(|it| it.routes),
         stack: managed.virtual_ip.filter(|_| networks.iter().any(|it| it.stack)).map(|it| StackMember {
             stack: id.parent().to_string(),
             names: [name].into_iter().chain(aliases).map(str::to_owned).collect(),
@@ -190,7 +190,7 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
 }
 
 fn instance_entry(id: &PathId, instance: &Instance, managed: &ManagedService) -> table::Instance {
-    let service = managed.of(instance);
+    let service = managed.spec_of(instance);
     let tasks = instance.task.iter();
     let ports: Vec<_> =
         tasks.flat_map(|task| assigned_ports(&service.template.network, &task.ports)).collect();

@@ -101,7 +101,7 @@ fn start_queued(scheduler: &mut ServiceScheduler, calls: &mut Calls<'_>) {
 
 /// Returns an instance's scheduler-side checks, with their intervals in seconds.
 fn checks(managed: &ManagedService, instance: &Instance) -> Vec<(Key, u32, Probe, CheckKind)> {
-    let (template, task_id) = (&managed.of(instance).template, instance.task_id());
+    let (template, task_id) = (&managed.spec_of(instance).template, instance.task_id());
     let probe = |port, http: Option<&HttpProbe>, is_ipv6, timeout: u32| {
         let (host, port) = check_address(port, &template.network, instance)?;
         let timeout = Duration::from_secs(timeout.clamp(1, CHECK_TIMEOUT_MAX).into());

@@ -77,7 +77,7 @@ impl Services {
             return Err(VolumeError::InUse(service.clone()));
         }
         let role = self.named_volume(id).map(|it| it.role.as_str());
-        if let Some((service, _)) = self.mounting(&group, name).find(|(_, it)| it.service().role() != role) {
+        if let Some((service, _)) = self.mounting(&group, name).find(|(_, it)| it.latest_spec().role() != role) {
             return Err(VolumeError::OtherRole(service.clone()));
         }
         self.attach(id);
@@ -118,7 +118,7 @@ impl Services {
         }
         let role = resource.reservations.last().map_or("*", |it| it.role());
         let service =
-            self.mounting(group, name).map(|(_, it)| it.service()).find(|it| it.role() == Some(role));
+            self.mounting(group, name).map(|(_, it)| it.latest_spec()).find(|it| it.role() == Some(role));
         let user = service.map(|it| &it.template.process.user);
         let lost = self.named_volumes.lost.get(&path).filter(|it| it.is(resource));
         let Some(user) = lost.map(|it| &it.user).or(user).cloned() else { return };

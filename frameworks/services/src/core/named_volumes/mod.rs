@@ -139,7 +139,7 @@ impl ManagedService {
     /// Returns whether `instance` mounts a named volume on an unreachable agent.
     pub(super) fn is_stranded_with_named_volume(&self, instance: &Instance) -> bool {
         matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_))
-            && self.of(instance).template.has_named_volumes()
+            && self.spec_of(instance).template.has_named_volumes()
     }
 
     fn has_live_task(&self) -> bool {
@@ -148,16 +148,16 @@ impl ManagedService {
 
     /// Returns whether it has an instance that has not terminated, or may start one without a request.
     pub(crate) fn may_run(&self) -> bool {
-        let spec = self.service();
+        let spec = self.latest_spec();
         self.has_live_task() || self.to_launch > 0 || spec.instances > 0 && !spec.mode.is_once()
     }
 
     /// Returns whether the service `id` mounts the volume `path`, will mount it, or would after a rollback.
     fn mounts(&self, id: &PathId, path: &str) -> bool {
         let fallback = self.fallback_version().and_then(|it| self.versions.get(&it));
-        let running = self.instances.values().map(|it| self.of(it));
+        let running = self.instances.values().map(|it| self.spec_of(it));
         running
-            .chain([self.service(), self.enforced()])
+            .chain([self.latest_spec(), self.target_spec()])
             .chain(fallback)
             .any(|it| mounted(id, it).contains(path))
     }
@@ -275,7 +275,7 @@ impl Services {
             {
                 if self
                     .named_volumes
-                    .of(id, managed.of(instance))
+                    .of(id, managed.spec_of(instance))
                     .iter()
                     .any(|it| it.agent_id != instance.agent_id)
                 {
@@ -299,7 +299,7 @@ impl Services {
                 .queue
                 .since
                 .is_some_and(|it| now.secs_since(it.max(managed.delay.until)) >= PROBE_AFTER_SECS);
-            for volume in self.named_volumes.of(id, managed.enforced()) {
+            for volume in self.named_volumes.of(id, managed.target_spec()) {
                 let tasks = volume.orphans.iter().chain(is_due.then_some(&volume.id));
                 probes.extend(tasks.map(|task| (task.clone(), volume.agent_id.as_str())));
             }

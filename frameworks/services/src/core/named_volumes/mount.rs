@@ -110,10 +110,10 @@ impl Services {
     fn connected(&self, id: &PathId, own: &BTreeSet<String>) -> (BTreeSet<String>, Vec<Arc<ServiceSpec>>) {
         let group = id.parent();
         let others = self.within(&group).filter(|(other, it)| {
-            *other != id && !it.is_being_deleted && it.service().template.has_named_volumes()
+            *other != id && !it.is_being_deleted && it.latest_spec().template.has_named_volumes()
         });
         let mut others: Vec<_> =
-            others.map(|(id, it)| (mounted(id, it.service()), it.service().clone())).collect();
+            others.map(|(id, it)| (mounted(id, it.latest_spec()), it.latest_spec().clone())).collect();
         let (mut connected, mut peers) = (own.clone(), Vec::new());
         while let Some(n) = others.iter().position(|(paths, _)| !paths.is_disjoint(&connected)) {
             let (paths, peer) = others.swap_remove(n);
@@ -141,7 +141,7 @@ impl Services {
             let mut alive =
                 other.instances.values().filter(|it| it.task.as_ref().is_some_and(|it| !it.has_terminated()));
             alive.any(|instance| {
-                let written = other.of(instance).template.volumes.values().filter(|it| !it.read_only);
+                let written = other.spec_of(instance).template.volumes.values().filter(|it| !it.read_only);
                 let mut shared = written.map(|it| it.name.as_str()).filter(|it| own.contains(it));
                 shared.any(|name| instance.is_being_killed() || !kept.contains(name))
             })
@@ -158,7 +158,7 @@ impl Services {
             .instances
             .values()
             .filter(|it| it.task.as_ref().is_some_and(|task| !task.has_terminated()));
-        managed.wanted.saturating_sub(alive.filter(|it| managed.of(it).template.has_named_volumes()).count())
+        managed.wanted.saturating_sub(alive.filter(|it| managed.spec_of(it).template.has_named_volumes()).count())
     }
 }
 

@@ -57,8 +57,8 @@ impl Services {
         } else if host.is_some() && Some(volume.ok_or(VolumeError::NoVolume)?.host.as_str()) == host {
             return Err(VolumeError::SameHost);
         }
-        for (id, managed) in self.mounting(group, name).filter(|(_, it)| !it.service().is_volume_holder()) {
-            let mut constraints = managed.service().template.constraints.iter();
+        for (id, managed) in self.mounting(group, name).filter(|(_, it)| !it.latest_spec().is_volume_holder()) {
+            let mut constraints = managed.latest_spec().template.constraints.iter();
             if managed.may_run() {
                 return Err(VolumeError::InUse(id.clone()));
             } else if host.is_some_and(|host| constraints.any(|it| constraints::excludes_host(it, host))) {
@@ -98,7 +98,7 @@ impl Services {
             })
         };
         let holders =
-            self.all.iter().filter(|(_, it)| it.service().is_volume_holder() && !it.is_being_deleted);
+            self.all.iter().filter(|(_, it)| it.latest_spec().is_volume_holder() && !it.is_being_deleted);
         for id in Vec::from_iter(holders.map(|(id, _)| id).filter(|id| has_ended(*id)).cloned()) {
             let request =
                 Request { services: [(id.clone(), None)].into(), cause: Cause::Remove, ..Request::default() };

@@ -125,7 +125,7 @@ impl Services {
             request_id: request_id.clone(),
             version: *version,
             changes: changes.clone(),
-            audience: Audience::of(changes.keys().filter_map(|it| Some(&**self.all.get(it)?.service()))),
+            audience: Audience::of(changes.keys().filter_map(|it| Some(&**self.all.get(it)?.latest_spec()))),
         })
     }
 
@@ -144,7 +144,7 @@ impl Services {
         if std::mem::take(&mut managed.is_being_deleted) {
             (managed.is_started, managed.rollout) = (false, Rollout::default());
             // A deleted service's data must not be mounted into different volumes of its successor.
-            if !managed.service().template.persistent_volumes().eq(spec.written.template.persistent_volumes())
+            if !managed.latest_spec().template.persistent_volumes().eq(spec.written.template.persistent_volumes())
             {
                 managed.instances.values_mut().for_each(|it| it.is_wiped = true);
                 self.dirty.instances.extend(managed.instances.keys().cloned());
@@ -163,8 +163,8 @@ impl Services {
 
 impl Spec {
     fn set_version(&mut self, version: Timestamp, old: Option<&Spec>) {
-        if self.config == Timestamp::default() {
-            self.config = version;
+        if self.template_id == Timestamp::default() {
+            self.template_id = version;
         }
         let unchanged = old.filter(|it| it.written.has_same_template(&self.written));
         self.changed_at = unchanged.map_or(version, |it| it.changed_at);

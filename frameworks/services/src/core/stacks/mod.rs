@@ -167,7 +167,7 @@ impl Stack {
             let mut suspended = self.specs_of(self.latest()).filter(|(_, it)| it.written.instances == 0);
             suspended.any(|(id, spec)| {
                 id.as_str() == failure.service
-                    && self.spec_in(revision, id).is_some_and(|it| it.config == spec.config)
+                    && self.spec_in(revision, id).is_some_and(|it| it.template_id == spec.template_id)
             })
         })
     }
@@ -184,11 +184,11 @@ impl Stack {
     }
 
     /// Returns the template of a kept spec whose instances can run `spec`. `preferred` is tried first.
-    fn known_config(&self, id: &PathId, spec: &Spec, preferred: Option<&Spec>) -> Option<Timestamp> {
+    fn known_template_id(&self, id: &PathId, spec: &Spec, preferred: Option<&Spec>) -> Option<Timestamp> {
         let mut known = preferred.into_iter().chain(self.versions(id).rev().map(|(_, it)| it));
         known
             .find(|it| it.image == spec.image && it.written.has_same_template(&spec.written))
-            .map(|it| it.config)
+            .map(|it| it.template_id)
     }
 
     /// Returns the revision that a rollback without a number restores. After a rollback that is the current revision, so that

@@ -12,7 +12,7 @@ use crate::stacks::Action;
 impl Services {
     /// Returns the first service that `id` has to wait for. Unless `must_be_up`, it is enough that a dependency has been ready.
     pub(super) fn unmet_need(&self, id: &PathId, must_be_up: bool) -> Option<&PathId> {
-        let service = self.all.get(id)?.service();
+        let service = self.all.get(id)?.latest_spec();
         service.needs.iter().find_map(|(path, &condition)| {
             let from = self.all.range::<PathId, _>(path..);
             let near = from.take_while(|(other, _)| other.as_str().starts_with(path.as_str()));
@@ -25,12 +25,12 @@ impl Services {
 
     /// Returns whether the instances of the latest spec meet `condition`.
     fn meets(&self, managed: &ManagedService, condition: Condition) -> bool {
-        if !managed.is_started || managed.config != managed.latest_config() {
+        if !managed.is_started || managed.template_id != managed.latest_template_id() {
             return false;
         } else if managed.schedule.is_some() {
             return true;
         }
-        let up = managed.placed_instances().filter(|it| it.config == managed.config && self.is_up(it));
+        let up = managed.placed_instances().filter(|it| it.template_id == managed.template_id && self.is_up(it));
         let n = match condition {
             Condition::Started => up.count(),
             Condition::Healthy | Condition::HealthyIfPresent => {
@@ -97,7 +97,7 @@ impl Services {
             old.chain(new.filter(|id| !self.all.contains_key(*id))).collect()
         };
         let dependencies_of = |id: &PathId| {
-            let service = changed.get(id).map_or(self.all.get(id).map(|it| &**it.service()), Option::as_ref);
+            let service = changed.get(id).map_or(self.all.get(id).map(|it| &**it.latest_spec()), Option::as_ref);
             service.map(|it| it.needs.keys().cloned().collect()).unwrap_or_default()
         };
         levels(roots, starting_with, dependencies_of)

@@ -62,7 +62,7 @@ pub(crate) struct Edit {
     pub(crate) old: Option<Spec>,
     /// The spec that a person should compare `new` with: the one that runs, except for a scaling, which moves nothing.
     pub(crate) base: Option<Spec>,
-    /// Its `config` is the default timestamp if the template is new.
+    /// Its `template_id` is the default timestamp if the template is new.
     pub(crate) new: Option<Spec>,
     pub(crate) turnover: Turnover,
     /// `None` unless the new spec is of a one-off service with instances.
@@ -187,8 +187,8 @@ impl Services {
     /// blocked.
     pub(crate) fn current_spec(&self, id: &PathId) -> Option<&Spec> {
         let (managed, latest) = self.all.get(id).zip(self.spec(id))?;
-        let is_behind = managed.is_started && managed.config != latest.config;
-        self.stack_of(id)?.spec_at(id, managed.enforced).filter(|_| is_behind).or(Some(latest))
+        let is_behind = managed.is_started && managed.template_id != latest.template_id;
+        self.stack_of(id)?.spec_at(id, managed.target).filter(|_| is_behind).or(Some(latest))
     }
 
     fn stack_for(&self, id: &PathId, request: &Request) -> PathId {
@@ -209,7 +209,7 @@ impl Services {
     ) -> BTreeMap<PathId, Edit> {
         let specs = self.stacks.get(stack).into_iter().flat_map(|it| it.specs_of(it.latest()));
         let is_behind = |id, latest: &Spec| {
-            self.all.get(id).is_some_and(|it| !it.is_started || it.config != latest.config)
+            self.all.get(id).is_some_and(|it| !it.is_started || it.template_id != latest.template_id)
         };
         let pending = specs.filter(|(id, spec)| !edits.contains_key(*id) && is_behind(*id, spec));
         pending
@@ -300,7 +300,7 @@ fn new_spec(
     let image = restored.or(known).and_then(|it| it.image.clone());
     let mut spec = Spec {
         written: Arc::new(written),
-        config: Timestamp::default(),
+        template_id: Timestamp::default(),
         image,
         is_restart: request.cause == Cause::Restart,
         changed_at: Timestamp::default(),
@@ -308,8 +308,8 @@ fn new_spec(
     if let Some(stack) = stack.filter(|_| request.cause != Cause::Restart) {
         // After a failed restart, the last good revision's instances still serve.
         let good = stack.last_good().and_then(|it| stack.spec_in(it, id)).filter(|_| restored.is_some());
-        spec.config = stack.known_config(id, &spec, good.or(old)).unwrap_or_default();
-        spec.is_restart = old.is_some_and(|it| it.is_restart && it.config == spec.config);
+        spec.template_id = stack.known_template_id(id, &spec, good.or(old)).unwrap_or_default();
+        spec.is_restart = old.is_some_and(|it| it.is_restart && it.template_id == spec.template_id);
     }
     spec
 }
@@ -318,7 +318,7 @@ fn compare(old: &Spec, new: &Spec, request: &Request) -> Action {
     let is_pulled = !new.is_resolved() && old.is_resolved();
     if is_pulled && request.cause != Cause::Restart && old.written.has_same_template(&new.written) {
         Action::Pull
-    } else if old.config != new.config {
+    } else if old.template_id != new.template_id {
         Action::Replace
     } else if old.written.with_instances(new.written.instances) != *new.written {
         Action::Update
@@ -337,17 +337,17 @@ impl ManagedService {
         spec: &Spec,
         tasks: impl Iterator<Item = (&'a str, Option<&'a Instance>)>,
     ) -> Turnover {
-        let hold = self.hold().filter(|_| spec.config == self.config);
+        let hold = self.hold().filter(|_| spec.template_id == self.template_id);
         let is_current =
-            |it: &Instance| !it.is_being_killed() && (hold.is_some() || it.config == spec.config);
+            |it: &Instance| !it.is_being_killed() && (hold.is_some() || it.template_id == spec.template_id);
         let (current, outdated): (Vec<_>, Vec<_>) = tasks.partition(|(_, it)| it.is_some_and(is_current));
         let instances = spec.written.instances;
-        let wanted = match self.requested.filter(|_| instances == self.enforced().instances) {
+        let wanted = match self.requested.filter(|_| instances == self.target_spec().instances) {
             Some(1..) if self.is_global() && spec.written.mode.is_global() => {
                 self.wanted.max(current.len() + outdated.len())
             }
             // A completed service runs again only with a new template.
-            Some(_) if spec.config == self.config => self.wanted,
+            Some(_) if spec.template_id == self.template_id => self.wanted,
             _ => instances,
         };
         let wanted = wanted + if let Some(Hold::Canaries(n)) = hold { n } else { 0 };

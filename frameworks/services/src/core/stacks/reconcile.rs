@@ -67,9 +67,9 @@ impl Services {
         let scaled: Vec<_> =
             changes.filter(|(_, it)| **it == Action::Scale).map(|(id, _)| id.clone()).collect();
         for service in scaled {
-            let is_behind = |it: &&mut ManagedService| it.is_started && it.config != it.latest_config();
+            let is_behind = |it: &&mut ManagedService| it.is_started && it.template_id != it.latest_template_id();
             let Some(managed) = self.all.get_mut(&service).filter(is_behind) else { continue };
-            let (before, wanted) = (managed.wanted, managed.service().instances);
+            let (before, wanted) = (managed.wanted, managed.latest_spec().instances);
             if managed.schedule.is_none()
                 && !managed.is_once()
                 && managed.requested.unwrap_or(before) != wanted
@@ -104,14 +104,14 @@ impl Services {
 
     /// Returns whether a failure keeps a service from moving to a new template. A new service has nothing to lose.
     pub(super) fn is_blocked(&self, stack: &Stack, managed: &ManagedService) -> bool {
-        self.halt_of(stack).is_some() && managed.is_started && managed.config != managed.latest_config()
+        self.halt_of(stack).is_some() && managed.is_started && managed.template_id != managed.latest_template_id()
     }
 
     /// Returns the dependency that keeps a service from moving to a new template.
     pub(super) fn waits_for(&self, stack: &Stack, id: &PathId) -> Option<&PathId> {
-        let managed = self.all.get(id).filter(|it| !it.is_started || it.config != it.latest_config())?;
+        let managed = self.all.get(id).filter(|it| !it.is_started || it.template_id != it.latest_template_id())?;
         // A rollback must not wait for a dependency that is down, or the failed spec would keep running.
-        let must_be_up = managed.service().update.rollout.is_some() && !stack.latest().cause.is_rollback();
+        let must_be_up = managed.latest_spec().update.rollout.is_some() && !stack.latest().cause.is_rollback();
         self.unmet_need(id, must_be_up)
     }
 
@@ -199,14 +199,14 @@ impl Services {
         // An instance may have the spec of a superseded revision, or belong to a service that is leaving.
         let has_changed_data = |service: &&PathId| {
             let Some(managed) = self.all.get(*service) else { return false };
-            let is_as_good = |config| {
-                let spec = stack.versions(service).map(|(_, it)| it).find(|it| it.config == config);
+            let is_as_good = |template_id| {
+                let spec = stack.versions(service).map(|(_, it)| it).find(|it| it.template_id == template_id);
                 // A restart keeps the template, but another run of a one-off service changes the data again.
                 spec.zip(stack.spec_in(good, service)).is_some_and(|(spec, good)| {
-                    if managed.is_once() { good.config == config } else { good.has_same_template(spec) }
+                    if managed.is_once() { good.template_id == template_id } else { good.has_same_template(spec) }
                 })
             };
-            managed.instances.values().any(|it| managed.of(it).may_change_data() && !is_as_good(it.config))
+            managed.instances.values().any(|it| managed.spec_of(it).may_change_data() && !is_as_good(it.template_id))
         };
         let found = stack.latest().members().find(has_changed_data).cloned();
         if found.is_some() {
@@ -219,16 +219,16 @@ impl Services {
     /// its image is resolved, because the image may add volumes.
     pub(crate) fn spec_to_lend(&self, id: &PathId) -> Option<Arc<ServiceSpec>> {
         match self.all.get(id).filter(|it| it.is_started) {
-            Some(managed) => Some(managed.enforced().clone()),
+            Some(managed) => Some(managed.target_spec().clone()),
             None => self.spec(id).filter(|it| it.is_resolved()).map(|it| it.effective(id)),
         }
     }
 
     /// Records that a one-off command gets the template that the service `id` runs, and its volumes.
     pub(super) fn lend_template(&mut self, id: &PathId) {
-        let Some(managed) = self.all.get(id).filter(|it| it.enforced().may_change_data()) else { return };
+        let Some(managed) = self.all.get(id).filter(|it| it.target_spec().may_change_data()) else { return };
         let Some(stack) = self.stacks.get_mut(&managed.stack) else { return };
-        if stack.last_good().and_then(|it| stack.spec_in(it, id)).is_none_or(|it| it.config != managed.config)
+        if stack.last_good().and_then(|it| stack.spec_in(it, id)).is_none_or(|it| it.template_id != managed.template_id)
         {
             stack.note_changed_data(id);
             self.dirty.stacks.insert(managed.stack.clone());
@@ -257,7 +257,7 @@ impl Services {
     /// Returns what the update policy of the failed service asks for. A service without a policy keeps trying.
     fn action_on(&self, failure: &Failure) -> FailureAction {
         let failed = PathId::resolve(&failure.service, &PathId::root()).ok().and_then(|it| self.all.get(&it));
-        match failed.and_then(|it| it.service().update.rollout) {
+        match failed.and_then(|it| it.latest_spec().update.rollout) {
             _ if failure.reason == FailureReason::Cancelled => FailureAction::Pause,
             Some(policy) => policy.on_failure,
             None => FailureAction::Continue,
@@ -317,7 +317,7 @@ impl Services {
             let restored =
                 request.services.get(service).and_then(Option::as_ref).zip(stack.spec_in(good, service));
             restored.is_some_and(|(written, good)| {
-                (good.config, written.instances) == (spec.config, spec.written.instances)
+                (good.template_id, written.instances) == (spec.template_id, spec.written.instances)
             })
         };
         if matches!(stack.latest().cause, Cause::AutomaticRollback(_))
@@ -373,7 +373,7 @@ impl Services {
         let due: BTreeSet<_> = self.unfinished.iter().flat_map(|it| self.due_removals(it)).collect();
         let mut dependents: BTreeMap<PathId, Vec<&PathId>> = BTreeMap::new();
         for (id, managed) in self.all.iter().filter(|(id, it)| it.is_being_deleted || due.contains(id)) {
-            let needs = managed.service().needs.keys().cloned();
+            let needs = managed.latest_spec().needs.keys().cloned();
             // A service without instances needs nothing, which also ends any cycle.
             for path in needs.filter(|_| !managed.instances.is_empty()) {
                 dependents.entry(path).or_default().push(id);

@@ -79,7 +79,7 @@ impl Services {
 
     pub(super) fn predict_run(&self, stack: &Stack, id: &PathId, spec: &Spec) -> OneOff {
         let current = self.all.get(id).filter(|it| it.is_started && !it.is_being_deleted);
-        let (n_ended, has_failed) = match current.filter(|it| it.config == spec.config) {
+        let (n_ended, has_failed) = match current.filter(|it| it.template_id == spec.template_id) {
             Some(managed) => (managed.exits.len(), managed.has_given_up()),
             None if !spec.is_resolved() && !self.results(stack, id, spec).is_empty() => {
                 return OneOff::DependsOnDigest;
@@ -99,7 +99,7 @@ impl Services {
         let Some((instance, stack)) = managed.instances.get(instance_id).zip(self.stack_of(id)) else {
             return;
         };
-        let spec = stack.versions(id).rev().map(|(_, it)| it).find(|it| it.config == instance.config);
+        let spec = stack.versions(id).rev().map(|(_, it)| it).find(|it| it.template_id == instance.template_id);
         let Some(spec) = spec.filter(|it| it.written.mode.is_once()).cloned() else { return };
         let (template, digest) = (self.template_hash(&spec.written), digest(&spec).cloned());
         let Some(Stack { results, .. }) = self.stacks.get_mut(&managed.stack) else { return };
@@ -108,7 +108,7 @@ impl Services {
         let mut agents = earlier.map(|it| it.agents).unwrap_or_default();
         let is_needed = match spec.written.mode.is_global() {
             true => !agents.contains(&instance.agent_id),
-            false => agents.len() < managed.of(instance).instances.max(spec.written.instances),
+            false => agents.len() < managed.spec_of(instance).instances.max(spec.written.instances),
         };
         agents.extend(is_needed.then(|| instance.agent_id.clone()));
         results.0.push(Completion { service: id.clone(), template, digest, agents });

@@ -65,9 +65,9 @@ impl Services {
     pub(crate) fn service_status(&self, id: &PathId) -> Option<ServiceStatus> {
         let managed = self.all.get(id)?;
         let current =
-            || managed.instances.values().filter(|it| it.config == managed.config && it.is_active());
+            || managed.instances.values().filter(|it| it.template_id == managed.template_id && it.is_active());
         // In a stack, the host port behind a loopback-only port is closed.
-        let network = &managed.enforced().template.network;
+        let network = &managed.target_spec().template.network;
         let is_private =
             network.stack && network.ports.iter().flat_map(|it| &it.published).any(|it| it.loopback_only);
         let serving = managed.instances.values().filter(|it| !is_private && self.is_up(it));
@@ -80,14 +80,14 @@ impl Services {
             healthy: current().filter(|it| it.is_healthy()).count(),
             stable: managed.counts().new,
             outdated: managed.outdated_instances().count(),
-            is_checked: !managed.enforced().template.health_checks.is_empty(),
+            is_checked: !managed.target_spec().template.health_checks.is_empty(),
             digest: self.current_spec(id).and_then(|it| Some(it.image.as_ref()?.digest.clone())),
             pull_progress: self.pull_progress(id),
             fault: managed.fault(),
             has_crashed: managed.has_given_up() || managed.ongoing_crashes().is_some(),
             endpoints: endpoints.take(ENDPOINTS_MAX).collect(),
             urls: Vec::new(),
-            needs: managed.service().needs.keys().map(ToString::to_string).collect(),
+            needs: managed.latest_spec().needs.keys().map(ToString::to_string).collect(),
             addresses: None,
         })
     }

@@ -153,7 +153,7 @@ fn service_ports_and_roles_are_in_use_until_their_last_app_is_removed() {
         let app = json!({"id": name, "cmd": "x", "role": role, "portDefinitions": [{"port": port}]});
         world.update(json!([app])).unwrap();
         world.settle();
-        world.services.all[&id(name)].service().template.network.service_ports()[0]
+        world.services.all[&id(name)].latest_spec().template.network.service_ports()[0]
     };
     assert_eq!(deploy(&mut world, "/team/a", "team", 0), 10_000);
     assert_eq!(deploy(&mut world, "/team/a", "team", 0), 10_000, "an app keeps its port");

@@ -243,8 +243,8 @@ fn a_service_has_the_role_of_its_group_or_of_the_scheduler() {
     let group = Group { enforce_role: true, ..Group::default() };
     world.groups.store(&[(id("/shop"), Some(group))].into(), world.now);
     world.update(json!([{"id": "/shop/web", "cmd": "a"}, {"id": "/web", "cmd": "a"}])).unwrap();
-    assert_eq!(world.services.all[&id("/shop/web")].service().role(), Some("shop"));
-    assert_eq!(world.services.all[&id("/web")].service().role(), Some("*"));
+    assert_eq!(world.services.all[&id("/shop/web")].latest_spec().role(), Some("shop"));
+    assert_eq!(world.services.all[&id("/web")].latest_spec().role(), Some("*"));
     for definition in [
         json!({"id": "/other", "cmd": "a", "role": "shop"}),
         json!({"id": "/other", "cmd": "a", "acceptedResourceRoles": ["shop"]}),

@@ -232,7 +232,7 @@ fn an_agent_cannot_report_on_the_task_of_another_agent_or_choose_what_is_probed(
 
     (instance.host, instance.agent_address) = ("172.29.0.4".to_owned(), Some([10, 0, 0, 7].into()));
     let probed =
-        check_address(crate::spec::PortRef::Number(80), &managed.service().template.network, &instance);
+        check_address(crate::spec::PortRef::Number(80), &managed.latest_spec().template.network, &instance);
     assert_eq!(probed, Some(("10.0.0.7".to_owned(), 80)));
 }
 

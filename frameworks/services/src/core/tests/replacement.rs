@@ -207,7 +207,7 @@ fn a_drain_never_runs_a_singleton_twice() {
         singleton["upgradeStrategy"] = json!({"minimumHealthCapacity": minimum, "maximumOverCapacity": 0});
         singleton["extensions"]["lifecycle"] = json!({"atMostOnce": at_most_once});
         let mut world = deployed(singleton);
-        assert!(world.services.all.values().all(|it| it.service().needs_lease()));
+        assert!(world.services.all.values().all(|it| it.latest_spec().needs_lease()));
         vacate(&mut world, "a", VacateReason::Drain);
         wait(&mut world, 6);
         assert_eq!((start_on(&mut world, "b").len(), world.killed().len()), (0, 1));

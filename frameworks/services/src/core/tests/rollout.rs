@@ -111,7 +111,7 @@ fn a_change_of_the_policy_is_stored_and_replaces_nothing() {
     let old = world.task_ids();
     deploy(&mut world, &[web("v1", json!({"canaries": 1}))]);
     assert_eq!(world.task_ids(), old);
-    assert_eq!(world.services.all[&id("/web")].enforced().update.rollout.unwrap().canaries, 1);
+    assert_eq!(world.services.all[&id("/web")].target_spec().update.rollout.unwrap().canaries, 1);
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn scale(world: &mut ServicesFixture, instances: usize) {
 
 /// Starts the holder of a destination on agent `b`. Returns its task ID.
 fn open_destination(world: &mut ServicesFixture) -> String {
-    let mut spec = world.services.all[&id("/shop/db")].service().as_volume_holder(&format!("x{INCOMING}"));
+    let mut spec = world.services.all[&id("/shop/db")].latest_spec().as_volume_holder(&format!("x{INCOMING}"));
     let (field_name, operator) = ("hostname".to_owned(), "IS".to_owned());
     spec.template.constraints = vec![Constraint { field_name, operator, value: Some("b".to_owned()) }];
     let (services, new_stacks) = ([(id(HOLDER), Some(spec))].into(), [id(HOLDER)].into());

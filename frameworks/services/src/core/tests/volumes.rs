@@ -16,7 +16,7 @@ fn a_volume_waits_for_the_next_launch_of_its_instance() {
     world.settle();
     assert_eq!((world.commands(), n_volumes(&world)), (vec!["a", "a"], 2));
     let service = &world.services.all[&id("/db")];
-    assert_eq!(service.service().role(), Some("marathon"), "unreserved disk has no volumes");
+    assert_eq!(service.latest_spec().role(), Some("marathon"), "unreserved disk has no volumes");
     let before: Vec<_> = service.instances.keys().cloned().collect();
     let failed = world.tasks.keys().next().unwrap().clone();
     world.send_status(&failed, TaskState::TaskFailed);

@@ -32,19 +32,19 @@ impl Call<'_, '_> {
 
     /// Returns the services that the client may see. Every list starts from here.
     pub(super) fn visible(&self) -> impl Iterator<Item = (&PathId, &ManagedService)> {
-        self.scheduler.services.all.iter().filter(|(_, managed)| self.may_view(managed.service()))
+        self.scheduler.services.all.iter().filter(|(_, managed)| self.may_view(managed.latest_spec()))
     }
 
     /// Looks up a service. A hidden service does not exist, except for a change that the client may make.
     pub(super) fn find(&self, id: &PathId) -> Option<&ManagedService> {
         let managed = self.scheduler.services.all.get(id)?;
-        (self.may_view(managed.service()) || !self.is_read() && self.check_change(id).is_ok())
+        (self.may_view(managed.latest_spec()) || !self.is_read() && self.check_change(id).is_ok())
             .then_some(managed)
     }
 
     /// Like [`find`](Self::find), for a service that is not being deleted. Returns its latest spec too.
     pub(super) fn service(&self, id: &PathId) -> Result<(&ManagedService, &ServiceSpec), ApiError> {
-        let found = self.find(id).filter(|it| !it.is_being_deleted).map(|it| (it, &**it.service()));
+        let found = self.find(id).filter(|it| !it.is_being_deleted).map(|it| (it, &**it.latest_spec()));
         found.ok_or_else(|| self.no_service(id))
     }
 
@@ -99,7 +99,7 @@ impl Call<'_, '_> {
                 quoted(id)
             ));
         }
-        self.scheduler.services.all.get(id).map_or(Ok(()), |managed| self.check_users(managed.service()))
+        self.scheduler.services.all.get(id).map_or(Ok(()), |managed| self.check_users(managed.latest_spec()))
     }
 
     /// Refuses a group outside a tenant's teams, before another error can reveal what the group contains.
@@ -113,7 +113,7 @@ impl Call<'_, '_> {
             let Some(service) = service else { continue };
             self.check_change(id)?;
             let old = self.scheduler.services.all.get(id).filter(|it| !it.is_being_deleted);
-            let old = old.map(|managed| &**managed.service());
+            let old = old.map(|managed| &**managed.latest_spec());
             if let Some(team) = id.parts().next().filter(|name| access::is_team(&self.permissions, name)) {
                 assign_team(id, team, service, old)?;
             } else if let Some(user) = &self.scheduler.default_user {
@@ -135,7 +135,7 @@ impl Call<'_, '_> {
         let mut new_labels = BTreeMap::new();
         for (id, service) in &request.services {
             let Some(service) = service else { continue };
-            let old = services.all.get(id).map(|it| &**it.service());
+            let old = services.all.get(id).map(|it| &**it.latest_spec());
             let mut needs =
                 service.needs.keys().filter(|it| !old.is_some_and(|old| old.needs.contains_key(*it)));
             needs.try_for_each(|need| self.check_dependency(need))?;

@@ -53,7 +53,7 @@ impl Call<'_, '_> {
                 let group = path_id(group)?;
                 let apps = self.apps_in(&group)?;
                 let tasks = apps.iter().flat_map(|&(id, managed)| {
-                    managed.instances.values().map(move |it| render::task(id, managed.service(), it))
+                    managed.instances.values().map(move |it| render::task(id, managed.latest_spec(), it))
                 });
                 ok(&BTreeMap::from([("tasks", LazySeq(tasks))]))
             }
@@ -126,7 +126,7 @@ impl Call<'_, '_> {
             query.get(name).is_none_or(|part| text.to_lowercase().contains(&part.to_lowercase()))
         };
         let is_selected = |(id, managed): &(&PathId, &ManagedService)| {
-            let template = &managed.service().template;
+            let template = &managed.latest_spec().template;
             let line = if let Some(Command::Shell(line)) = &template.process.command { line } else { "" };
             let has_labels = selector.as_ref().is_none_or(|it| it.selects(&template.labels));
             !managed.is_being_deleted && has_labels && has("id", id.as_str()) && has("cmd", line)
@@ -230,7 +230,7 @@ impl Call<'_, '_> {
     }
 
     fn restart(&mut self, id: &PathId) -> ApiResult {
-        let service = ServiceSpec::clone(self.service(id)?.0.service());
+        let service = ServiceSpec::clone(self.service(id)?.0.latest_spec());
         let services = [(id.clone(), Some(service))].into();
         let started = self.update(Request { services, cause: Cause::Restart, ..Request::default() })?;
         deployed(&started)

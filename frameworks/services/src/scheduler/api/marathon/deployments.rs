@@ -123,7 +123,7 @@ impl Call<'_, '_> {
                 offers[name] = json!(at);
             }
         }
-        let service = managed.service();
+        let service = managed.latest_spec();
         let mut other = json!({"processedOffersSummary": offers});
         // Some clients fail on this field.
         if let Some(role) = service.role().filter(|role| *role != "*") {

@@ -55,7 +55,7 @@ impl Dialect {
         if self == Dialect::Marathon
             && let Some(managed) = services.all.get(id).filter(|it| !it.is_being_deleted)
         {
-            definition.entry(FIELD).or_insert_with(|| json!(App::of(id, managed.service()).extensions));
+            definition.entry(FIELD).or_insert_with(|| json!(App::of(id, managed.latest_spec()).extensions));
         }
     }
 

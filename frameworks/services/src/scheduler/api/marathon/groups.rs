@@ -102,7 +102,7 @@ impl Call<'_, '_> {
                 self.scheduler
                     .services
                     .within(id)
-                    .try_for_each(|(_, managed)| self.check_users(managed.service()))?;
+                    .try_for_each(|(_, managed)| self.check_users(managed.latest_spec()))?;
             }
             let is_new = |need: &&PathId| !old.is_some_and(|old| old.dependencies.contains(need));
             let needs = new.iter().flat_map(|it| &it.dependencies).filter(is_new);
@@ -235,12 +235,12 @@ impl Call<'_, '_> {
         let mut request = Request::default();
         for (id, managed) in self.scheduler.services.within(group) {
             self.check_change(id)?;
-            let instances = (managed.service().instances as f64 * factor).ceil() as usize;
+            let instances = (managed.latest_spec().instances as f64 * factor).ceil() as usize;
             if instances > INSTANCES_MAX {
                 let why = format!("would give {id} more than {INSTANCES_MAX} instances");
                 return Err(Invalid::value("/scaleBy", why).into());
             }
-            request.services.insert(id.clone(), Some(managed.service().with_instances(instances)));
+            request.services.insert(id.clone(), Some(managed.latest_spec().with_instances(instances)));
         }
         Ok(request)
     }

@@ -55,7 +55,7 @@ pub(super) fn app(
     embedded: &Embedded,
     now: Timestamp,
 ) -> Value {
-    let (app, latest) = (managed.service(), latest(services, id));
+    let (app, latest) = (managed.latest_spec(), latest(services, id));
     let instances = || managed.instances.values().filter(|it| !it.is_waiting());
     let counts = Counts::of(instances());
     let deployments = services.deployment_of(id).into_iter();

@@ -40,7 +40,7 @@ impl Call<'_, '_> {
         let networks: Vec<_> = pairs.filter_map(|pair| pair.strip_prefix("containerNetworks=")).collect();
         let mut text = String::new();
         for (id, managed) in apps.filter(|(_, it)| !it.is_being_deleted) {
-            let app = managed.service();
+            let app = managed.latest_spec();
             let running = managed.instances.values().filter(|it| managed.is_published(it));
             let running = running.filter_map(|it| Some((it, it.task.as_ref()?)));
             let running: Vec<_> = running
@@ -83,7 +83,7 @@ impl Call<'_, '_> {
         let tasks = apps.flat_map(|(id, managed)| {
             let instances =
                 managed.instances.values().filter(|it| !it.is_waiting() && is_wanted(it.is_running()));
-            instances.map(move |it| render::task(id, managed.service(), it))
+            instances.map(move |it| render::task(id, managed.latest_spec(), it))
         });
         ok(&json!({"tasks": tasks.collect::<Vec<_>>()}))
     }
@@ -125,7 +125,7 @@ impl Call<'_, '_> {
         let shown = |(id, instance): &(&PathId, &Instance)| {
             Some(render::task(
                 id,
-                services.all.get(*id).filter(|it| !it.is_being_deleted)?.service(),
+                services.all.get(*id).filter(|it| !it.is_being_deleted)?.latest_spec(),
                 instance,
             ))
         };
@@ -136,8 +136,8 @@ impl Call<'_, '_> {
             let managed = services.all.get(id)?;
             let is_killed = |it: &&Instance| ids.contains(&it.id) && !it.is_waiting();
             let n_killed = managed.instances.values().filter(is_killed).count();
-            let n = managed.service().instances.saturating_sub(n_killed);
-            Some((id.clone(), Some(managed.service().with_instances(n))))
+            let n = managed.latest_spec().instances.saturating_sub(n_killed);
+            Some((id.clone(), Some(managed.latest_spec().with_instances(n))))
         };
         let scales = self.has("scale");
         let changes: BTreeMap<_, _> = owners.iter().filter(|_| scales).filter_map(fewer).collect();

@@ -249,9 +249,9 @@ impl Groups {
             if request.services.contains_key(id) {
                 continue;
             }
-            let mut spec = ServiceSpec::clone(managed.service());
+            let mut spec = ServiceSpec::clone(managed.latest_spec());
             inherit(id, &mut spec)?;
-            if spec != **managed.service() {
+            if spec != **managed.latest_spec() {
                 request.services.insert(id.clone(), Some(spec));
             }
         }

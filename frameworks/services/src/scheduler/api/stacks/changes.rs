@@ -303,7 +303,7 @@ impl Call<'_, '_> {
     /// Returns the spec of a holder, with the image of a service that mounts the volume.
     fn holder(&self, group: &PathId, name: &str) -> Result<ServiceSpec, ApiError> {
         let services = &self.scheduler.services;
-        let Some((id, _)) = services.mounting(group, name).min_by_key(|(_, it)| it.service().mode.is_once())
+        let Some((id, _)) = services.mounting(group, name).min_by_key(|(_, it)| it.latest_spec().mode.is_once())
         else {
             let name = libprocess::quoted(name);
             let why = format!(

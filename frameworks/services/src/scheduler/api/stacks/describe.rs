@@ -268,7 +268,7 @@ fn other_writer(services: &Services, request: &Request, id: &PathId, spec: &Serv
     let mut others =
         others.filter(|(other, _)| other.parent() == parent && !request.services.contains_key(*other));
     others.find_map(|(other, it)| {
-        let name = own.intersection(&it.service().written_volumes()).next().copied()?;
+        let name = own.intersection(&it.latest_spec().written_volumes()).next().copied()?;
         Some(format!(
             "{other} also writes to the volume `{name}`; two databases on the same files corrupt them"
         ))

@@ -95,7 +95,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
     let disconnected_agents: BTreeSet<_> = disconnected.map(|it| it.agent_id.clone()).collect();
     let is_alive =
         |alive: bool| running().filter(|it| it.task.as_ref().and_then(Task::is_alive) == Some(alive)).count();
-    let (service, phase) = (managed.service(), services.phase(id));
+    let (service, phase) = (managed.latest_spec(), services.phase(id));
     let blocked_by = if let stacks::Phase::Blocked(failed) = &phase { Some(failed.clone()) } else { None };
     let has_failed = matches!(phase, stacks::Phase::Failed(_));
     let state = if is_held {
@@ -142,7 +142,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
         cpus: service.template.resources.cpus,
         mem: service.template.resources.mem,
         // The latest version does not run until the service has moved to it.
-        runs: runs(managed.enforced()),
+        runs: runs(managed.target_spec()),
         blocked_by,
         secrets: service.secrets().map(str::to_owned).collect(),
         runs_once: service.mode.is_once(),
@@ -173,14 +173,14 @@ fn instance_row(
         agent_id: instance.agent_id.clone(),
         ports: if is_stopped { Vec::new() } else { task.ports.clone() },
         since: (!is_stopped).then(|| task.started_at.unwrap_or(instance.staged_at)),
-        is_current: instance.config == managed.config,
+        is_current: instance.template_id == managed.template_id,
     })
 }
 
 /// See [`ServiceStatus::urls`](stacks::ServiceStatus::urls).
 pub(super) fn urls(services: &Services, id: &PathId, status: &stacks::ServiceStatus) -> Vec<String> {
     let Some(managed) = services.all.get(id) else { return Vec::new() };
-    let routes = managed.enforced().ingress_routes(id).ok().flatten().unwrap_or_default();
+    let routes = managed.target_spec().ingress_routes(id).ok().flatten().unwrap_or_default();
     let has_tls = routes.routes.routers.values().any(|it| it.get("tls").is_some());
     let routed =
         routes.hosts.iter().map(|host| format!("{}://{host}", if has_tls { "https" } else { "http" }));

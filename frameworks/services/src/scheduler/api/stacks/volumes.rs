@@ -52,7 +52,7 @@ impl Call<'_, '_> {
     fn check_replacement(&self, group: &PathId, name: &str) -> Result<(), ApiError> {
         let services = &self.scheduler.services;
         services.attached_volume(group, name).map_or(Ok(()), |it| self.check_volume(it))?;
-        services.mounting(group, name).try_for_each(|(_, it)| self.check_users(it.service()))
+        services.mounting(group, name).try_for_each(|(_, it)| self.check_users(it.latest_spec()))
     }
 
     fn check_deletion(&self, name: &str) -> Result<(), ApiError> {
