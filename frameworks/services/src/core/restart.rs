@@ -32,6 +32,10 @@ impl Exits {
         Exits { completed: agents, ..Exits::default() }
     }
 
+    pub(super) fn completed_agents(&self) -> &[String] {
+        &self.completed
+    }
+
     /// Returns the number of instances that have ended for good.
     pub(super) fn len(&self) -> usize {
         self.completed.len() + self.failed.len()

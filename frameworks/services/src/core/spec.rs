@@ -16,8 +16,9 @@ pub(crate) struct Spec {
     /// Identifies the template by the version that introduced it. Specs with the same template share instances.
     pub(crate) template_id: Timestamp,
     pub(crate) image: Option<ResolvedImage>,
-    /// Whether it has its `template_id` from a restart.
-    pub(crate) is_restart: bool,
+    /// For a one-off service, the agent ID of each instance that has completed with it. See `stacks::results`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) result: Vec<String>,
     /// The version that last changed the template. Unlike `template_id`, it ignores restarts and does not return to an earlier time.
     pub(crate) changed_at: Timestamp,
 }

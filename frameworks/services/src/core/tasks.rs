@@ -292,9 +292,6 @@ impl Services {
         // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
         instance.is_wiped |= !instance.has_run() && has_never_started(status);
         let is_unwanted = is_last_attempt || !instance.is_being_killed() && has_failed(status);
-        if state == TaskState::TaskFinished {
-            self.record_result(id, instance_id);
-        }
         if is_unwanted && !self.record_exit(id, instance_id, status) {
             self.record_failure(id, instance_id, state, status, now);
         }

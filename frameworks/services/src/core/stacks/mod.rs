@@ -4,7 +4,7 @@
 //!    the wanted state. Nothing is queued, locked or inherited.
 //! 2. Nothing starts or stops for a revision until all its images are resolved to digests.
 //! 3. A service moves to its new spec when its own dependencies hold for their new specs. `converge` does the rest.
-//! 4. A one-off service does not run again with a template that it has completed with, unless it is restarted.
+//! 4. A one-off service runs whenever its template changes, unless a rollback restores a spec that it has completed with.
 //! 5. A revision is good once every service has been ready. Only then are the services that it prunes removed.
 //! 6. If a service fails, the last good revision is applied again, unless there is none, or a changed one-off service or
 //!    a changed service with a writable volume has started since. Then no further instance is replaced.
@@ -36,7 +36,6 @@ pub(super) use self::pulls::Pull;
 #[cfg(test)]
 pub(super) use self::reconcile::PromoteError;
 pub(crate) use self::results::OneOff;
-use self::results::Results;
 use super::Timestamp;
 use super::spec::Spec;
 use crate::spec::{PathId, length_of};
@@ -56,7 +55,6 @@ pub(crate) struct Stack {
     /// The specs that the revisions refer to, by service and version. Each has a store entry of its own.
     #[serde(skip)]
     specs: BTreeMap<PathId, BTreeMap<Timestamp, Spec>>,
-    results: Results,
     last_good: Option<u64>,
     /// A service that may have changed data since the last good revision.
     changed_data: Option<PathId>,

@@ -214,16 +214,7 @@ impl Services {
         let pending = specs.filter(|(id, spec)| !edits.contains_key(*id) && is_behind(*id, spec));
         pending
             .map(|(id, it)| {
-                (
-                    id.clone(),
-                    self.edit_to(
-                        id,
-                        it.clone(),
-                        Action::Unchanged,
-                        self.stacks.get(stack),
-                        &Request::default(),
-                    ),
-                )
+                (id.clone(), self.edit_to(id, it.clone(), Action::Unchanged, &Request::default()))
             })
             .collect()
     }
@@ -246,22 +237,15 @@ impl Services {
                 }
             }
         };
-        self.edit_to(id, new, action, stack, request)
+        self.edit_to(id, new, action, request)
     }
 
-    fn edit_to(
-        &self,
-        id: &PathId,
-        new: Spec,
-        action: Action,
-        stack: Option<&Stack>,
-        request: &Request,
-    ) -> Edit {
+    fn edit_to(&self, id: &PathId, new: Spec, action: Action, request: &Request) -> Edit {
         let turnover = self.all.get(id).map(|managed| {
             managed.plan(&new, managed.placed_instances().map(|it| (it.id.as_str(), Some(it))))
         });
-        let one_off = (new.written.mode.is_once() && new.written.instances > 0)
-            .then(|| stack.map_or(OneOff::Runs, |it| self.predict_run(it, id, &new)));
+        let one_off =
+            (new.written.mode.is_once() && new.written.instances > 0).then(|| self.predict_run(id, &new));
         let base = match action {
             Action::Scale => self.spec(id),
             Action::Unchanged if self.all.get(id).is_some_and(|it| !it.is_started) => None,
@@ -302,14 +286,16 @@ fn new_spec(
         written: Arc::new(written),
         template_id: Timestamp::default(),
         image,
-        is_restart: request.cause == Cause::Restart,
+        result: Vec::new(),
         changed_at: Timestamp::default(),
     };
     if let Some(stack) = stack.filter(|_| request.cause != Cause::Restart) {
         // After a failed restart, the last good revision's instances still serve.
         let good = stack.last_good().and_then(|it| stack.spec_in(it, id)).filter(|_| restored.is_some());
         spec.template_id = stack.known_template_id(id, &spec, good.or(old)).unwrap_or_default();
-        spec.is_restart = old.is_some_and(|it| it.is_restart && it.template_id == spec.template_id);
+        // The service may not have moved to the spec of a rollback yet.
+        let continued = old.filter(|it| it.template_id == spec.template_id);
+        spec.result = restored.or(continued).map(|it| it.result.clone()).unwrap_or_default();
     }
     spec
 }

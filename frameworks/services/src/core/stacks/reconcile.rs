@@ -67,7 +67,8 @@ impl Services {
         let scaled: Vec<_> =
             changes.filter(|(_, it)| **it == Action::Scale).map(|(id, _)| id.clone()).collect();
         for service in scaled {
-            let is_behind = |it: &&mut ManagedService| it.is_started && it.template_id != it.latest_template_id();
+            let is_behind =
+                |it: &&mut ManagedService| it.is_started && it.template_id != it.latest_template_id();
             let Some(managed) = self.all.get_mut(&service).filter(is_behind) else { continue };
             let (before, wanted) = (managed.wanted, managed.latest_spec().instances);
             if managed.schedule.is_none()
@@ -94,7 +95,7 @@ impl Services {
             {
                 continue;
             }
-            let result = stack.spec(service).map(|it| self.result_of(stack, service, it)).unwrap_or_default();
+            let result = stack.spec(service).map(|it| it.result.clone()).unwrap_or_default();
             self.move_target(service, stack.latest().cause.is_rollback(), result, now);
             self.converge(service, now);
             has_moved = true;
@@ -104,14 +105,18 @@ impl Services {
 
     /// Returns whether a failure keeps a service from moving to a new template. A new service has nothing to lose.
     pub(super) fn is_blocked(&self, stack: &Stack, managed: &ManagedService) -> bool {
-        self.halt_of(stack).is_some() && managed.is_started && managed.template_id != managed.latest_template_id()
+        self.halt_of(stack).is_some()
+            && managed.is_started
+            && managed.template_id != managed.latest_template_id()
     }
 
     /// Returns the dependency that keeps a service from moving to a new template.
     pub(super) fn waits_for(&self, stack: &Stack, id: &PathId) -> Option<&PathId> {
-        let managed = self.all.get(id).filter(|it| !it.is_started || it.template_id != it.latest_template_id())?;
+        let managed =
+            self.all.get(id).filter(|it| !it.is_started || it.template_id != it.latest_template_id())?;
         // A rollback must not wait for a dependency that is down, or the failed spec would keep running.
-        let must_be_up = managed.latest_spec().update.rollout.is_some() && !stack.latest().cause.is_rollback();
+        let must_be_up =
+            managed.latest_spec().update.rollout.is_some() && !stack.latest().cause.is_rollback();
         self.unmet_need(id, must_be_up)
     }
 
@@ -189,6 +194,7 @@ impl Services {
         if managed.has_moved() && managed.is_settled() {
             managed.finish_rollout();
             self.dirty.services.insert(id.clone());
+            self.record_result(id);
         }
     }
 
@@ -203,10 +209,17 @@ impl Services {
                 let spec = stack.versions(service).map(|(_, it)| it).find(|it| it.template_id == template_id);
                 // A restart keeps the template, but another run of a one-off service changes the data again.
                 spec.zip(stack.spec_in(good, service)).is_some_and(|(spec, good)| {
-                    if managed.is_once() { good.template_id == template_id } else { good.has_same_template(spec) }
+                    if managed.is_once() {
+                        good.template_id == template_id
+                    } else {
+                        good.has_same_template(spec)
+                    }
                 })
             };
-            managed.instances.values().any(|it| managed.spec_of(it).may_change_data() && !is_as_good(it.template_id))
+            managed
+                .instances
+                .values()
+                .any(|it| managed.spec_of(it).may_change_data() && !is_as_good(it.template_id))
         };
         let found = stack.latest().members().find(has_changed_data).cloned();
         if found.is_some() {
@@ -228,7 +241,10 @@ impl Services {
     pub(super) fn lend_template(&mut self, id: &PathId) {
         let Some(managed) = self.all.get(id).filter(|it| it.target_spec().may_change_data()) else { return };
         let Some(stack) = self.stacks.get_mut(&managed.stack) else { return };
-        if stack.last_good().and_then(|it| stack.spec_in(it, id)).is_none_or(|it| it.template_id != managed.template_id)
+        if stack
+            .last_good()
+            .and_then(|it| stack.spec_in(it, id))
+            .is_none_or(|it| it.template_id != managed.template_id)
         {
             stack.note_changed_data(id);
             self.dirty.stacks.insert(managed.stack.clone());

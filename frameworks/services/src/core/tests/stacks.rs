@@ -242,28 +242,45 @@ fn an_automatic_rollback_does_not_start_what_a_client_has_stopped() {
 }
 
 #[test]
-fn a_result_outlives_its_service() {
-    let stack = [service("init", "finish", &[]), service("web", "web", &[])];
-    let mut world = running(&stack);
-    world.remove("/s/init");
-    assert_eq!((world.outcome_of(&stack), world.n_launches("finish")), (Outcome::Good, 1));
+fn a_deploy_runs_the_migration_that_a_rollback_has_left_and_a_rollback_runs_none() {
+    let stack = |init, web| [service("init", init, &[]), service("web", web, &["init"])];
+    for first in [&stack("finish 1", "web 1")[..], &[service("web", "web 1", &[])]] {
+        let mut world = running(first);
+        for n_launches in [1, 2] {
+            // The second deploy changes nothing.
+            for _ in 0..2 {
+                assert_eq!(world.outcome_of(&stack("finish 2", "web 2")), Outcome::Good);
+            }
+            world.roll_back_to(1);
+            assert_eq!(
+                (world.n_launches("finish 1"), world.n_launches("finish 2")),
+                (first.len() - 1, n_launches)
+            );
+        }
+    }
 }
 
 #[test]
-fn a_result_outlives_its_revision_and_the_plan_says_so() {
-    let mut world = running(&[service("init", "finish 0", &[])]);
-    for n in 1..30 {
-        assert_eq!(world.outcome_of(&[service("init", &format!("finish {n}"), &[])]), Outcome::Good);
-    }
-    assert!(world.stack().revision(1).is_none());
-    assert_eq!(world.outcome_of(&[service("init", "finish 0", &[])]), Outcome::Good);
-    assert_eq!(world.n_launches("finish 0"), 1);
-
-    let request = world.services.rollback_request(&id("/s"), 20).unwrap();
-    for (cause, expected) in [(Cause::Rollback, OneOff::Completed), (Cause::Restart, OneOff::Runs)] {
-        let edits = world.services.plan(&Request { cause, ..request.clone() }).unwrap();
+fn the_plan_says_whether_an_earlier_migration_runs() {
+    let mut world = running(&[service("init", "finish 1", &[])]);
+    assert_eq!(world.outcome_of(&[service("init", "finish 2", &[])]), Outcome::Good);
+    world.restart();
+    let rollback = world.services.rollback_request(&id("/s"), 1).unwrap();
+    let deploy = Request { services: rollback.services.clone(), cause: Cause::Deploy, ..Request::default() };
+    for (request, expected) in [(rollback, OneOff::Completed), (deploy, OneOff::Runs)] {
+        let edits = world.services.plan(&request).unwrap();
         assert_eq!(edits[&id("/s")][&id("/s/init")].one_off, Some(expected));
     }
+}
+
+#[test]
+fn a_rollback_runs_a_migration_that_has_never_completed() {
+    let mut world = running(&[service("init", "finish", &[])]);
+    assert!(matches!(world.outcome_of(&[service("init", "crash", &[])]), Outcome::Failed { .. }));
+    world.roll_back_to(1);
+    world.request(world.services.rollback_request(&id("/s"), 2).unwrap()).unwrap();
+    world.run(30);
+    assert_eq!(world.n_launches("crash"), 2);
 }
 
 #[test]
@@ -309,24 +326,11 @@ fn a_failed_rerun_stays_failed_until_a_rollback_which_runs_nothing() {
 }
 
 #[test]
-fn a_completion_counts_although_a_rollback_has_overtaken_it() {
-    let mut world = running(&[service("init", "finish", &[])]);
-    let next = [service("init", "migrate", &[])];
-    world.deploy(json!(next), true).unwrap();
-    world.run(5);
-    let (task, rollback) = (world.task_ids().remove(0), world.services.rollback_request(&id("/s"), 1));
-    world.services.update(&rollback.unwrap(), "rollback", world.now).unwrap();
-    world.send_status(&task, TaskState::TaskFinished);
-    world.run(30);
-    assert_eq!((world.outcome_of(&next), world.n_launches("migrate")), (Outcome::Good, 1));
-}
-
-#[test]
 fn the_hash_of_a_template_stays_the_same() {
     let mut world = running(&[service("db", "db", &[]), service("init", "finish", &[])]);
     world.services.salt = "salt".to_owned();
     let hash = |name| world.services.template_hash(&world.services.spec(&id(name)).unwrap().written);
-    // Otherwise the stored results no longer match, and migrations run again after an upgrade.
+    // Otherwise a restore after an upgrade does not recognize the tasks that run.
     assert_eq!(
         [hash("/s/db"), hash("/s/init")],
         ["9cdf2fec023d2640d8ec80408633afc7", "1c97cf76e271fcb6ad9f2e7da522531b"]

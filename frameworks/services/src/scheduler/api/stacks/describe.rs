@@ -101,9 +101,7 @@ fn service(id: &PathId, Edit { effect: action, base, new, turnover, one_off, .. 
         Some(OneOff::Runs) => "; runs once".to_owned(),
         Some(OneOff::Completed) => stays("completed"),
         Some(OneOff::Failed) => stays("failed"),
-        Some(OneOff::DependsOnDigest) => {
-            "; runs once, unless it has completed with the tag's digest".to_owned()
-        }
+        Some(OneOff::DependsOnDigest) => "; runs only in that case".to_owned(),
         None => String::new(),
     };
     ServicePlan { action: *action, summary, details }
