@@ -419,6 +419,17 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
 }
 
 #[test]
+fn wait_lasts_until_a_drained_service_is_up_again_or_until_its_timeout() {
+    let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
+    apps.check(&["run", "/db", "--volume=data", "--", "exec sleep 1000"], 0, "1 running");
+    apps.check(&["agents", "drain", "state:active", "--yes"], 0, "");
+    eventually(SOON, "the scheduler has seen the stop", || apps.run(&["why", "/db"]).1.contains("0 of 1"));
+    apps.check(&["wait", "/db", "--timeout=1secs"], 7, "timed out");
+    apps.check(&["agents", "reactivate", "state:drained", "--yes"], 0, "");
+    apps.check(&["wait", "/db", "--timeout=2mins"], 0, "/db: 1 running");
+}
+
+#[test]
 fn a_change_is_refused_if_the_stack_has_another_revision_than_expected() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
     apps.check(&["run", "/web", "--no-wait", "--", "sleep 1000"], 0, "");

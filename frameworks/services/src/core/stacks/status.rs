@@ -33,13 +33,13 @@ impl Services {
     }
 
     fn phase_when_done(&self, managed: &ManagedService) -> Phase {
+        let n_staying =
+            managed.instances.values().filter(|it| self.is_up(it) && !it.is_being_killed()).count();
         match &managed.schedule {
             Some(schedule) => Phase::Scheduled(schedule.clone()),
             None if managed.has_given_up() => Phase::Failed(FailureReason::Exited),
             None if managed.has_completed() => Phase::Completed,
-            None if self.n_up(managed) < managed.wanted || self.has_only_unhealthy(managed) => {
-                Phase::Degraded
-            }
+            None if n_staying < managed.wanted || self.has_only_unhealthy(managed) => Phase::Degraded,
             None => Phase::Ready,
         }
     }
@@ -64,8 +64,9 @@ impl Services {
     /// Returns the status of a service, without its addresses.
     pub(crate) fn service_status(&self, id: &PathId) -> Option<ServiceStatus> {
         let managed = self.all.get(id)?;
-        let current =
-            || managed.instances.values().filter(|it| it.template_id == managed.template_id && it.is_active());
+        let current = || {
+            managed.instances.values().filter(|it| it.template_id == managed.template_id && it.is_active())
+        };
         // In a stack, the host port behind a loopback-only port is closed.
         let network = &managed.target_spec().template.network;
         let is_private =
