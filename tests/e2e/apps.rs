@@ -430,6 +430,16 @@ fn wait_lasts_until_a_drained_service_is_up_again_or_until_its_timeout() {
 }
 
 #[test]
+fn why_does_not_count_the_disk_in_volumes_as_free() {
+    let apps = AppsFixture::open(&[], &[NO_ISOLATION, "--resources=cpus:2;mem:512;disk:1000"]);
+    apps.check(&["why", "disk:600"], 0, "1 agent has room");
+    apps.check(&["volumes", "create", "state:active", "data", "--disk=900", "--role=a"], 0, "");
+    eventually(SOON, "the volume counts", || apps.run(&["why", "disk:600"]).1.contains("already used"));
+    apps.check(&["run", "/big", "--disk=600", "--no-wait", "--", "sleep 1000"], 0, "");
+    eventually(SOON, "why has the amount", || apps.run(&["why", "/big"]).1.contains("100 free"));
+}
+
+#[test]
 fn a_change_is_refused_if_the_stack_has_another_revision_than_expected() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
     apps.check(&["run", "/web", "--no-wait", "--", "sleep 1000"], 0, "");

@@ -134,10 +134,16 @@ impl<'a> AgentRow<'a> {
         self.agent.map_or(0.0, used)
     }
 
-    /// The amount that no task or executor uses. Includes offered resources, because beside idle frameworks
+    /// The amount that no task, executor or volume takes. Includes offered resources, because beside idle frameworks
     /// nearly everything is on offer at any moment.
     pub(crate) fn free(&self, name: &str) -> f64 {
-        let free = self.total(name) - self.used(name);
+        let free = match self.agent {
+            Some(agent) if name == "disk" => {
+                disk_outside_volumes(&agent.total)
+                    - agent.used.values().map(disk_outside_volumes).sum::<f64>()
+            }
+            _ => self.total(name) - self.used(name),
+        };
         // Mesos scalars have three decimal places.
         if free > 0.0 { (free * 1000.0).round() / 1000.0 } else { 0.0 }
     }
@@ -147,6 +153,10 @@ impl<'a> AgentRow<'a> {
         let resources = offers.filter_map(|id| self.snapshot.offers.get(id)).map(|offer| &offer.resources);
         resources.map(|offered: &Resources| amount(offered, name)).sum()
     }
+}
+
+fn disk_outside_volumes(resources: &Resources) -> f64 {
+    amount(&resources.filter(|it| it.name().as_str() == "disk" && !it.is_persistent_volume()), "disk")
 }
 
 impl<'a> Row<'a> for AgentRow<'a> {

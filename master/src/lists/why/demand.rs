@@ -12,8 +12,9 @@ pub(super) fn answer(demand: &Resources, seen: &ViewSnapshot) -> WhyResponse {
     let agents: Vec<&Agent> = seen.snapshot.agents.values().map(|agent| &**agent).collect();
     let large_enough: Vec<&Agent> =
         agents.iter().copied().filter(|agent| plain(&agent.total).contains(demand)).collect();
-    // Offered resources count as free, as in `AgentRow::free`.
+    // Offered resources count as free, and volumes do not, as in `AgentRow::free`.
     let has_room = |agent: &Agent, counts: fn(&Entry) -> bool| {
+        let counts = |entry: &Entry| counts(entry) && !entry.is_persistent_volume();
         let free = plain(&agent.total.filter(counts)).checked_sub(&plain(&agent.total_used().filter(counts)));
         free.is_some_and(|free| free.contains(demand))
     };
@@ -78,7 +79,7 @@ pub(super) fn answer(demand: &Resources, seen: &ViewSnapshot) -> WhyResponse {
     }
 }
 
-/// Strips roles, reservations and volumes, because their owner could use these resources.
+/// Strips roles, reservations and volumes, to compare amounts.
 fn plain(resources: &Resources) -> Resources {
     resources.iter().map(|entry| Entry::new(entry.name().clone(), entry.value().clone())).collect()
 }
