@@ -100,6 +100,7 @@ fn text(plan: &Plan) -> String {
             Action::Create => '+',
             Action::Remove => '-',
             Action::Unchanged => ' ',
+            Action::Pull => '?',
             _ => '~',
         };
         (id, mark, it.summary.as_str(), &it.details)
@@ -119,8 +120,11 @@ fn text(plan: &Plan) -> String {
 /// `2 services to update, 1 service to remove`
 fn summary(plan: &Plan) -> String {
     let changed = plan.services().into_values().filter(|it| it.action != Action::Unchanged);
-    let (removed, updated): (Vec<_>, Vec<_>) = changed.partition(|it| it.action == Action::Remove);
-    let parts = [(updated.len(), "update"), (removed.len(), "remove")].into_iter().filter(|(n, _)| *n > 0);
+    let (removed, kept): (Vec<_>, Vec<_>) = changed.partition(|it| it.action == Action::Remove);
+    let (pulled, updated): (Vec<_>, Vec<_>) = kept.into_iter().partition(|it| it.action == Action::Pull);
+    let parts =
+        [(updated.len(), "update"), (pulled.len(), "check for a newer image"), (removed.len(), "remove")];
+    let parts = parts.into_iter().filter(|(n, _)| *n > 0);
     parts
         .map(|(n, verb)| format!("{} to {verb}", counted(n as f64, "service")))
         .collect::<Vec<_>>()

@@ -65,7 +65,12 @@ pub(super) fn plan(
             plan.warnings.extend(risks.into_iter().chain(advice).map(|it| format!("{id}: {it}")));
         }
     }
-    plan.needs_confirmation |= n_changed > 1;
+    for path in &request.abandoned {
+        let risk = format!("{path}: its data is given up, and the volume starts empty");
+        plan.warnings.push(risk.clone());
+        plan.risks.push(risk);
+    }
+    plan.needs_confirmation |= n_changed > 1 || !request.abandoned.is_empty();
     plan
 }
 
@@ -129,7 +134,7 @@ fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turn
     };
     match action {
         Action::Replace => replaces,
-        Action::Pull => format!("if its tag has moved, {replaces}"),
+        Action::Pull => format!("unchanged, unless the registry has a newer image; then it {replaces}"),
         Action::Retry => "has failed, and is tried again".to_owned(),
         Action::Unchanged if n_replaced > 0 && new.mode.is_continuous() => replaces,
         Action::Unchanged => "unchanged".to_owned(),
@@ -408,6 +413,12 @@ mod tests {
             !kills_run(&scheduled, &scheduled, &running) && !kills_run(&once, &once, &Turnover::default())
         );
         assert!(changed(Action::Replace, &once, &scheduled, &Turnover::default()).contains("schedule"));
+    }
+
+    #[test]
+    fn a_tag_that_is_resolved_again_is_not_called_a_change() {
+        let spec = spec(json!({"instances": 1}));
+        assert!(changed(Action::Pull, &spec, &spec, &Turnover::default()).starts_with("unchanged, unless"));
     }
 
     #[test]
