@@ -191,7 +191,9 @@ impl<'a> Service<'a> {
         self.update_policy(timing)?;
         self.check_writers();
         self.warn_of_unread(self.node);
-        self.spec.validate(id).map_err(|invalid| self.node.diagnostic(invalid.describe()))?;
+        self.spec
+            .validate(id)
+            .map_err(|invalid| self.node.diagnostic(invalid.with_field_names().describe()))?;
         Ok((self.spec, build))
     }
 

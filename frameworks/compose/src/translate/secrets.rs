@@ -143,7 +143,7 @@ impl Service<'_> {
                 }
             }
             (None, None) => {
-                self.warn(declared, "is readable in the app's definition, because only a cluster from `mesos init` stores secrets");
+                self.warn(declared, "is readable in the service's spec, because only a cluster from `mesos init` stores secrets");
                 Secret::Inline(contents(declared)?)
             }
         };

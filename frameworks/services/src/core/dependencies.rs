@@ -15,7 +15,9 @@ pub(crate) enum OrderError {
     /// Lists some of the services that are in a cycle or depend on one.
     #[error("has cyclic dependencies: {}", .0.iter().map(PathId::as_str).collect::<Vec<_>>().join(", "))]
     Cycle(Vec<PathId>),
-    #[error("the change reaches more than {EDGES_MAX} dependencies; depend on groups instead of single apps")]
+    #[error(
+        "the change reaches more than {EDGES_MAX} dependencies; depend on groups instead of single services"
+    )]
     TooManyEdges,
 }
 

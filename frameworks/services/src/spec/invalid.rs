@@ -20,7 +20,7 @@ pub struct Invalid {
 /// The errors of one field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// The field's path, such as `/template/resources/cpus`.
+    /// The field, such as `resources.cpus` in a spec, or `/cpus` in a definition of Marathon's API.
     pub path: String,
     /// What is wrong with it, and what would be right.
     pub errors: Vec<String>,
@@ -64,9 +64,53 @@ impl Invalid {
         problems.collect::<Vec<_>>().join("; ")
     }
 
+    /// Names the fields of a spec as a plan does, for people who have written a Compose file or flags, and no spec.
+    #[must_use]
+    pub fn with_field_names(mut self) -> Invalid {
+        for problem in &mut self.details {
+            problem.path = match problem.path.split_once(": /") {
+                Some((service, path)) => format!("{service}: {}", field_name(path)),
+                None => field_name(&problem.path),
+            };
+        }
+        self
+    }
+
     /// Prefixes all field paths with `outer`.
     pub(crate) fn within(mut self, outer: &str) -> Invalid {
         self.details.iter_mut().for_each(|it| it.path = format!("{outer}{}", it.path));
         self
+    }
+}
+
+/// Returns `network.ports[0]` for `/template/network/ports/0`.
+fn field_name(path: &str) -> String {
+    let mut name = String::new();
+    for part in path.split('/') {
+        match part {
+            "" | "*" => {}
+            "template" | "process" if name.is_empty() => {}
+            _ if name.is_empty() => name.push_str(part),
+            _ if part.parse::<usize>().is_ok() => name = format!("{name}[{part}]"),
+            _ => name = format!("{name}.{part}"),
+        }
+    }
+    if name.is_empty() { "spec".to_owned() } else { name }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_field_is_named_without_the_layout_of_a_spec() {
+        for (path, name) in [
+            ("/template/volumes", "volumes"),
+            ("/template/network/ports/*/published", "network.ports.published"),
+            ("/shop/web: /template/process/env/A", "/shop/web: env.A"),
+            ("/template/mounts/0/target", "mounts[0].target"),
+        ] {
+            assert_eq!(Invalid::value(path, "why").with_field_names().describe(), format!("{name}: why"));
+        }
     }
 }

@@ -36,7 +36,7 @@ impl Budget {
         (self.n_specs, self.n_bytes) = (self.n_specs + 1, self.n_bytes + n_bytes);
         if self.n_specs > SPECS_MAX || self.n_bytes > REQUEST_BYTES_MAX {
             let why = format!(
-                "a request can have at most {SPECS_MAX} apps and groups, of {REQUEST_BYTES_MAX} bytes in all; send it in parts"
+                "a request can have at most {SPECS_MAX} services and groups, of {REQUEST_BYTES_MAX} bytes in all; send it in parts"
             );
             return Err(Invalid::value("/", why));
         }

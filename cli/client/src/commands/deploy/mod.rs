@@ -88,7 +88,7 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     match (files.compose.is_empty(), files.apps.is_empty()) {
         (false, true) => deploy_project(&files.compose, &flags),
         (false, false) => usage("Compose files and JSON files are deployed separately".to_owned()),
-        (true, true) => usage("the files define no apps".to_owned()),
+        (true, true) => usage("the files define no services".to_owned()),
         (true, false) if flags.compose == ComposeFlags::default() => import(files, &flags),
         (true, false) => usage(
             "--stack, --build, --env-file, --profile, --pull and --strict apply only to Compose files"

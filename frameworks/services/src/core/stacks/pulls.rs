@@ -231,7 +231,8 @@ impl Services {
             return;
         };
         let (mut spec, version) = (Spec { image: Some(image), ..spec.clone() }, managed.latest());
-        let current = stack.versions(id).rev().map(|(_, it)| it).find(|it| it.template_id == managed.template_id);
+        let current =
+            stack.versions(id).rev().map(|(_, it)| it).find(|it| it.template_id == managed.template_id);
         spec.template_id = stack.known_template_id(id, &spec, current).unwrap_or(version);
         let stack_id = managed.stack.clone();
         // The plan was made without this image, so nobody has agreed to that.
@@ -245,7 +246,7 @@ impl Services {
         let leaving = stack.latest().removals.keys().map(|it| (it.clone(), None));
         let changed = leaving.chain([(id.clone(), Some(ServiceSpec::clone(&spec.effective(id))))]).collect();
         if let Err(invalid) = self.check_effective(&changed) {
-            return self.fail_service(id, FailureReason::Image(invalid.describe()));
+            return self.fail_service(id, FailureReason::Image(invalid.with_field_names().describe()));
         }
         self.define(&stack_id, id, &spec, version, Action::Pull);
         self.stacks.entry(stack_id.clone()).and_modify(|it| it.insert_spec(id.clone(), version, spec));

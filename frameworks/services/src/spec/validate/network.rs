@@ -77,7 +77,7 @@ impl Validator<'_> {
         let path = format!("{path}/networks");
         for name in &port.networks {
             let is_known = network.attachments.iter().any(|it| it.name == *name);
-            self.reject_if(!is_known, &path, format_args!("`{name}` is not among the app's networks"));
+            self.reject_if(!is_known, &path, format_args!("`{name}` is not among the service's networks"));
         }
         self.reject_if(
             port.host != HostPort::None && network.attachments.len() > 1 && port.networks.len() != 1,

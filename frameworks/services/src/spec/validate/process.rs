@@ -123,7 +123,7 @@ impl Validator<'_> {
             self.reject_if(
                 rate.is_network() && !is_bridged,
                 &path,
-                "needs the bridge as the app's only network",
+                "needs the bridge as the service's only network",
             );
         }
         if let Some(executor) = &process.executor {

@@ -96,7 +96,9 @@ impl Call<'_, '_> {
             .map_err(|error| Invalid::json(format!("/{}", error.path()), error.inner().to_string()))?;
         match body.change {
             Change::Import { .. } => self.apply_change(body).map_err(ApiError::with_marathons_paths),
-            _ => self.apply_change(body),
+            _ => self
+                .apply_change(body)
+                .map_err(|error| ApiError { body: error.body.with_field_names(), ..error }),
         }
     }
 
