@@ -77,7 +77,9 @@ impl Services {
             return Err(VolumeError::InUse(service.clone()));
         }
         let role = self.named_volume(id).map(|it| it.role.as_str());
-        if let Some((service, _)) = self.mounting(&group, name).find(|(_, it)| it.latest_spec().role() != role) {
+        if let Some((service, _)) =
+            self.mounting(&group, name).find(|(_, it)| it.latest_spec().role() != role)
+        {
             return Err(VolumeError::OtherRole(service.clone()));
         }
         self.attach(id);
@@ -146,7 +148,7 @@ impl Services {
         });
     }
 
-    /// Forgets a volume whose agent is gone, so that its services start with an empty volume. Nothing is destroyed.
+    /// Records that the agent of a volume is gone. Nothing is destroyed.
     pub(super) fn lose_named_volume(&mut self, id: &str, now: Timestamp) {
         let was_attached = !self.named_volumes.detached.contains_key(id);
         let (Some(path), Some(volume)) = (path_in(id), self.named_volumes.remove(id)) else { return };

@@ -158,7 +158,9 @@ impl Services {
             .instances
             .values()
             .filter(|it| it.task.as_ref().is_some_and(|task| !task.has_terminated()));
-        managed.wanted.saturating_sub(alive.filter(|it| managed.spec_of(it).template.has_named_volumes()).count())
+        managed
+            .wanted
+            .saturating_sub(alive.filter(|it| managed.spec_of(it).template.has_named_volumes()).count())
     }
 }
 
@@ -184,9 +186,12 @@ impl NamedVolumes {
             // Otherwise a copy could succeed on an empty volume, which would also take the name of one that may return.
             let may_create = !demand.service.is_volume_holder() || name.ends_with(INCOMING);
             let is_undecided = self.detached_at(&path).next().is_some();
+            let is_lost = self.awaited_at(&path).is_some();
             let volume = match self.attached.get_mut(&path) {
                 None if !may_create && demand.sizes.len() > 1 => continue,
-                None if !may_create || is_undecided => return Err(Mismatch::NoCorrespondingReservationFound),
+                None if !may_create || is_undecided || is_lost => {
+                    return Err(Mismatch::NoCorrespondingReservationFound);
+                }
                 Some(volume) => {
                     let pending = operations.iter().flat_map(|it| &it.create).flat_map(|it| &it.volumes);
                     if let Some(found) = offer.resources.iter().chain(pending).find(|it| volume.is(it)) {

@@ -28,6 +28,7 @@ impl Services {
     ) -> Result<Timestamp, ChangeError> {
         let edits = self.plan(request)?;
         request.beside.iter().for_each(|it| self.lend_template(it));
+        request.abandoned.iter().for_each(|path| self.abandon_named_volume(path));
         let version = self.store(request, edits, id, now);
         self.reconcile(now);
         Ok(version)
@@ -144,7 +145,11 @@ impl Services {
         if std::mem::take(&mut managed.is_being_deleted) {
             (managed.is_started, managed.rollout) = (false, Rollout::default());
             // A deleted service's data must not be mounted into different volumes of its successor.
-            if !managed.latest_spec().template.persistent_volumes().eq(spec.written.template.persistent_volumes())
+            if !managed
+                .latest_spec()
+                .template
+                .persistent_volumes()
+                .eq(spec.written.template.persistent_volumes())
             {
                 managed.instances.values_mut().for_each(|it| it.is_wiped = true);
                 self.dirty.instances.extend(managed.instances.keys().cloned());

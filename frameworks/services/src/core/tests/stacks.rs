@@ -423,3 +423,31 @@ fn an_awaited_one_off_cannot_be_scaled_to_zero() {
     let mut world = running(&[service("init", "finish", &[]), service("web", "web", &["init"])]);
     assert_eq!(world.change("/s/init", Cause::Scale, |it| it.instances = 0), None);
 }
+
+#[test]
+fn a_lost_volume_stops_deploys_until_it_is_abandoned_and_then_the_migration_runs() {
+    let stack = [service("db", "db", &[]), service("init", "finish", &["db"])];
+    let mut world = ServicesFixture::new(&["a"]);
+    let empty = world.agents.clone();
+    assert_eq!(world.outcome_of(&stack), Outcome::Good);
+    let (task_id, state) =
+        (named_volumes::volume_ids(&world)[0].as_str().into(), TaskState::TaskGoneByOperator);
+    world.agents = empty;
+    world.send_status(&world.task_ids()[0], state);
+    let status =
+        TaskStatus { task_id, agent_id: Some("a".into()), state: state as i32, ..TaskStatus::default() };
+    world.services.status(&status, world.now);
+    world.act();
+    world.restart();
+    world.run(60);
+    assert!(world.tasks.is_empty());
+    let advice = "mesos volumes abandon /s/db";
+    assert!(world.services.problems(world.now).iter().any(|it| it.detail.contains(advice)));
+    assert!(world.deploy(json!(stack), true).unwrap_err().to_string().contains(advice));
+
+    world.request(world.services.abandon_request(&id("/s/db")).unwrap()).unwrap();
+    world.restart();
+    world.run(60);
+    assert_eq!(Vec::from_iter(world.launched.iter().map(command_of)), ["db", "finish", "db", "finish"]);
+    assert_eq!((world.outcome_of(&stack), world.services.problems(world.now)), (Outcome::Good, vec![]));
+}

@@ -19,7 +19,8 @@ fn scale(world: &mut ServicesFixture, instances: usize) {
 
 /// Starts the holder of a destination on agent `b`. Returns its task ID.
 fn open_destination(world: &mut ServicesFixture) -> String {
-    let mut spec = world.services.all[&id("/shop/db")].latest_spec().as_volume_holder(&format!("x{INCOMING}"));
+    let mut spec =
+        world.services.all[&id("/shop/db")].latest_spec().as_volume_holder(&format!("x{INCOMING}"));
     let (field_name, operator) = ("hostname".to_owned(), "IS".to_owned());
     spec.template.constraints = vec![Constraint { field_name, operator, value: Some("b".to_owned()) }];
     let (services, new_stacks) = ([(id(HOLDER), Some(spec))].into(), [id(HOLDER)].into());
@@ -146,7 +147,8 @@ fn with_two_volumes() -> (ServicesFixture, String, String) {
     let mut world = with_stopped_database();
     let (old, resources) = (volume_ids(&world).remove(0), world.agents.remove("a").unwrap());
     mark_gone(&mut world, "a", &old);
-    scale(&mut world, 1);
+    world.request(world.services.abandon_request(&id("/shop/db")).unwrap()).unwrap();
+    world.settle();
     let new = mounted(&world).unwrap();
     world.restart();
     assert!(!world.services.wanted_roles(world.now).is_empty());

@@ -80,6 +80,7 @@ impl Call<'_, '_> {
             Change::RunOnce { service, command } => self.run_once(&service, command)?,
             Change::OpenVolume { volume } => self.open_volume(&volume)?,
             Change::OpenDestination { volume, host } => self.open_destination(&volume, host)?,
+            Change::AbandonVolumes(service) => self.abandon_volumes(&service)?,
             Change::Import { apps, groups, prune } => {
                 let (mut request, groups) =
                     self.import(apps, &groups, prune.as_deref().map(parse_id).transpose()?)?;
@@ -218,6 +219,17 @@ impl Call<'_, '_> {
         Ok((id, Some(service)))
     }
 
+    fn abandon_volumes(&self, name: &str) -> Result<Request, ApiError> {
+        let (id, _) = self.current(name)?;
+        let nothing_lost = || {
+            let why = format!(
+                "{id} waits for no lost volume; a volume is lost once its machine is declared gone (`mesos agents gone`)"
+            );
+            ApiError::new(409, why)
+        };
+        self.scheduler.services.abandon_request(&id).ok_or_else(nothing_lost)
+    }
+
     fn removed(&self, names: &[String]) -> Result<Specs, ApiError> {
         let mut removed = Specs::new();
         for name in names {
@@ -303,7 +315,8 @@ impl Call<'_, '_> {
     /// Returns the spec of a holder, with the image of a service that mounts the volume.
     fn holder(&self, group: &PathId, name: &str) -> Result<ServiceSpec, ApiError> {
         let services = &self.scheduler.services;
-        let Some((id, _)) = services.mounting(group, name).min_by_key(|(_, it)| it.latest_spec().mode.is_once())
+        let Some((id, _)) =
+            services.mounting(group, name).min_by_key(|(_, it)| it.latest_spec().mode.is_once())
         else {
             let name = libprocess::quoted(name);
             let why = format!(

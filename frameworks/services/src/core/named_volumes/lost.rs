@@ -1,0 +1,79 @@
+//! Volumes whose agent was marked gone.
+//!
+//! 1. The name of a lost volume gets no empty one. Its services wait until it returns, is imported, or is abandoned.
+//! 2. The request that abandons it runs the one-off services of the stack again, because their results were in it.
+
+use super::{NamedVolume, NamedVolumes, mounted};
+use crate::core::{Request, Services};
+use crate::spec::{Invalid, PathId, ServiceSpec};
+use crate::stacks::Cause;
+
+impl NamedVolumes {
+    /// Returns the lost volume that the services of `path` wait for.
+    pub(super) fn awaited_at(&self, path: &str) -> Option<&NamedVolume> {
+        let has_other = self.attached.contains_key(path) || self.detached_at(path).next().is_some();
+        self.lost.get(path).filter(|it| !it.is_abandoned && !has_other)
+    }
+
+    /// Returns the paths of the lost volumes that the service `id` waits for.
+    fn awaited_by(&self, id: &PathId, service: &ServiceSpec) -> Vec<String> {
+        mounted(id, service).into_iter().filter(|path| self.awaited_at(path).is_some()).collect()
+    }
+
+    /// Says which lost volume the service `id` waits for, and how to go on.
+    pub(in crate::core) fn describe_loss(&self, id: &PathId, service: &ServiceSpec) -> Option<String> {
+        let path = self.awaited_by(id, service).into_iter().next()?;
+        let host = &self.awaited_at(&path)?.host;
+        Some(format!(
+            "the volume {path} was lost with {host}. Restore it with `mesos volumes import {path}`, or start on an empty one with `mesos volumes abandon {id}`"
+        ))
+    }
+}
+
+impl Services {
+    /// Refuses a change that could only wait for a lost volume. A new service waits, because only a service can abandon one.
+    pub(in crate::core) fn check_lost_volumes(&self, request: &Request) -> Result<(), Invalid> {
+        if !matches!(request.cause, Cause::Deploy | Cause::Update | Cause::Restart)
+            || !request.abandoned.is_empty()
+        {
+            return Ok(());
+        }
+        for (id, service) in &request.services {
+            if let Some(service) = service
+                && service.instances > 0
+                && self.has_service(id)
+                && let Some(why) = self.named_volumes.describe_loss(id, service)
+            {
+                return Err(Invalid::value("/template/volumes", why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the request that starts the service `id` on empty volumes. `None` if it waits for no lost volume.
+    pub(crate) fn abandon_request(&self, id: &PathId) -> Option<Request> {
+        let (managed, stack, spec) = (self.all.get(id)?, self.stack_of(id)?, self.spec(id)?);
+        let mut request = Request { cause: Cause::Restart, ..Request::default() };
+        for service in [managed.target_spec(), &spec.effective(id)] {
+            request.abandoned.extend(self.named_volumes.awaited_by(id, service));
+        }
+        if request.abandoned.is_empty() {
+            return None;
+        }
+        for (other, spec) in stack.specs_of(stack.latest()) {
+            if spec.written.mode.is_once() && spec.written.instances > 0 {
+                request.services.insert(other.clone(), Some(ServiceSpec::clone(&spec.written)));
+            }
+        }
+        request.services.insert(id.clone(), Some(spec.written.with_instances(spec.written.instances.max(1))));
+        Some(request)
+    }
+
+    /// Lets `path` get an empty volume. Nothing is destroyed: if the lost volume returns, it is detached.
+    pub(in crate::core) fn abandon_named_volume(&mut self, path: &str) {
+        if let Some(volume) = self.named_volumes.lost.get_mut(path) {
+            volume.is_abandoned = true;
+            self.dirty.volumes = true;
+        }
+    }
+}
