@@ -139,6 +139,9 @@ pub struct Plan {
     /// Whether a person should see the plan first: it removes something, changes several running services, or puts
     /// data at risk.
     pub needs_confirmation: bool,
+    /// For the move of a volume, the other volumes that the client has to move, because a service needs them on the same machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub followers: Vec<String>,
 }
 
 impl Plan {

@@ -64,8 +64,19 @@ pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
     let Agent { host, .. } = find(&AGENTS, &flags.go.change.client()?, agent, "")?;
     let open = |volume| Change::OpenDestination { volume, host: Some(host.clone()) };
     let mut copy = VolumeCopy::start(flags, &format!("it will move to {host}"), &open)?;
+    move_one(&mut copy, &host)?;
+    for volume in std::mem::take(&mut copy.followers) {
+        let rest = format!("{volume} has not followed; `mesos volumes move {volume} {host}` continues");
+        copy.volume = volume;
+        move_one(&mut copy, &host).context(rest)?;
+    }
+    Ok(())
+}
+
+fn move_one(copy: &mut VolumeCopy<'_>, host: &str) -> anyhow::Result<()> {
     let volume = copy.volume.clone();
-    let destination = copy.hold(open(volume.clone()))?;
+    let destination =
+        copy.hold(Change::OpenDestination { volume: volume.clone(), host: Some(host.to_owned()) })?;
     let source = copy.hold(Change::OpenVolume { volume: volume.clone() })?;
     let (reader, writer) = std::io::pipe()?;
     let export =
@@ -88,6 +99,8 @@ struct VolumeCopy<'a> {
     services: Services,
     /// Such as `/eng/shop/data`.
     volume: String,
+    /// The volumes that have to move with it.
+    followers: Vec<String>,
     holders: Vec<String>,
 }
 
@@ -122,9 +135,10 @@ impl<'a> VolumeCopy<'a> {
         };
         let change = open(volume.clone());
         let replaces = matches!(change, Change::OpenDestination { host: None, .. });
-        services.apply(&Apply { dry_run: true, ..request(change) })?;
-        go.change.confirm(&format!("{volume}: {plan}"), replaces)?;
-        Ok(VolumeCopy { go, services, volume, holders: Vec::new() })
+        let followers = services.apply(&Apply { dry_run: true, ..request(change) })?.followers;
+        let lines = Vec::from_iter([&volume].into_iter().chain(&followers).map(|it| format!("{it}: {plan}")));
+        go.change.confirm(&lines.join("\n"), replaces)?;
+        Ok(VolumeCopy { go, services, volume, followers, holders: Vec::new() })
     }
 
     /// Makes the destination the volume.

@@ -82,7 +82,7 @@ enum VolumesCommand {
     Export(CopyFlags),
     /// Replace the contents of a stack's named volume with the tar archive on stdin. Its services must be stopped.
     Import(CopyFlags),
-    /// Move a stack's named volume to another machine, through this one. Its services must be stopped.
+    /// Move a stack's named volume to another machine, through this one, with the other volumes of its services. These must be stopped.
     Move {
         #[command(flatten)]
         volume: CopyFlags,

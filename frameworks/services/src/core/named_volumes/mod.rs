@@ -213,7 +213,7 @@ impl Services {
                     ));
                 } else if other.agent_id != volume.agent_id {
                     return refuse(format!(
-                        "{id} cannot mount volumes of two agents: {other_path} is on {}, and {path} on {}",
+                        "{id} cannot mount volumes of two agents: {other_path} is on {0}, and {path} on {1}. `mesos volumes move {other_path} {1}` brings them together",
                         other.host, volume.host
                     ));
                 }

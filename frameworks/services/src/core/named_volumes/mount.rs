@@ -77,7 +77,7 @@ impl Services {
         let managed = self.all.get(id)?;
         let service = Some(managed.launched_as(version).0).filter(|it| it.template.has_named_volumes())?;
         let (group, own) = (id.parent(), mounted(id, &service));
-        let (connected, peers) = self.connected(id, &own);
+        let (connected, peers) = self.connected(&group, Some(id), &own);
         let mounts = || peers.iter().chain([&service]).flat_map(|it| it.template.volumes.values());
         let size = |name: &str| {
             mounts()
@@ -106,11 +106,15 @@ impl Services {
         })
     }
 
-    /// Returns the volumes and the other services that are connected to the `own` volumes of the service `id`.
-    fn connected(&self, id: &PathId, own: &BTreeSet<String>) -> (BTreeSet<String>, Vec<Arc<ServiceSpec>>) {
-        let group = id.parent();
-        let others = self.within(&group).filter(|(other, it)| {
-            *other != id && !it.is_being_deleted && it.latest_spec().template.has_named_volumes()
+    /// Returns the volumes and the services of `group`, except for `id`, that are connected to the volumes `own`.
+    pub(super) fn connected(
+        &self,
+        group: &PathId,
+        id: Option<&PathId>,
+        own: &BTreeSet<String>,
+    ) -> (BTreeSet<String>, Vec<Arc<ServiceSpec>>) {
+        let others = self.within(group).filter(|(other, it)| {
+            Some(*other) != id && !it.is_being_deleted && it.latest_spec().template.has_named_volumes()
         });
         let mut others: Vec<_> =
             others.map(|(id, it)| (mounted(id, it.latest_spec()), it.latest_spec().clone())).collect();

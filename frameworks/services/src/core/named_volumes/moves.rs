@@ -5,6 +5,7 @@
 //! 2. While a destination has a holder, no service with the volume runs.
 //! 3. One write makes the destination the volume, and releases the old one.
 //! 4. A destination without a holder is released, and a holder that has exited or failed is removed.
+//! 5. The volumes that services connect move one after another. All are checked before the first.
 
 use super::{NamedVolume, path_of};
 use crate::core::stacks::Request;
@@ -57,7 +58,8 @@ impl Services {
         } else if host.is_some() && Some(volume.ok_or(VolumeError::NoVolume)?.host.as_str()) == host {
             return Err(VolumeError::SameHost);
         }
-        for (id, managed) in self.mounting(group, name).filter(|(_, it)| !it.latest_spec().is_volume_holder()) {
+        for (id, managed) in self.mounting(group, name).filter(|(_, it)| !it.latest_spec().is_volume_holder())
+        {
             let mut constraints = managed.latest_spec().template.constraints.iter();
             if managed.may_run() {
                 return Err(VolumeError::InUse(id.clone()));
@@ -66,6 +68,26 @@ impl Services {
             }
         }
         Ok(volume.map(|it| it.size))
+    }
+
+    /// Checks that the volumes which have to be on one machine with `name` can follow it to `host`. Returns their paths.
+    pub(crate) fn check_followers(
+        &self,
+        group: &PathId,
+        name: &str,
+        host: &str,
+    ) -> Result<Vec<String>, VolumeError> {
+        let own = path_of(group, name);
+        let (connected, _) = self.connected(group, None, &[own.clone()].into());
+        let mut followers = Vec::new();
+        for path in connected {
+            let is_elsewhere = self.named_volumes.attached.get(&path).is_some_and(|it| it.host != host);
+            if is_elsewhere && path != own && !path.ends_with(INCOMING) {
+                self.check_move(group, path.rsplit('/').next().unwrap_or_default(), Some(host))?;
+                followers.push(path);
+            }
+        }
+        Ok(followers)
     }
 
     /// Rule 3. The client calls it once the holder's task `task_id` has a complete copy. Another task may have another destination.

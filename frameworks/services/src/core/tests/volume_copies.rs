@@ -207,3 +207,18 @@ fn an_import_keeps_a_lost_volume_that_returns_meanwhile() {
     world.settle();
     assert!(is_reported(&world) && volume_ids(&world).contains(&old));
 }
+
+#[test]
+fn the_volumes_that_services_connect_move_together() {
+    let mut world = ServicesFixture::new(&["a"]);
+    let mut apps = [app("db", "1", &["x", "y"]), app("log", "1", &["y", "z"]), app("other", "1", &["w"])];
+    world.update(json!(apps)).unwrap();
+    world.settle();
+    let followers = Ok(vec!["/shop/y".to_owned(), "/shop/z".to_owned()]);
+    for (n, expected) in [Err(VolumeError::InUse(id("/shop/log"))), followers].into_iter().enumerate() {
+        apps[n]["instances"] = 0.into();
+        world.update(json!(apps)).unwrap();
+        world.settle();
+        assert_eq!(world.services.check_followers(&id("/shop"), "x", "b"), expected);
+    }
+}

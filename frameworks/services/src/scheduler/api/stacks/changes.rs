@@ -29,6 +29,8 @@ pub(super) struct Proposal {
     pub(super) groups: GroupEdits,
     /// About the services that it leaves alone.
     pub(super) warnings: Vec<String>,
+    /// See [`Plan::followers`](crate::stacks::Plan::followers).
+    pub(super) followers: Vec<String>,
 }
 
 impl Call<'_, '_> {
@@ -79,7 +81,12 @@ impl Call<'_, '_> {
             Change::Rollback { stack, revision } => self.rollback(&parse_id(&stack)?, revision)?,
             Change::RunOnce { service, command } => self.run_once(&service, command)?,
             Change::OpenVolume { volume } => self.open_volume(&volume)?,
-            Change::OpenDestination { volume, host } => self.open_destination(&volume, host)?,
+            Change::OpenDestination { volume, host } => {
+                let request = self.open_destination(&volume, host.clone())?;
+                let followers =
+                    host.map(|host| self.followers(&volume, &host)).transpose()?.unwrap_or_default();
+                return Ok(Proposal { request, followers, ..Proposal::default() });
+            }
             Change::AbandonVolumes(service) => self.abandon_volumes(&service)?,
             Change::Import { apps, groups, prune } => {
                 let (mut request, groups) =
@@ -310,6 +317,14 @@ impl Call<'_, '_> {
             template.constraints = vec![Constraint { field_name, operator, value: host }];
         }
         self.add_holder(&group, spec)
+    }
+
+    fn followers(&self, path: &str, host: &str) -> Result<Vec<String>, ApiError> {
+        let (group, name) = self.volume_at(path)?;
+        let followers = self.scheduler.services.check_followers(&group, name, host);
+        followers.map_err(|why| {
+            ApiError::new(409, format!("another volume has to move with {path}, but cannot: {why}"))
+        })
     }
 
     /// Returns the spec of a holder, with the image of a service that mounts the volume.

@@ -106,12 +106,13 @@ impl Call<'_, '_> {
         if body.dry_run {
             self.planned_secrets = body.planned_secrets;
         }
-        let Proposal { mut request, groups, warnings } = self.proposal_for(body.change)?;
+        let Proposal { mut request, groups, warnings, followers } = self.proposal_for(body.change)?;
         self.check(&mut request, &groups)?;
         let services = &self.scheduler.services;
         let mut plan =
             describe::plan(services, &request, &services.plan(&request)?, |id| self.find(id).is_some());
         plan.warnings.extend(warnings);
+        plan.followers = followers;
         for (id, new) in &groups {
             let lines = plan.groups.entry(id.to_string()).or_default();
             let [old, new] =
