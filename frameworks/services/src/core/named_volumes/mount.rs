@@ -113,11 +113,16 @@ impl Services {
         id: Option<&PathId>,
         own: &BTreeSet<String>,
     ) -> (BTreeSet<String>, Vec<Arc<ServiceSpec>>) {
-        let others = self.within(group).filter(|(other, it)| {
-            Some(*other) != id && !it.is_being_deleted && it.latest_spec().template.has_named_volumes()
-        });
-        let mut others: Vec<_> =
-            others.map(|(id, it)| (mounted(id, it.latest_spec()), it.latest_spec().clone())).collect();
+        let mut others = Vec::new();
+        for (other, managed) in
+            self.within(group).filter(|(other, it)| Some(*other) != id && !it.is_being_deleted)
+        {
+            // With the volumes of its image.
+            let (spec, _) = managed.launched_as(managed.latest());
+            if spec.template.has_named_volumes() {
+                others.push((mounted(other, &spec), spec));
+            }
+        }
         let (mut connected, mut peers) = (own.clone(), Vec::new());
         while let Some(n) = others.iter().position(|(paths, _)| !paths.is_disjoint(&connected)) {
             let (paths, peer) = others.swap_remove(n);
