@@ -421,7 +421,7 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
 #[test]
 fn wait_lasts_until_a_drained_service_is_up_again_or_until_its_timeout() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
-    apps.check(&["run", "/db", "--volume=data", "--", "exec sleep 1000"], 0, "1 running");
+    apps.check(&["run", "/db", "--", "exec sleep 1000"], 0, "1 running");
     apps.check(&["agents", "drain", "state:active", "--yes"], 0, "");
     eventually(SOON, "the scheduler has seen the stop", || apps.run(&["why", "/db"]).1.contains("0 of 1"));
     apps.check(&["wait", "/db", "--timeout=1secs"], 7, "timed out");
@@ -433,7 +433,7 @@ fn wait_lasts_until_a_drained_service_is_up_again_or_until_its_timeout() {
 fn why_does_not_count_the_disk_in_volumes_as_free() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION, "--resources=cpus:2;mem:512;disk:1000"]);
     apps.check(&["why", "disk:600"], 0, "1 agent has room");
-    apps.check(&["volumes", "create", "state:active", "data", "--disk=900", "--role=a"], 0, "");
+    apps.check(&["volumes", "create", "S0", "data", "--disk=900", "--role=a"], 0, "");
     eventually(SOON, "the volume counts", || apps.run(&["why", "disk:600"]).1.contains("already used"));
     apps.check(&["run", "/big", "--disk=600", "--no-wait", "--", "sleep 1000"], 0, "");
     eventually(SOON, "why has the amount", || apps.run(&["why", "/big"]).1.contains("100 free"));
