@@ -246,8 +246,9 @@ fn a_gang_without_its_output_fails_the_fetch() {
 #[test]
 fn a_dependency_with_outputs_in_an_unrelated_directory_is_refused() {
     let output = run("mkdir a b; id=$(cd a; mesos submit -d --output=data -- 'echo new > data')
-        cd b; mesos submit --after=$id -- true 2>&1 | grep -o 'submit both jobs'");
-    assert_eq!(output, "submit both jobs\n");
+        cd b; for flag in --ship=auto --chdir=/; do mesos submit $flag --after=$id -- true 2>&1 | grep -o 'submit both jobs'; done
+        cd ../a; mesos submit --chdir=/ --after=$id -- true 2>&1 | grep -o 'omit --chdir'");
+    assert_eq!(output, "submit both jobs\nsubmit both jobs\nomit --chdir\n");
 }
 
 #[test]
@@ -263,7 +264,7 @@ fn a_task_without_its_own_output_fails_and_no_dependent_starts() {
 #[test]
 fn a_job_gets_the_unfetched_files_of_an_indirect_dependency() {
     let output = run("echo old > x; mesos submit -d --output=x --name=a -- 'echo new > x' >&2
-        mesos submit --chdir=/ --name=b --after=a -- true
+        mesos submit -d --name=b --after=a -- true >&2
         mesos submit --ship=always --name=c --after=b -- 'cat x'");
     assert_eq!(output, "new\n");
 }

@@ -45,10 +45,7 @@ fn plan(
     {
         bail!(CommandError::Usage(format!("--output={path}: {}", InvalidOutput::Git)));
     }
-    let mut inherited = match flags.chdir {
-        Some(_) => Inherited::default(),
-        None => Inherited::of(queue, &submission.spec, &root)?,
-    };
+    let mut inherited = Inherited::of(queue, &submission.spec, &root)?;
     // The queue may have forgotten a job whose results are here.
     for name in &flags.after {
         inherited.outputs.extend(Receipt::read(&results_directory(name))?.unwrap_or_default().outputs);
