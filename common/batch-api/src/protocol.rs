@@ -158,6 +158,9 @@ pub struct ToWorker {
     /// The worker finishes its task and exits.
     #[serde(skip_serializing_if = "is_default")]
     pub exits: bool,
+    /// Why the queue has failed an attempt that the workers reported as completed. The worker's task then fails too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failure: Option<String>,
 }
 
 /// Why an attempt gets SIGCONT and SIGTERM, and SIGKILL after a grace period.
@@ -265,12 +268,24 @@ pub struct Outcome {
     /// 1 if this node has returned files. See [`JobRow::n_archives`](crate::JobRow::n_archives).
     #[serde(skip_serializing_if = "is_default")]
     pub n_archives: u32,
+    /// One for each of [`Shipment::outputs`](crate::Shipment::outputs), in that order.
+    #[serde(skip_serializing_if = "is_default")]
+    pub outputs: Vec<OutputStatus>,
     /// On this node.
     #[serde(skip_serializing_if = "is_default")]
     pub usage: Usage,
     /// Reported by the first worker of a gang.
     #[serde(skip_serializing_if = "is_default")]
     pub steps: Vec<StepRow>,
+}
+
+/// A declared output on one node, at the end of an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct OutputStatus {
+    /// With the task's values in place of the placeholders.
+    pub path: String,
+    /// Whether it exists, and this attempt or an earlier one of the task has changed it.
+    pub is_written: bool,
 }
 
 /// What a client needs to start steps in a running attempt.

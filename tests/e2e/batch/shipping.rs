@@ -239,8 +239,15 @@ fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
 }
 
 #[test]
-fn a_gang_without_its_output_fails_the_fetch() {
-    assert_eq!(run("mesos submit --output='rank-*' --nodes=2 -- true >&2 || echo $?"), "9\n");
+fn a_job_that_leaves_its_output_as_it_was_fails_and_no_dependent_starts() {
+    let output = run("echo stale > model; for n in 1 2; do
+            mesos submit -d --hold --name=a$n --output=model --nodes=$n -- true >&2
+            mesos submit -d --name=b$n --after=a$n -- true >&2; mesos promote a$n >&2
+            mesos wait a$n 2>&1 | grep -om1 'has not written its output `model`'
+            mesos wait b$n 2>&1 | grep -om1 cancelled
+        done
+        mesos submit --output=model -- 'touch model; cat model'");
+    assert_eq!(output, "has not written its output `model`\ncancelled\n".repeat(2) + "stale\n");
 }
 
 #[test]
@@ -405,7 +412,7 @@ fn a_job_waits_for_the_output_of_a_cancelled_job() {
     let output = run(
         r#"id=$(mesos submit -d --name=a --output=ck -- 'trap "sleep 2; echo last > ck; exit" TERM; echo up; sleep 100 & wait')
         until mesos logs $id | grep -q up; do sleep 0.05; done; mesos stop --yes $id >&2
-        mesos submit --name=b --output=ck -- cat ck"#,
+        mesos submit --name=b --output=ck -- 'cat ck; echo next > ck'"#,
     );
     assert_eq!(output, "last\n");
 }

@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use crate::protocol::Hash;
-use crate::{ShipError, Tree, is_results_directory};
+use crate::{ShipError, is_results_directory};
 
 /// Relative paths of files or directories. `*` stands for any part of a name but a leading dot, as in sh(1).
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -77,11 +77,6 @@ impl Outputs {
     /// Returns whether a relative path is an output, or is above one.
     pub fn leads_to(&self, path: &Path) -> bool {
         self.0.iter().any(|it| agree(it, path) && path.iter().count() <= it.split('/').count())
-    }
-
-    /// Returns the outputs of which `tree` has nothing.
-    pub fn missing_from<'a>(&'a self, tree: &'a Tree) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(|it| !tree.paths().any(|path| covers(it, path))).map(String::as_str)
     }
 }
 

@@ -9,7 +9,7 @@ use mesos_api::Timestamp;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{TaskState, TaskStatus};
 use mesos_batch_api::protocol::{Outcome, Report};
-use mesos_batch_api::{Exit, JobId, JobRow, State, Usage};
+use mesos_batch_api::{Exit, JobId, JobRow, Shipment, State, Usage};
 
 use super::record::Record;
 use super::slot::{Slot, SlotId, Stop};
@@ -363,8 +363,8 @@ impl Queue {
     fn conclude(&mut self, id: SlotId, sequence: u64, now: Timestamp) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let Some(record) = self.jobs.get_mut(&slot.job) else { return };
-        let returns_files = record.job.spec.shipment.is_some();
-        let Some((index, stop, outcome)) = take_attempt(slot, sequence, returns_files, now) else { return };
+        let shipment = record.job.spec.shipment.as_ref();
+        let Some((index, stop, outcome)) = take_attempt(slot, sequence, shipment, now) else { return };
         let mut row = result_row(record.row(index), slot, outcome, now);
         // The termination of other nodes can fail the main process before its own termination arrives.
         let has_failed_in_gang = row.state == State::Failed && slot.workers.len() > 1;
@@ -396,7 +396,7 @@ impl Queue {
 fn take_attempt(
     slot: &mut Slot,
     sequence: u64,
-    returns_files: bool,
+    shipment: Option<&Shipment>,
     now: Timestamp,
 ) -> Option<(u32, Option<Stop>, Outcome)> {
     if slot.attempts.keys().next() == Some(&sequence) {
@@ -408,7 +408,19 @@ fn take_attempt(
         slot.kill_at = None;
     }
     let outcomes = slot.workers.iter_mut().map(|it| it.outcomes.remove(&sequence).unwrap_or_default());
-    let outcome = merge(outcomes.collect(), stop, returns_files);
+    let outcomes = Vec::from_iter(outcomes);
+    let missing = shipment.and_then(|it| missing_output(&it.outputs, &outcomes));
+    let mut outcome = merge(outcomes, stop, shipment.is_some());
+    if let Some(path) = missing
+        && outcome.state == State::Completed
+    {
+        let why = format!(
+            "the command has exited with 0, but has not written its output `{path}` (a file from before the job does not count)"
+        );
+        (outcome.state, outcome.exit) = (State::Failed, Exit { code: 1, signal: 0 });
+        outcome.message = validate::shorten(&why, validate::TEXT_MAX);
+        slot.failure = Some(outcome.message.clone());
+    }
     match outcome.state {
         State::Pending if stop.is_some() && slot.has_passed_barrier => {}
         // The worker is shutting down, or never became ready.
@@ -416,6 +428,17 @@ fn take_attempt(
         _ => slot.observe_run_time(outcome.elapsed_ms),
     }
     Some((index, stop, outcome))
+}
+
+/// Returns the first of the `declared` outputs that no node has written.
+fn missing_output(declared: &[String], outcomes: &[Outcome]) -> Option<String> {
+    for (n, pattern) in declared.iter().enumerate() {
+        let statuses = Vec::from_iter(outcomes.iter().filter_map(|it| it.outputs.get(n)));
+        if !statuses.iter().any(|it| it.is_written) {
+            return Some(statuses.first().map_or(pattern, |it| &it.path).clone());
+        }
+    }
+    None
 }
 
 /// The main process decides the result, unless another node failed first, or was lost with files that it had to return.
@@ -509,7 +532,24 @@ fn grant_restart(
 
 #[cfg(test)]
 mod tests {
+    use mesos_batch_api::protocol::OutputStatus;
+
     use super::*;
+
+    #[test]
+    fn each_output_may_be_from_any_node() {
+        let declared = ["a{}", "b{}"].map(str::to_owned);
+        let node = |a, b| {
+            let outputs = [("a1", a), ("b1", b)]
+                .map(|(path, is_written)| OutputStatus { path: path.to_owned(), is_written });
+            Outcome { outputs: outputs.into(), ..Outcome::default() }
+        };
+        assert_eq!(missing_output(&declared, &[node(true, false), node(false, true)]), None);
+        assert_eq!(
+            missing_output(&declared, &[node(true, false), Outcome::default()]).as_deref(),
+            Some("b1")
+        );
+    }
 
     #[test]
     fn a_gang_has_not_completed_if_a_node_was_lost_with_its_files() {

@@ -121,6 +121,9 @@ pub(super) struct Slot {
     /// Whether the slot has left its job, and only waits for its workers to exit.
     #[serde(skip)]
     pub(super) is_retired: bool,
+    /// See [`ToWorker::failure`].
+    #[serde(skip)]
+    pub(super) failure: Option<String>,
     /// How long the workers took to become ready, if the job's directory is shipped.
     #[serde(skip)]
     pub(super) download_secs: u64,
@@ -289,6 +292,7 @@ impl Slot {
             time_limit_secs: record.and_then(|record| record.job.spec.time_limit_secs),
             signals: self.signals.clone(),
             exits: self.is_retired,
+            failure: self.failure.clone(),
             clients: if self.lacks_clients(worker) { self.clients.keys() } else { Default::default() },
             ..ToWorker::default()
         };

@@ -18,6 +18,7 @@ const TIME_LIMIT_MAX_SECS: u64 = 100 * 365 * 86_400;
 pub(super) const TEXT_MAX: usize = 1024;
 const PATH_MAX: usize = 4096;
 pub(super) const DEPENDENCIES_MAX: usize = 1000;
+const OUTPUTS_MAX: usize = 100;
 const RANGES_MAX: usize = 10_000;
 /// The maximum size of an attempt's steps. The latest steps are kept.
 const STEPS_BYTES_MAX: usize = 256 << 10;
@@ -89,7 +90,7 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
         spec.shipment.as_ref().map_or(0, |it| it.after.len()),
         1000,
     )?;
-    at_most("the number of outputs", spec.shipment.as_ref().map_or(0, |it| it.outputs.len()), 100)?;
+    at_most("the number of outputs", spec.shipment.as_ref().map_or(0, |it| it.outputs.len()), OUTPUTS_MAX)?;
     within("the number of retries", spec.retries, 0.0, 1000.0)?;
     time_limit(spec.time_limit_secs)?;
     at_most("the size of the job's settings in bytes", serde_json::to_string(spec)?.len(), 256 << 10)
@@ -133,7 +134,11 @@ pub(super) fn trim_report(report: &mut Report) {
         running.step_usage =
             std::mem::take(&mut running.step_usage).into_iter().take(STEP_SAMPLES_MAX).collect();
     }
-    report.outcomes.iter_mut().for_each(|it| trim_steps(&mut it.steps));
+    for outcome in &mut report.outcomes {
+        trim_steps(&mut outcome.steps);
+        outcome.outputs.truncate(OUTPUTS_MAX);
+        outcome.outputs.iter_mut().for_each(|it| it.path = shorten(&it.path, TEXT_MAX));
+    }
 }
 
 fn trim_steps(steps: &mut Vec<StepRow>) {

@@ -35,8 +35,6 @@ pub(crate) enum WorkerError {
     Download(#[from] mesos_batch_shipping::ShipError),
     #[error("some of the job's files were not returned, and remain in `work/` of its sandbox: {0}")]
     Upload(mesos_batch_shipping::ShipError),
-    #[error("the command has exited with 0, but has not written its output `{0}`")]
-    MissingOutput(String),
     #[error("the command is empty")]
     NoCommand,
     #[error("an argument or an environment variable contains a NUL byte")]

@@ -257,9 +257,9 @@ impl Runner {
 
     fn execute(&mut self, attempt: &Attempt, endpoints: &[Endpoint]) -> Outcome {
         let mut execution = Execution::default();
-        let is_prepared = self
-            .write_token(attempt)
-            .and_then(|()| self.workspace.iter_mut().try_for_each(|it| it.begin_attempt(attempt)));
+        let is_prepared = self.write_token(attempt).and_then(|()| {
+            self.workspace.iter_mut().try_for_each(|it| it.begin_attempt(&self.launch, attempt))
+        });
         let oom_kills = OomKills::now();
         self.steps.begin(attempt, endpoints);
         if let Err(error) = is_prepared.and_then(|()| self.start_main(attempt, &mut execution)) {
@@ -290,9 +290,6 @@ impl Runner {
         let mut outcome = Outcome::default();
         if let Some(workspace) = &mut self.workspace {
             self.shared.fail_on_error(workspace.return_files(&mut outcome));
-            if self.shared.attempts.lock().has_succeeded() {
-                self.shared.fail_on_error(workspace.check_outputs(&self.launch, attempt));
-            }
             // The message of a failure is its cause.
             if self.shared.attempts.lock().has_succeeded() {
                 outcome.message = workspace.warnings().join("; ");

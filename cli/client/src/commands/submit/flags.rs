@@ -119,7 +119,7 @@ pub(super) struct ShipFlags {
     #[arg(long = "ship", value_name = "WHEN", default_value = "auto", conflicts_with = "chdir")]
     pub(super) ship: When,
     /// A file or directory that the job writes, such as model.pt or 'out-{}.csv'. It is saved while the job runs, given to the
-    /// next attempt and to dependent jobs, and copied here. A task that ends without it has failed. The job then runs in a copy.
+    /// next attempt and to dependent jobs, and copied here. A task that has not written it has failed. The job then runs in a copy.
     /// Repeatable.
     #[arg(long = "output", value_name = "PATH", value_parser = Outputs::normalize, action = ArgAction::Append, conflicts_with = "chdir")]
     pub(super) outputs: Vec<String>,

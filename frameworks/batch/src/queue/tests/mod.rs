@@ -147,6 +147,23 @@ fn a_job_whose_files_are_discarded_is_not_retried_even_after_a_failover() {
 }
 
 #[test]
+fn a_job_without_its_output_fails_on_any_number_of_nodes() {
+    for n_nodes in [1, 2] {
+        let mut cluster = Cluster::new(0);
+        let shipment = Shipment { id: 7, outputs: vec!["model".to_owned()], ..Shipment::default() };
+        let id = cluster.submit(with(job(1, 0), |spec| {
+            (spec.shipment, spec.request.nodes) = (Some(shipment), Some(n_nodes))
+        }));
+        let next =
+            cluster.submit(with(job(1, 0), |spec| spec.dependencies = vec![Dependency::AfterOk(id.into())]));
+        cluster.run(5);
+        assert_eq!(cluster.row(id).state, State::Failed);
+        assert!(cluster.row(id).message.contains("has not written its output `model`"));
+        assert_eq!(cluster.row(next).reason, Reason::DependencyNeverSatisfied);
+    }
+}
+
+#[test]
 fn a_task_that_is_being_cancelled_can_be_retried_but_not_requeued() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(job(3000, 0));

@@ -141,6 +141,9 @@ impl Attempts {
         if !message.endpoints.is_empty() {
             self.endpoints = message.endpoints;
         }
+        if let Some(failure) = message.failure.filter(|_| !self.is_follower) {
+            self.setback = setback(&Outcome { state: State::Failed, message: failure, ..Outcome::default() });
+        }
         for attempt in message.attempts {
             if attempt.sequence == self.received + 1 && !self.is_closed {
                 self.received += 1;

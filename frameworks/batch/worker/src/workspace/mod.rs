@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use libprocess::Deferred;
 use mesos_api::try_eprintln;
-use mesos_batch_api::protocol::{Attempt, Launch, Outcome};
+use mesos_batch_api::protocol::{Attempt, Launch, Outcome, OutputStatus};
 use mesos_batch_api::{Output, Program, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{
     ArchiveName, DISCARDED, INPUT, SHARED, StoreError, WANTED, WITHHELD, worker_id,
@@ -50,10 +50,10 @@ pub(crate) struct Workspace {
     is_restored: bool,
     /// Present from the start of an attempt with outputs until its saves begin.
     snapshot: Option<Snapshot>,
-    /// Describes the outputs that the latest attempt has not returned.
-    missing: Vec<String>,
-    /// The outputs that the latest attempt has returned, including those of the task's earlier attempts.
-    returned: Tree,
+    /// The current task's declared outputs, with its values in place of the placeholders.
+    declared: Vec<String>,
+    /// A symlink among the latest attempt's outputs whose target does not come back.
+    stray_link: Option<PathBuf>,
     /// The files that the current attempt has not written.
     known: Tree,
     /// The files that exist only here, by the array index of their writer, with the number of restarts before its attempt.
@@ -76,7 +76,8 @@ impl Workspace {
         let (root, link) = (sandbox.join(Shipment::COPY), QueueLink::new(events));
         let (original, remote) =
             (Path::new(&program.submit_directory).join(results), Remote::new(&link, shipment.id));
-        if shipment.mode != ShipMode::Always && is_shared(shipment, &original) {
+        if shipment.mode != ShipMode::Always && shipment.outputs.is_empty() && is_shared(shipment, &original)
+        {
             // Masters without disk space must not stop a job that needs none.
             if shipment.is_uploaded
                 && let Err(error) = remote.mark(SHARED)
@@ -114,8 +115,8 @@ impl Workspace {
             result: ArchiveName { worker, node: *node_index as u32, ..ArchiveName::default() },
             is_restored: false,
             snapshot: None,
-            missing: Vec::new(),
-            returned: Tree::default(),
+            declared: Vec::new(),
+            stray_link: None,
             known: Tree::default(),
             unreturned: BTreeMap::new(),
             siblings: BTreeSet::new(),
@@ -177,7 +178,12 @@ impl Workspace {
     }
 
     /// Gives the attempt the outputs of the task's earlier attempts. Blocks during the download.
-    pub(crate) fn begin_attempt(&mut self, attempt: &Attempt) -> Result<(), WorkerError> {
+    pub(crate) fn begin_attempt(&mut self, launch: &Launch, attempt: &Attempt) -> Result<(), WorkerError> {
+        let expand = |path: &String| match attempt.index {
+            Some(index) => launch.program.sweep.path(path, index),
+            None => path.clone(),
+        };
+        self.declared = launch.job.spec.shipment.iter().flat_map(|it| &it.outputs).map(expand).collect();
         (self.result.index, self.result.restarts) = (attempt.index.unwrap_or(1), attempt.restarts);
         self.siblings = siblings(&self.root);
         self.is_restored = false;
@@ -207,35 +213,16 @@ impl Workspace {
                 "{what} written outside the job's directory, and {verb} in the sandbox; use `mesos cp JOB:{source} DIR`"
             )
         });
-        outside.into_iter().chain(self.missing.iter().filter(|_| self.result.node == 0).cloned()).collect()
-    }
-
-    /// Fails if the attempt lacks a declared output. Call it after [`return_files`](Self::return_files).
-    ///
-    /// A single job may leave an output as it was shipped. The copy of an array also has the files of other tasks, so each must
-    /// write its own. In a gang, any node may have the output, so only the submitter can tell.
-    pub(crate) fn check_outputs(&self, launch: &Launch, attempt: &Attempt) -> Result<(), WorkerError> {
-        if launch.nodes.len() > 1 {
-            return Ok(());
-        }
-        for declared in launch.job.spec.shipment.iter().flat_map(|it| &it.outputs) {
-            let (path, files) = match attempt.index {
-                Some(index) => (launch.program.sweep.path(declared, index), &self.returned),
-                None => (declared.clone(), &self.known),
-            };
-            // A value may begin with `./`.
-            let output = Outputs::new(Outputs::normalize(&path));
-            if !files.paths().any(|it| output.covers(it)) {
-                return Err(WorkerError::MissingOutput(path));
-            }
-        }
-        Ok(())
+        let stray = self.stray_link.as_ref().map(|it| {
+            format!("{it:?} is a symlink to no output and no file, so what it leads to does not come back")
+        });
+        outside.into_iter().chain(stray).collect()
     }
 
     /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
     pub(crate) fn return_files(&mut self, outcome: &mut Outcome) -> Result<(), WorkerError> {
         let ArchiveName { index, sequence, .. } = self.result;
-        let uploaded = self.upload().map_err(WorkerError::Upload);
+        let uploaded = self.upload(outcome).map_err(WorkerError::Upload);
         outcome.n_archives = self.result.sequence - sequence;
         uploaded.inspect_err(|error| outcome.message = error.to_string())?;
         self.unreturned.remove(&index);
@@ -247,20 +234,17 @@ impl Workspace {
     }
 
     /// If a file cannot be shipped, uploads the result without it before it fails.
-    fn upload(&mut self) -> Result<(), ShipError> {
+    fn upload(&mut self, outcome: &mut Outcome) -> Result<(), ShipError> {
         self.unreturned.entry(self.result.index).or_default();
         let written = self.scan()?;
         let (declared, mut others) = written.clone().split(&self.outputs);
-        let missing = self
-            .outputs
-            .missing_from(&declared)
-            .map(|it| format!("the job has not written its output {it:?}"));
-        let stray = others.paths().find(|it| self.outputs.covers(it));
-        let stray = stray.map(|it| {
-            format!("{it:?} is a symlink to no output and no file, so what it leads to does not come back")
-        });
-        self.missing = missing.chain(stray).collect();
-        self.returned = declared.clone();
+        self.stray_link = others.paths().find(|it| self.outputs.covers(it)).map(Path::to_owned);
+        for path in &self.declared {
+            // A value may begin with `./`.
+            let output = Outputs::new(Outputs::normalize(path));
+            let is_written = declared.paths().any(|it| output.covers(it));
+            outcome.outputs.push(OutputStatus { path: path.clone(), is_written });
+        }
         // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
         if written.is_empty() && self.result.restarts == 0 {
             return Ok(());

@@ -16,7 +16,7 @@ use mesos_batch_api::{
     IndexSet, Job, JobId, JobRef, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
 };
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
-use mesos_batch_shipping::{Outputs, Remote, ShipError, Tree, Writers, is_credential, is_git_directory};
+use mesos_batch_shipping::{Outputs, Remote, ShipError, Writers, is_credential, is_git_directory};
 
 use super::fetch_dependencies;
 use crate::commands::jobs::describe::overall_state;
@@ -49,8 +49,6 @@ pub(super) enum Incomplete {
     Overwritten { cause: ShipError, results: PathBuf },
     #[error("{} has changed here since the submission, so it was not replaced. The job's version is {}", path.display(), fetched.display())]
     Edited { path: PathBuf, fetched: PathBuf },
-    #[error("the job has succeeded, but has not written its output `{0}`")]
-    Unwritten(String),
 }
 
 /// The unfetched archives of one task on one node.
@@ -332,14 +330,7 @@ impl<'a> Fetcher<'a> {
         if self.awaits_dependencies {
             fetch_dependencies(self.queue, self.job)?;
         }
-        // A worker checks the outputs of a job on one node. Those of a gang meet only here.
-        let mut unwritten = None;
-        if view.job.spec.request.nodes > Some(1) && !self.to.outputs.is_empty() {
-            let present = Tree::outputs(&self.to.root, &self.to.outputs)?;
-            unwritten =
-                self.to.outputs.missing_from(&present).next().map(|it| Incomplete::Unwritten(it.to_owned()));
-        }
-        discard(self.queue, self.shipment.id, &marker).map(|()| failure.or(unwritten))
+        discard(self.queue, self.shipment.id, &marker).map(|()| failure)
     }
 
     fn marker_path(&self) -> PathBuf {
