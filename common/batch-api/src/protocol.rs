@@ -3,6 +3,8 @@
 //! [`Launch`] is the `data` of a worker's task. [`ToWorker`] and [`Report`] are framework messages, which may be lost or
 //! duplicated, so both sides repeat them until they are acknowledged.
 //!
+//! Each of them, and each transfer of shipped files, begins with the [`VERSION`].
+//!
 //! No message contains a credential. Each worker and each client of steps generates its own key, and the queue only tells
 //! them which [`PublicKey`]s to accept.
 
@@ -12,6 +14,34 @@ use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::{Exit, Job, JobId, NodeShare, Program, SignalTarget, State, StepRow, Usage, is_default};
+
+/// The first byte of every message. Increase it when a build could misread what the previous build sends.
+pub const VERSION: u8 = 1;
+
+/// The sender of a message has this version of the protocol.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error(
+    "the queue and the worker have different protocol versions: this build has {VERSION}, and its peer has {0}; \
+     run the same release on the agent as on the masters"
+)]
+pub struct OtherVersion(pub u8);
+
+/// Returns the message with this body.
+pub fn with_version(body: &[u8]) -> Vec<u8> {
+    [&[VERSION][..], body].concat()
+}
+
+/// Returns the body of a message.
+///
+/// # Errors
+/// If the message has another version.
+pub fn check_version(message: &[u8]) -> Result<&[u8], OtherVersion> {
+    match message {
+        [] => Ok(message),
+        [VERSION, body @ ..] => Ok(body),
+        [other, ..] => Err(OtherVersion(*other)),
+    }
+}
 
 /// Everything that a worker needs to start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -3,7 +3,9 @@
 
 use std::fs;
 
-use mesos_batch_shipping::protocol::{ArchiveName, Data, Frame, INPUT, Operation, Reply, Request};
+use mesos_batch_shipping::protocol::{
+    ARCHIVE_VERSION, ArchiveName, Data, Frame, INPUT, Operation, Reply, Request,
+};
 use mesos_batch_shipping::{Remote, ShipError, Transport};
 use mesos_fuzz::fuzz_target;
 use sha2::{Digest, Sha256};
@@ -36,6 +38,7 @@ fuzz_target!(|input: &[u8]| {
     let parent = tempfile::tempdir().unwrap();
     let root = parent.path().join("root");
     fs::create_dir(&root).unwrap();
-    _ = Remote::new(&Archive(&with_checksums(input)), 1).download(INPUT, &root);
+    let archive = [vec![ARCHIVE_VERSION], with_checksums(input)].concat();
+    _ = Remote::new(&Archive(&archive), 1).download(INPUT, &root);
     assert_eq!(fs::read_dir(&parent).unwrap().count(), 1);
 });

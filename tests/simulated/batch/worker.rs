@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesos_api::Timestamp;
 use mesos_api::v1::{TaskId, TaskInfo, TaskState, TaskStatus};
-use mesos_batch_api::protocol::{Launch, Outcome, Report, ToWorker};
+use mesos_batch_api::protocol::{Launch, Outcome, Report, ToWorker, check_version, with_version};
 use mesos_batch_api::{Command, Exit, JobId};
 use mesos_batch_worker::attempts::{Attempts, Cause};
 use mesos_driver::{Executor, ExecutorCalls};
@@ -111,7 +111,7 @@ impl Worker {
 
     fn report(&mut self, calls: &Calls<'_>) -> Vec<u8> {
         let report = self.attempts.take_report(true, clock(calls));
-        serde_json::to_vec(&Report { endpoint: Some(Default::default()), ..report }).unwrap()
+        with_version(&serde_json::to_vec(&Report { endpoint: Some(Default::default()), ..report }).unwrap())
     }
 
     fn tick(&mut self, calls: &mut Calls<'_>, n: u32) {
@@ -138,7 +138,7 @@ impl Executor for Worker {
     fn launch_task(&mut self, calls: &mut Calls<'_>, task: TaskInfo) {
         self.tasks.lock().start(&task);
         self.tasks.lock().ready_at.insert(task.task_id.to_string(), clock(calls).as_secs_f64());
-        self.launch = serde_json::from_slice(task.data()).unwrap();
+        self.launch = serde_json::from_slice(check_version(task.data()).unwrap()).unwrap();
         self.attempts = Attempts::new(&self.launch);
         self.task_id = Some(task.task_id.clone());
         calls.report(task.task_id, TaskState::TaskRunning, None).unwrap();
@@ -146,7 +146,7 @@ impl Executor for Worker {
     }
 
     fn framework_message(&mut self, calls: &mut Calls<'_>, data: &[u8]) {
-        let message: ToWorker = serde_json::from_slice(data).unwrap();
+        let message: ToWorker = serde_json::from_slice(check_version(data).unwrap()).unwrap();
         if message.exits {
             self.exit(calls, TaskState::TaskFinished);
         } else if self.task_id.is_some() {

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::protocol::StoreError;
+use crate::protocol::{ARCHIVE_VERSION, StoreError};
 
 /// Why a transfer has failed. The text includes the cause, because it may become a job's message.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +28,11 @@ pub enum ShipError {
     Missing,
     #[error("the masters sent corrupt data")]
     Corrupt,
+    #[error(
+        "the archive has format version {0}, but this build reads only format version {ARCHIVE_VERSION}; \
+         use the same release of `mesos` to submit, to run and to fetch a job"
+    )]
+    Version(u8),
     #[error("invalid archive: {0}")]
     Archive(io::Error),
     #[error(transparent)]

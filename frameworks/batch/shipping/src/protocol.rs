@@ -11,6 +11,8 @@ use sha2::{Digest, Sha256};
 
 use crate::error::size;
 
+/// The first byte of an archive, before its tar data. Increase it when a build could misread what the previous build wrote.
+pub const ARCHIVE_VERSION: u8 = 1;
 /// The maximum size of a chunk or a record.
 pub const OBJECT_BYTES_MAX: usize = 640 << 10;
 /// The highest limit for the files of a team. It bounds the length of a record's list of chunks.

@@ -1,10 +1,13 @@
 //! The client's side of a shipment.
 
 use std::cell::Cell;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use crate::chunks::{ChunkReader, ChunkWriter, Manifest};
-use crate::protocol::{ArchiveName, Data, LIMIT_BYTES_MAX, NAMES_MAX, Operation, Reply, Request};
+use crate::protocol::{
+    ARCHIVE_VERSION, ArchiveName, Data, LIMIT_BYTES_MAX, NAMES_MAX, Operation, Reply, Request,
+};
 use crate::unpack::Unpacker;
 use crate::{ShipError, Tree};
 
@@ -64,6 +67,7 @@ impl<'a> Remote<'a> {
                 (self.progress)((n_done.get() as f64 / size).min(1.0));
             };
             let mut writer = ChunkWriter::new(self, &progress);
+            writer.write_all(&[ARCHIVE_VERSION]).map_err(ShipError::archive)?;
             tree.pack(root, &mut writer)?;
             writer.drain(0)?;
             n_bytes_sent += writer.n_bytes_sent;
@@ -79,7 +83,7 @@ impl<'a> Remote<'a> {
     /// Unpacks a record into the directory `root`. Each file appears atomically.
     ///
     /// # Errors
-    /// `Missing` without the record; `File` if an entry cannot be written, after unpacking the other entries.
+    /// `Missing` without the record; `Version` for another format; `File` if an entry cannot be written, after unpacking the other entries.
     pub fn download(self, record: &str, root: &Path) -> Result<(), ShipError> {
         self.download_to(record, root, |path, _| vec![path.to_owned()])
     }
@@ -93,9 +97,13 @@ impl<'a> Remote<'a> {
         mut place: impl FnMut(&Path, bool) -> Vec<PathBuf>,
     ) -> Result<(), ShipError> {
         let manifest = self.manifest(&self.read(Operation::GetRecord(record.to_owned()))?)?;
+        let (mut archive, mut version) = (ChunkReader::new(self, &manifest.data, self.progress), [0]);
+        archive.read_exact(&mut version).map_err(ShipError::archive)?;
+        if version[0] != ARCHIVE_VERSION {
+            return Err(ShipError::Version(version[0]));
+        }
         let staging_name = crate::tree::staging_name(self.shipment);
-        Unpacker { root, staging_name }
-            .unpack(ChunkReader::new(self, &manifest.data, self.progress), &mut place)
+        Unpacker { root, staging_name }.unpack(archive, &mut place)
     }
 
     pub(crate) fn copy(self, record: &str, to: Remote<'_>) -> Result<(), ShipError> {

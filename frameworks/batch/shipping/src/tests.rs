@@ -15,7 +15,8 @@ use tempfile::{TempDir, tempdir};
 
 use crate::chunks::Manifest;
 use crate::protocol::{
-    ArchiveKind, ArchiveName, DISCARDED, Data, INPUT, Operation, Reply, Request, StoreError, hash,
+    ARCHIVE_VERSION, ArchiveKind, ArchiveName, DISCARDED, Data, INPUT, Operation, Reply, Request, StoreError,
+    hash,
 };
 use crate::store::disk::{Disk, ShipmentKey, Summary, owner_key};
 use crate::store::repair::{Replica, repair};
@@ -178,6 +179,21 @@ fn a_hostile_archive_writes_nothing_outside() {
         assert!(unpacker.unpack(&archive[..], &mut |path, _| vec![path.to_owned()]).is_err(), "{entries:?}");
         assert!(!outer.path().join("x").exists());
     }
+}
+
+#[test]
+fn an_archive_of_another_version_is_not_read() {
+    let (disk, copy) = (RefCell::new(Disk::new(None, 1 << 30, |_| None)), tempdir().unwrap());
+    let alice = User("alice", &disk);
+    upload(&alice, 1, &directory(&[("a", b"1")])).unwrap();
+    let remote = Remote::new(&alice, 1);
+    let record = remote.read(Operation::GetRecord(INPUT.to_owned())).unwrap();
+    let mut chunk = remote.read(Operation::GetChunk(record.try_into().unwrap())).unwrap();
+    chunk[0] = ARCHIVE_VERSION + 1;
+    remote.write(Operation::PutChunk(Data(chunk.clone()))).unwrap();
+    remote.write(Operation::PutRecord("newer".to_owned(), Data(hash(&chunk).to_vec()))).unwrap();
+    assert!(matches!(remote.download("newer", copy.path()), Err(ShipError::Version(_))));
+    assert!(all(copy.path()).is_empty());
 }
 
 #[test]

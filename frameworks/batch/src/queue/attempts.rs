@@ -8,7 +8,7 @@
 use mesos_api::Timestamp;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{TaskState, TaskStatus};
-use mesos_batch_api::protocol::{Outcome, Report};
+use mesos_batch_api::protocol::{Outcome, Report, check_version};
 use mesos_batch_api::{Exit, JobId, JobRow, Shipment, State, Usage};
 
 use super::record::Record;
@@ -51,6 +51,16 @@ impl Queue {
             Some((id, n)) => {
                 self.accept_report(id, n, report, now);
                 self.pass_barrier(id, now);
+            }
+            None => self.kill_orphan(task_id, agent_id, now),
+        }
+    }
+
+    /// Kills a worker that has another version of the protocol. Its last status update then gives the attempt that reason.
+    pub fn refuse_worker(&mut self, task_id: &str, agent_id: &str, now: Timestamp) {
+        match self.live_worker(task_id, Some(agent_id)) {
+            Some(_) => {
+                self.effects.push(Effect::Kill { task_id: task_id.to_owned(), agent_id: agent_id.to_owned() })
             }
             None => self.kill_orphan(task_id, agent_id, now),
         }
@@ -151,7 +161,9 @@ impl Queue {
     }
 
     fn terminated(&mut self, id: SlotId, n: usize, status: &TaskStatus, now: Timestamp) {
-        if let Ok(mut last_report) = serde_json::from_slice::<Report>(status.data())
+        let data = check_version(status.data());
+        if let Ok(data) = data
+            && let Ok(mut last_report) = serde_json::from_slice::<Report>(data)
             && let Some(slot) = self.slots.get(&id)
         {
             // A worker that is shutting down takes no further attempts.
@@ -190,7 +202,10 @@ impl Queue {
             text if state == State::OutOfMemory => text.lines().next().unwrap_or(text),
             text => text,
         };
-        let message = validate::shorten(message, validate::TEXT_MAX);
+        let message = match data {
+            Ok(_) => validate::shorten(message, validate::TEXT_MAX),
+            Err(other_version) => other_version.to_string(),
+        };
         self.worker_gone(
             id,
             n,

@@ -12,7 +12,7 @@ use mesos_api::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo,
     container_info, image,
 };
-use mesos_batch_api::protocol::Launch;
+use mesos_batch_api::protocol::{Launch, with_version};
 use mesos_batch_api::{Program, ShipMode};
 use mesos_driver::OfferRemainder;
 
@@ -53,7 +53,7 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
         limits: unlimited.into_iter().collect(),
         executor: Some(executor),
         labels: Some(Labels { labels }),
-        data: Some(json::to_vec(launch)),
+        data: Some(with_version(&json::to_vec(launch))),
         ..TaskInfo::default()
     }
 }

@@ -25,7 +25,7 @@ use mesos_api::v1::{
 };
 use mesos_auth::token::Key;
 use mesos_batch_api::Owner;
-use mesos_batch_api::protocol::{QueueAccess, ToWorker};
+use mesos_batch_api::protocol::{QueueAccess, ToWorker, check_version, with_version};
 use mesos_batch_shipping::protocol::Frame;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use mesos_host::{
@@ -174,7 +174,7 @@ impl Hosted for JobScheduler {
                 calls.send_framework_message(
                     task_id.into(),
                     agent_id.into(),
-                    mesos_api::json::to_vec(&message),
+                    with_version(&mesos_api::json::to_vec(&message)),
                 );
             }
             Effect::Kill { task_id, agent_id } => calls.kill(task_id.into(), Some(agent_id.into()), None),
@@ -234,6 +234,11 @@ impl Scheduler for JobScheduler {
         agent: &AgentId,
         data: &[u8],
     ) {
+        let Ok(data) = check_version(data) else {
+            let now = self.now(calls);
+            self.queue.refuse_worker(executor.as_str(), agent.as_str(), now);
+            return self.after_change(calls);
+        };
         if let Some(frame) = Frame::decode(data) {
             return self.transfer(frame, executor.clone(), agent.clone(), calls);
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use libprocess::Future;
 use mesos_api::v1::{AgentId, ExecutorId};
 use mesos_batch_api::Job;
+use mesos_batch_api::protocol::with_version;
 use mesos_batch_shipping::protocol::{
     ArchiveName, Frame, Operation, Reply, Request, SHARED, StoreError, WANTED,
 };
@@ -80,7 +81,7 @@ impl JobScheduler {
             None => Future::ready(Reply::Failed(StoreError::Invalid)),
         };
         calls.then(reply, move |_, body, calls| {
-            calls.send_framework_message(executor, agent, Frame { number, body }.encode())
+            calls.send_framework_message(executor, agent, with_version(&Frame { number, body }.encode()))
         });
     }
 

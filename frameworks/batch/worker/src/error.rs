@@ -10,6 +10,8 @@ pub(crate) enum WorkerError {
     Key(#[from] rustls::Error),
     #[error("the task's data is not a batch job: {0}")]
     Launch(serde_json::Error),
+    #[error(transparent)]
+    Version(#[from] mesos_batch_api::protocol::OtherVersion),
     #[error("the worker is for node {0}, which the job does not have")]
     NodeIndex(usize),
     #[error("the script does not start with `#!` and the path of an interpreter")]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesos_api::try_eprintln;
 use mesos_api::v1::{AgentInfo, KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
-use mesos_batch_api::protocol::{Launch, Outcome, Report, ToWorker};
+use mesos_batch_api::protocol::{Launch, Outcome, Report, ToWorker, check_version, with_version};
 use mesos_batch_shipping::protocol::{Frame, Reply};
 use mesos_driver::{Executor, ExecutorCalls};
 
@@ -79,6 +79,11 @@ impl Executor for Worker {
     }
 
     fn framework_message(&mut self, calls: &mut Calls<'_>, data: &[u8]) {
+        let data = match check_version(data) {
+            Ok(data) => data,
+            // The queue kills this worker at its next report.
+            Err(error) => return try_eprintln!("ignoring a message: {error}"),
+        };
         if let (Some(Frame { number, body }), Some(task)) = (Frame::decode(data), &mut self.task) {
             if let Some((_, runner)) = task.transfer.take_if(|(expected, _)| *expected == number) {
                 // If the runner has just timed out, it repeats the request.
@@ -148,7 +153,7 @@ impl Worker {
                 // A worker that has to exit does not wait for a queue that is silent.
                 if task.transfer.take().is_none() || task.closing.is_none() {
                     task.transfer = Some((number, reply));
-                    calls.send_framework_message(message);
+                    calls.send_framework_message(with_version(&message));
                 }
             }
             Event::Failed(error) if error.rules_out_node() => {
@@ -197,7 +202,8 @@ impl Worker {
         task.shared.attempts.lock().close(Duration::ZERO, now());
         processes::kill_all();
         let report = task.take_report(true);
-        send_status(calls, task.id, state, message, serde_json::to_vec(&report).ok());
+        let data = serde_json::to_vec(&report).ok().map(|it| with_version(&it));
+        send_status(calls, task.id, state, message, data);
         if self.is_agent_lost {
             calls.stop();
         }
@@ -206,7 +212,8 @@ impl Worker {
 
 impl Task {
     fn start(calls: &mut Calls<'_>, info: &TaskInfo) -> Result<Task, WorkerError> {
-        let launch: Launch = serde_json::from_slice(info.data()).map_err(WorkerError::Launch)?;
+        let launch: Launch =
+            serde_json::from_slice(check_version(info.data())?).map_err(WorkerError::Launch)?;
         let ip = calls.context().upid().address().ip();
         let mut watchdog = Watchdog::new().map_err(WorkerError::system("create a timer"))?;
         watchdog.reset();
@@ -280,7 +287,7 @@ impl Task {
 
     fn report(&self, calls: &mut Calls<'_>, repeats: bool) {
         match serde_json::to_vec(&self.take_report(repeats)) {
-            Ok(data) => calls.send_framework_message(data),
+            Ok(data) => calls.send_framework_message(with_version(&data)),
             Err(error) => try_eprintln!("cannot encode a report: {error}"),
         }
     }

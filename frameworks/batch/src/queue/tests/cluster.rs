@@ -115,7 +115,7 @@ pub(super) struct Cluster {
     model: Model,
 }
 
-fn status(task: &str, agent: &str, state: TaskState) -> TaskStatus {
+pub(super) fn status(task: &str, agent: &str, state: TaskState) -> TaskStatus {
     let mut status =
         TaskStatus { task_id: task.into(), agent_id: Some(agent.into()), ..TaskStatus::default() };
     status.set_state(state);

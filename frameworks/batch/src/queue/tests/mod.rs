@@ -95,6 +95,26 @@ fn a_worker_that_is_silent_beyond_the_time_limit_is_killed() {
 }
 
 #[test]
+fn a_worker_of_another_version_is_killed_and_its_report_is_not_read() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(with(job(60_000, 0), |spec| spec.no_requeue = true));
+    cluster.run(1);
+    let node = cluster.row(id).nodes.remove(0);
+    cluster.queue.refuse_worker(&node.task_id, &node.agent_id, cluster.now);
+    assert!(cluster.queue.take_effects().iter().any(|it| matches!(it, Effect::Kill { .. })));
+    let outcome = protocol::Outcome { sequence: 1, state: State::Completed, ..Default::default() };
+    let report = protocol::Report { received: 1, outcomes: vec![outcome], ..Default::default() };
+    let mut data = protocol::with_version(&serde_json::to_vec(&report).unwrap());
+    data[0] += 1;
+    let mut status = cluster::status(&node.task_id, &node.agent_id, TaskState::TaskKilled);
+    status.data = Some(data);
+    cluster.queue.status(&status, cluster.now);
+    cluster.run(1);
+    assert_eq!(cluster.row(id).state, State::NodeFail);
+    assert!(cluster.row(id).message.contains("different protocol versions"));
+}
+
+#[test]
 fn a_prefetched_task_can_requeue_itself() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(array(job(10, 0), "1-2000"));
