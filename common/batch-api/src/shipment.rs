@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::is_default;
+use crate::{IndexSet, JobId, is_default};
 
 const MARKER_PREFIX: &str = ".shipment-";
 
@@ -26,10 +26,23 @@ pub struct Shipment {
     pub outputs: Vec<String>,
     /// The shipments of the job's dependencies, oldest first. A copy starts with their declared outputs.
     #[serde(skip_serializing_if = "is_default")]
-    pub after: Vec<u64>,
+    pub after: Vec<InheritedShipment>,
     /// Whether the directory was uploaded before the submission.
     #[serde(skip_serializing_if = "is_default")]
     pub is_uploaded: bool,
+}
+
+/// The shipment of a dependency.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct InheritedShipment {
+    /// The shipment's ID.
+    pub id: u64,
+    /// The dependency.
+    pub job: JobId,
+    /// The positions in the same list of the jobs that it depends on, directly or not. It may replace only their outputs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub follows: IndexSet,
 }
 
 /// When a worker uses a copy of the submitter's directory.

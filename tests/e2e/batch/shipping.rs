@@ -426,3 +426,24 @@ fn array_tasks_cannot_overwrite_an_output_unnoticed() {
         mesos wait a >&2 || echo $?");
     assert_eq!(output, "9\n");
 }
+
+#[test]
+fn a_fetch_keeps_what_another_job_has_delivered() {
+    let output = run("mesos submit -d --hold --name=early --output=f -- 'echo early > f' >&2
+        mesos submit -d --hold --name=same --output=f -- 'echo late > f' >&2
+        mesos submit --name=late --output=f -- 'echo late > f'
+        mesos promote early same >&2; mesos wait same >&2
+        mesos wait early >&2 || echo $?; cat f early.results/1/f");
+    assert_eq!(output, "9\nlate\nearly\n");
+}
+
+#[test]
+fn a_job_does_not_start_with_one_of_two_versions_of_an_output() {
+    let output = run(
+        r#"for name in x y; do mesos submit -d --hold --name=$name --output=f -- "echo $name > f" >&2; done
+        id=$(mesos submit -d --after=x,y -- cat f); mesos promote x y >&2
+        until mesos show $id | grep -q 'jobs 1 and 2 have written different versions'; do sleep 0.05; done
+        mesos wait x >&2; mesos wait y >&2 || echo $?; cat f"#,
+    );
+    assert_eq!(output, "9\nx\n");
+}

@@ -21,7 +21,12 @@ pub enum ShipError {
         "several array tasks have written different versions of the output `{}`; give each task its own file, such as `out-{{}}.csv`",
         .0.display()
     )]
-    Collision(PathBuf),
+    TaskCollision(PathBuf),
+    #[error(
+        "the jobs {first} and {second} have written different versions of the output `{}`; give each job its own file, or submit one with --after the other",
+        path.display()
+    )]
+    JobCollision { path: PathBuf, first: u64, second: u64 },
     #[error("`{}` is a symlink, and no output is saved or copied through one; declare the path that it leads to, or remove it", .0.display())]
     LinkedOutput(PathBuf),
     #[error("the masters no longer have the job's files")]

@@ -28,10 +28,13 @@ pub mod store;
 mod tests;
 mod tree;
 mod unpack;
+mod writers;
 
 pub use error::ShipError;
 pub use gitignore::is_git_directory;
-pub use outputs::{InvalidOutput, Outputs, Writers};
+pub use outputs::{InvalidOutput, Outputs};
 pub use remote::{Progress, Remote, Transport};
 pub use snapshot::Snapshot;
 pub use tree::{Tree, is_credential, is_results_directory};
+pub use unpack::EntryKind;
+pub use writers::{Writer, Writers, digest};

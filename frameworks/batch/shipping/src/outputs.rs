@@ -1,14 +1,8 @@
 //! The paths that a job declares as its outputs.
 
-use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{BufRead, BufReader};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Component, Path};
 
-use sha2::{Digest, Sha256};
-
-use crate::protocol::Hash;
-use crate::{ShipError, is_results_directory};
+use crate::is_results_directory;
 
 /// Relative paths of files or directories. `*` stands for any part of a name but a leading dot, as in sh(1).
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -78,46 +72,6 @@ impl Outputs {
     pub fn leads_to(&self, path: &Path) -> bool {
         self.0.iter().any(|it| agree(it, path) && path.iter().count() <= it.split('/').count())
     }
-}
-
-/// Notices if two tasks of an array have written different versions of one output.
-#[derive(Default)]
-pub struct Writers {
-    /// The array index that each file is from.
-    by_path: BTreeMap<PathBuf, u32>,
-    /// The files of another task that are about to be replaced, each with its hash.
-    replaced: Vec<(PathBuf, Option<Hash>)>,
-}
-
-impl Writers {
-    /// Call it before the file of task `index` is written to `path`.
-    pub fn add(&mut self, path: PathBuf, index: u32) {
-        if self.by_path.insert(path.clone(), index).is_some_and(|other| other != index) {
-            self.replaced.push((path.clone(), digest(&path)));
-        }
-    }
-
-    /// Call it once the files are written.
-    ///
-    /// # Errors
-    /// `Collision` if one of them has replaced a different version.
-    pub fn check(&mut self, root: &Path) -> Result<(), ShipError> {
-        match std::mem::take(&mut self.replaced).into_iter().find(|(path, old)| digest(path) != *old) {
-            Some((path, _)) => Err(ShipError::Collision(path.strip_prefix(root).unwrap_or(&path).to_owned())),
-            None => Ok(()),
-        }
-    }
-}
-
-fn digest(path: &Path) -> Option<Hash> {
-    path.symlink_metadata().ok().filter(|it| it.is_file())?;
-    let (mut file, mut hasher) = (BufReader::new(File::open(path).ok()?), Sha256::new());
-    while let block @ [_, ..] = file.fill_buf().ok()? {
-        let n_bytes = block.len();
-        hasher.update(block);
-        file.consume(n_bytes);
-    }
-    Some(hasher.finalize().into())
 }
 
 fn without_placeholders(name: &str) -> String {

@@ -9,7 +9,7 @@ use crate::protocol::{
     ARCHIVE_VERSION, ArchiveName, Data, LIMIT_BYTES_MAX, NAMES_MAX, Operation, Reply, Request,
 };
 use crate::unpack::Unpacker;
-use crate::{ShipError, Tree};
+use crate::{EntryKind, ShipError, Tree};
 
 /// An upload is repeated if masters have failed or were restored meanwhile, so that no quorum has all its chunks.
 const UPLOADS_MAX: usize = 3;
@@ -88,13 +88,13 @@ impl<'a> Remote<'a> {
         self.download_to(record, root, |path, _| vec![path.to_owned()])
     }
 
-    /// As [`Remote::download`]. `place` takes the relative path of an entry, and whether it is a regular file. It returns the paths
+    /// As [`Remote::download`]. `place` takes the relative path of an entry, and its kind. It returns the paths
     /// below `root` that the entry goes to.
     pub fn download_to(
         self,
         record: &str,
         root: &Path,
-        mut place: impl FnMut(&Path, bool) -> Vec<PathBuf>,
+        mut place: impl FnMut(&Path, EntryKind) -> Vec<PathBuf>,
     ) -> Result<(), ShipError> {
         let manifest = self.manifest(&self.read(Operation::GetRecord(record.to_owned()))?)?;
         let (mut archive, mut version) = (ChunkReader::new(self, &manifest.data, self.progress), [0]);

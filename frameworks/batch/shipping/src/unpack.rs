@@ -15,8 +15,19 @@ use crate::tree::if_present;
 
 const DIRECTORY_MODE: u32 = 0o777;
 
-/// Takes the relative path of an entry, and whether it is a regular file. Returns where it goes, relative to the root.
-pub(crate) type Place<'a> = dyn FnMut(&Path, bool) -> Vec<PathBuf> + 'a;
+/// What an entry of an archive is.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum EntryKind {
+    /// Without its entries, which follow.
+    Directory,
+    /// It may lead anywhere.
+    Symlink,
+    /// A regular file.
+    File,
+}
+
+/// Takes the relative path of an entry, and its kind. Returns where it goes, relative to the root.
+pub(crate) type Place<'a> = dyn FnMut(&Path, EntryKind) -> Vec<PathBuf> + 'a;
 
 pub(crate) struct Unpacker<'a> {
     pub(crate) root: &'a Path,
@@ -32,6 +43,14 @@ enum Kind {
 }
 
 impl Kind {
+    fn without_details(&self) -> EntryKind {
+        match self {
+            Kind::Directory { .. } => EntryKind::Directory,
+            Kind::Symlink(_) => EntryKind::Symlink,
+            Kind::File { .. } => EntryKind::File,
+        }
+    }
+
     fn of(entry: &Entry<impl Read>) -> io::Result<Kind> {
         let (header, mode) = (entry.header(), entry.header().mode()? & 0o777);
         Ok(match (header.entry_type(), entry.link_name()?) {
@@ -69,7 +88,7 @@ impl Unpacker<'_> {
         }
         let kind = Kind::of(entry).map_err(ShipError::file("write", &path))?;
         let is_file = matches!(kind, Kind::File { .. });
-        let targets = place(&path, is_file);
+        let targets = place(&path, kind.without_details());
         let Some((first, others)) = targets.split_first() else { return Ok(()) };
         self.write(first, &kind, entry).map_err(ShipError::file("write", first))?;
         for other in others {

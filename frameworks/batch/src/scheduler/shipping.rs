@@ -27,7 +27,7 @@ fn namespace_of(job: &Job) -> String {
 
 /// Returns the shipments that the job's workers may read.
 fn shipments(job: &Job) -> impl Iterator<Item = u64> {
-    job.spec.shipment.iter().flat_map(|it| it.after.iter().copied().chain([it.id]))
+    job.spec.shipment.iter().flat_map(|it| it.after.iter().map(|earlier| earlier.id).chain([it.id]))
 }
 
 fn is_allowed(job: &Job, request: &Request) -> bool {

@@ -19,7 +19,7 @@ pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
 pub(crate) use self::follow::{fetch, wait};
 pub(crate) use self::output::{print_output, stderr_tail};
-use self::results::{Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};
+use self::results::{ChangeTime, Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};
 pub(crate) use self::shipping::check_retry;
 pub use self::shipping::repair_shipments;
 use super::jobs::describe::{overall_state, state_name};
@@ -264,7 +264,10 @@ fn submit(
     }
     follow::fetch_predecessors(queue, &submission.spec.name, &flags.shipping.outputs)?;
     submission.program.output = Output::Directory(results.directory.display().to_string());
-    submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission)?);
+    let shipment = shipping::prepare(queue, flags, &submission)?;
+    // The marker is written just before the directory is read.
+    let shipped_at = ChangeTime::of(&shipment.marker(&results.directory).metadata()?);
+    submission.spec.shipment = Some(shipment);
     submission.spec.array.iter().try_for_each(|it| results.clear_failed(&it.indices))?;
     let previous = Receipt::read(&results.directory)?;
     let resumed = previous.as_ref().filter(|_| !results.journal.succeeded.is_empty());
@@ -273,7 +276,9 @@ fn submit(
     let unanswered = previous.filter(|it| it.id.is_none());
     let is_first_try = unanswered.is_none();
     let receipt = unanswered.unwrap_or_else(|| Receipt { script, ..Receipt::new() });
-    let receipt = Receipt { request, outputs: flags.shipping.outputs.clone(), ..receipt };
+    // The unanswered submission may have created the job, with the directory of that time.
+    let shipped_at = if receipt.request == request { receipt.shipped_at } else { shipped_at };
+    let receipt = Receipt { request, shipped_at, outputs: flags.shipping.outputs.clone(), ..receipt };
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
     if !flags.detach {

@@ -78,6 +78,16 @@ struct Line {
     ended_at: Option<Timestamp>,
 }
 
+/// A file's ctime, in seconds and nanoseconds. Unlike the mtime, no program can set it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct ChangeTime(i64, i64);
+
+impl ChangeTime {
+    pub(super) fn of(file: &fs::Metadata) -> ChangeTime {
+        ChangeTime(file.ctime(), file.ctime_nsec())
+    }
+}
+
 /// The latest submission from a results directory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Receipt {
@@ -90,9 +100,9 @@ pub(super) struct Receipt {
     pub(super) id: Option<JobId>,
     /// Tells the job from a job with the same ID in another cluster.
     pub(super) submitted_at: Timestamp,
-    /// The same by this machine's clock, in Unix seconds.
+    /// When the directory was shipped, by the clock of its filesystem.
     #[serde(default)]
-    pub(super) local_time: f64,
+    pub(super) shipped_at: ChangeTime,
     /// Whether the job's end has been reported.
     pub(super) is_collected: bool,
     /// What was wrong with the outputs of a job that has succeeded. Its files are not fetched again.
@@ -145,11 +155,7 @@ pub(super) fn sha256(data: &[u8]) -> String {
 impl Receipt {
     #[expect(clippy::disallowed_methods, reason = "not an actor")]
     pub(super) fn new() -> Receipt {
-        Receipt {
-            key: format!("{:032x}", rand::random::<u128>()),
-            local_time: crate::output::now(),
-            ..Receipt::default()
-        }
+        Receipt { key: format!("{:032x}", rand::random::<u128>()), ..Receipt::default() }
     }
 
     pub(super) fn read(directory: &Path) -> anyhow::Result<Option<Receipt>> {

@@ -12,11 +12,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use libprocess::Deferred;
 use mesos_api::try_eprintln;
 use mesos_batch_api::protocol::{Attempt, Launch, Outcome, OutputStatus};
-use mesos_batch_api::{Output, Program, ShipMode, Shipment};
+use mesos_batch_api::{InheritedShipment, Output, Program, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{
     ArchiveName, DISCARDED, INPUT, SHARED, StoreError, WANTED, WITHHELD, worker_id,
 };
-use mesos_batch_shipping::{Outputs, Remote, ShipError, Snapshot, Tree, Writers};
+use mesos_batch_shipping::{Outputs, Remote, ShipError, Snapshot, Tree, Writer, Writers};
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
@@ -142,18 +142,20 @@ impl Workspace {
     }
 
     /// Unpacks the input, and over it the outputs of the dependencies.
-    fn download(&self, dependencies: &[u64]) -> Result<(), WorkerError> {
+    fn download(&self, dependencies: &[InheritedShipment]) -> Result<(), WorkerError> {
         self.remote().download(INPUT, &self.root)?;
-        for remote in dependencies.iter().map(|id| Remote::new(&self.link, *id)) {
+        let mut writers = Writers::default();
+        for dependency in dependencies {
+            let remote = Remote::new(&self.link, dependency.id);
             if !remote.has(INPUT)? {
                 return Err(WorkerError::DependencyFilesGone);
             }
-            let mut writers = Writers::default();
+            let followed = (0..).zip(dependencies).filter(|(n, _)| dependency.follows.contains(*n));
+            let predecessors = Vec::from_iter(followed.map(|(_, it)| it.job));
             for save in ArchiveName::latest_saves(remote.archives()?).values().rev() {
-                remote.download_to(&save.to_string(), &self.root, |path, is_file| {
-                    if is_file {
-                        writers.add(self.root.join(path), save.index);
-                    }
+                let writer = Writer::of(dependency.job, save);
+                remote.download_to(&save.to_string(), &self.root, |path, kind| {
+                    writers.add(self.root.join(path), kind, writer, &predecessors);
                     vec![path.to_owned()]
                 })?;
                 writers.check(&self.root)?;

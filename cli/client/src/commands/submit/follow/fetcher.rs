@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,14 +15,18 @@ use mesos_batch_api::{
     IndexSet, Job, JobId, JobRef, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
 };
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
-use mesos_batch_shipping::{Outputs, Remote, ShipError, Writers, is_credential, is_git_directory};
+use mesos_batch_shipping::{
+    EntryKind, Outputs, Remote, ShipError, Writer, Writers, digest, is_credential, is_git_directory,
+    is_results_directory,
+};
 
+use super::deliveries::{Deliveries, Source};
 use super::fetch_dependencies;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::results::{Receipt, local_directory};
 use crate::commands::submit::shipping::{
-    LOST, Marker, OnDemand, Upload, discard, progress, repair_shipments,
+    LOST, Marker, OnDemand, Upload, ancestors, discard, progress, repair_shipments,
 };
 use crate::output::counted;
 
@@ -47,7 +50,7 @@ pub(super) enum Incomplete {
     Lost { job: JobId, tasks: IndexSet },
     #[error("{cause}. Each version is in {}", results.display())]
     Overwritten { cause: ShipError, results: PathBuf },
-    #[error("{} has changed here since the submission, so it was not replaced. The job's version is {}", path.display(), fetched.display())]
+    #[error("{} has changed here since the submission, by an edit or by another job, so it was not replaced. The job's version is {}", path.display(), fetched.display())]
     Edited { path: PathBuf, fetched: PathBuf },
 }
 
@@ -60,6 +63,7 @@ struct Unfetched {
 
 /// Where the files of a job go.
 struct Destination {
+    job: JobId,
     root: PathBuf,
     /// The results directory, relative to `root`.
     results: PathBuf,
@@ -72,7 +76,7 @@ struct Destination {
     writers: Writers,
     collision: Option<ShipError>,
     edited: Option<Incomplete>,
-    receipt: Receipt,
+    deliveries: Deliveries,
 }
 
 impl Destination {
@@ -113,21 +117,23 @@ impl Destination {
         let named = |path: &Path| {
             if is_superseded { Output::of_attempt(path, archive.restarts + 1) } else { path.to_owned() }
         };
-        let place = |path: &Path, is_file: bool| {
+        let (writer, mut delivered, mut kept) = (Writer::of(self.job, archive), Vec::new(), Vec::new());
+        let place = |path: &Path, kind: EntryKind| {
+            let is_file = kind == EntryKind::File;
             let mut targets = Vec::new();
             // The streams are printed, so they must not lead to other local files.
             if is_file && paths[1..].iter().any(|it| it == path) {
                 targets.push(named(path));
             } else if !path.iter().any(|it| it.eq_ignore_ascii_case(".git")) {
                 targets.push(named(&paths[0]).join(path));
-                let is_output = archive.kind == ArchiveKind::Save && self.may_replace(path);
-                if is_output && self.is_edited(path) {
-                    self.edited =
-                        Some(Incomplete::Edited { path: path.to_owned(), fetched: targets[0].clone() });
-                } else if is_output {
-                    targets.push(path.to_owned());
-                    if is_file {
-                        self.writers.add(root.join(path), archive.index);
+                if archive.kind == ArchiveKind::Save && self.may_replace(path) {
+                    match self.deliveries.source(path) {
+                        Source::Other => kept.push((path.to_owned(), targets[0].clone())),
+                        Source::Submission | Source::Fetch(_) => {
+                            self.writers.add(root.join(path), kind, writer, &[]);
+                            targets.push(path.to_owned());
+                            delivered.push(path.to_owned());
+                        }
                     }
                 }
                 self.n_files += usize::from(is_file);
@@ -135,7 +141,14 @@ impl Destination {
             self.dirty.extend(targets.iter().flat_map(|it| it.ancestors()).map(Path::to_owned));
             targets
         };
-        remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place)?;
+        let downloaded =
+            remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place);
+        downloaded.and(self.deliveries.add(writer, &delivered, &self.results))?;
+        for (path, fetched) in kept {
+            if digest(&root.join(&path)) != digest(&root.join(&fetched)) {
+                self.edited = Some(Incomplete::Edited { path, fetched });
+            }
+        }
         self.collision = self.writers.check(&root).err().or(self.collision.take());
         Ok(())
     }
@@ -143,14 +156,6 @@ impl Destination {
     fn may_replace(&self, path: &Path) -> bool {
         let is_protected = |path: PathBuf| is_git_directory(&path) || is_credential(&path);
         self.outputs.covers(path) && !path.ancestors().any(|it| is_protected(self.root.join(it)))
-    }
-
-    /// Returns whether an output has changed here since the submission. An mtime from tar(5) has whole seconds, so such a file is from a
-    /// fetch.
-    fn is_edited(&self, path: &Path) -> bool {
-        let file =
-            self.root.join(path).symlink_metadata().ok().filter(|it| it.is_file() && it.mtime_nsec() != 0);
-        file.is_some_and(|it| it.mtime() as f64 + it.mtime_nsec() as f64 / 1e9 > self.receipt.local_time)
     }
 
     fn sync(&mut self) -> anyhow::Result<()> {
@@ -214,20 +219,23 @@ impl<'a> Fetcher<'a> {
         let (root, name) =
             results.parent().zip(results.file_name()).context("the results directory has no name")?;
         let receipt = Receipt::read(&results)?.filter(|it| it.is_of(job)).unwrap_or_default();
+        let mut deliveries = Deliveries::new(root, receipt.shipped_at);
+        deliveries.load(job.id, Path::new(name))?;
         Ok(Fetcher {
             queue,
             job,
             shipment,
             to: Destination {
+                job: job.id,
                 root: root.to_owned(),
                 results: name.into(),
-                outputs: Outputs::new(receipt.outputs.clone()),
+                outputs: Outputs::new(receipt.outputs),
                 dirty: BTreeSet::new(),
                 n_files: 0,
                 writers: Writers::default(),
                 collision: None,
                 edited: None,
-                receipt,
+                deliveries,
             },
             marker,
             n_records: 0,
@@ -366,6 +374,7 @@ impl<'a> Fetcher<'a> {
         }
         if std::mem::take(&mut self.awaits_dependencies) {
             fetch_dependencies(self.queue, self.job)?;
+            self.load_deliveries_of_dependencies()?;
         }
         // If several nodes have written an output, the first node's version stays in place.
         tasks.sort_by_key(|((index, node), _)| (*index, std::cmp::Reverse(*node)));
@@ -387,6 +396,20 @@ impl<'a> Fetcher<'a> {
         let saved = self.to.sync().and_then(|()| self.marker.write(&self.marker_path()));
         let fetched = fetched.and(unwritten.map_err(anyhow::Error::from));
         fetched.context("cannot fetch all of the job's files, which stay on the masters").and(saved)
+    }
+
+    fn load_deliveries_of_dependencies(&mut self) -> anyhow::Result<()> {
+        if self.to.outputs.is_empty() {
+            return Ok(());
+        }
+        for JobView { job, .. } in ancestors(self.queue, &self.job.spec, &self.to.root)? {
+            if let Output::Directory(results) = &job.output
+                && is_results_directory(Path::new(results))
+            {
+                self.to.deliveries.load(job.id, Path::new(results))?;
+            }
+        }
+        Ok(())
     }
 
     /// `restarts` is the number of attempts before the task's latest.

@@ -3,6 +3,7 @@
 //! Following and fetching are mutually recursive: before a job's files are fetched, its dependencies are followed.
 
 mod cp;
+mod deliveries;
 mod fetcher;
 
 use std::collections::BTreeMap;
@@ -80,7 +81,7 @@ fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
 }
 
 /// Fetches the jobs from this directory that are stopping or have ended unnoticed, and have one of these outputs, oldest first. A new job then starts
-/// with their versions, and a later fetch cannot undo its own.
+/// with their versions.
 pub(super) fn fetch_predecessors(queue: &QueueSession, name: &str, outputs: &[String]) -> anyhow::Result<()> {
     let entries = std::fs::read_dir(".")?.flatten().map(|it| PathBuf::from(it.file_name()));
     let others = entries.filter(|it| is_results_directory(it) && *it != results_directory(name));

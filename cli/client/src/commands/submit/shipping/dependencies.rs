@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::bail;
-use mesos_batch_api::{Dependency, Job, JobId, JobRef, JobSpec, JobView, Shipment, State};
+use mesos_batch_api::{
+    Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobSpec, JobView, Shipment, State,
+};
 use mesos_batch_shipping::Remote;
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
 
@@ -19,14 +21,21 @@ use crate::error::CommandError;
 pub(super) struct Inherited {
     pub(super) outputs: Vec<String>,
     /// The shipments that have them, oldest first. The outputs of the other jobs have been copied into place.
-    pub(super) shipments: Vec<u64>,
+    pub(super) shipments: Vec<InheritedShipment>,
 }
 
 impl Inherited {
     /// Fails if a job with outputs was not submitted from `root`, because the new job would start without them.
     pub(super) fn of(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Inherited> {
         let mut inherited = Inherited::default();
+        // For each job, the positions in `shipments` of itself and of the jobs before it.
+        let mut lineages = BTreeMap::<JobId, IndexSet>::new();
         for JobView { job, .. } in ancestors(queue, spec, root)? {
+            let mut follows = IndexSet::default();
+            for lineage in parents(&job.spec).iter().filter_map(|it| lineages.get(&it.id)) {
+                follows.insert_all(lineage);
+            }
+            let lineage = lineages.entry(job.id).or_insert(follows.clone());
             let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id != 0 && !it.outputs.is_empty())
             else {
                 continue;
@@ -43,7 +52,8 @@ impl Inherited {
             }
             let remote = Remote::new(queue, shipment.id);
             if remote.has(INPUT)? && !remote.has(DISCARDED)? {
-                inherited.shipments.push(shipment.id);
+                lineage.insert(inherited.shipments.len() as u32);
+                inherited.shipments.push(InheritedShipment { id: shipment.id, job: id, follows });
             } else if results.is_some_and(|it| shipment.marker(&it).exists()) {
                 bail!(CommandError::Conflict(format!(
                     "the masters no longer have the outputs of job {id}; submit it again"
@@ -55,16 +65,17 @@ impl Inherited {
     }
 }
 
+fn parents(spec: &JobSpec) -> Vec<JobRef> {
+    let required = spec.dependencies.iter().filter_map(|it| match it {
+        Dependency::AfterOk(job) => Some(job.clone()),
+        _ => None,
+    });
+    required.collect()
+}
+
 /// Returns the jobs that must succeed before the job `spec`, directly or not, oldest first. A job in between may have been
 /// fetched, or have no outputs, while the files of an earlier job are still on the masters.
-fn ancestors(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Vec<JobView>> {
-    let parents = |spec: &JobSpec| -> Vec<JobRef> {
-        let required = spec.dependencies.iter().filter_map(|it| match it {
-            Dependency::AfterOk(job) => Some(job.clone()),
-            _ => None,
-        });
-        required.collect()
-    };
+pub(crate) fn ancestors(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Vec<JobView>> {
     let (mut found, mut pending) = (BTreeMap::new(), parents(spec));
     while let Some(job) = pending.pop() {
         if found.contains_key(&job.id) {

@@ -15,7 +15,7 @@ use mesos_batch_shipping::protocol::{ArchiveName, Operation, Reply, Request, Sto
 use mesos_batch_shipping::{Outputs, ShipError, Transport};
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::dependencies::unfetched_ancestors;
+pub(super) use self::dependencies::{ancestors, unfetched_ancestors};
 pub(crate) use self::files::check_retry;
 pub(super) use self::files::{
     LOST, discard, discard_unused, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched,

@@ -1,0 +1,113 @@
+//! Decides what happens when several tasks have changed one output.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+
+use sha2::{Digest, Sha256};
+
+use crate::protocol::{ArchiveName, Hash, hash};
+use crate::{EntryKind, ShipError};
+
+/// A task on one node.
+#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+pub struct Writer {
+    /// The ID of its job.
+    pub job: u64,
+    index: u32,
+    node: u32,
+}
+
+impl Writer {
+    /// Returns the writer of one of a job's archives.
+    pub fn of(job: u64, archive: &ArchiveName) -> Writer {
+        Writer { job, index: archive.index, node: archive.node }
+    }
+}
+
+/// Notices if two tasks have written different versions of one output, and neither has started with the other's.
+#[derive(Default)]
+pub struct Writers {
+    by_path: BTreeMap<PathBuf, Writer>,
+    /// The files that are about to be replaced, each with its hash and with the jobs of both versions.
+    replaced: Vec<(PathBuf, Option<Hash>, [u64; 2])>,
+}
+
+impl Writers {
+    /// Call it before an entry is unpacked to `path`. `predecessors` are the jobs whose outputs the writer has started with.
+    pub fn add(&mut self, path: PathBuf, kind: EntryKind, writer: Writer, predecessors: &[u64]) {
+        let rival =
+            self.by_path.get(&path).copied().filter(|it| *it != writer && !predecessors.contains(&it.job));
+        match kind {
+            EntryKind::Directory => {}
+            EntryKind::File | EntryKind::Symlink => {
+                if let Some(rival) = rival
+                    && (rival.job, rival.index) != (writer.job, writer.index)
+                {
+                    self.replaced.push((path.clone(), digest(&path), [rival.job, writer.job]));
+                }
+                self.by_path.insert(path, writer);
+            }
+        }
+    }
+
+    /// Call it once the files are written.
+    ///
+    /// # Errors
+    /// `TaskCollision` or `JobCollision` if one of them has replaced a different version.
+    pub fn check(&mut self, root: &Path) -> Result<(), ShipError> {
+        for (path, old, [first, second]) in std::mem::take(&mut self.replaced) {
+            if digest(&path) != old {
+                let path = path.strip_prefix(root).unwrap_or(&path).to_owned();
+                if first == second {
+                    return Err(ShipError::TaskCollision(path));
+                }
+                return Err(ShipError::JobCollision { path, first, second });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the hash of a file's content or of a symlink's target, and `None` for anything else.
+pub fn digest(path: &Path) -> Option<Hash> {
+    if let Ok(target) = path.read_link() {
+        return Some(hash(target.as_os_str().as_encoded_bytes()));
+    }
+    path.symlink_metadata().ok().filter(|it| it.is_file())?;
+    let (mut file, mut hasher) = (BufReader::new(File::open(path).ok()?), Sha256::new());
+    while let block @ [_, ..] = file.fill_buf().ok()? {
+        let n_bytes = block.len();
+        hasher.update(block);
+        file.consume(n_bytes);
+    }
+    Some(hasher.finalize().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn writer(job: u64, index: u32) -> Writer {
+        Writer { job, index, node: 0 }
+    }
+
+    #[test]
+    fn only_a_successor_replaces_an_output_with_another_version() {
+        let (root, mut writers) = (tempfile::tempdir().unwrap(), Writers::default());
+        let mut write = |writer, predecessors: &[u64], text: &str| {
+            writers.add(root.path().join("f"), EntryKind::File, writer, predecessors);
+            std::fs::write(root.path().join("f"), text).unwrap();
+            writers.check(root.path())
+        };
+        write(writer(1, 1), &[], "a").unwrap();
+        write(writer(2, 1), &[], "a").unwrap();
+        write(writer(3, 1), &[2], "b").unwrap();
+        assert!(matches!(write(writer(3, 2), &[2], "c"), Err(ShipError::TaskCollision(_))));
+        assert!(matches!(
+            write(writer(4, 1), &[2], "d"),
+            Err(ShipError::JobCollision { first: 3, second: 4, .. })
+        ));
+    }
+}
