@@ -314,7 +314,7 @@ pub struct Outcome {
 pub struct OutputStatus {
     /// With the task's values in place of the placeholders.
     pub path: String,
-    /// Whether it exists, and this attempt or an earlier one of the task has changed it.
+    /// Whether it exists, and this attempt or an earlier one of the task has written or deleted a file in it.
     pub is_written: bool,
 }
 

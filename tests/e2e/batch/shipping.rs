@@ -447,3 +447,14 @@ fn a_job_does_not_start_with_one_of_two_versions_of_an_output() {
     );
     assert_eq!(output, "9\nx\n");
 }
+
+#[test]
+fn what_a_stage_deletes_in_its_outputs_stays_deleted_unless_it_fails() {
+    let output = run("mkdir d; touch d/shipped
+        mesos submit -d --hold --name=a --output=d -- 'mkdir d/tmp; touch d/tmp/x d/kept' >&2
+        mesos submit -d --name=b --after=a --output=d -- 'rm -r d/tmp d/shipped' >&2
+        mesos submit -d --name=c --after=b -- 'ls d' >&2
+        mesos promote a >&2; mesos wait c >&2; cat c.results/1.out; ls d
+        for end in false true; do mesos submit --name=$end --output=d -- \"rm -r d; $end\" || ls d; done");
+    assert_eq!(output, "kept\n".repeat(4));
+}

@@ -47,6 +47,7 @@ pub enum ArchiveKind {
     #[default]
     Result,
     /// The declared outputs that a task has written in all its attempts so far. It supersedes the task's earlier saves on that node.
+    /// The last save of a success also has what the task has deleted in them.
     Save,
 }
 

@@ -1,6 +1,7 @@
 //! The client's side of a shipment.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -59,6 +60,17 @@ impl<'a> Remote<'a> {
     /// # Errors
     /// `File` if a file is unreadable; `Rewritten` if it changes while it is read, and does not only grow.
     pub fn upload(self, record: &str, root: &Path, tree: &Tree) -> Result<u64, ShipError> {
+        self.upload_changes(record, root, tree, &BTreeSet::new())
+    }
+
+    /// As [`Remote::upload`]. A download of the record first removes the relative paths `deleted`.
+    pub fn upload_changes(
+        self,
+        record: &str,
+        root: &Path,
+        tree: &Tree,
+        deleted: &BTreeSet<PathBuf>,
+    ) -> Result<u64, ShipError> {
         let (mut n_bytes_sent, size) = (0, tree.archive_bytes().max(1) as f64);
         for _ in 0..UPLOADS_MAX {
             let n_done = Cell::new(0);
@@ -68,7 +80,7 @@ impl<'a> Remote<'a> {
             };
             let mut writer = ChunkWriter::new(self, &progress);
             writer.write_all(&[ARCHIVE_VERSION]).map_err(ShipError::archive)?;
-            tree.pack(root, &mut writer)?;
+            tree.pack(root, deleted, &mut writer)?;
             writer.drain(0)?;
             n_bytes_sent += writer.n_bytes_sent;
             let list = Manifest::write(&writer.hashes, |it| self.write(Operation::PutChunk(Data(it))))?;

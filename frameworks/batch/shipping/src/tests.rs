@@ -182,6 +182,21 @@ fn a_hostile_archive_writes_nothing_outside() {
 }
 
 #[test]
+fn a_deletion_removes_only_its_own_path_and_follows_no_symlink() {
+    let disk = RefCell::new(Disk::new(None, 1 << 30, |_| None));
+    let (alice, source) = (User("alice", &disk), directory(&[("was-dir", b"file")]));
+    let (copy, outside) =
+        (directory(&[("d/gone", b""), ("d/mine", b""), ("was-dir/x", b"")]), directory(&[("x", b"")]));
+    symlink(outside.path(), copy.path().join("link")).unwrap();
+    let deleted = ["absent/x", "d", "d/gone", "link/x", "was-dir", "was-dir/x"].map(Into::into).into();
+    let remote = Remote::new(&alice, 1);
+    remote.upload_changes(INPUT, source.path(), &all(source.path()), &deleted).unwrap();
+    remote.download(INPUT, copy.path()).unwrap();
+    assert!(all(copy.path()).paths().eq(["d", "d/mine", "link", "was-dir"].map(Path::new)));
+    assert!(outside.path().join("x").exists());
+}
+
+#[test]
 fn an_archive_of_another_version_is_not_read() {
     let (disk, copy) = (RefCell::new(Disk::new(None, 1 << 30, |_| None)), tempdir().unwrap());
     let alice = User("alice", &disk);

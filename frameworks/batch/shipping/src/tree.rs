@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::LazyLock;
 
 use rustix::fs::{Access, access};
-use tar::{Builder, Header};
+use tar::{Builder, EntryType, Header};
 use walkdir::WalkDir;
 
 use crate::gitignore::{Rules, is_git_directory};
@@ -312,8 +312,21 @@ impl Tree {
         self.0.get(path).copied()
     }
 
-    pub(crate) fn pack(&self, root: &Path, to: impl Write) -> Result<(), ShipError> {
+    pub(crate) fn pack(
+        &self,
+        root: &Path,
+        deleted: &BTreeSet<PathBuf>,
+        to: impl Write,
+    ) -> Result<(), ShipError> {
         let mut archive = Builder::new(to);
+        // A directory is deleted after its entries, and before a file takes its place.
+        for path in deleted.iter().rev() {
+            let mut header = Header::new_gnu();
+            header.set_entry_type(EntryType::Char);
+            header.set_mode(0);
+            header.set_size(0);
+            archive.append_data(&mut header, path, io::empty()).map_err(ShipError::archive)?;
+        }
         for (path, stamp) in self.entries() {
             if_present(append(&mut archive, root, path, stamp.link))
                 .map_err(ShipError::file("read", path))?;

@@ -1,6 +1,6 @@
 //! Unpacks an archive that may be hostile: a job's results are written on the submitter's machine.
 //!
-//! An entry replaces the file or the symlink at its path, and nothing else. No symlink is followed.
+//! An entry replaces or deletes the file or the symlink at its path, and nothing else. No symlink is followed.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Read};
@@ -24,6 +24,8 @@ pub enum EntryKind {
     Symlink,
     /// A regular file.
     File,
+    /// Removes a file, a symlink or an empty directory. As in overlayfs, it is stored as a character device.
+    Deletion,
 }
 
 /// Takes the relative path of an entry, and its kind. Returns where it goes, relative to the root.
@@ -40,6 +42,7 @@ enum Kind {
     Directory { mode: u32 },
     Symlink(PathBuf),
     File { mode: u32, size: u64, mtime: Duration },
+    Deletion,
 }
 
 impl Kind {
@@ -48,6 +51,7 @@ impl Kind {
             Kind::Directory { .. } => EntryKind::Directory,
             Kind::Symlink(_) => EntryKind::Symlink,
             Kind::File { .. } => EntryKind::File,
+            Kind::Deletion => EntryKind::Deletion,
         }
     }
 
@@ -61,6 +65,7 @@ impl Kind {
                 size: entry.size(),
                 mtime: Duration::from_secs(header.mtime()?),
             },
+            (EntryType::Char, _) => Kind::Deletion,
             _ => return Err(io::Error::other("the type of the entry is not supported")),
         })
     }
@@ -107,6 +112,11 @@ impl Unpacker<'_> {
         let (mut parent, target) = (self.root.to_owned(), self.root.join(path));
         for name in path.parent().into_iter().flatten() {
             parent.push(name);
+            if matches!(kind, Kind::Deletion)
+                && !if_present(parent.symlink_metadata())?.is_some_and(|it| it.is_dir())
+            {
+                return Ok(());
+            }
             create_directory(&parent, DIRECTORY_MODE)?;
         }
         let existing = if_present(target.symlink_metadata())?;
@@ -114,6 +124,11 @@ impl Unpacker<'_> {
         staged.prefix(&self.staging_name).rand_bytes(0);
         if_present(fs::remove_file(parent.join(&self.staging_name)))?;
         match *kind {
+            Kind::Deletion => match existing {
+                Some(file) if !file.is_dir() => fs::remove_file(target),
+                Some(_) if fs::read_dir(&target)?.next().is_none() => fs::remove_dir(target),
+                _ => Ok(()),
+            },
             Kind::Directory { mode } => {
                 if existing.is_some_and(|it| !it.is_dir()) {
                     fs::remove_file(&target)?;

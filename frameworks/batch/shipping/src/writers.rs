@@ -36,11 +36,15 @@ pub struct Writers {
 
 impl Writers {
     /// Call it before an entry is unpacked to `path`. `predecessors` are the jobs whose outputs the writer has started with.
-    pub fn add(&mut self, path: PathBuf, kind: EntryKind, writer: Writer, predecessors: &[u64]) {
+    ///
+    /// Returns false if the entry must be skipped, because it would delete a version that the writer has not started with.
+    pub fn add(&mut self, path: PathBuf, kind: EntryKind, writer: Writer, predecessors: &[u64]) -> bool {
         let rival =
             self.by_path.get(&path).copied().filter(|it| *it != writer && !predecessors.contains(&it.job));
         match kind {
             EntryKind::Directory => {}
+            EntryKind::Deletion if rival.is_some() => return false,
+            EntryKind::Deletion => _ = self.by_path.remove(&path),
             EntryKind::File | EntryKind::Symlink => {
                 if let Some(rival) = rival
                     && (rival.job, rival.index) != (writer.job, writer.index)
@@ -50,6 +54,7 @@ impl Writers {
                 self.by_path.insert(path, writer);
             }
         }
+        true
     }
 
     /// Call it once the files are written.
@@ -91,6 +96,15 @@ mod tests {
 
     fn writer(job: u64, index: u32) -> Writer {
         Writer { job, index, node: 0 }
+    }
+
+    #[test]
+    fn only_a_successor_deletes_what_a_task_has_written() {
+        let mut writers = Writers::default();
+        writers.add("f".into(), EntryKind::File, writer(1, 1), &[]);
+        assert!(!writers.add("f".into(), EntryKind::Deletion, writer(1, 2), &[]));
+        assert!(!writers.add("f".into(), EntryKind::Deletion, writer(2, 1), &[]));
+        assert!(writers.add("f".into(), EntryKind::Deletion, writer(3, 1), &[1]));
     }
 
     #[test]

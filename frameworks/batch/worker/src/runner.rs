@@ -289,7 +289,8 @@ impl Runner {
         self.workspace = workspace;
         let mut outcome = Outcome::default();
         if let Some(workspace) = &mut self.workspace {
-            self.shared.fail_on_error(workspace.return_files(&mut outcome));
+            let has_succeeded = self.shared.attempts.lock().has_succeeded();
+            self.shared.fail_on_error(workspace.return_files(has_succeeded, &mut outcome));
             // The message of a failure is its cause.
             if self.shared.attempts.lock().has_succeeded() {
                 outcome.message = workspace.warnings().join("; ");

@@ -58,6 +58,8 @@ pub(crate) struct Workspace {
     known: Tree,
     /// The files that exist only here, by the array index of their writer, with the number of restarts before its attempt.
     unreturned: BTreeMap<u32, (u32, Tree)>,
+    /// The outputs that each task has restored, saved or deleted here, by array index, until it succeeds.
+    touched: BTreeMap<u32, BTreeSet<PathBuf>>,
     /// The [`siblings`] of the copy before the current attempt.
     siblings: BTreeSet<String>,
 }
@@ -119,6 +121,7 @@ impl Workspace {
             stray_link: None,
             known: Tree::default(),
             unreturned: BTreeMap::new(),
+            touched: BTreeMap::new(),
             siblings: BTreeSet::new(),
         };
         if shipment.mode != ShipMode::OutputOnly {
@@ -155,8 +158,8 @@ impl Workspace {
             for save in ArchiveName::latest_saves(remote.archives()?).values().rev() {
                 let writer = Writer::of(dependency.job, save);
                 remote.download_to(&save.to_string(), &self.root, |path, kind| {
-                    writers.add(self.root.join(path), kind, writer, &predecessors);
-                    vec![path.to_owned()]
+                    let applies = writers.add(self.root.join(path), kind, writer, &predecessors);
+                    if applies { vec![path.to_owned()] } else { Vec::new() }
                 })?;
                 writers.check(&self.root)?;
             }
@@ -222,12 +225,19 @@ impl Workspace {
     }
 
     /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
-    pub(crate) fn return_files(&mut self, outcome: &mut Outcome) -> Result<(), WorkerError> {
+    pub(crate) fn return_files(
+        &mut self,
+        has_succeeded: bool,
+        outcome: &mut Outcome,
+    ) -> Result<(), WorkerError> {
         let ArchiveName { index, sequence, .. } = self.result;
-        let uploaded = self.upload(outcome).map_err(WorkerError::Upload);
+        let uploaded = self.upload(has_succeeded, outcome).map_err(WorkerError::Upload);
         outcome.n_archives = self.result.sequence - sequence;
         uploaded.inspect_err(|error| outcome.message = error.to_string())?;
         self.unreturned.remove(&index);
+        if has_succeeded {
+            self.touched.remove(&index);
+        }
         for suffix in ["out", "err"] {
             // Only keeps the scans of a large array short.
             let _ = fs::remove_file(self.results.join(format!("{index}.{suffix}")));
@@ -236,24 +246,32 @@ impl Workspace {
     }
 
     /// If a file cannot be shipped, uploads the result without it before it fails.
-    fn upload(&mut self, outcome: &mut Outcome) -> Result<(), ShipError> {
+    fn upload(&mut self, has_succeeded: bool, outcome: &mut Outcome) -> Result<(), ShipError> {
         self.unreturned.entry(self.result.index).or_default();
+        let gone = self.gone_outputs();
         let written = self.scan()?;
         let (declared, mut others) = written.clone().split(&self.outputs);
         self.stray_link = others.paths().find(|it| self.outputs.covers(it)).map(Path::to_owned);
+        let mut deleted = BTreeSet::new();
         for path in &self.declared {
             // A value may begin with `./`.
             let output = Outputs::new(Outputs::normalize(path));
-            let is_written = declared.paths().any(|it| output.covers(it));
+            // A command that removes its old output and then fails must not cost the user that output.
+            if has_succeeded && self.known.paths().any(|it| output.covers(it)) {
+                deleted.extend(gone.iter().filter(|it| output.covers(it)).cloned());
+            }
+            let is_written =
+                declared.paths().any(|it| output.covers(it)) || deleted.iter().any(|it| output.covers(it));
             outcome.outputs.push(OutputStatus { path: path.clone(), is_written });
         }
         // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
-        if written.is_empty() && self.result.restarts == 0 {
+        if written.is_empty() && deleted.is_empty() && self.result.restarts == 0 {
             return Ok(());
         }
         self.unreturned.insert(self.result.index, (self.result.restarts, written));
         // First, so that a submitter who finds the result finds the final save too.
-        let saved = if self.is_restored { self.save(&self.root.clone(), &declared) } else { Ok(()) };
+        let saved =
+            if self.is_restored { self.save(&self.root.clone(), &declared, &deleted) } else { Ok(()) };
         let mut left_out = others.remove_unshippable(&self.root, self.limit);
         let upload = |files: &Tree| self.remote().upload(&self.result.to_string(), &self.root, files);
         match upload(&others) {

@@ -1,6 +1,8 @@
 //! Saves the declared outputs of a task on the masters, and gives them to its next attempt.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
@@ -51,11 +53,32 @@ impl Workspace {
         Some(Tree::outputs(&self.root, &self.outputs).ok()?.changed_since(&self.known))
     }
 
+    fn note_touched(&mut self, files: &Tree) {
+        self.touched.entry(self.result.index).or_default().extend(files.paths().map(Path::to_owned));
+    }
+
+    /// Returns the outputs that the current task has started with or saved, and that no longer exist. Call it before the scan.
+    pub(super) fn gone_outputs(&mut self) -> BTreeSet<PathBuf> {
+        if self.outputs.is_empty() {
+            return BTreeSet::new();
+        }
+        let is_gone = |path: &Path| {
+            let file = self.root.join(path).symlink_metadata();
+            file.is_err_and(|it| matches!(it.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
+        };
+        let touched = self.touched.entry(self.result.index).or_default();
+        touched.extend(
+            self.known.paths().filter(|it| self.outputs.covers(it) && is_gone(it)).map(Path::to_owned),
+        );
+        touched.iter().filter(|it| is_gone(it)).cloned().collect()
+    }
+
     /// Copies the restored outputs, before the job can rewrite them.
-    pub(super) fn first_snapshot(&self) -> Result<Snapshot, ShipError> {
+    pub(super) fn first_snapshot(&mut self) -> Result<Snapshot, ShipError> {
         let mut snapshot = Snapshot::new(self.root.clone(), self.root.with_file_name(SNAPSHOT));
         let restored = self.written_outputs().unwrap_or_default();
         snapshot.update(&restored)?;
+        self.note_touched(&restored);
         snapshot.has_changed = false;
         Ok(snapshot)
     }
@@ -97,15 +120,22 @@ impl Workspace {
             }
         }
         if snapshot.has_changed {
-            self.save(snapshot.directory(), &Tree::outputs(snapshot.directory(), &self.outputs)?)?;
+            let files = Tree::outputs(snapshot.directory(), &self.outputs)?;
+            self.note_touched(&files);
+            self.save(snapshot.directory(), &files, &BTreeSet::new())?;
             snapshot.has_changed = false;
         }
         Ok(())
     }
 
     /// Stores all of `files` or nothing, because a save replaces the previous one.
-    pub(super) fn save(&mut self, root: &Path, files: &Tree) -> Result<(), ShipError> {
-        if files.is_empty() {
+    pub(super) fn save(
+        &mut self,
+        root: &Path,
+        files: &Tree,
+        deleted: &BTreeSet<PathBuf>,
+    ) -> Result<(), ShipError> {
+        if files.is_empty() && deleted.is_empty() {
             return Ok(());
         }
         let key = (self.result.index, self.result.node);
@@ -114,6 +144,6 @@ impl Workspace {
         files.check_size(self.limit)?;
         // Also after a failure, which may have left the record on some masters.
         self.saves.insert(key, name);
-        self.remote().upload(&name.to_string(), root, files).map(drop)
+        self.remote().upload_changes(&name.to_string(), root, files, deleted).map(drop)
     }
 }

@@ -52,6 +52,8 @@ pub(super) enum Incomplete {
     Overwritten { cause: ShipError, results: PathBuf },
     #[error("{} has changed here since the submission, by an edit or by another job, so it was not replaced. The job's version is {}", path.display(), fetched.display())]
     Edited { path: PathBuf, fetched: PathBuf },
+    #[error("{} has changed here since the submission, by an edit or by another job, so it stays although the job has deleted it", .0.display())]
+    NotDeleted(PathBuf),
 }
 
 /// The unfetched archives of one task on one node.
@@ -128,7 +130,10 @@ impl Destination {
                 targets.push(named(&paths[0]).join(path));
                 if archive.kind == ArchiveKind::Save && self.may_replace(path) {
                     match self.deliveries.source(path) {
-                        Source::Other => kept.push((path.to_owned(), targets[0].clone())),
+                        Source::Other => kept.push((path.to_owned(), kind, targets[0].clone())),
+                        // Another task or node has written this version.
+                        Source::Fetch(other)
+                            if kind == EntryKind::Deletion && other.job == self.job && other != writer => {}
                         Source::Submission | Source::Fetch(_) => {
                             self.writers.add(root.join(path), kind, writer, &[]);
                             targets.push(path.to_owned());
@@ -144,8 +149,10 @@ impl Destination {
         let downloaded =
             remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place);
         downloaded.and(self.deliveries.add(writer, &delivered, &self.results))?;
-        for (path, fetched) in kept {
-            if digest(&root.join(&path)) != digest(&root.join(&fetched)) {
+        for (path, kind, fetched) in kept {
+            if kind == EntryKind::Deletion {
+                self.edited = Some(Incomplete::NotDeleted(path));
+            } else if digest(&root.join(&path)) != digest(&root.join(&fetched)) {
                 self.edited = Some(Incomplete::Edited { path, fetched });
             }
         }
