@@ -85,6 +85,11 @@ fn services_are_started_once_while_leaders_die() {
 }
 
 #[test]
+fn services_stay_spread_under_a_quota() {
+    seeds(5).for_each(services::spread_under_quota);
+}
+
+#[test]
 fn services_are_replaced_when_their_agent_dies_with_the_leader() {
     seeds(10).for_each(services::lose_leader_and_agent);
 }

@@ -69,6 +69,25 @@ pub fn run(seed: u64) {
     complete(&mut world, 1, 2);
 }
 
+/// What the quota leaves fits into one offer, so the allocator offers one agent at a time.
+pub fn spread_under_quota(seed: u64) {
+    let mut world = cluster(seed);
+    let quota = json!({ "role": "eng", "limits": { "cpus": { "value": 3 } } });
+    let call = json!({ "type": "UPDATE_QUOTA", "update_quota": { "quota_configs": [quota] } });
+    change(&mut world, &Method::POST, "/api/v1", &call);
+    for (n, cmd) in ["sleep", "sleep well", "sleep better"].into_iter().enumerate() {
+        let app = json!({
+            "role": "eng", "cmd": cmd, "cpus": 0.5, "mem": 64, "instances": N_AGENTS,
+            "upgradeStrategy": { "minimumHealthCapacity": 1, "maximumOverCapacity": 0 },
+        });
+        change(&mut world, &Method::PUT, "/services/v2/apps/eng/web", &app);
+        complete(&mut world, 0, N_AGENTS);
+        assert_eq!(world.tasks().1, (n + 1) * N_AGENTS, "seed {seed}");
+        let n_running: Vec<_> = world.computers().iter().map(|it| it.tasks.lock().running().count()).collect();
+        assert_eq!(n_running, [1; N_AGENTS], "seed {seed}: version {n} is not spread");
+    }
+}
+
 pub fn lose_leader_and_agent(seed: u64) {
     let mut world = cluster(seed);
     // Two instances do not fit on one agent, so every agent gets one.

@@ -37,6 +37,12 @@ pub struct ProblemRequest {
     /// The agents that the scheduler should [vacate](crate::vacate), by ID.
     #[serde(default)]
     pub vacating_agents: BTreeMap<String, VacateReason>,
+    /// Whether any role has a quota. Then an offer may be only a part of what its agent has free, and other agents make none.
+    #[serde(default)]
+    pub has_quotas: bool,
+    /// The number of agents that can make offers.
+    #[serde(default)]
+    pub n_active_agents: usize,
 }
 
 /// The response to a [`ProblemRequest`].

@@ -47,7 +47,7 @@ impl ServiceScheduler {
         PendingWrites::write(self, calls);
     }
 
-    fn is_embedded(&self) -> bool {
+    pub(crate) fn is_embedded(&self) -> bool {
         self.framework.principal.as_deref() == Some(crate::ID)
     }
 

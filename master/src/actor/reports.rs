@@ -27,6 +27,9 @@ impl Master {
         }
         let vacating = self.cluster.vacating_agents(ctx.wall_time());
         let agents = &self.cluster.agents;
+        let has_quotas = self.cluster.policy.quotas().is_ok_and(|quotas| !quotas.is_empty());
+        let n_inactive = usize::try_from(agents.sums().n_inactive).unwrap_or_default();
+        let n_active_agents = agents.registered().len().saturating_sub(n_inactive);
         let mut reports: OrdMap<FrameworkId, Report> = OrdMap::new();
         for framework in self.cluster.frameworks.registered().values() {
             let Some(driver) = reported_workloads(&framework.info).and(framework.pid()) else { continue };
@@ -40,7 +43,9 @@ impl Master {
             let absent = disconnected.chain(agents.recovered().keys()).take(ABSENT_AGENTS_MAX);
             let mut request = ProblemRequest {
                 absent_agents: absent.map(ToString::to_string).collect(),
-                ..ProblemRequest::default()
+                has_quotas,
+n_active_agents,
+..ProblemRequest::default()
             };
             if mesos_api::vacate::is_supported(&framework.info) {
                 request.vacating_agents.clone_from(&vacating);

@@ -3,10 +3,14 @@
 //! A batch of offers may lack an agent because another framework holds its offer. Launching on whatever comes first
 //! would crowd one agent, so a service waits briefly, as in delay scheduling (Zaharia et al., EuroSys 2010). Nothing
 //! here is stored.
+//!
+//! Under a quota, one agent's offer can take all that the role has left, and the other agents then offer nothing, or too little.
+//! Waiting does not help, so a search also [excludes](Services::excluded_hosts) the agents that it would pass over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mesos_api::problems::ProblemRequest;
 use mesos_api::v1::Offer;
 use uuid::Uuid;
 
@@ -26,11 +30,15 @@ pub(super) struct KnownAgents {
     round: u64,
     /// The round of the first offer.
     first_round: Option<u64>,
+    /// Whether the master's first report of the next two fields is due.
+    awaits_report: bool,
+    pub(super) has_quotas: bool,
+    n_active: usize,
 }
 
 #[derive(Default)]
 pub(super) struct KnownAgent {
-    host: String,
+    pub(super) host: String,
     /// Stays true while all GPUs are in use.
     pub(super) has_gpus: bool,
     pub(super) ports: HostPorts,
@@ -41,7 +49,7 @@ pub(super) struct KnownAgent {
 /// A service's wait for the offers of all agents.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Search {
-    n_rounds: u64,
+    pub(super) n_rounds: u64,
     /// Whether the next round revives offers.
     pub(super) needs_offers: bool,
     /// The IDs of the agents whose offers did not fit.
@@ -64,9 +72,16 @@ impl KnownAgents {
         self.first_round.get_or_insert(self.round);
     }
 
-    /// Returns whether the scheduler is so new that it may have seen only some of the agents.
+    pub(super) fn observe_report(&mut self, report: &ProblemRequest) {
+        self.awaits_report = false;
+        self.has_quotas = report.has_quotas;
+        self.n_active = report.n_active_agents;
+    }
+
+    /// Returns whether the scheduler may have seen only some of the agents: it is new, or a quota has hidden the others.
     pub(super) fn is_incomplete(&self) -> bool {
-        self.first_round == Some(self.round)
+        let is_new = self.awaits_report || self.first_round == Some(self.round);
+        is_new || (self.has_quotas && self.by_id.len() < self.n_active)
     }
 
     /// Returns whether the agent `id` is lost, and another agent has its hostname.
@@ -81,6 +96,11 @@ impl KnownAgents {
 }
 
 impl Services {
+    /// Notes that the master will soon report whether there are quotas. A master of Apache Mesos does not.
+    pub(crate) fn await_report(&mut self) {
+        self.agents.awaits_report = true;
+    }
+
     /// Returns whether to call [`next_search_round`](Self::next_search_round) after [`SEARCH_ROUND`].
     pub(crate) fn is_searching(&self, now: Timestamp) -> bool {
         self.waiting(now).any(|(_, managed)| managed.search.is_some())
@@ -101,7 +121,8 @@ impl Services {
             }
             roles.extend(managed.target_spec().role().filter(|_| needs_offers).map(str::to_owned));
         }
-        if has_waited_in_vain {
+        // Under a quota, a missing offer says nothing about its agent.
+if has_waited_in_vain && !self.agents.has_quotas {
             for agent in self.agents.by_id.values_mut() {
                 agent.offered_in.take_if(|round| *round + ROUNDS_MAX <= self.agents.round);
             }

@@ -1,7 +1,7 @@
 //! Distributes the waiting instances over a batch of offers.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use mesos_api::v1::offer::{Operation, operation};
@@ -11,6 +11,7 @@ use mesos_driver::OfferRemainder;
 use prost::Message as _;
 use uuid::Uuid;
 
+use super::agents::Search;
 use super::launch::{ExtraVariables, InstanceResources};
 use super::managed::OfferStats;
 use super::named_volumes::Site;
@@ -158,6 +159,65 @@ impl Services {
         plans.into_iter().map(OfferPlan::finish).collect()
     }
 
+    /// Returns the function that ranks an agent, by its ID, for the next instance of `version`.
+    fn ranking<'a>(&'a self, managed: &'a ManagedService, version: Timestamp) -> impl Fn(&str) -> Rank + 'a {
+        let (spec, template_id) = managed.launched_as(version);
+        let avoids_gpus = !managed.is_global() && spec.template.resources.gpus == 0;
+        let ranks = managed.ranks(template_id);
+        move |agent: &str| Rank {
+            wastes_gpus: avoids_gpus && self.agents.by_id.get(agent).is_some_and(|it| it.has_gpus),
+            ..ranks.get(agent).copied().unwrap_or_default()
+        }
+    }
+
+    /// Returns the IDs of the agents that may still make an offer that fits.
+    fn awaited_agents<'a>(&'a self, search: &'a Search) -> impl Iterator<Item = &'a String> {
+        self.agents.responsive().filter(move |agent| {
+            !search.unfit.contains(*agent)
+                && !self.absent_agents.contains(*agent)
+                && !self.vacating_agents.contains_key(*agent)
+        })
+    }
+
+    /// Returns the hostnames whose offers would only use up a role's quota, by role. They are the hosts that all its searches
+    /// pass over.
+    pub(crate) fn excluded_hosts(&self, now: Timestamp) -> BTreeMap<&str, BTreeSet<&str>> {
+        let mut by_role: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        if !self.agents.has_quotas {
+            return by_role;
+        }
+        for (_, managed) in self.waiting(now) {
+            let Some(search) = &managed.search else { continue };
+            let role = managed.target_spec().role().unwrap_or("*");
+            for version in managed.launchable_versions(now) {
+                let hosts = self.passed_over(managed, version, search);
+                let shared = by_role.entry(role).or_insert_with(|| hosts.clone());
+                shared.retain(|host| hosts.contains(host));
+            }
+        }
+        by_role.retain(|_, hosts| !hosts.is_empty());
+        by_role
+    }
+
+    /// Returns the hostnames of the agents that do not fit, or are worse than an agent that the search waits for.
+    fn passed_over(&self, managed: &ManagedService, version: Timestamp, search: &Search) -> BTreeSet<&str> {
+        let mut hosts = BTreeSet::new();
+        let is_tied = managed.is_global() || managed.target_spec().template.has_named_volumes();
+        if is_tied || !managed.may_wait() {
+            return hosts;
+        }
+        let rank_of = self.ranking(managed, version);
+        let Some(best) = self.awaited_agents(search).map(|agent| rank_of(agent)).min() else { return hosts };
+        for (id, agent) in &self.agents.by_id {
+            let rank = rank_of(id);
+            let loses_to_unknown = self.agents.is_incomplete() && rank.may_be_beaten();
+            if rank > best || loses_to_unknown || search.unfit.contains(id) {
+                hosts.insert(agent.host.as_str());
+            }
+        }
+        hosts
+    }
+
     /// Ranks the offers, and the agents that the service waits for.
     fn candidates(
         &self,
@@ -165,13 +225,8 @@ impl Services {
         version: Timestamp,
         plans: &[OfferPlan<'_>],
     ) -> BinaryHeap<Reverse<(Rank, Candidate)>> {
-        let (service, template_id) = managed.launched_as(version);
-        let avoids_gpus = !managed.is_global() && service.template.resources.gpus == 0;
-        let ranks = managed.ranks(template_id);
-        let rank = |agent: &str| Rank {
-            wastes_gpus: avoids_gpus && self.agents.by_id.get(agent).is_some_and(|it| it.has_gpus),
-            ..ranks.get(agent).copied().unwrap_or_default()
-        };
+        let (spec, _) = managed.launched_as(version);
+        let rank = self.ranking(managed, version);
         let offers = plans.iter().map(|it| it.offer);
         let mut candidates: Vec<_> = offers
             .clone()
@@ -180,13 +235,8 @@ impl Services {
             .collect();
         if let Some(search) = managed.search.as_ref().filter(|_| managed.may_wait()) {
             let offered: BTreeSet<_> =
-                offers.filter(|it| is_for_role(it, &service)).map(|it| it.agent_id.as_str()).collect();
-            let expected = self.agents.responsive().filter(|agent| {
-                !offered.contains(agent.as_str())
-                    && !search.unfit.contains(*agent)
-                    && !self.absent_agents.contains(*agent)
-                    && !self.vacating_agents.contains_key(*agent)
-            });
+                offers.filter(|it| is_for_role(it, &spec)).map(|it| it.agent_id.as_str()).collect();
+            let expected = self.awaited_agents(search).filter(|agent| !offered.contains(agent.as_str()));
             candidates.extend(expected.map(|agent| (rank(agent), Candidate::Expected)));
         }
         candidates.into_iter().map(Reverse).collect()
@@ -209,6 +259,8 @@ impl Services {
         let mut demand = self.volume_demand(id, version, &mut *uuid);
         let Some(managed) = self.all.get_mut(id) else { return };
         let expects_unknown_agents = self.agents.is_incomplete() && managed.may_wait();
+        let may_search_further = self.agents.has_quotas && managed.may_wait() && !managed.is_global();
+        let is_quota_divided = may_search_further && plans.len() > 1;
         let (is_restore, sequence) = (version != managed.target, managed.next_sequence());
         let mut n_missing =
             if is_restore { managed.to_restore } else { managed.to_launch - managed.to_restore };
@@ -222,7 +274,7 @@ impl Services {
                 continue;
             }
             let may_be_beaten =
-                !is_pinned && expects_unknown_agents && (rank.wastes_gpus || rank.n_peers > 0);
+                !is_pinned && expects_unknown_agents && rank.may_be_beaten();
             if let (Candidate::Offer(n), false) = (candidate, may_be_beaten) {
                 let plan = &mut plans[n];
                 if plan.is_full() || *room == 0 {
@@ -246,9 +298,10 @@ impl Services {
                 let (mut instance, taken) = match placed {
                     Ok(placed) => placed,
                     Err(why) => {
-                        if let Some(search) =
-                            managed.search.as_mut().filter(|_| why != Mismatch::UnfulfilledRole)
-                        {
+                        if is_quota_divided && why.lacking_amount().is_some() {
+                            // Another offer may have taken the quota, so the agent gets another turn.
+                            candidates.push(Reverse((rank, Candidate::Expected)));
+                        } else if why != Mismatch::UnfulfilledRole && let Some(search) = &mut managed.search {
                             search.unfit.insert(agent.to_owned());
                         }
                         plan.record_mismatch(&mut managed.queue, why, now);
@@ -274,7 +327,13 @@ impl Services {
         }
         self.dirty.volumes |= demand.is_some_and(|it| it.has_changed);
         managed.queue.processed += tried.len();
-        managed.search.iter_mut().for_each(|it| it.needs_offers |= needs_offers);
+        if let Some(search) = &mut managed.search {
+            search.needs_offers |= needs_offers;
+            // A quota may allow only one agent in each round.
+            if has_launched && may_search_further {
+                search.n_rounds = 0;
+            }
+        }
         if has_launched {
             managed.queue.last_used_at = Some(now);
             self.changed.insert(id.clone());

@@ -32,6 +32,17 @@ impl Mismatch {
         Mismatch::InsufficientPorts,
     ];
 
+    /// Returns the resource that the offer has too little of, if a quota can limit it.
+    pub(super) fn lacking_amount(self) -> Option<&'static str> {
+        match self {
+            Mismatch::InsufficientCpus => Some("CPUs"),
+            Mismatch::InsufficientMemory => Some("memory"),
+            Mismatch::InsufficientDisk => Some("disk"),
+            Mismatch::InsufficientGpus => Some("GPUs"),
+            _ => None,
+        }
+    }
+
     pub(crate) fn name(self) -> String {
         format!("{self:?}")
     }

@@ -63,7 +63,10 @@ impl ManagedService {
     fn stop_time(&self, confirmed: Timestamp) -> Timestamp {
         let policy = self.target_spec().update.rollout;
         let delay = policy.map_or(UNSUPERVISED_SHUTDOWN_DELAY_SECS, |it| it.shutdown_delay_seconds);
-        after(confirmed, delay + if self.target_spec().has_ingress_routes() { INGRESS_DELAY_SECS } else { 0.0 })
+        after(
+            confirmed,
+            delay + if self.target_spec().has_ingress_routes() { INGRESS_DELAY_SECS } else { 0.0 },
+        )
     }
 
     /// Returns when to kill an instance that is withdrawn now, if no confirmation arrives.
@@ -144,7 +147,9 @@ impl Services {
 
     /// Applies the master's report of the agents that are absent or must be vacated. It arrives every second.
     pub(crate) fn observe_agents(&mut self, report: ProblemRequest, now: Timestamp) {
-        (self.absent_agents, self.vacating_agents) = (report.absent_agents, report.vacating_agents);
+        self.agents.observe_report(&report);
+        self.absent_agents = report.absent_agents;
+        self.vacating_agents = report.vacating_agents;
         let is_drained =
             |it: &&Instance| self.vacating_agents.get(&it.agent_id) == Some(&VacateReason::Drain);
         // The draining agents that still run instances which can move, or will complete.
@@ -166,7 +171,8 @@ impl Services {
         let mut affected = Vec::new();
         for (id, managed) in &mut self.all {
             let mut has_changed = false;
-            let (is_pinned, is_once) = (managed.target_spec().template.has_named_volumes(), managed.is_once());
+            let (is_pinned, is_once) =
+                (managed.target_spec().template.has_named_volumes(), managed.is_once());
             for instance in managed.instances.values_mut().filter(|it| !it.is_waiting()) {
                 let is_absent = self.absent_agents.contains(&instance.agent_id);
                 // An instance with volumes cannot move, so it serves for as long as possible.

@@ -16,6 +16,11 @@ pub(super) struct Rank {
 }
 
 impl Rank {
+    /// Returns whether an agent that has made no offer yet may be worth a wait.
+    pub(super) fn may_be_beaten(self) -> bool {
+        self.wastes_gpus || self.n_peers > 0
+    }
+
     pub(super) fn after_launch(self) -> Rank {
         Rank { n_peers: self.n_peers + 1, n_instances: self.n_instances + 1, ..self }
     }
@@ -30,7 +35,8 @@ struct Crowding<'a> {
 
 impl<'a> Crowding<'a> {
     fn new(managed: &'a ManagedService) -> Crowding<'a> {
-        let grouping = managed.target_spec().template.constraints.iter().filter(|it| it.operator == "GROUP_BY");
+        let grouping =
+            managed.target_spec().template.constraints.iter().filter(|it| it.operator == "GROUP_BY");
         let mut crowding =
             Crowding { fields: grouping.map(|it| it.field_name.as_str()).collect(), counts: BTreeMap::new() };
         for instance in managed.placed_instances() {

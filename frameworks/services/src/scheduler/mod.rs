@@ -5,6 +5,7 @@
 
 pub(crate) mod api;
 mod check_queue;
+mod exclusions;
 mod health;
 
 use std::collections::BTreeMap;
@@ -15,9 +16,11 @@ use mesos_api::clock::StepDetector;
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::release::ReleaseRequest;
 use mesos_api::v1::framework_info::capability::Type;
+use mesos_api::v1::scheduler::OfferConstraints;
 use mesos_api::v1::{
     AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus,
 };
+use mesos_auth::{Action, Permissions};
 use mesos_discovery::Subnet;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use serde_json::Value;
@@ -53,6 +56,8 @@ pub(super) type Calls<'a> = SchedulerCalls<'a, ServiceScheduler>;
 pub struct ServiceScheduler {
     /// See [`Hosted::set_user`].
     pub(super) default_user: Option<String>,
+    /// See [`Hosted::set_permissions`].
+    anonymous: Permissions,
     pub(super) services: Services,
     pending_writes: PendingWrites<ServiceScheduler>,
     /// The `FrameworkInfo` as last sent to the master.
@@ -62,6 +67,8 @@ pub struct ServiceScheduler {
     clock: StepDetector,
     is_wake_scheduled: bool,
     is_search_scheduled: bool,
+/// The offer constraints as last sent to the master.
+constraints: OfferConstraints,
     pub(super) directory: EndpointDirectory,
     /// Whether an update of the service table is in flight, or scheduled.
     pub(super) is_syncing: bool,
@@ -111,6 +118,7 @@ impl Hosted for ServiceScheduler {
         services.settings.variables = marathon::variables;
         Ok(ServiceScheduler {
             default_user: None,
+            anonymous: Permissions::default(),
             directory: EndpointDirectory::new(&services),
             is_syncing: false,
             adapter: marathon::Adapter::new(groups, &services),
@@ -121,6 +129,7 @@ impl Hosted for ServiceScheduler {
             clock: StepDetector::default(),
             is_wake_scheduled: false,
             is_search_scheduled: false,
+constraints: OfferConstraints::default(),
             checks: health::Checks::default(),
             gauges: GaugeSet::default(),
         })
@@ -149,6 +158,10 @@ impl Hosted for ServiceScheduler {
         if in_use != subnet {
             tracing::warn!(%in_use, "--services_subnet={subnet} takes effect once all stacks are removed");
         }
+    }
+
+    fn set_permissions(&mut self, anonymous: &Permissions) {
+        self.anonymous = anonymous.clone();
     }
 
     fn set_user(&mut self, user: &str) {
@@ -243,7 +256,10 @@ impl Scheduler for ServiceScheduler {
         let now = self.now(calls);
         self.directory.table.begin(calls.uuid().as_u64_pair().0);
         self.services.set_salt(calls.uuid());
-        self.services.resume(now);
+        if self.is_embedded() {
+self.services.await_report();
+}
+self.services.resume(now);
         self.after_change(calls);
         calls.after(TICK, Self::tick);
         calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
@@ -385,7 +401,9 @@ impl ServiceScheduler {
         let now = self.now(calls);
         let wanted = self.services.wanted_roles(now);
         subscribe_roles(&mut self.framework, &self.services.roles(), |role| wanted.contains(role), calls);
-        if !self.is_search_scheduled && self.services.is_searching(now) {
+        // The round after a search lifts its constraints.
+        let is_constrained = !self.constraints.role_constraints.is_empty();
+        if !self.is_search_scheduled && (is_constrained || self.services.is_searching(now)) {
             self.is_search_scheduled = true;
             calls.after(SEARCH_ROUND, Self::continue_searches);
         }
@@ -399,7 +417,10 @@ impl ServiceScheduler {
         }
         let now = self.now(calls);
         let wanted = self.services.next_search_round(now);
-        let roles: Vec<_> = calls.offered_roles().into_iter().filter(|role| wanted.contains(role)).collect();
+        let mut roles = calls.offered_roles();
+        if !self.update_constraints(calls, now) {
+            roles.retain(|role| wanted.contains(role));
+        }
         if !roles.is_empty() {
             calls.revive(roles);
         }
@@ -424,6 +445,18 @@ impl ServiceScheduler {
         PendingWrites::write(self, calls);
     }
 
+    /// Like a batch job, a one-off command ends when its account is removed or leaves the team.
+    fn revoke_commands(&mut self, now: Timestamp) {
+        let has_accounts = self.anonymous.directory().is_some_and(|directory| directory.version > 0);
+        if has_accounts && !self.is_held() {
+            let anonymous = &self.anonymous;
+            self.services.revoke_commands(
+                |account, id| anonymous.of_principal(Some(account)).allow(Action::DeployService, Some(id.as_str())),
+                now,
+            );
+        }
+    }
+
     fn publish_metrics(&mut self, calls: &mut Calls<'_>) {
         self.gauges.replace(&calls.metrics(), self.services.gauges());
         calls.after(METRICS_INTERVAL, Self::publish_metrics);
@@ -441,6 +474,7 @@ impl ServiceScheduler {
         if self.leader.is_none() {
             self.services.postpone_deadlines(now);
         }
+        self.revoke_commands(now);
         self.services.tick(now);
         if (now.0 / 1000).is_multiple_of(HEARTBEAT_SECS) {
             self.directory.heartbeat();

@@ -1,5 +1,7 @@
 //! Spreading, GPU agents, host ports, global services, restart policies and dependency conditions.
 
+use mesos_api::problems::ProblemRequest;
+
 use super::*;
 
 fn app(name: &str, instances: usize, lifecycle: Value) -> Value {
@@ -75,6 +77,36 @@ fn the_share_of_a_late_agent_is_held_back_briefly() {
     world.update(json!([app("/web", 8, json!({}))])).unwrap();
     batch(&mut world, "ab");
     assert_eq!(hosts(&world), "aaaabbbb", "a silent agent is waited for only once");
+}
+
+/// Runs one search round under a quota on CPUs, which goes to the first agent that is not excluded. If `offers_rest`, the
+/// others offer what they have besides.
+fn rationed_round(world: &mut ServicesFixture, offers_rest: bool) {
+    world.services.next_search_round(world.now);
+    let excluded: String = world.services.excluded_hosts(world.now).into_values().flatten().collect();
+    let mut allowed: String = "abc".chars().filter(|agent| !excluded.contains(*agent)).collect();
+    if !offers_rest {
+        allowed.truncate(1);
+    }
+    let whole = world.agents.clone();
+    for agent in allowed.chars().skip(1) {
+        world.agents.get_mut(&agent.to_string()).unwrap().retain(|it| it.name != "cpus");
+    }
+    batch(world, &allowed);
+    world.agents = whole;
+}
+
+#[test]
+fn instances_spread_although_a_quota_hides_agents() {
+    for offers_rest in [false, true] {
+        let mut world = ServicesFixture::new(&["a", "b", "c"]);
+        let report = ProblemRequest { has_quotas: true, n_active_agents: 3, ..ProblemRequest::default() };
+        world.services.observe_agents(report, world.now);
+        world.update(json!([app("/web", 3, json!({}))])).unwrap();
+        (0..3).for_each(|_| rationed_round(&mut world, offers_rest));
+        assert_eq!(hosts(&world), "abc");
+        assert!(world.services.excluded_hosts(world.now).is_empty());
+    }
 }
 
 #[test]
@@ -157,7 +189,7 @@ fn a_drain_waits_for_a_migration() {
     let task = world.tasks.keys().next().unwrap().clone();
     let agent = world.services.instance(&task).unwrap().1.agent_id.clone();
     let vacating_agents = [(agent, mesos_api::vacate::VacateReason::Drain)].into();
-    let report = mesos_api::problems::ProblemRequest { vacating_agents, ..Default::default() };
+    let report = ProblemRequest { vacating_agents, ..Default::default() };
     world.services.observe_agents(report, world.now);
     world.settle();
     assert_eq!(Vec::from_iter(world.tasks.keys()), [&task]);
