@@ -10,6 +10,7 @@ use crate::change::{Agent, counted, has_id, hosts};
 use crate::client::Client;
 use crate::output::span;
 use crate::poll::poll;
+use crate::problems::{Problem, facts};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const APPS_SHOWN_MAX: usize = 20;
@@ -94,6 +95,23 @@ impl Impact {
         let moving =
             names(&self.moving).map(|it| format!("instances of {it} move if another agent suits them"));
         self.outages().chain(moving).map(|it| format!("; {it}")).collect()
+    }
+
+    /// Returns why services cannot move, such as a quota. Each service is named only once.
+    pub(crate) fn new_obstacles(&mut self, client: &Client) -> Vec<String> {
+        if self.moving.is_empty() {
+            return Vec::new();
+        }
+        // The drain continues, whether or not the master can explain it.
+        let problems: Vec<Problem> = client.rows("problems", "kind:=waiting").unwrap_or_default();
+        let mut obstacles = Vec::new();
+        for problem in &problems {
+            let Some(service) = problem.service.as_deref() else { continue };
+            if self.moving.remove(service) {
+                obstacles.push(facts(problem));
+            }
+        }
+        obstacles
     }
 
     /// Prints the outages, because `--yes` skips the prompt.

@@ -23,6 +23,8 @@ use crate::{flags, lists, vacate};
 
 /// With more busy agents than this, the affected frameworks are not counted.
 const QUERIED_AGENTS_MAX: usize = 50;
+/// How often a drain asks why services have not moved.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
@@ -120,7 +122,7 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
             if n_movable > 0 {
                 vacate::announce(&agents, n_movable);
             }
-            if wait { wait_for(&client, agents, gone) } else { Ok(ExitCode::SUCCESS) }
+            if wait { wait_for(&client, agents, gone, impact) } else { Ok(ExitCode::SUCCESS) }
         }
         AgentsCommand::Deactivate(named) => {
             let back =
@@ -189,11 +191,12 @@ fn describe_unknown_loss(host: &str, kept: &[&str]) -> String {
     )
 }
 
-/// Shows the number of remaining tasks until all agents are drained.
+/// Shows the number of remaining tasks, and the services that cannot move, until all agents are drained.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Result<ExitCode> {
+fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool, mut impact: Impact) -> anyhow::Result<ExitCode> {
     let (started, shows) = (Instant::now(), std::io::stderr().is_terminal());
     let mut shown = None;
+let mut explained_at = started;
     while !agents.is_empty() {
         let (mut waiting, mut empty, mut left) = (Vec::new(), Vec::new(), 0.0);
         for agent in agents {
@@ -206,6 +209,15 @@ fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Resu
                     waiting.push(agent);
                 }
                 _ => empty.push(agent),
+            }
+        }
+        if explained_at.elapsed() >= EXPLAIN_INTERVAL {
+            explained_at = Instant::now();
+            for obstacle in impact.new_obstacles(client) {
+                if shown.take().is_some() {
+                    eprintln!();
+                }
+                eprintln!("{obstacle}");
             }
         }
         if shows && shown != Some(left) && !waiting.is_empty() {

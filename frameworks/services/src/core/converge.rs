@@ -11,7 +11,7 @@ use crate::spec::{Capacity, PathId};
 
 /// Seconds that a new version waits for a fixed host port before an old instance frees it. Longer than the offer filter.
 const PORT_WAIT_SECS: u64 = 6;
-/// Seconds that a drain waits for room for a replacement, if the service also runs on other agents.
+/// Seconds that a drain waits for room for a replacement, unless it would stop the last instance that serves.
 const DRAIN_WAIT_SECS: u64 = 30;
 /// A service with more instances converges once per [`Services::wake`], instead of once per event of an instance.
 pub(super) const UNBATCHED_INSTANCES_MAX: usize = 200;
@@ -182,19 +182,23 @@ impl ManagedService {
     /// Replaces the outdated instances. Capacity that is lost meanwhile is restored with the last healthy version.
     fn upgrade(&self) -> Actions {
         let limits = self.limits(self.wanted);
-        let template_id = self.restorable_version().and_then(|version| self.template_ids.get(&version).copied());
-        let class_of = |it: &Instance| match self.classify(it, it.template_id != self.template_id || it.is_evicted) {
-            Some(Class::OldUnhealthy) if Some(it.template_id) == template_id && it.is_staying() => {
-                Some(Class::Restoring)
-            }
-            class => class,
-        };
+        let template_id =
+            self.restorable_version().and_then(|version| self.template_ids.get(&version).copied());
+        let class_of =
+            |it: &Instance| match self.classify(it, it.template_id != self.template_id || it.is_evicted) {
+                Some(Class::OldUnhealthy) if Some(it.template_id) == template_id && it.is_staying() => {
+                    Some(Class::Restoring)
+                }
+                class => class,
+            };
         let counts = self.count(&class_of);
-        let lost =
-            template_id.map_or(0, |_| self.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
+        let lost = template_id
+            .map_or(0, |_| self.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
         let room = if self.target_spec().template.has_persistent_volumes() {
             // An old version must not get data that the new version has written.
-            self.n_instances(|it| it.is_waiting() && it.spare_since.is_none() && it.template_id != self.template_id)
+            self.n_instances(|it| {
+                it.is_waiting() && it.spare_since.is_none() && it.template_id != self.template_id
+            })
         } else if limits.has_volumes {
             self.wanted.saturating_sub(counts.all())
         } else {
@@ -386,10 +390,16 @@ impl Services {
         }
         let is_drained = |it: &Instance| self.vacating_agents.get(&it.agent_id) == Some(&VacateReason::Drain);
         let serves = |it: &Instance| it.is_staying() && managed.is_published(it);
-        if waited >= DRAIN_WAIT_SECS && managed.instances.values().any(serves) {
-            return managed.select(usize::MAX, is_drained);
+        if waited < DRAIN_WAIT_SECS {
+            Vec::new()
+        } else if managed.instances.values().any(serves) {
+            managed.select(usize::MAX, is_drained)
+        } else if managed.n_instances(|it| managed.is_published(it)) > 1 {
+            // If a quota is in the way, this makes room for the replacement of one instance after another.
+            managed.select_weakest(1, is_drained)
+        } else {
+            Vec::new()
         }
-        Vec::new()
     }
 
     fn schedule_wakeup(&mut self, id: &PathId, now: Timestamp) {

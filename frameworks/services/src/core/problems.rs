@@ -8,7 +8,7 @@ use super::crashes::CrashKind;
 use super::named_volumes::NamedVolume;
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
 use crate::spec::PathId;
-use crate::spec::{DEFAULT_VOLUME_SIZE, is_copy};
+use crate::spec::{DEFAULT_VOLUME_SIZE, INCOMING, is_copy};
 use crate::stacks::{self, RevisionState};
 
 /// Seconds that an instance may wait for an offer or take to restart. Longer than the offer filter.
@@ -245,7 +245,7 @@ impl Diagnosis<'_> {
         let named = self.services.named_volumes.of(self.id, managed.target_spec());
         let (cause, needs) = match self.hosts(|it| it.is_waiting() && it.spare_since.is_none()) {
             _ if !named.is_empty() => {
-                (format!("can run only on {}, which has its named volumes", named[0].host), None)
+                (self.pinned_cause(named[0]), None)
             }
             Some(hosts) => (format!("waits for its persistent volumes on {hosts}"), None),
             None => {
@@ -257,12 +257,31 @@ impl Diagnosis<'_> {
                 (causes.join("; "), lacks_resources.then(|| self.needs()))
             }
         };
+        let summary = match self.hosts(|it| it.is_evicted && it.is_running()) {
+            Some(hosts) => format!("cannot move off {hosts}"),
+            None => "is waiting for an agent".to_owned(),
+        };
         Some(WorkloadProblem {
             grace_secs: LAUNCH_GRACE_SECS,
             progress: managed.instances.values().map(|it| it.staged_at.0).max().unwrap_or(0),
             needs,
-            ..self.problem(Condition::Waiting, "is waiting for an agent", &cause)
+            ..self.problem(Condition::Waiting, &summary, &cause)
         })
+    }
+
+    /// Describes why the agent that has `volume` does not run the service.
+    fn pinned_cause(&self, volume: &NamedVolume) -> String {
+        let pinned = format!("can run only on {}, which has its named volumes", volume.host);
+        let rejection = self.managed.queue.rejected.get(&volume.agent_id);
+        let Some(lacking) = rejection.and_then(|(_, why, _)| why.lacking_amount()) else { return pinned };
+        let mut cause = format!("{pinned}, but lacks free {lacking}, or its team lacks the quota");
+        for mount in self.managed.target_spec().template.volumes.values() {
+            if mount.name.ends_with(INCOMING) {
+                let size = mount.size.unwrap_or(DEFAULT_VOLUME_SIZE);
+                cause += &format!("; the copy needs {size} MB of disk beside the volume");
+            }
+        }
+        cause
     }
 
     /// Describes why offers were declined. Returns `None` for amounts, which the master compares with all agents.

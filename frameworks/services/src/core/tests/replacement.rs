@@ -150,6 +150,19 @@ fn a_drain_without_room_keeps_the_last_instance() {
     vacate(&mut world, "a", VacateReason::Drain);
     wait(&mut world, 100);
     assert_eq!(published(&world), ["v1@a"]);
+    let problem = world.services.problems(world.now).remove(0);
+    assert_eq!((&*problem.summary, problem.needs.is_some()), ("cannot move off a", true));
+}
+
+#[test]
+fn a_drain_without_room_stops_one_instance_to_make_room() {
+    let mut world = deployed(web("v1", 3));
+    vacate(&mut world, "a", VacateReason::Drain);
+    wait(&mut world, 29);
+    assert_eq!(published(&world).len(), 3);
+    wait(&mut world, 1);
+    wait(&mut world, 10);
+    assert_eq!((published(&world).len(), world.killed().len()), (2, 1));
 }
 
 #[test]
