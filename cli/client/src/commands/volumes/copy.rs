@@ -3,6 +3,7 @@
 use std::io::IsTerminal;
 use std::os::fd::OwnedFd;
 use std::process::ExitCode;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
@@ -11,6 +12,7 @@ use mesos_api::built_in::volume::{EXPORT, IMPORT};
 use mesos_api::names::Kind;
 use mesos_services::stacks::{Apply, Change};
 use serde_json::json;
+use tokio::signal::unix::SignalKind;
 
 use crate::change::Agent;
 use crate::client::with_query;
@@ -21,6 +23,7 @@ use crate::commands::services::{DeploymentFlags, Services, request};
 use crate::error::{CommandError, is_missing};
 use crate::lists::{AGENTS, find};
 use crate::names::resolve;
+use crate::signals::{exit_interrupted, signalled_with_notice};
 use crate::task_io::{Endpoint, SessionOptions, exec_session};
 use crate::tenancy::default_team;
 
@@ -42,7 +45,7 @@ fn usage(why: &str) -> anyhow::Error {
 pub(super) fn export(flags: &CopyFlags) -> anyhow::Result<()> {
     ensure!(!std::io::stdout().is_terminal(), usage("add `> FILE.tar`, or a pipe"));
     let open = |volume| Change::OpenVolume { volume };
-    let mut copy = VolumeCopy::start(flags, "it will be written to stdout", &open)?;
+    let copy = VolumeCopy::start(flags, "it will be written to stdout", &open)?;
     let source = copy.hold(open(copy.volume.clone()))?;
     let size = source.stream(EXPORT, None, progress())?;
     eprintln!("{}: exported {size}", copy.volume);
@@ -52,7 +55,7 @@ pub(super) fn export(flags: &CopyFlags) -> anyhow::Result<()> {
 pub(super) fn import(flags: &CopyFlags) -> anyhow::Result<()> {
     ensure!(!std::io::stdin().is_terminal(), usage("add `< FILE.tar`, or a pipe"));
     let open = |volume| Change::OpenDestination { volume, host: None };
-    let mut copy = VolumeCopy::start(flags, "its contents will be replaced", &open)?;
+    let copy = VolumeCopy::start(flags, "its contents will be replaced", &open)?;
     let destination = copy.hold(open(copy.volume.clone()))?;
     let size = destination.stream(IMPORT, None, progress()).context(UNCHANGED)?;
     copy.commit(&destination)?;
@@ -64,16 +67,16 @@ pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
     let Agent { host, .. } = find(&AGENTS, &flags.go.change.client()?, agent, "")?;
     let open = |volume| Change::OpenDestination { volume, host: Some(host.clone()) };
     let mut copy = VolumeCopy::start(flags, &format!("it will move to {host}"), &open)?;
-    move_one(&mut copy, &host)?;
+    move_one(&copy, &host)?;
     for volume in std::mem::take(&mut copy.followers) {
         let rest = format!("{volume} has not followed; `mesos volumes move {volume} {host}` continues");
         copy.volume = volume;
-        move_one(&mut copy, &host).context(rest)?;
+        move_one(&copy, &host).context(rest)?;
     }
     Ok(())
 }
 
-fn move_one(copy: &mut VolumeCopy<'_>, host: &str) -> anyhow::Result<()> {
+fn move_one(copy: &VolumeCopy<'_>, host: &str) -> anyhow::Result<()> {
     let volume = copy.volume.clone();
     let destination =
         copy.hold(Change::OpenDestination { volume: volume.clone(), host: Some(host.to_owned()) })?;
@@ -93,7 +96,44 @@ fn progress() -> ProgressBar {
     crate::progress::bar("{bytes}  {bytes_per_sec}")
 }
 
-/// A copy in progress. Dropping it removes its one-off services.
+/// The IDs of a copy's one-off services. Whoever holds the lock may add or remove one.
+#[derive(Clone, Default)]
+struct Holders(Arc<Mutex<Vec<String>>>);
+
+impl Holders {
+    fn lock(&self) -> MutexGuard<'_, Vec<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Removes the services and exits on SIGINT or SIGTERM.
+    fn remove_on_signal(&self, services: &Services) -> anyhow::Result<()> {
+        let (holders, services) = (self.clone(), Services::of(&services.client));
+        let clean_up = move || {
+            // The lock is held until the exit, so that the copy starts no other service.
+            let mut ids = holders.lock();
+            remove_all(&services, &mut ids);
+            exit_interrupted("mesos: the copy was interrupted\n");
+        };
+        let notice = || "mesos: the copy's services may be left; see `mesos ps`\n".to_owned();
+        // On a thread of its own, so that a second signal exits while no master responds.
+        signalled_with_notice(vec![SignalKind::interrupt(), SignalKind::terminate()], notice)?
+            .on_complete(move |_| _ = std::thread::spawn(clean_up));
+        Ok(())
+    }
+}
+
+fn remove_all(services: &Services, ids: &mut Vec<String>) {
+    for id in ids.drain(..) {
+        // The scheduler removes a holder that has exited.
+        if let Err(error) = services.apply(&request(Change::Remove(vec![id.clone()])))
+            && !is_missing(&error)
+        {
+            eprintln!("could not remove {id}: {error:#}");
+        }
+    }
+}
+
+/// A copy in progress. Dropping it removes its one-off services, as does a signal.
 struct VolumeCopy<'a> {
     go: &'a DeploymentFlags,
     services: Services,
@@ -101,7 +141,7 @@ struct VolumeCopy<'a> {
     volume: String,
     /// The volumes that have to move with it.
     followers: Vec<String>,
-    holders: Vec<String>,
+    holders: Holders,
 }
 
 /// The running task of such a service.
@@ -138,7 +178,9 @@ impl<'a> VolumeCopy<'a> {
         let followers = services.apply(&Apply { dry_run: true, ..request(change) })?.followers;
         let lines = Vec::from_iter([&volume].into_iter().chain(&followers).map(|it| format!("{it}: {plan}")));
         go.change.confirm(&lines.join("\n"), replaces)?;
-        Ok(VolumeCopy { go, services, volume, followers, holders: Vec::new() })
+        let holders = Holders::default();
+        holders.remove_on_signal(&services)?;
+        Ok(VolumeCopy { go, services, volume, followers, holders })
     }
 
     /// Makes the destination the volume.
@@ -147,12 +189,14 @@ impl<'a> VolumeCopy<'a> {
         self.services.ask("POST", &with_query("/v1/volumes", &query))
     }
 
-    fn hold(&mut self, change: Change) -> anyhow::Result<Holder> {
-        let VolumeCopy { services, volume, go, .. } = &*self;
+    fn hold(&self, change: Change) -> anyhow::Result<Holder> {
+        let VolumeCopy { services, volume, go, .. } = self;
+        let mut holders = self.holders.lock();
         let id = services.apply(&request(change))?.stacks.into_keys().next().context(NOT_A_SCHEDULER)?;
+        holders.push(id.clone());
+        drop(holders);
         eprintln!("{volume}: mounting it in {id}");
         let status = wait_until_started(services, &id, go.timeout);
-        self.holders.push(id.clone());
         let has_ended = status
             .map(|it| it.outcome.is_some())
             .or_else(|it| if is_missing(&it) { Ok(true) } else { Err(it) })?;
@@ -165,14 +209,7 @@ impl<'a> VolumeCopy<'a> {
 
 impl Drop for VolumeCopy<'_> {
     fn drop(&mut self) {
-        for id in &self.holders {
-            // The scheduler removes a holder that has exited.
-            if let Err(error) = self.services.apply(&request(Change::Remove(vec![id.clone()])))
-                && !is_missing(&error)
-            {
-                eprintln!("could not remove {id}: {error:#}");
-            }
-        }
+        remove_all(&self.services, &mut self.holders.lock());
     }
 }
 

@@ -222,3 +222,19 @@ fn the_volumes_that_services_connect_move_together() {
         assert_eq!(world.services.check_followers(&id("/shop"), "x", "b"), expected);
     }
 }
+
+#[test]
+fn an_import_says_that_it_waits_for_disk() {
+    let mut world = ServicesFixture::new(&["a"]);
+    scale(&mut world, 1);
+    scale(&mut world, 0);
+    world.agents.get_mut("a").unwrap().retain(|it| it.name != "disk" || persistence_id(it).is_some());
+    let db = world.services.all[&id("/shop/db")].latest_spec();
+    let mut spec = db.as_volume_holder(&format!("x{INCOMING}"));
+    spec.template.volumes.extend(db.template.volumes.clone());
+    let (services, new_stacks) = ([(id(HOLDER), Some(spec))].into(), [id(HOLDER)].into());
+    world.request(Request { services, new_stacks, ..Request::default() }).unwrap();
+    world.answer("a");
+    let detail = world.services.problems(world.now).remove(0).detail;
+    assert!(detail.contains("lacks free disk") && detail.ends_with("beside the volume"), "{detail}");
+}
