@@ -40,7 +40,7 @@ pub(crate) use limits::{
 pub use mesos_host::constraints::Constraint;
 pub use mounts::{
     DEFAULT_VOLUME_SIZE, DiskKind, ExternalVolume, Mount, MountSource, PersistentVolume, SHIPPED_BYTES_MAX,
-    SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount, VolumeMount, anonymous_name, name_label,
+    SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount, VolumeMount, anonymous_name, cannot_resize, name_label,
     parse_persistence_id,
 };
 pub(crate) use mounts::{HOLDER_PREFIX, INCOMING, ROLE_OF_VOLUMES, is_copy, persistence_id, sandbox_path};

@@ -197,6 +197,15 @@ pub(crate) fn sandbox_path(name: &str) -> String {
     format!(".volumes/{name}")
 }
 
+/// Returns why the named volume `path` on `host` keeps its size, and how to get its data into a volume of another size.
+pub fn cannot_resize(path: &str, host: &str) -> String {
+    let stack = path.rsplit_once('/').map_or(path, |(stack, _)| stack);
+    format!(
+        "{path} cannot be resized. To replace it: stop its services, `mesos volumes export {path} > data.tar`, `mesos rm {stack}`, \
+         `mesos volumes destroy {host} {path}`, deploy with the new size and 0 replicas, and `mesos volumes import {path} < data.tar`"
+    )
+}
+
 /// Ends the name under which a holder mounts the destination of a copy.
 pub(crate) const INCOMING: &str = "-mesos-incoming";
 /// Starts the name of a holder.

@@ -14,7 +14,7 @@ use mesos_api::v1::resource::disk_info::Persistence;
 use mesos_api::v1::resource::{DiskInfo, ReservationInfo};
 use mesos_api::v1::value::{self, Scalar};
 use mesos_api::v1::{Resource, Volume, volume};
-use mesos_services::spec::parse_persistence_id;
+use mesos_services::spec::{cannot_resize, parse_persistence_id};
 use mesos_services::stacks::{Change, VolumeState};
 use serde_json::json;
 
@@ -103,14 +103,14 @@ enum VolumesCommand {
     },
     /// Destroy a volume and delete its data.
     Destroy(VolumeArgs),
-    /// Grow a volume by the given number of MB.
+    /// Grow a volume that was created by hand, by the given number of MB.
     Grow {
         #[command(flatten)]
         volume: VolumeArgs,
         #[arg(value_name = "MB")]
         by: f64,
     },
-    /// Shrink a volume by the given number of MB.
+    /// Shrink a volume that was created by hand, by the given number of MB.
     Shrink {
         #[command(flatten)]
         volume: VolumeArgs,
@@ -231,7 +231,7 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             outln!("{}: volume {id} destroyed. Its disk stays reserved for {role}", agent.host);
         }
         VolumesCommand::Grow { mut volume, by } => {
-            let (client, agent, found) = volume.find()?;
+            let (client, agent, found) = volume.find_resizable()?;
             let text = format!("{}: volume {} grew by {} MB", agent.host, volume.id, number(by));
             volume.on.flags.confirm(&text, false)?;
             let addition = free_disk(&client, &agent, &found.reservations, by)?;
@@ -243,7 +243,7 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             outln!("{text}");
         }
         VolumesCommand::Shrink { mut volume, by } => {
-            let (client, agent, found) = volume.find()?;
+            let (client, agent, found) = volume.find_resizable()?;
             let text = format!("{}: volume {} shrank by {} MB", agent.host, volume.id, number(by));
             volume.on.flags.confirm(&text, false)?;
             convert(&client, &agent, volume.on.wait, |agent_id| call::ShrinkVolume {
@@ -289,6 +289,15 @@ impl VolumeArgs {
     fn is_in_use(&self, client: &Client, agent: &Agent) -> anyhow::Result<bool> {
         let agents = client.agents()?.into_iter().filter(|it| has_id(it, &agent.id));
         Ok(agents.flat_map(|it| it.allocated_resources).any(|it| volume_id(&it) == Some(&self.id)))
+    }
+
+    /// Like `find`, but refuses a stack's named volume. The master would too, but only after disk has been reserved for it.
+    fn find_resizable(&mut self) -> anyhow::Result<(Client, Agent, Resource)> {
+        let (client, agent, found) = self.find()?;
+        if found.shared.is_some() && parse_persistence_id(&self.id).is_some() {
+            bail!(CommandError::Conflict(cannot_resize(&name_of(&self.id), &agent.host)));
+        }
+        Ok((client, agent, found))
     }
 
     fn find(&mut self) -> anyhow::Result<(Client, Agent, Resource)> {

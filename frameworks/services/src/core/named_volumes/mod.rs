@@ -201,7 +201,8 @@ impl Services {
                         volume.role
                     ));
                 } else if mount.size.is_some_and(|it| it > volume.size) {
-                    return refuse(format!("{path} was created with {} MB, and cannot grow", volume.size));
+                    let why = crate::spec::cannot_resize(&path, &volume.host);
+ return refuse(format!("the volume has {} MB, and {why}", volume.size));
                 } else if self.has_new_seed(id, service, target, volume) {
                     return refuse(format!(
                         "the local files for {target} have changed since they filled {path}, where {id} writes. To deploy the local files, mount them with `:ro`, or destroy that volume; to keep the volume's, empty the local directory"

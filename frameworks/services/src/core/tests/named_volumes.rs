@@ -283,3 +283,13 @@ fn a_volume_whose_agent_returns_after_it_was_gone_is_attached_again() {
     assert_eq!((hosts(&world), volume_ids(&world)), (vec!["a2"], before));
     assert!(world.services.all[&id("/shop/db")].data_loss.is_none());
 }
+
+#[test]
+fn a_larger_size_is_refused_with_the_way_to_get_it() {
+    let mut world = ServicesFixture::new(&["a"]);
+    let mut db = app("db", "1", &["x"]);
+    deploy(&mut world, json!([db]));
+    db["extensions"]["volumes"]["/x"]["size"] = json!(5000);
+    let why = format!("{:?}", world.update(json!([db])).unwrap_err());
+    assert!(why.contains("`mesos volumes destroy a /shop/x`"), "{why}");
+}
