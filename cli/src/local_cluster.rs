@@ -47,7 +47,7 @@ pub(crate) struct ClusterOptions {
     pub(crate) services: Option<u16>,
     /// Whether a service that publishes a port of `services` gets that port.
     pub(crate) releases_services_port: bool,
-    /// The Unix user of apps and jobs that name none.
+    /// The Unix user of services and jobs that name none.
     pub(crate) services_user: Option<String>,
     /// The first master's DNS port.
     pub(crate) dns_port: Option<u16>,

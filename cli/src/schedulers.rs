@@ -27,16 +27,16 @@ pub(crate) struct ServicesFlags {
     /// Port of the services API. The master also serves it under /services/.
     #[arg(long = "services_port", default_value_t = 8080)]
     pub(crate) services_port: u16,
-    /// Default role for apps, like Marathon's --mesos_role. Defaults to `*`.
+    /// Default role for services, like Marathon's --mesos_role. Defaults to `*`.
     #[arg(long = "services_role", value_name = "ROLE", value_parser = role)]
     pub(crate) services_role: Option<String>,
-    /// Unix user of new apps and jobs that name none and are in no team. Without --keys, defaults to the user of this daemon.
+    /// Unix user of new services and jobs that name none and are in no team. Without --keys, defaults to the user of this daemon.
     #[arg(long = "services_user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) services_user: Option<String>,
     /// Network for the addresses within stacks. It must not overlap any network that the agents use.
     #[arg(long = "services_subnet", value_name = "CIDR", default_value_t)]
     pub(crate) services_subnet: Subnet,
-    /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
+    /// Serve DNS for services on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT", requires = "services")]
     pub(crate) dns_port: Option<u16>,
     /// Disk space for the directories that `mesos submit` ships, and for their results. See also `mesos admin queue file-limit`.
@@ -79,7 +79,7 @@ fn role(text: &str) -> Result<String, mesos_api::roles::RoleError> {
     mesos_api::roles::validate(text).map(|()| text.to_owned())
 }
 
-/// Starts the DNS server for apps.
+/// Starts the DNS server for services.
 fn name_server(at: SocketAddr) -> anyhow::Result<NameServer> {
     let server = NameServer::start(at)
         .with_context(|| format!("cannot serve DNS at {at}; choose another --dns_port"))?;
@@ -100,7 +100,7 @@ pub(crate) struct ApiPort {
     pub(crate) master_url: Option<String>,
 }
 
-/// The configuration of a master that runs apps.
+/// The configuration of a master that runs services.
 pub(crate) struct ServicesConfig {
     pub(crate) port: Option<ApiPort>,
     pub(crate) dns_address: Option<SocketAddr>,
@@ -128,7 +128,7 @@ pub(crate) fn queue_settings(
     })
 }
 
-/// Starts the batch queue on a master's node, and with a `config` also apps. The schedulers are active while
+/// Starts the batch queue on a master's node, and with a `config` also services. The schedulers are active while
 /// that master leads, and store their state with the masters.
 pub(crate) fn start(
     node: &Node,
@@ -187,6 +187,7 @@ pub(crate) fn start(
             .with_webui_url(webui_url(services::ID))
             .with_role(role)
             .with_allowed_roles(allowed_roles)
+            .with_permissions(master.anonymous.clone())
             .with_subnet(subnet)
             .with_user(user),
     )?;

@@ -9,16 +9,16 @@ use mesos_registry::Entries;
 
 /// The entry with the scheduler's framework ID.
 const FRAMEWORK: &str = "services:framework";
-/// The prefix of the apps' definitions.
+/// The prefix of the services' specs.
 const APPS: &str = "services:/";
 
-/// Returns the scheduler's framework ID, if `store` has apps.
+/// Returns the scheduler's framework ID, if `store` has services.
 pub(crate) fn stored_scheduler(store: &Entries) -> Option<FrameworkId> {
     let id: String = serde_json::from_str(&store.list(FRAMEWORK).entries.get(FRAMEWORK)?.value).ok()?;
     (store.version_below(APPS) != Version::NONE).then(|| id.into())
 }
 
-/// Returns whether `store` has apps, although their scheduler has never registered.
+/// Returns whether `store` has services, although their scheduler has never registered.
 pub(crate) fn has_unscheduled_services(store: &Entries) -> bool {
     !has_scheduler(store) && !store.list(APPS).entries.is_empty()
 }

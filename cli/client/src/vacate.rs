@@ -13,7 +13,7 @@ use crate::poll::poll;
 use crate::problems::{Problem, facts};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const APPS_SHOWN_MAX: usize = 20;
+const SERVICES_SHOWN_MAX: usize = 20;
 
 /// Returns whether a task is tied to its agent by persistent volumes. Its resources then have a labelled reservation.
 fn is_resident(task: &Task) -> bool {
@@ -46,7 +46,7 @@ pub(crate) fn movable_tasks(client: &Client, agents: &[Agent]) -> anyhow::Result
     Ok(service_tasks(client, agents)?.iter().filter(|(moves, _)| *moves).count())
 }
 
-/// What happens to the apps on agents that leave, by ID.
+/// What happens to the services on agents that leave, by ID.
 #[derive(Default)]
 pub(crate) struct Impact {
     /// Their instances have volumes on the agents.
@@ -67,12 +67,12 @@ impl Impact {
         }
         for (moves, task) in service_tasks(client, agents)? {
             let Some((path, _)) = task.task_id.as_str().split_once(".instance-") else { continue };
-            let apps = match (moves, is_resident(&task)) {
+            let services = match (moves, is_resident(&task)) {
                 (true, _) => &mut impact.moving,
                 (false, true) => &mut impact.resident,
                 (false, false) => &mut impact.stranded,
             };
-            apps.insert(format!("/{}", path.replace('_', "/")));
+            services.insert(format!("/{}", path.replace('_', "/")));
         }
         Ok(impact)
     }
@@ -81,8 +81,8 @@ impl Impact {
     fn outages(&self) -> impl Iterator<Item = String> {
         let causes =
             [(&self.resident, "their volumes cannot move"), (&self.stranded, "no other agent is active")];
-        let known = causes.into_iter().filter_map(|(apps, cause)| {
-            Some(format!("instances of {} stay down, because {cause}", names(apps)?))
+        let known = causes.into_iter().filter_map(|(services, cause)| {
+            Some(format!("instances of {} stay down, because {cause}", names(services)?))
         });
         known.chain((!self.recovering.is_empty()).then(|| {
             let hosts = hosts(&self.recovering);
@@ -120,10 +120,11 @@ impl Impact {
     }
 }
 
-/// Lists the first [`APPS_SHOWN_MAX`] apps. `None` if there are none.
-fn names(apps: &BTreeSet<String>) -> Option<String> {
-    let shown = apps.iter().take(APPS_SHOWN_MAX).cloned().reduce(|all, one| format!("{all}, {one}"))?;
-    Some(match apps.len().saturating_sub(APPS_SHOWN_MAX) {
+/// Lists the first [`SERVICES_SHOWN_MAX`] services. `None` if there are none.
+fn names(services: &BTreeSet<String>) -> Option<String> {
+    let shown =
+        services.iter().take(SERVICES_SHOWN_MAX).cloned().reduce(|all, one| format!("{all}, {one}"))?;
+    Some(match services.len().saturating_sub(SERVICES_SHOWN_MAX) {
         0 => shown,
         more => format!("{shown} and {more} more"),
     })

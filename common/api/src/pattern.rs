@@ -60,7 +60,7 @@ pub enum PatternError {
     OverBudget(usize),
 }
 
-/// Limits the total cost of all expressions in one request or definition.
+/// Limits the total cost of all expressions in one request or spec.
 #[derive(Debug)]
 pub struct Budget {
     size: usize,

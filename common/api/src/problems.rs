@@ -1,4 +1,4 @@
-//! How a scheduler reports problems of its apps to `mesos status`. Not part of Apache Mesos.
+//! How a scheduler reports problems of its services to `mesos status`. Not part of Apache Mesos.
 //!
 //! A framework opts in with [`label`]. The leading master then sends its driver a [`ProblemRequest`] every second, and
 //! each [`ProblemReport`] replaces the previous report. Nothing is stored, so a lost message or a failover needs no repair.
@@ -49,7 +49,7 @@ pub struct ProblemRequest {
 #[derive(Debug, Clone, Serialize, Deserialize, Message)]
 #[message(name = "mesos.ProblemReport")]
 pub struct ProblemReport {
-    /// At most one problem of each kind for each app.
+    /// At most one problem of each kind for each service.
     pub problems: Vec<WorkloadProblem>,
 }
 
@@ -59,7 +59,7 @@ impl ProblemReport {
         problems.sort_by_key(|it| it.grace_secs);
         problems.truncate(PROBLEMS_MAX);
         for it in &mut problems {
-            for text in [&mut it.app, &mut it.summary, &mut it.detail]
+            for text in [&mut it.service, &mut it.summary, &mut it.detail]
                 .into_iter()
                 .chain(&mut it.task_id)
                 .chain(&mut it.user)
@@ -72,7 +72,7 @@ impl ProblemReport {
     }
 }
 
-/// How an app differs from what is wanted.
+/// How a service differs from its spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Condition {
     /// Instances exit or cannot be launched.
@@ -112,11 +112,11 @@ impl Condition {
     }
 }
 
-/// A problem of one app.
+/// A problem of one service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WorkloadProblem {
-    /// The app's absolute ID. It is the subject of `summary`.
-    pub app: String,
+    /// The service's absolute ID. It is the subject of `summary`.
+    pub service: String,
     /// Selects the runbook.
     pub condition: Condition,
     /// Continues the workload's name to a sentence, such as `is crash-looping`.
@@ -142,9 +142,9 @@ pub struct WorkloadProblem {
 
 impl WorkloadProblem {
     /// Creates an ongoing problem without a grace period.
-    pub fn new(app: String, condition: Condition, summary: &str, detail: String) -> WorkloadProblem {
+    pub fn new(service: String, condition: Condition, summary: &str, detail: String) -> WorkloadProblem {
         WorkloadProblem {
-            app,
+            service,
             condition,
             summary: summary.to_owned(),
             detail,
@@ -170,7 +170,7 @@ mod tests {
         problems.push(urgent);
         let problems = ProblemReport::bounded(problems).problems;
         assert_eq!((problems.len(), problems[0].grace_secs), (PROBLEMS_MAX, 0));
-        assert_eq!(problems[0].app, "a b");
+        assert_eq!(problems[0].service, "a b");
         assert_eq!(problems[0].detail, "é".repeat(TEXT_MAX));
     }
 }

@@ -1,4 +1,4 @@
-//! Times as clients see them: `2015-09-25T15:13:48.343Z`. A version of an app is such a time.
+//! Times as clients see them: `2015-09-25T15:13:48.343Z`. A version of a service is such a time.
 
 use std::fmt;
 

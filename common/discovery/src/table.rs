@@ -25,7 +25,7 @@ pub struct ServiceTable {
     pub teams: BTreeMap<String, TeamUsers>,
     /// The addresses of the cluster's agents, including agents without instances.
     pub agents: BTreeSet<IpAddr>,
-    /// Apps by their absolute IDs, such as `/shop/web`.
+    /// Services by their absolute IDs, such as `/shop/web`.
     pub services: BTreeMap<String, Service>,
 }
 
@@ -38,7 +38,7 @@ pub struct TeamUsers {
     pub image_ids: Option<RangeInclusive<u32>>,
 }
 
-/// The addresses of an app.
+/// The addresses of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Service {
@@ -50,7 +50,7 @@ pub struct Service {
     pub routes: Option<Routes>,
     /// Additional entries for the `/etc/hosts` of its instances.
     pub extra_hosts: BTreeMap<String, IpAddr>,
-    /// The ports of its definition, for SRV records.
+    /// The ports of its spec, for SRV records.
     pub ports: Vec<Port>,
     /// The ports that answer on every agent.
     pub published: Vec<PublishedPort>,
@@ -116,7 +116,7 @@ impl StackMember {
     }
 }
 
-/// A port in a service's definition.
+/// A port in a service's spec.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Port {
     /// The first label of its SRV record, without the underscore.
@@ -167,7 +167,7 @@ impl fmt::Display for PublishedPort {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Instance {
-    /// The ID of its first task. For an app, it is also the ID of the command executor.
+    /// The ID of its first task. For a service, it is also the ID of the command executor.
     pub task_id: String,
     /// The agent that runs it.
     pub agent_id: String,

@@ -1,4 +1,4 @@
-//! Who may see and run an app or a job. The rules are the master's rules for its tasks: teams match the role, and ACL
+//! Who may see and run a service or a job. The rules are the master's rules for its tasks: teams match the role, and ACL
 //! files match the user.
 
 use std::borrow::Cow;
@@ -33,7 +33,7 @@ pub enum Denied {
 }
 
 impl Denied {
-    /// Returns the HTTP status. A misspelled secret makes a definition invalid, not unauthorized.
+    /// Returns the HTTP status. A misspelled secret makes a spec invalid, not unauthorized.
     pub fn status(&self) -> u16 {
         match self {
             Denied::Secret(SecretError::InvalidName(_) | SecretError::NotFound(_)) => 422,
@@ -94,13 +94,13 @@ fn effective_user<'a>(permissions: &Permissions, role: &str, user: Option<&'a st
     user.map_or_else(default, Cow::Borrowed)
 }
 
-/// Returns whether the client may see a workload whose definition has this role and user.
+/// Returns whether the client may see a workload whose spec has this role and user.
 pub fn may_view(permissions: &Permissions, role: Option<&str>, user: Option<&str>) -> bool {
     let role = role.unwrap_or("*");
     permissions.allow_owned(Action::ViewTask, Some(&*effective_user(permissions, role, user)), Some(role))
 }
 
-/// Checks that the client may run a workload whose definition has this role and user.
+/// Checks that the client may run a workload whose spec has this role and user.
 ///
 /// # Errors
 ///

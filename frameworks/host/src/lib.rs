@@ -20,7 +20,7 @@
 //! - A change is atomic, and is on disk before it has any effect. Responses and messages wait for all earlier
 //!   writes, so nobody sees a state that a failover would undo.
 //! - Each scheduler has a dedicated thread, so no request to it delays the master.
-//! - A client is authorized before its definitions are parsed. `tests/fuzz/src/schedulers/` checks the time,
+//! - A client is authorized before its specs are parsed. `tests/fuzz/src/schedulers/` checks the time,
 //!   stack and memory that requests use, and that stored state can be loaded again.
 
 pub mod access;
@@ -49,6 +49,7 @@ use mesos_api::store::{List, Store, StoreError};
 use mesos_api::v1::framework_info::Capability;
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, Labels};
+use mesos_auth::Permissions;
 use mesos_auth::gate::Admitted;
 use mesos_detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
 use mesos_discovery::Subnet;
@@ -96,8 +97,8 @@ pub enum NoRoom {
 pub enum LoadError {
     #[error("the entry `{key}` is corrupt: {source}")]
     Corrupt { key: String, source: serde_json::Error },
-    #[error("the entry `{key}` has no definition")]
-    MissingDefinition { key: String },
+    #[error("the entry `{key}` has no spec")]
+    MissingSpec { key: String },
     #[error("the entries could not be read")]
     Abandoned,
 }
@@ -152,7 +153,10 @@ pub trait Hosted: Scheduler {
     /// Sets the subnet for the addresses within stacks. Only services support this.
     fn set_subnet(&mut self, _subnet: Subnet) {}
 
-    /// Sets the user that new workloads outside teams get if they name none. It becomes part of their definition.
+    /// Sets the permissions of an anonymous client, from which those of any account follow. Only services support this.
+    fn set_permissions(&mut self, _anonymous: &Permissions) {}
+
+    /// Sets the user that new workloads outside teams get if they name none. It becomes part of their spec.
     fn set_user(&mut self, user: &str);
 
     /// Sets the address of this master, and the `HOST:PORT` of each master.
@@ -202,6 +206,7 @@ pub struct Host<S: Hosted> {
     allowed_roles: Vec<String>,
     user: Option<String>,
     subnet: Subnet,
+    anonymous: Permissions,
     webui_url: Option<String>,
     /// The ID and address of the master on this node, while it is the leader.
     master: Option<(String, Masters)>,
@@ -238,6 +243,7 @@ impl<S: Hosted> Host<S> {
             allowed_roles: Vec::new(),
             user: None,
             subnet: Subnet::default(),
+            anonymous: Permissions::default(),
             webui_url: None,
             master: None,
             leader: None,
@@ -264,6 +270,12 @@ impl<S: Hosted> Host<S> {
     #[must_use]
     pub fn with_subnet(self, subnet: Subnet) -> Host<S> {
         Host { subnet, ..self }
+    }
+
+    /// See [`Hosted::set_permissions`].
+    #[must_use]
+    pub fn with_permissions(self, anonymous: Permissions) -> Host<S> {
+        Host { anonymous, ..self }
     }
 
     /// Advertises another URL than [`Options::url`].
@@ -366,6 +378,7 @@ impl<S: Hosted> Host<S> {
         }
         hosted.set_allowed_roles(&self.allowed_roles);
         hosted.set_subnet(self.subnet);
+        hosted.set_permissions(&self.anonymous);
         hosted.set_masters(ctx.address(), &self.master_addresses);
         if let Some(user) = &self.user {
             hosted.set_user(user);

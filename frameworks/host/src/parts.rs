@@ -1,4 +1,4 @@
-//! Splits values that exceed the store's write limit, such as a deployment of thousands of apps.
+//! Splits values that exceed the store's write limit, such as a deployment of thousands of services.
 //!
 //! The first part is stored under the value's own key, and part `n` under `+n+key`.
 

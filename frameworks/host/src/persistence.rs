@@ -1,4 +1,4 @@
-//! Persists a scheduler's state as one JSON value per app, instance or job.
+//! Persists a scheduler's state as one JSON value per service, instance or job.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl<S: Hosted> PendingWrites<S> {
     }
 
     /// Returns whether the state comes from a restore that the operator has not accepted. The scheduler must then not
-    /// register. It may still change definitions.
+    /// register. It may still change specs.
     pub fn is_held(&self) -> bool {
         self.is_held
     }

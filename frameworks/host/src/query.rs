@@ -3,7 +3,7 @@
 use libprocess::http::Request;
 use libprocess::quoted;
 
-/// The maximum query length in bytes. Filters are evaluated for every app or job.
+/// The maximum query length in bytes. Filters are evaluated for every service or job.
 const BYTES_MAX: usize = 4096;
 
 /// A query parameter that a path supports, with its name.

@@ -1,7 +1,7 @@
 //! Holds a scheduler after a restore, and plans what it will do when it resumes.
 //!
 //! Restored entries are older than the tasks. A scheduler that acted on them would kill the newer tasks, and launch
-//! old definitions on newer data. So a held scheduler serves its API, but does not register with the master.
+//! old specs on newer data. So a held scheduler serves its API, but does not register with the master.
 //! `mesos admin masters diff` shows its [`RestorePlan`], and `mesos admin masters accept` commits the plan's writes and ends the
 //! hold.
 
@@ -30,7 +30,7 @@ pub enum Consequence {
     Delete,
     /// Tasks are killed and not replaced.
     Kill,
-    /// Tasks are killed and launched again with the stored definition, which may roll them back.
+    /// Tasks are killed and launched again with the stored spec, which may roll them back.
     Replace,
     /// Something that does not run is launched.
     Start,
@@ -47,7 +47,7 @@ pub enum Consequence {
 pub struct Difference {
     /// What accepting the restore does about it.
     pub consequence: Consequence,
-    /// The object's kind and name, such as `app /web`.
+    /// The object's kind and name, such as `service /web`.
     pub object: String,
     /// An explanation for the operator.
     pub detail: String,

@@ -81,7 +81,7 @@ pub struct ServiceRow {
     /// The progress of one instance that waits for its image, such as `pulling nginx:1: 12.0 of 72.3 MB, 1 of 7 layers`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_progress: Option<String>,
-    /// Desired number of instances.
+    /// The number of instances that the spec asks for.
     pub instances: usize,
     /// Number of running instances, without those on `disconnected_agents`.
     pub running: usize,

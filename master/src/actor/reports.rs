@@ -1,4 +1,4 @@
-//! Polls schedulers for the problems of their apps. See [`mesos_api::problems`].
+//! Polls schedulers for the problems of their services. See [`mesos_api::problems`].
 
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ impl Master {
             let mut request = ProblemRequest {
                 absent_agents: absent.map(ToString::to_string).collect(),
                 has_quotas,
-n_active_agents,
-..ProblemRequest::default()
+                n_active_agents,
+                ..ProblemRequest::default()
             };
             if mesos_api::vacate::is_supported(&framework.info) {
                 request.vacating_agents.clone_from(&vacating);

@@ -100,7 +100,7 @@ impl Cluster {
         if !self.config.root_submissions && users().any(|user| user == ROOT) {
             return Err(AuthorizationError::RootNotAllowed { task_id: task.task_id.clone() });
         }
-        // The app volumes of all tenants share one role, and an agent chowns a volume to the user of the task
+        // The service volumes of all tenants share one role, and an agent chowns a volume to the user of the task
         // that mounts it.
         let resources = task.resources.iter().chain(executor.into_iter().flat_map(|it| &it.resources));
         let mut volumes = resources.filter(|it| it.disk.is_some()).filter_map(read);

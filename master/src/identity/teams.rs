@@ -122,7 +122,7 @@ impl Identity {
     ) -> Future<Response> {
         let prefix = format!("services:/{name}/");
         let stored = self.master.registrar(move |registrar, _| {
-            (registrar.entries_of("services")?.version_below(&prefix) != Version::NONE).then_some("apps")
+            (registrar.entries_of("services")?.version_below(&prefix) != Version::NONE).then_some("services")
         });
         ctx.and_then(stored.outcome(), move |this, stored, ctx| {
             let Ok(stored) = stored else { return Future::ready(no_leader()) };

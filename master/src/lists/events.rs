@@ -13,7 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::rows::state_name;
 use super::value::{Row, columns, non_empty};
-use crate::owner::{app_of, is_forged};
+use crate::owner::{is_forged, service_of};
 use crate::{Change, ClusterChange, Framework, TaskRecord};
 
 /// Two ring buffers, so that a burst of short tasks does not evict the loss of an agent. The events are shared,
@@ -201,7 +201,7 @@ impl<'a> Row<'a> for &'a Event {
         name: Text = Cow::from(&*row.name);
         state: Text = Cow::from(row.state);
         reason: Text = non_empty(&row.reason);
-        service: Text = app_of(&row.id).filter(|_| !row.is_forged).map(Cow::from);
+        service: Text = service_of(&row.id).filter(|_| !row.is_forged).map(Cow::from);
         framework: Text = non_empty(&row.framework);
         role: Texts = (!row.roles.is_empty()).then(|| row.roles.iter().map(Cow::from).collect::<Vec<_>>());
         agent: Text = non_empty(&row.agent);

@@ -159,7 +159,7 @@ pub(super) fn gauges(seen: &ViewSnapshot) -> BTreeMap<String, f64> {
 }
 
 /// Returns whether a new leader cannot tell yet if the cluster is healthy. It does not know how old a problem is, so every
-/// grace period starts again, and it knows nothing of the apps and jobs until their schedulers have reported.
+/// grace period starts again, and it knows nothing of the services and jobs until their schedulers have reported.
 pub(super) fn is_settling(seen: &ViewSnapshot) -> bool {
     let snapshot = &seen.snapshot;
     let is_unreported = |framework: &Framework| {
@@ -280,7 +280,7 @@ fn failed_tasks(seen: &ViewSnapshot) -> Vec<Problem> {
     // Terminal tasks with an unacknowledged update are still among the active tasks. There may be a million
     // of those, so scan them only if needed.
     let some_wait = FAILED.iter().any(|state| snapshot.tasks.get(state).is_some_and(|n| *n > 0));
-    // A scheduler that reports problems knows which failures matter, and names the app or job.
+    // A scheduler that reports problems knows which failures matter, and names the service or job.
     let frameworks = snapshot.frameworks.values().chain(&snapshot.completed);
     let tasks = frameworks.filter(|it| reported_workloads(&it.info).is_none()).flat_map(|framework| {
         let waiting = framework.tasks.values().take_while(move |_| some_wait);
@@ -429,7 +429,7 @@ fn roles_without_their_guarantee(seen: &ViewSnapshot) -> impl Iterator<Item = Pr
         }
         let has = |(name, missing): &(&String, &f64)| {
             let guaranteed = quota.guarantees.get(*name).copied().unwrap_or_default();
-            format!("{} of {guaranteed} {name}", guaranteed - *missing)
+            capacity::share_of_guarantee(name, guaranteed, **missing)
         };
         Some(Problem {
             key: format!("guarantee {}", role.name),
@@ -543,7 +543,7 @@ fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     };
     let snapshot = &seen.snapshot;
     let pending = snapshot.policy.pending_restore().map(|_| {
-        let detail = "no app or job is started or stopped until you accept it";
+        let detail = "no service or job is started or stopped until you accept it";
         problem(Kind::RestorePending, "A restore awaits your review", detail, "mesos admin masters diff")
     });
     let failure = snapshot.faults.own.get(&Fault::Backups).map(|why| {

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 
 use super::Relay;
 use super::owners::{allows, executor_of, reachable};
-use crate::owner::app_of;
+use crate::owner::service_of;
 use crate::{Agent, Framework, LeaderRequest, TaskRecord};
 
 /// The most tasks that one request covers. Those that run come first, and then the latest.
@@ -119,8 +119,8 @@ fn owner(subject: &Subject, framework: &Framework, task: &TaskRecord) -> Option<
             (id == wanted && of.as_ref().is_none_or(|it| it == framework.id.as_str())).then(|| id.to_owned())
         }
         _ if !SCHEDULERS.contains(&framework.info.principal()) => None,
-        Subject::Service(service) => app_of(id).filter(|it| it == service),
-        Subject::Stack(stack) => app_of(id)
+        Subject::Service(service) => service_of(id).filter(|it| it == service),
+        Subject::Stack(stack) => service_of(id)
             .filter(|it| it == stack || it.rsplit_once('/').is_some_and(|(parent, _)| parent == stack)),
         Subject::Job(job, _) => id
             .strip_prefix("batch.")?
@@ -243,7 +243,7 @@ fn merge_logs(answers: Answers<Logs>, warning: Option<String>, limit: usize) -> 
     for (Source { task_id, host, has_ended, .. }, answer) in answers {
         match answer {
             Ok(Logs { lines, has_more, warnings, .. }) => {
-                let name = logs::source(app_of(&task_id).as_deref(), &task_id);
+                let name = logs::source(service_of(&task_id).as_deref(), &task_id);
                 merged.has_more |= has_more;
                 merged.warnings.extend(warnings.iter().take(2).map(|it| format!("{host}: {}", quoted(it))));
                 for mut line in lines {

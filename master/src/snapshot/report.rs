@@ -39,7 +39,7 @@ impl Report {
 
     /// Replaces the problems. Returns whether the views change.
     pub(crate) fn replace(&mut self, problems: Vec<WorkloadProblem>, now: Time) -> bool {
-        let key = |it: &WorkloadProblem| (it.app.clone(), it.condition, it.progress);
+        let key = |it: &WorkloadProblem| (it.service.clone(), it.condition, it.progress);
         let known: BTreeMap<_, _> = self.problems.iter().map(|(it, since)| (key(it), *since)).collect();
         let with_start = |problem: WorkloadProblem| {
             let since = known.get(&key(&problem)).copied().unwrap_or(now);
@@ -64,10 +64,10 @@ mod tests {
     fn a_problem_keeps_its_start_until_there_is_progress() {
         let at = |secs| Time::default() + Duration::from_secs(secs);
         let waiting = |detail: &str, progress| {
-            let app = "/web".to_owned();
+            let service = "/web".to_owned();
             vec![WorkloadProblem {
                 progress,
-                ..WorkloadProblem::new(app, Condition::Waiting, "waits", detail.to_owned())
+                ..WorkloadProblem::new(service, Condition::Waiting, "waits", detail.to_owned())
             }]
         };
         let mut report = Report::default();

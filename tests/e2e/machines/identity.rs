@@ -327,7 +327,7 @@ fn volumes_that_the_registry_does_not_know_are_reported() {
         "--logging_level=ERROR",
     ]));
     it.agent = Daemon::start(&mut agent(port, &it.dir.path().join("agent"), 1, 512));
-    let report = wait_for_problem(&address_list(&[port]), "The registry has no apps");
+    let report = wait_for_problem(&address_list(&[port]), "The registry has no services");
     assert!(!report.contains("The scheduler of services"), "{report}");
 }
 

@@ -9,7 +9,7 @@ use mesos_services::spec::PathId;
 use mesos_services::stacks::{Apply, Change};
 
 use super::run_once;
-use super::services::define::DefinitionFlags;
+use super::services::define::SpecFlags;
 use super::services::policy::PolicyFlags;
 use super::services::{DeploymentFlags, request};
 use crate::error::{CommandError, is_missing};
@@ -43,7 +43,7 @@ pub(crate) struct RunFlags {
     #[arg(long = "one-off", conflicts_with = "update")]
     one_off: bool,
     #[command(flatten)]
-    definition: Box<DefinitionFlags>,
+    spec: Box<SpecFlags>,
     #[command(flatten)]
     policy: PolicyFlags,
     #[command(flatten)]
@@ -52,9 +52,9 @@ pub(crate) struct RunFlags {
 
 pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
     match (flags.one_off, flags.update) {
-        (true, _) => run_once::run(flags.service()?, flags.definition.command().to_vec(), &flags.go),
+        (true, _) => run_once::run(flags.service()?, flags.spec.command().to_vec(), &flags.go),
         (_, true) => update(&flags),
-        _ if flags.definition.has_command_or_image() => create(flags),
+        _ if flags.spec.has_command_or_image() => create(flags),
         _ => start_run(&flags),
     }
 }
@@ -62,7 +62,7 @@ pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
 impl RunFlags {
     /// Returns the IDs of the flags that make a spec.
     pub(crate) fn spec_flags() -> Vec<String> {
-        let command = PolicyFlags::augment_args(DefinitionFlags::augment_args(clap::Command::new("run")));
+        let command = PolicyFlags::augment_args(SpecFlags::augment_args(clap::Command::new("run")));
         command.get_arguments().filter(|it| !it.is_positional()).map(|it| it.get_id().to_string()).collect()
     }
 
@@ -85,7 +85,7 @@ fn start_run(flags: &RunFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn update(flags: &RunFlags) -> anyhow::Result<ExitCode> {
-    if flags.definition.is_empty() && flags.policy.is_empty() {
+    if flags.spec.is_empty() && flags.policy.is_empty() {
         bail!(CommandError::Usage("nothing to update; `mesos run --help` lists the flags".to_owned()));
     }
     let (services, id) = (flags.go.services()?, flags.service()?);
@@ -93,15 +93,15 @@ fn update(flags: &RunFlags) -> anyhow::Result<ExitCode> {
     let spec =
         specs.services.get(&id).ok_or_else(|| CommandError::NotFound(format!("{id} is being removed")))?;
     let mut spec = Box::new(spec.clone());
-    flags.definition.apply(&mut spec)?;
+    flags.spec.apply(&mut spec)?;
     flags.policy.apply(&mut spec);
-    let change = Change::Update { service: id.try_into()?, spec, pull: flags.definition.names_image() };
+    let change = Change::Update { service: id.try_into()?, spec, pull: flags.spec.names_image() };
     // The new spec is built on this revision.
     flags.go.apply(&services, Apply { if_revisions: [(specs.id, specs.revision)].into(), ..request(change) })
 }
 
 fn create(flags: RunFlags) -> anyhow::Result<ExitCode> {
-    let mut spec = Box::new(flags.definition.create()?);
+    let mut spec = Box::new(flags.spec.create()?);
     flags.policy.apply(&mut spec);
     let team =
         if flags.name.contains('/') { None } else { tenancy::default_team(&flags.go.change.client()?)? };

@@ -1,4 +1,4 @@
-//! The flags that give secrets to an app, a job or a task.
+//! The flags that give secrets to a service, a job or a task.
 
 use clap::{ArgAction, Args};
 use mesos_api::v1::{Secret, Volume, environment, secret, volume};

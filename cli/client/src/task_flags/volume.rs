@@ -14,7 +14,7 @@ use crate::error::CommandError;
 pub(crate) enum VolumeFlag {
     /// A path on the agent.
     Host { source: String, target: String, mode: volume::Mode },
-    /// A persistent volume of each instance of an app. The size is in MB.
+    /// A persistent volume of each instance of a service. The size is in MB.
     Persistent { name: String, target: String, size: Option<u64> },
     /// The JSON array that Apache's `mesos-execute` takes.
     Messages(Vec<Volume>),
@@ -67,7 +67,7 @@ impl FromStr for VolumeFlag {
     }
 }
 
-fn only_for_apps(name: &str) -> CommandError {
+fn only_for_services(name: &str) -> CommandError {
     CommandError::Usage(format!(
         "--volume: `{name}` names a persistent volume, which only services have; pass an absolute path on the agent"
     ))
@@ -82,7 +82,7 @@ impl VolumeFlag {
                 host_path: Some(source),
                 ..Default::default()
             }]),
-            VolumeFlag::Persistent { name, .. } => Err(only_for_apps(&name)),
+            VolumeFlag::Persistent { name, .. } => Err(only_for_services(&name)),
             VolumeFlag::Messages(volumes) => Ok(volumes),
         }
     }

@@ -30,11 +30,11 @@ use crate::{flags, http, keys, lists};
   mesos admin masters add m4:5050                   add a master that runs with m4:5050 in its --masters
   mesos admin masters remove m1:5050                remove a master, running or not
   mesos admin masters add m3:5050                   add m3 again after its disk was replaced
-  mesos admin masters backup cluster.backup         save the registry, with all apps and jobs
+  mesos admin masters backup cluster.backup         save the registry, with all services and jobs
   mesos admin masters restore m1:5050 --from=cluster.backup --work_dir=/var/lib/mesos
                                               start a new group from a backup, after most disks were lost
   mesos admin masters diff                          show what the restored cluster would kill, replace and delete
-  mesos admin masters accept                        agree to that, and resume apps and jobs
+  mesos admin masters accept                        agree to that, and resume services and jobs
   mesos admin masters import --check --from=apache:5050
                                               list what would not carry over from an Apache Mesos cluster
   mesos admin masters import m1:5050 --from=apache:5050 --work_dir=/var/lib/mesos
@@ -59,7 +59,7 @@ struct MemberArgs {
     #[arg(value_name = "HOST:PORT", value_parser = flags::master)]
     changed: HostPort,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    change: ChangeFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
@@ -71,9 +71,9 @@ enum MastersCommand {
     Remove(MemberArgs),
     /// Transfer leadership to another master. Faster than a failover.
     Transfer(MemberArgs),
-    /// Save a backup of the running cluster's registry, with all apps and jobs.
+    /// Save a backup of the running cluster's registry, with all services and jobs.
     #[command(
-        after_help = "The file contains the secrets of apps and jobs, and gets mode 0600. It has no data of volumes.
+        after_help = "The file contains the secrets of services and jobs, and gets mode 0600. It has no data of volumes.
 For scheduled backups, start the masters with --backup_dir, which they must be able to write."
     )]
     Backup {
@@ -88,7 +88,7 @@ For scheduled backups, start the masters with --backup_dir, which they must be a
         #[command(flatten)]
         cluster: ClusterFlags,
     },
-    /// Accept a restore, so that the schedulers of apps and jobs resume.
+    /// Accept a restore, so that the schedulers of services and jobs resume.
     Accept {
         /// Accept although agents of the backup are missing, whose tasks and volumes cannot be compared.
         #[arg(long = "force")]
@@ -150,7 +150,7 @@ For scheduled backups, start the masters with --backup_dir, which they must be a
 }
 
 pub(crate) fn run(flags: MastersFlags, mesos: clap::Command) -> anyhow::Result<ExitCode> {
-    let (change, MemberArgs { changed, cluster }) = match flags.command {
+    let (verb, MemberArgs { changed, change }) = match flags.command {
         // The plain list queries each master directly, so that it can explain why there is no leader.
         None if flags.list.is_plain() => return list(flags.list.cluster.client()?.masters()),
         None => return lists::run(&lists::MASTERS, flags.list),
@@ -180,7 +180,9 @@ pub(crate) fn run(flags: MastersFlags, mesos: clap::Command) -> anyhow::Result<E
         Some(MastersCommand::Remove(master)) => ("remove", master),
         Some(MastersCommand::Transfer(master)) => ("transfer", master),
     };
-    list(&change_membership(&cluster, change, changed)?)
+    let object = if verb == "transfer" { "the leadership to" } else { "the master" };
+    change.confirm(&format!("{verb} {object} {changed}"), false)?;
+    list(&change_membership(change.cluster(), verb, changed)?)
 }
 
 fn restore(
@@ -243,7 +245,7 @@ fn print_next_steps(own: &HostPort, registry: &mesos_master::Registry) -> anyhow
     );
     if registry.pending_restore().is_some() {
         outln!(
-            "Tasks keep running, but no app or job is started or stopped until you have reviewed `mesos admin masters diff` \
+            "Tasks keep running, but no service or job is started or stopped until you have reviewed `mesos admin masters diff` \
              and run `mesos admin masters accept`"
         );
         if registry.has_accounts() {
@@ -266,12 +268,13 @@ mod tests {
             "add",
             "m4",
             "--master=m1,m2",
+            "--yes",
         ]);
         let flags = MastersFlags::from_arg_matches(&matches).unwrap();
-        let Some(MastersCommand::Add(MemberArgs { changed, cluster })) = flags.command else {
+        let Some(MastersCommand::Add(MemberArgs { changed, change })) = flags.command else {
             panic!("parsed as another change");
         };
-        let master = cluster.masters().unwrap();
+        let master = change.cluster().masters().unwrap();
         assert_eq!(
             (changed.to_string().as_str(), master.to_string().as_str()),
             ("m4:5050", "m1:5050,m2:5050")

@@ -28,9 +28,10 @@ use crate::output::{counted, outln};
 const AGENTS_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NOT_PENDING: &str = "no restore is pending";
-pub(super) const REVOCATIONS_LOST: &str = "Warning: accounts, passwords, tokens, team rights and nodes that were revoked \
+pub(super) const REVOCATIONS_LOST: &str = "Warning: accounts, passwords, tokens and team rights that were revoked \
     after the backup are valid again as soon as the master runs. Review `mesos admin accounts`, `mesos admin accounts tokens`, \
-    `mesos admin teams`, `mesos admin nodes` and `mesos admin nodes tokens`, and revoke them again. Secrets are also as in the backup: \
+    `mesos admin teams` and `mesos admin nodes tokens`, and revoke them again. Do the same with `mesos admin nodes` if this master's \
+    keys come from a copy: it knows only the removals before that copy. Secrets are also as in the backup: \
     set those that you have rotated since, and remove those that you have removed (`mesos secrets`).";
 
 /// The consequences of accepting the pending restore now.
@@ -93,7 +94,7 @@ pub(super) fn accept(flags: &ChangeFlags, force: bool) -> anyhow::Result<ExitCod
             bail!("the leader did not confirm; run this again: {}", response.body.trim());
         }
     }
-    outln!("accepted the restore; apps and jobs resume");
+    outln!("accepted the restore; services and jobs resume");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -126,7 +127,7 @@ impl Review {
         }
         for info in state.get_frameworks.iter().flat_map(|it| &it.frameworks).map(|it| &it.framework_info) {
             if let Some(id) = info.id.as_ref().filter(|id| !planned.contains(*id)) {
-                let detail = "the masters have no apps or jobs for it; its tasks are left running";
+                let detail = "the masters have no services or jobs for it; its tasks are left running";
                 differences.push(Consequence::Keep.of(format!("framework {} ({id})", info.name), detail));
             }
         }
@@ -143,7 +144,7 @@ impl Review {
         let source =
             self.taken_at.map_or("a copy of a registry".to_owned(), |at| format!("the backup of {at}"));
         outln!(
-            "Restored from {source}. Later changes to definitions, quotas, weights, drains and maintenance are lost."
+            "Restored from {source}. Later changes to specs, quotas, weights, drains and maintenance are lost."
         );
         if self.has_accounts {
             outln!("{REVOCATIONS_LOST}");

@@ -276,7 +276,7 @@ pub struct MasterRow<'a> {
     pub heard_secs_ago: Option<f64>,
 }
 
-/// A row of `/views/problems`: a condition that needs an operator. `/views/conditions` has the rows of apps,
+/// A row of `/views/problems`: a condition that needs an operator. `/views/conditions` has the rows of services,
 /// including conditions that are still too recent to be problems.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

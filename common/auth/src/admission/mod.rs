@@ -99,7 +99,7 @@ pub fn admit(permissions: &Permissions, role: &str, needs: &Needs) -> Result<(),
     }
 }
 
-/// Checks a workload against the users and privileges of the team `name`. This applies to a team's apps and jobs
+/// Checks a workload against the users and privileges of the team `name`. This applies to a team's services and jobs
 /// even if a cluster admin submits them, because members can change them.
 ///
 /// # Errors

@@ -13,7 +13,7 @@ use super::Directory;
 
 /// Takes the place of the team in the names of the cluster admins' secrets. It is not a valid team name.
 pub const CLUSTER_OWNER: &str = "_cluster";
-/// The roles that may use those secrets: the default roles of apps outside teams. No team can own them.
+/// The roles that may use those secrets: the default roles of services outside teams. No team can own them.
 const CLUSTER_ROLES: [&str; 2] = ["*", "marathon"];
 /// The maximum size of a value, in bytes.
 pub const VALUE_MAX: usize = 64 << 10;

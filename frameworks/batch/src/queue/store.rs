@@ -124,7 +124,7 @@ impl Queue {
         queue.load_patches(entries)?;
         for loaded in take_numbered::<Slot>(entries, SLOT_KEY) {
             let (id, mut slot, _) = loaded?;
-            let missing = || LoadError::MissingDefinition { key: format!("{SLOT_KEY}{id}") };
+            let missing = || LoadError::MissingSpec { key: format!("{SLOT_KEY}{id}") };
             // The previous leader may have sent the attempts.
             slot.has_passed_barrier |= !queue.jobs.get(&slot.job).ok_or_else(missing)?.stores_barrier();
             queue.insert_slot(id, slot);
@@ -139,7 +139,7 @@ impl Queue {
         let mut patches = take_numbered::<Patch>(entries, PATCH_KEY).collect::<Result<Vec<_>, _>>()?;
         patches.sort_by_key(|(number, ..)| *number);
         for (number, Patch { job, indices, tasks }, _) in patches {
-            let missing = || LoadError::MissingDefinition { key: format!("{PATCH_KEY}{number}") };
+            let missing = || LoadError::MissingSpec { key: format!("{PATCH_KEY}{number}") };
             self.jobs.get_mut(&job).ok_or_else(missing)?.tasks.replace(&indices, tasks);
             self.dirty.journals.entry(job).or_default().patches.push(number);
             self.dirty.last_patch = number;

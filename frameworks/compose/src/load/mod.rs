@@ -125,7 +125,7 @@ impl Project {
         Ok(Project { name, root, profiles, warnings })
     }
 
-    /// Returns the project's name as a segment of an app ID: `My_Shop` becomes `my-shop`.
+    /// Returns the project's name as a segment of a service ID: `My_Shop` becomes `my-shop`.
     pub fn name(&self) -> &str {
         &self.name
     }

@@ -13,7 +13,7 @@ use crate::node::Node;
 
 /// Where a cluster stores the secrets of a stack.
 ///
-/// A secret's name ends with a fingerprint of its value. A new value therefore changes the definitions that use it, and a
+/// A secret's name ends with a fingerprint of its value. A new value therefore changes the specs that use it, and a
 /// rollback returns to the old value.
 pub struct SecretStore {
     /// The start of the names, such as `eng/shop`. External secrets are looked up below its first segment.

@@ -82,6 +82,7 @@ impl Services {
             }
         }
         differences.extend(self.spare_replaced_instances(&running, inventory));
+        differences.extend(self.forget_replaced_instances(inventory));
 
         let mut by_service: BTreeMap<Option<PathId>, RunningTasks<'_>> = BTreeMap::new();
         for (instance, tasks) in running {
@@ -179,7 +180,7 @@ impl Services {
         let object = format!("volume {} on {}", volume.id, volume.host);
         let mut mounted = self.all.iter().flat_map(|(id, it)| self.named_volumes.of(id, it.latest_spec()));
         if state != VolumeState::Detached {
-            let advice = ", but no app mounts it; to use it, deploy the newer definition before you accept";
+            let advice = ", but no service mounts it; to use it, deploy the newer spec before you accept";
             let advice = if mounted.any(|it| it.id == volume.id) { "" } else { advice };
             Consequence::Adopt.of(object, format!("the named volume keeps its data{advice}"))
         } else if self.named_volumes.blocks_start(volume) {
@@ -273,12 +274,17 @@ impl Services {
         let Some(managed) = self.all.get_mut(id).filter(|it| self.unfinished.contains(&it.stack)) else {
             return;
         };
-        let template_ids: Vec<_> =
-            managed.instances.values().filter(|it| is_current(it, inventory)).map(|it| it.template_id).collect();
+        let template_ids: Vec<_> = managed
+            .instances
+            .values()
+            .filter(|it| is_current(it, inventory))
+            .map(|it| it.template_id)
+            .collect();
         if managed.fallback_version().is_some() && template_ids.iter().all(|it| *it == managed.template_id) {
             managed.rollout.healthy = None;
         }
-        if template_ids.is_empty() && (managed.latest_spec().may_change_data() || managed.target_spec().may_change_data())
+        if template_ids.is_empty()
+            && (managed.latest_spec().may_change_data() || managed.target_spec().may_change_data())
         {
             self.stacks.entry(managed.stack.clone()).and_modify(|it| it.note_changed_data(id));
             self.dirty.stacks.insert(managed.stack.clone());
@@ -393,6 +399,34 @@ impl Services {
         differences
     }
 
+    /// Forgets the other instances on missing agents if running instances have taken their place. Otherwise they would count as
+    /// running, and the scheduler would stop their replacements as surplus.
+    fn forget_replaced_instances(&mut self, inventory: &Inventory<'_>) -> Vec<Difference> {
+        let mut differences = Vec::new();
+        for (id, managed) in self.all.iter_mut().filter(|(_, it)| !it.is_global()) {
+            let counted =
+                || managed.instances.values().filter(|it| !it.is_waiting() && !it.is_being_killed());
+            let n_running = counted().filter(|it| is_current(it, inventory)).count();
+            let is_missing = |it: &&Instance| {
+                it.volumes.is_empty() && !inventory.agents.contains_key(it.agent_id.as_str())
+            };
+            let missing: Vec<_> = counted().filter(is_missing).map(|it| it.id.clone()).collect();
+            if n_running == 0 {
+                continue;
+            }
+            let n_replaced = (n_running + missing.len()).saturating_sub(managed.latest_spec().instances);
+            for instance in missing.iter().take(n_replaced).filter_map(|it| managed.instances.remove(it)) {
+                let object = format!("task {} on {}", instance.task_id(), instance.host);
+                let detail =
+                    format!("only if its agent returns with it; {id} has enough instances elsewhere");
+                differences.push(Consequence::Kill.of(object, detail));
+                self.owners.remove(&instance.id);
+                self.dirty.instances.insert(instance.id);
+            }
+        }
+        differences
+    }
+
     /// Applies what has happened to the stored instances since the backup.
     fn update_instances(
         &mut self,
@@ -459,7 +493,7 @@ fn describe(
 ) -> Vec<Difference> {
     let (wanted, version) = (turnover.wanted, managed.latest());
     let hold = managed.hold().filter(|_| managed.latest_template_id() == managed.template_id);
-    let definition = match (hold, managed.last_healthy()) {
+    let as_defined = match (hold, managed.last_healthy()) {
         (Some(Hold::Canaries(_)), Some(old)) => {
             format!("as defined at {old}, with its unpromoted canaries as defined at {version}")
         }
@@ -470,7 +504,7 @@ fn describe(
         target if managed.is_started && target != version => format!(
             "runs {id} as defined at {target}, and as defined at {version} only once the images and its dependencies are ready"
         ),
-        _ => format!("restarts with, or rolls back to, {id} {definition}"),
+        _ => format!("restarts with, or rolls back to, {id} {as_defined}"),
     };
     let end = match managed.schedule {
         Some(_) => "its run is not in the backup".to_owned(),
@@ -495,13 +529,15 @@ fn describe(
         }
         differences.push(Consequence::Replace.of(inventory.describe(task), detail));
     }
-    let object = format!("app {id}");
+    let object = format!("service {id}");
     if turnover.current > wanted {
         differences
             .push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", turnover.current)));
     } else if running.len() < wanted {
-        let mut detail = format!("scales from {} to {wanted}, {definition}", running.len());
-        if managed.latest_spec().template.restart.condition != Restart::Always && !managed.latest_spec().is_server() {
+        let mut detail = format!("scales from {} to {wanted}, {as_defined}", running.len());
+        if managed.latest_spec().template.restart.condition != Restart::Always
+            && !managed.latest_spec().is_server()
+        {
             detail += "; it runs once more even if it has completed since the backup";
         }
         differences.push(Consequence::Start.of(object, detail));

@@ -78,7 +78,7 @@ impl Services {
             } else if let Ok(id) = PathId::resolve(&key, &PathId::root()) {
                 let managed: ManagedService = serde_json::from_str(&value).map_err(wrong)?;
                 if managed.versions.is_empty() {
-                    return Err(LoadError::MissingDefinition { key });
+                    return Err(LoadError::MissingSpec { key });
                 }
                 services.index.insert(&id, &managed);
                 services.index.set_roles(&id, Some(&managed));
@@ -91,7 +91,7 @@ impl Services {
             }
         }
         if let Some((id, _)) = services.stacks.iter().find(|(_, it)| !it.is_complete()) {
-            return Err(LoadError::MissingDefinition { key: format!("{id}{STACK_SUFFIX}") });
+            return Err(LoadError::MissingSpec { key: format!("{id}{STACK_SUFFIX}") });
         }
         for StoredInstance { service, mut instance } in instances {
             instance.awaits_check = true;

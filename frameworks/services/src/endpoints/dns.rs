@@ -1,4 +1,4 @@
-//! An authoritative DNS server for app names (RFC 1035). It does not recurse, so resolvers should forward
+//! An authoritative DNS server for service names (RFC 1035). It does not recurse, so resolvers should forward
 //! only the `mesos` domain to it.
 
 use std::io;
@@ -28,7 +28,7 @@ const CONNECTIONS_MAX: usize = 64;
 /// The total time limit of a TCP connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A handle to a DNS server for app names. Until it knows any names, it responds with SERVFAIL so that clients try their
+/// A handle to a DNS server for service names. Until it knows any names, it responds with SERVFAIL so that clients try their
 /// next server.
 #[derive(Clone)]
 pub struct NameServer {

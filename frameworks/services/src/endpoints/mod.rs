@@ -24,10 +24,10 @@ use super::access::Audience;
 use super::core::{AssignedPort, Instance, ManagedService, Services, assigned_ports};
 use super::spec::{self, NetworkMode, PathId, ServiceSpec};
 
-/// An app with the addresses of its instances.
+/// A service with the addresses of its instances.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct AppEndpoints {
+pub(super) struct ServiceEndpoints {
     app: PathId,
     #[serde(skip)]
     audience: Audience,
@@ -58,12 +58,12 @@ struct Endpoints {
     agent: Option<IpAddr>,
     /// The container's IP address if it has its own, otherwise the agent's.
     address: Option<IpAddr>,
-    /// One socket address per port of the app.
+    /// One socket address per port of the service.
     endpoints: Box<[Option<SocketAddr>]>,
 }
 
-impl AppEndpoints {
-    fn of(id: &PathId, managed: &ManagedService) -> AppEndpoints {
+impl ServiceEndpoints {
+    fn of(id: &PathId, managed: &ManagedService) -> ServiceEndpoints {
         let port = |port: &spec::Port| Port {
             name: port.name.clone(),
             protocol: port.protocol.joined(),
@@ -71,7 +71,7 @@ impl AppEndpoints {
             labels: port.labels.clone(),
         };
         let instances = managed.instances.values().filter(|it| managed.is_published(it));
-        AppEndpoints {
+        ServiceEndpoints {
             app: id.clone(),
             audience: Audience::of([&**managed.latest_spec()]),
             labels: managed.latest_spec().template.labels.clone(),
@@ -80,8 +80,8 @@ impl AppEndpoints {
         }
     }
 
-    fn deleted(&self) -> AppEndpoints {
-        AppEndpoints {
+    fn deleted(&self) -> ServiceEndpoints {
+        ServiceEndpoints {
             app: self.app.clone(),
             audience: self.audience.clone(),
             labels: BTreeMap::new(),
@@ -91,7 +91,7 @@ impl AppEndpoints {
     }
 }
 
-/// `service` is the definition that the instance was launched with.
+/// `service` is the spec that the instance was launched with.
 fn endpoints(instance: &Instance, service: &ServiceSpec) -> Endpoints {
     let mut addresses = instance.task.iter().flat_map(|task| &task.addresses);
     let own = addresses.find_map(|address| address.ip.parse().ok());
@@ -116,10 +116,10 @@ fn endpoints(instance: &Instance, service: &ServiceSpec) -> Endpoints {
     }
 }
 
-/// The endpoints of all apps, and the subscribers to their changes.
+/// The endpoints of all services, and the subscribers to their changes.
 pub(super) struct EndpointDirectory {
-    apps: BTreeMap<PathId, Arc<AppEndpoints>>,
-    /// Apps whose endpoints may have changed since the last publication.
+    apps: BTreeMap<PathId, Arc<ServiceEndpoints>>,
+    /// Services whose endpoints may have changed since the last publication.
     changed: BTreeSet<PathId>,
     listeners: Vec<(BodyWriter, Permissions)>,
     /// A copy of the table, which is maintained only for a DNS server.
@@ -151,7 +151,7 @@ impl EndpointDirectory {
         self.names.get_or_insert_with(all).subscribe()
     }
 
-    /// Marks apps as changed. Returns true if the caller must schedule a `publish`, because none is pending.
+    /// Marks services as changed. Returns true if the caller must schedule a `publish`, because none is pending.
     pub(super) fn mark_changed(&mut self, changed: BTreeSet<PathId>) -> bool {
         let is_first = self.changed.is_empty() && !changed.is_empty();
         self.changed.extend(changed);
@@ -167,7 +167,7 @@ impl EndpointDirectory {
         let mut updates = Vec::new();
         for id in std::mem::take(&mut self.changed) {
             let managed = services.all.get(&id).filter(|managed| !managed.is_being_deleted);
-            let now = managed.map(|managed| Arc::new(AppEndpoints::of(&id, managed)));
+            let now = managed.map(|managed| Arc::new(ServiceEndpoints::of(&id, managed)));
             if self.apps.get(&id) == now.as_ref() {
                 continue;
             }
@@ -209,12 +209,12 @@ impl EndpointDirectory {
 }
 
 fn visible<'a>(
-    apps: impl IntoIterator<Item = &'a Arc<AppEndpoints>>,
+    apps: impl IntoIterator<Item = &'a Arc<ServiceEndpoints>>,
     client: &Permissions,
-) -> Vec<&'a AppEndpoints> {
+) -> Vec<&'a ServiceEndpoints> {
     apps.into_iter().map(|app| &**app).filter(|app| app.audience.includes(client)).collect()
 }
 
-fn event(apps: &[&AppEndpoints]) -> String {
+fn event(apps: &[&ServiceEndpoints]) -> String {
     format!("event: endpoints\ndata: {}\n\n", serde_json::to_string(apps).unwrap_or_default())
 }

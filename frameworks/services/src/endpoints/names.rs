@@ -1,4 +1,4 @@
-//! DNS names of apps, following Mesos-DNS: `/shop/web` is `web-shop.marathon.mesos`.
+//! DNS names of services, following Mesos-DNS: `/shop/web` is `web-shop.marathon.mesos`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,18 +7,18 @@ use std::sync::Arc;
 use mesos_discovery::{Instance, Port, ServiceTable};
 
 /// The ID and the addresses of a service.
-type App = (String, Arc<mesos_discovery::Service>);
+type NamedService = (String, Arc<mesos_discovery::Service>);
 
-/// Apps by DNS name. Different paths can map to the same name.
+/// Services by DNS name. Different paths can map to the same name.
 #[derive(Clone, Default)]
-pub(crate) struct Names(Arc<BTreeMap<String, Vec<App>>>);
+pub(crate) struct Names(Arc<BTreeMap<String, Vec<NamedService>>>);
 
 /// The records that a name resolves to.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Records {
     Addresses(Vec<IpAddr>),
     /// SRV records: ports, each with the name and address of its host or container.
-    Services(Vec<Service>),
+    Services(Vec<NamedService>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -45,11 +45,11 @@ impl Names {
     ) {
         for id in changed {
             let (names, label) = (Arc::make_mut(&mut self.0), dns_label(id));
-            let mut apps = names.remove(&label).unwrap_or_default();
-            apps.retain(|(other, _)| other != id);
-            apps.extend(table.services.get(id).map(|it| (id.clone(), Arc::new(it.clone()))));
-            if !apps.is_empty() {
-                names.insert(label, apps);
+            let mut services = names.remove(&label).unwrap_or_default();
+            services.retain(|(other, _)| other != id);
+            services.extend(table.services.get(id).map(|it| (id.clone(), Arc::new(it.clone()))));
+            if !services.is_empty() {
+                names.insert(label, services);
             }
         }
     }
@@ -67,42 +67,44 @@ impl Names {
             _ => return None,
         };
         match labels {
-            [port, app, protocol @ ("_tcp" | "_udp")] => {
-                self.services(app, protocol, Some(port.strip_prefix('_')?), is_agent)
+            [port, service, protocol @ ("_tcp" | "_udp")] => {
+                self.services(service, protocol, Some(port.strip_prefix('_')?), is_agent)
             }
-            [app, protocol @ ("_tcp" | "_udp")] => self.services(app, protocol, None, is_agent),
+            [service, protocol @ ("_tcp" | "_udp")] => self.services(service, protocol, None, is_agent),
             _ => self.addresses(labels, is_agent),
         }
     }
 
     fn addresses(&self, labels: &[&str], is_agent: bool) -> Option<Records> {
         let address = |it: &Instance| if is_agent { it.agent_ip } else { it.address };
-        if let [id, app @ ..] = labels
-            && let Some(apps) = self.0.get(&app.join("-"))
-            && let Some(instance) =
-                apps.iter().flat_map(|(_, app)| app.instances.values()).find(|it| short_id(it) == *id)
+        if let [id, service @ ..] = labels
+            && let Some(services) = self.0.get(&service.join("-"))
+            && let Some(instance) = services
+                .iter()
+                .flat_map(|(_, service)| service.instances.values())
+                .find(|it| short_id(it) == *id)
         {
             return Some(Records::Addresses(address(instance).into_iter().collect()));
         }
-        let apps = self.0.get(&labels.join("-"))?;
+        let services = self.0.get(&labels.join("-"))?;
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
-        for instance in apps.iter().flat_map(|(_, app)| app.published_instances()) {
+        for instance in services.iter().flat_map(|(_, service)| service.published_instances()) {
             found.extend(address(instance).filter(|address| seen.insert(*address)));
         }
         Some(Records::Addresses(found))
     }
 
-    fn services(&self, app: &str, protocol: &str, port: Option<&str>, is_agent: bool) -> Option<Records> {
-        let name = app.strip_prefix('_')?;
+    fn services(&self, service: &str, protocol: &str, port: Option<&str>, is_agent: bool) -> Option<Records> {
+        let name = service.strip_prefix('_')?;
         let mut found = Vec::new();
-        for (_, app) in self.0.get(name)? {
+        for (_, service) in self.0.get(name)? {
             let is_wanted = |it: &Port| {
                 it.protocols.iter().any(|it| it.to_string() == protocol[1..])
                     && port
                         .is_none_or(|port| it.name.as_deref().is_some_and(|it| it.eq_ignore_ascii_case(port)))
             };
-            for instance in app.published_instances() {
-                let ports = app.ports.iter().zip(&instance.endpoints).filter(|(port, _)| is_wanted(port));
+            for instance in service.published_instances() {
+                let ports = service.ports.iter().zip(&instance.endpoints).filter(|(port, _)| is_wanted(port));
                 for at in ports.filter_map(|(_, at)| *at) {
                     let is_on_agent = Some(at.ip()) == instance.agent_ip;
                     if is_agent && !is_on_agent {
@@ -145,12 +147,13 @@ pub(super) mod tests {
             name: Some(name.to_owned()),
             protocols: protocols.to_vec(),
         };
-        let app = mesos_discovery::Service {
+        let service = mesos_discovery::Service {
             ports: vec![port("http", &[Tcp]), port("gossip", &[Udp, Tcp])],
             instances: (1..=n_healthy + 1).map(|n| (n.to_string(), instance(n, n <= n_healthy))).collect(),
             ..Default::default()
         };
-        let table = ServiceTable { services: [("/50/cluster".to_owned(), app)].into(), ..Default::default() };
+        let table =
+            ServiceTable { services: [("/50/cluster".to_owned(), service)].into(), ..Default::default() };
         let mut names = Names::default();
         names.refresh(&table, table.services.keys());
         names

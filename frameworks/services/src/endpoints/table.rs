@@ -155,8 +155,8 @@ fn has_had_routes(stack: &Stack) -> bool {
 
 fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<PublishedPort>) -> table::Service {
     // The names exist before a deployment reaches the service, because other services resolve them when they start.
-    let definitions = [&**managed.latest_spec()].into_iter().chain(managed.live_specs());
-    let networks: Vec<_> = definitions.map(|it| &it.template.network).collect();
+    let specs = [&**managed.latest_spec()].into_iter().chain(managed.live_specs());
+    let networks: Vec<_> = specs.map(|it| &it.template.network).collect();
     let mut memberships: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (network, aliases) in
         managed.live_specs().chain([&**managed.latest_spec()]).flat_map(|it| it.networks(id))

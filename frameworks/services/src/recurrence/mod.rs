@@ -14,7 +14,7 @@ const TEXT_MAX: usize = 512;
 /// The maximum number of UTC offset transitions to search across for the next cron match.
 const TRANSITIONS_MAX: usize = 512;
 
-/// The times at which an app runs: a cron expression in an IANA time zone. See crontab(5).
+/// The times at which a service runs: a cron expression in an IANA time zone. See crontab(5).
 pub struct Recurrence {
     cron: Cron,
     zone: TimeZone,

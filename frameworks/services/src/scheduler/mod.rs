@@ -67,8 +67,8 @@ pub struct ServiceScheduler {
     clock: StepDetector,
     is_wake_scheduled: bool,
     is_search_scheduled: bool,
-/// The offer constraints as last sent to the master.
-constraints: OfferConstraints,
+    /// The offer constraints as last sent to the master.
+    constraints: OfferConstraints,
     pub(super) directory: EndpointDirectory,
     /// Whether an update of the service table is in flight, or scheduled.
     pub(super) is_syncing: bool,
@@ -129,7 +129,7 @@ impl Hosted for ServiceScheduler {
             clock: StepDetector::default(),
             is_wake_scheduled: false,
             is_search_scheduled: false,
-constraints: OfferConstraints::default(),
+            constraints: OfferConstraints::default(),
             checks: health::Checks::default(),
             gauges: GaugeSet::default(),
         })
@@ -257,9 +257,9 @@ impl Scheduler for ServiceScheduler {
         self.directory.table.begin(calls.uuid().as_u64_pair().0);
         self.services.set_salt(calls.uuid());
         if self.is_embedded() {
-self.services.await_report();
-}
-self.services.resume(now);
+            self.services.await_report();
+        }
+        self.services.resume(now);
         self.after_change(calls);
         calls.after(TICK, Self::tick);
         calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
@@ -356,7 +356,7 @@ self.services.resume(now);
 
     fn error(&mut self, calls: &mut Calls<'_>, message: &str) {
         tracing::error!(message, "the master rejected the services scheduler");
-        // The next start registers a new framework with the same apps.
+        // The next start registers a new framework with the same services.
         if message == "Framework has been removed" {
             self.pending_writes.set_framework_id(None);
             PendingWrites::write(self, calls);
@@ -451,7 +451,9 @@ impl ServiceScheduler {
         if has_accounts && !self.is_held() {
             let anonymous = &self.anonymous;
             self.services.revoke_commands(
-                |account, id| anonymous.of_principal(Some(account)).allow(Action::DeployService, Some(id.as_str())),
+                |account, id| {
+                    anonymous.of_principal(Some(account)).allow(Action::DeployService, Some(id.as_str()))
+                },
                 now,
             );
         }

@@ -54,7 +54,7 @@ pub use update::{Capacity, FailureAction, RolloutPolicy, UpdatePolicy};
 /// Free-form metadata as key-value pairs.
 pub type Labels = BTreeMap<String, String>;
 
-/// The wanted state of one service. Only a change of `template` or `mode` replaces its instances.
+/// The spec of one service. Only a change of `template` or `mode` replaces its instances.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceSpec {

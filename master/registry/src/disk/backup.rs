@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mesos_auth::directory::Directory;
 use mesos_detector::Lineage;
 use prost::Message as _;
 use sha2::{Digest, Sha256};
@@ -37,7 +38,7 @@ struct Contents {
     image: Image,
 }
 
-/// The replicated state at one log index. It includes the secrets in the definitions of apps and jobs.
+/// The replicated state at one log index. It includes the secrets in the specs of services and jobs.
 pub struct Backup {
     /// The leader's wall clock, in milliseconds since the Unix epoch.
     pub taken_at_ms: u64,
@@ -51,6 +52,11 @@ impl Backup {
     /// The registry as of [`index`](Self::index).
     pub fn registry(&self) -> &Registry {
         &self.state.registry
+    }
+
+    /// The accounts, teams and nodes in the backup.
+    pub fn directory(&self) -> Arc<Directory> {
+        self.state.registry.directory.clone()
     }
 
     /// The lineage of the masters that took the backup.

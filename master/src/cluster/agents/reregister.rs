@@ -78,6 +78,7 @@ impl Cluster {
         if !self.may_agent_register(from, info) || self.displaces_leased_tasks(from, Some(&id)) {
             return;
         }
+        self.agents.record_allocated_ids(message.allocated_ids);
         if !self.claim_id(&id, info, from, message.last_registration.as_ref(), message.epoch.as_ref())
             || self.is_second_agent_of_node(from)
         {
@@ -193,7 +194,7 @@ impl Cluster {
         }
         for completed in message.completed_frameworks {
             let Some(framework_id) = completed.framework_info.id.clone() else { continue };
-            if self.frameworks.get(&framework_id).is_none() && self.owners.has_definitions(&framework_id) {
+            if self.frameworks.get(&framework_id).is_none() && self.owners.has_specs(&framework_id) {
                 self.recover_framework(&framework_id, completed.framework_info);
             }
             let Some(framework) = self.frameworks.get(&framework_id) else {

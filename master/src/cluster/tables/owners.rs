@@ -23,20 +23,20 @@ pub(crate) struct Owners {
     stored: BTreeMap<FrameworkId, FrameworkOwner>,
     pending: BTreeMap<u64, (FrameworkId, Subscription)>,
     next_ticket: u64,
-    /// The frameworks that owned apps in the store when this master took over.
-    with_definitions: BTreeSet<FrameworkId>,
+    /// The frameworks that owned services in the store when this master took over.
+    with_specs: BTreeSet<FrameworkId>,
 }
 
 impl Owners {
     pub(crate) fn recover(registry: &Registry) -> Owners {
         let stored = registry.owners().map(|it| (it.id.clone(), it.clone())).collect();
         let schedulers = registry.stores().filter_map(|(_, store)| stored_scheduler(store));
-        Owners { stored, with_definitions: schedulers.collect(), ..Owners::default() }
+        Owners { stored, with_specs: schedulers.collect(), ..Owners::default() }
     }
 
     /// Returns true if the framework is expected to subscribe even if it has no running task.
-    pub(crate) fn has_definitions(&self, id: &FrameworkId) -> bool {
-        self.with_definitions.contains(id)
+    pub(crate) fn has_specs(&self, id: &FrameworkId) -> bool {
+        self.with_specs.contains(id)
     }
 
     pub(crate) fn get(&self, id: &FrameworkId) -> Option<&FrameworkOwner> {
@@ -71,7 +71,7 @@ impl Owners {
 
     /// Forgets a framework. Returns whether the registry has its owner.
     pub(crate) fn remove(&mut self, id: &FrameworkId) -> bool {
-        self.with_definitions.remove(id);
+        self.with_specs.remove(id);
         self.stored.remove(id).is_some()
     }
 

@@ -1,4 +1,4 @@
-//! The problems that schedulers report about apps, and the absence of those schedulers.
+//! The problems that schedulers report about services, and the absence of those schedulers.
 
 use std::cell::LazyCell;
 
@@ -12,7 +12,7 @@ use crate::stored_services::{has_scheduler, has_unscheduled_services, stored_sch
 
 /// Seconds after an election within which the schedulers are expected to subscribe.
 const SUBSCRIBE_SECS: f64 = 8.0;
-/// The workloads of the scheduler of apps.
+/// The workloads of the scheduler of services.
 const SERVICES: &str = "services";
 /// The label that the scheduler of services puts on its reservations.
 const INSTANCE_LABEL: &str = "service_instance";
@@ -27,7 +27,7 @@ pub(in crate::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
         let Some(framework) = snapshot.frameworks.get(id).filter(|it| it.is_connected()) else { continue };
         for (reported, since) in report.problems.iter() {
             let user = reported.user.as_deref().unwrap_or(&framework.info.user);
-            if snapshot.permissions.allow_owned(Action::ViewTask, Some(user), team_of(&reported.app)) {
+            if snapshot.permissions.allow_owned(Action::ViewTask, Some(user), team_of(&reported.service)) {
                 let mut problem = describe(reported, id, seen.unix_secs(*since));
                 if let Some(needs) = reported.needs {
                     let quota = reported
@@ -56,16 +56,16 @@ pub(in crate::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
     problems
 }
 
-/// Returns `eng` for the app `/eng/web`.
-fn team_of(app: &str) -> Option<&str> {
-    Some(app.strip_prefix('/')?.split_once('/')?.0)
+/// Returns `eng` for the service `/eng/web`.
+fn team_of(service: &str) -> Option<&str> {
+    Some(service.strip_prefix('/')?.split_once('/')?.0)
 }
 
 fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> Problem {
-    let WorkloadProblem { app, condition, summary, .. } = reported;
+    let WorkloadProblem { service, condition, summary, .. } = reported;
     let segment = |id: &str| id.replace('%', "%25").replace('/', "%2F").replace('?', "%3F");
     Problem {
-        key: format!("{} {app}", condition.name()),
+        key: format!("{} {service}", condition.name()),
         state: match condition {
             Condition::Crashing
             | Condition::CheckFailing
@@ -77,16 +77,16 @@ fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> 
             | Condition::DeploymentStuck
             | Condition::VolumeDetached => "warning",
         },
-        what: format!("Service {app} {summary}"),
+        what: format!("Service {service} {summary}"),
         detail: reported.detail.clone(),
         since: Some(reported.happened_at.unwrap_or(since)),
         happened: reported.happened_at.is_some(),
         min_age_secs: reported.grace_secs as f64,
-        link: format!("#/services/{}", segment(app)),
+        link: format!("#/services/{}", segment(service)),
         see: "Service",
-        command: format!("mesos why {}", shell_word(app)),
+        command: format!("mesos why {}", shell_word(service)),
         kind: Kind::Workload(*condition),
-        service: Some(app.clone()),
+        service: Some(service.clone()),
         task: reported.task_id.clone().map(|task| (framework.clone(), task)),
     }
 }
@@ -143,7 +143,7 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
     problems
 }
 
-/// Reports volumes of apps that neither the registry nor a connected scheduler accounts for.
+/// Reports volumes of services that neither the registry nor a connected scheduler accounts for.
 fn unknown_volumes(seen: &ViewSnapshot) -> Option<Problem> {
     let snapshot = &seen.snapshot;
     let known = &snapshot.whole.as_ref().unwrap_or(snapshot).frameworks;
@@ -161,8 +161,9 @@ fn unknown_volumes(seen: &ViewSnapshot) -> Option<Problem> {
     has_volumes.then(|| Problem {
         key: "unknown volumes".to_owned(),
         state: "failed",
-        what: "The registry has no apps, but agents hold volumes of apps".to_owned(),
-        detail: "check the masters' --work_dir; an app that is deployed again gets empty volumes".to_owned(),
+        what: "The registry has no services, but agents hold volumes of services".to_owned(),
+        detail: "check the masters' --work_dir; a service that is deployed again gets empty volumes"
+            .to_owned(),
         link: "#/agents".to_owned(),
         see: "Agents",
         command: "mesos volumes".to_owned(),

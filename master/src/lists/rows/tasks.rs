@@ -10,7 +10,7 @@ use crate::Framework;
 use crate::Snapshot;
 use crate::TaskRecord;
 use crate::lists::value::{Row, Value, columns, non_empty, time};
-use crate::owner::{app_of, is_forged};
+use crate::owner::{is_forged, service_of};
 
 #[derive(Clone, Copy)]
 pub(crate) struct TaskRow<'a> {
@@ -99,7 +99,7 @@ impl<'a> Row<'a> for TaskRow<'a> {
     columns!(row => views::TaskRow<'a> {
         id: Text = Cow::from(row.task.task_id.as_str());
         name: Text = non_empty(&row.task.brief().name);
-        service: Text = app_of(row.task.task_id.as_str()).filter(|_| !row.is_forged()).map(Cow::from);
+        service: Text = service_of(row.task.task_id.as_str()).filter(|_| !row.is_forged()).map(Cow::from);
         state: Text = Cow::from(if row.is_disconnected() { "disconnected" } else { state_name(row.task.state()) });
         since: Time = time(row.task.brief().since);
         started: Time = time(row.task.brief().started);

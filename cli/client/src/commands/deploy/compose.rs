@@ -174,7 +174,7 @@ fn secret_store(client: &Client, path: &str) -> anyhow::Result<Option<SecretStor
     Ok(Some(SecretStore { prefix, fingerprint_key }))
 }
 
-/// Stores the stack's secrets. Running apps are not affected, because each value has its own name.
+/// Stores the stack's secrets. Running services are not affected, because each value has its own name.
 pub(super) fn store_secrets(stack: &Stack, client: &Client) -> anyhow::Result<()> {
     for (name, value) in &stack.secrets {
         client.request("POST", &format!("/secrets/{name}"), &SetSecret::new(value))?;

@@ -1,4 +1,4 @@
-//! `mesos deploy`: creates or updates apps from Compose files or Marathon's JSON.
+//! `mesos deploy`: creates or updates services from Compose files or Marathon's JSON.
 
 mod build;
 mod compose;
@@ -33,7 +33,7 @@ use crate::output::counted;
   mesos deploy shop/                         a directory's Compose file, or else all of its JSON files
 
 Applies the files as the next revision of their stack (docs/rollbacks.md), and waits until that has ended. Exits with 0 if it is good
-or its canaries await promotion, 1 if it has failed or a service is down, 2 if a definition is invalid, 6 if another revision takes its place, 7 if it takes longer than --timeout, and 8 if
+or its canaries await promotion, 1 if it has failed or a service is down, 2 if a spec is invalid, 6 if another revision takes its place, 7 if it takes longer than --timeout, and 8 if
 --dry-run would change something. The scheduler continues after a timeout.")]
 pub(crate) struct DeployFlags {
     /// Compose or JSON files, or directories of them. Use `-` for stdin. Defaults to the Compose file of the current directory.

@@ -11,7 +11,7 @@ use crate::error::CommandError;
 use crate::task_flags::{RateFlags, TaskFlags};
 
 #[derive(Args, Debug, Clone, Default, PartialEq)]
-pub(crate) struct DefinitionFlags {
+pub(crate) struct SpecFlags {
     /// Docker or OCI image to run, e.g. nginx:1.
     #[arg(long = "image", value_name = "NAME")]
     image: Option<String>,
@@ -90,10 +90,10 @@ fn pair(text: &str) -> Result<(String, String), FlagError> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-impl DefinitionFlags {
+impl SpecFlags {
     /// Whether no flag is given.
     pub(crate) fn is_empty(&self) -> bool {
-        *self == DefinitionFlags::default()
+        *self == SpecFlags::default()
     }
 
     pub(crate) fn command(&self) -> &[String] {
@@ -228,10 +228,10 @@ mod tests {
     #[derive(Parser)]
     struct Line {
         #[command(flatten)]
-        flags: DefinitionFlags,
+        flags: SpecFlags,
     }
 
-    fn flags(words: &[&str]) -> DefinitionFlags {
+    fn flags(words: &[&str]) -> SpecFlags {
         Line::parse_from(std::iter::once("test").chain(words.iter().copied())).flags
     }
 

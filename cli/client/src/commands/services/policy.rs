@@ -1,4 +1,4 @@
-//! Flags for an app's update policy.
+//! Flags for a service's update policy.
 
 use std::time::Duration;
 

@@ -40,8 +40,8 @@ impl FromStr for PublishFlag {
     }
 }
 
-/// Replaces the published ports of an app, and declares the targets that the app lacks. Without a target, the nth flag
-/// publishes the app's nth port.
+/// Replaces the published ports of a service, and declares the targets that the service lacks. Without a target, the nth flag
+/// publishes the service's nth port.
 pub(super) fn publish(flags: &[PublishFlag], network: &mut Network) -> Result<(), CommandError> {
     let (is_host, ports) = (network.mode == NetworkMode::Host, &mut network.ports);
     ports.iter_mut().for_each(|it| it.published.clear());

@@ -1,6 +1,7 @@
 //! Validates and applies changes to teams.
 
 use libprocess::quoted;
+use mesos_api::internal::AllocatedIds;
 use mesos_api::team_ids::TeamIds;
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,7 @@ const TEAMS_SKIPPED: u32 = 256;
 /// More UIDs than a cluster is expected to allocate between two backups.
 const UIDS_SKIPPED: u32 = 100_000;
 
-/// The role in which the services scheduler keeps the volumes of apps that are in no team.
+/// The role in which the services scheduler keeps the volumes of services that are in no team.
 const ROLE_OF_VOLUMES: &str = "marathon";
 
 /// The body of `POST /teams/NAME`.
@@ -183,10 +184,29 @@ impl Directory {
     }
 
     /// Skips the UIDs and [`TeamIds`] that may have been allocated since this directory was backed up, because they still own
-    /// files on the agents. Skips at most half of those that are left, so that a restore never uses them up.
+    /// files on agents that may not report them in time. Skips at most half of those that are left, so that a restore never uses them up.
     pub fn skip_ids_after_restore(&mut self) {
         self.n_teams_added += TEAMS_SKIPPED.min(TeamIds::RANGES.saturating_sub(self.n_teams_added) / 2);
         self.n_uids_allocated += UIDS_SKIPPED.min(UIDS_MAX.saturating_sub(self.n_uids_allocated) / 2);
+    }
+
+    /// How many [`TeamIds`] and UIDs are used up.
+    pub fn allocated_ids(&self) -> AllocatedIds {
+        AllocatedIds { n_teams: self.n_teams_added, n_uids: self.n_uids_allocated }
+    }
+
+    /// Returns what is used up, given the IDs that the agents have `reported`. A stolen agent cannot claim them all.
+    pub fn allocated_ids_with(&self, reported: AllocatedIds) -> AllocatedIds {
+        self.allocated_ids().union(AllocatedIds {
+            n_teams: reported.n_teams.min(TeamIds::RANGES - TEAMS_MAX as u32),
+            n_uids: reported.n_uids.min(UIDS_MAX / 2),
+        })
+    }
+
+    /// Skips the IDs that the agents have `reported`. They were allocated in a history that a restore has lost.
+    pub fn skip_reported_ids(&mut self, reported: AllocatedIds) {
+        let AllocatedIds { n_teams, n_uids } = self.allocated_ids_with(reported);
+        (self.n_teams_added, self.n_uids_allocated) = (n_teams, n_uids);
     }
 
     /// A new member gets a UID.
@@ -236,7 +256,7 @@ pub(crate) fn is_allocated_uid(user: &str) -> bool {
     user.parse().is_ok_and(|uid| (FIRST_UID..1 << 31).contains(&uid))
 }
 
-/// Validates a team's name, which is also a role, a DNS label, and the first part of app IDs and job names.
+/// Validates a team's name, which is also a role, a DNS label, and the first part of service IDs and job names.
 ///
 /// # Errors
 ///
@@ -298,6 +318,22 @@ mod tests {
         directory.skip_ids_after_restore();
         directory.change_team("eng", &add(&[])).unwrap();
         assert!(is_allocated_uid(&directory.teams["eng"].users[0]));
+    }
+
+    #[test]
+    fn a_second_restore_of_one_backup_skips_the_ids_that_the_agents_report() {
+        let restore_and_add = |reported| {
+            let mut directory = Directory::default();
+            directory.skip_ids_after_restore();
+            directory.skip_reported_ids(reported);
+            directory.change_team("eng", &add(&[])).unwrap();
+            (directory.allocated_ids(), directory.teams.remove("eng").unwrap())
+        };
+        let (reported, first) = restore_and_add(AllocatedIds::default());
+        let (_, second) = restore_and_add(reported);
+        assert!(second.number != first.number && second.users != first.users);
+        let (_, after_a_lie) = restore_and_add(AllocatedIds { n_teams: u32::MAX, n_uids: u32::MAX });
+        assert!(is_allocated_uid(&after_a_lie.users[0]));
     }
 
     #[test]

@@ -58,9 +58,12 @@ pub(crate) struct Stack {
     last_good: Option<u64>,
     /// A service that may have changed data since the last good revision.
     changed_data: Option<PathId>,
+    /// The account whose one-off command this stack is. Any other stack belongs to its team.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    command_of: Option<String>,
 }
 
-/// The wanted state of a stack.
+/// The specs of a stack's services.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Revision {
     pub(crate) number: u64,

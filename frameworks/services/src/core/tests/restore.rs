@@ -258,6 +258,24 @@ fn an_app_that_left_a_gone_agent_after_the_backup_stays_on_its_new_volume() {
 }
 
 #[test]
+fn the_replacement_of_an_instance_on_a_dead_agent_keeps_running() {
+    let mut world = ServicesFixture::new(&["a", "dead"]);
+    world.unreachable_agents.insert("a".to_owned());
+    deploy(&mut world, json!([{"id": "/web", "cmd": "web", "instances": 2}]));
+    let (backup, lost) = (world.stored.clone(), world.task_ids());
+    world.unreachable_agents = ["dead".to_owned()].into();
+    lost.iter().for_each(|task| world.send_status(task, TaskState::TaskGoneByOperator));
+    world.settle();
+    let replacements = world.task_ids();
+    world.stored = backup;
+    let listed = differences(&mut world);
+    assert!(listed.len() == 2 && listed.iter().all(|it| it.object.ends_with(" on dead")), "{listed:?}");
+    world.restart();
+    world.settle();
+    assert_eq!((replacements.len(), world.task_ids()), (2, replacements));
+}
+
+#[test]
 fn an_instance_follows_its_volume_to_an_agent_id_that_is_newer_than_the_backup() {
     let mut world = ServicesFixture::new(&["old"]);
     deploy(&mut world, json!([database("a", 1)]));
@@ -298,7 +316,7 @@ fn a_return_to_an_older_named_volume_is_listed() {
         differences(world).into_iter().find(|it| it.consequence == Replace).unwrap().detail
     };
     let is_unused =
-        |it: &Difference| it.object.contains("shop#new#") && it.detail.contains("no app mounts it");
+        |it: &Difference| it.object.contains("shop#new#") && it.detail.contains("no service mounts it");
     assert!(differences(&mut world).iter().any(is_unused));
     let detail = replacement(&mut world);
     assert!(
@@ -332,7 +350,9 @@ fn a_migration_that_waits_for_its_database_is_listed() {
     world.send_status(&migration, TaskState::TaskFinished);
     assert_eq!(compare(&mut world), []);
     world.update(stack("v2")).unwrap();
-    assert!(differences(&mut world).iter().any(|it| it.consequence == Start && it.object == "app /migrate"));
+    assert!(
+        differences(&mut world).iter().any(|it| it.consequence == Start && it.object == "service /migrate")
+    );
 }
 
 #[test]

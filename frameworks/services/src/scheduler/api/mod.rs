@@ -62,7 +62,7 @@ impl ApiError {
         ApiError { code: Some(ErrorCode::AlreadyExists), ..ApiError::new(409, message) }
     }
 
-    /// Prefixes the paths of all validation errors with `outer`, for a nested definition.
+    /// Prefixes the paths of all validation errors with `outer`, for a nested spec.
     fn within(self, outer: &str) -> ApiError {
         ApiError { body: self.body.within(outer), ..self }
     }

@@ -60,9 +60,9 @@ impl Call<'_, '_> {
         filter.check(COLUMNS, None).map_err(refuse)?;
         let order =
             sort_order(if of("sort").is_empty() { "id" } else { of("sort") }, COLUMNS).map_err(refuse)?;
-        let apps = self.visible().filter(|(_, managed)| !managed.is_being_deleted);
+        let services = self.visible().filter(|(_, managed)| !managed.is_being_deleted);
         let (mut total, mut rows) = (0, Vec::new());
-        for (id, managed) in apps {
+        for (id, managed) in services {
             total += 1;
             let row = serde_json::to_value(row(self.scheduler, id, managed, self.now));
             let Ok(Value::Object(row)) = row else { continue };
