@@ -66,7 +66,7 @@ impl Call<'_, '_> {
 
     /// Runs the admission check. Scaling down is exempt, so that a team can stop what it may no longer launch.
     pub(super) fn admit(&self, id: &PathId, new: &ServiceSpec) -> Result<(), ApiError> {
-        let old = self.scheduler.services.all.get(id).map(ManagedService::service);
+        let old = self.scheduler.services.all.get(id).map(ManagedService::latest_spec);
         if old.is_some_and(|old| new.instances < old.instances && old.has_same_access(new)) {
             return Ok(());
         }
