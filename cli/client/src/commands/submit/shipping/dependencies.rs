@@ -32,8 +32,15 @@ impl Inherited {
         let mut lineages = BTreeMap::<JobId, IndexSet>::new();
         for JobView { job, .. } in ancestors(queue, spec, root)? {
             let mut follows = IndexSet::default();
-            for lineage in parents(&job.spec).iter().filter_map(|it| lineages.get(&it.id)) {
-                follows.insert_all(lineage);
+            for parent in parents(&job.spec) {
+                // An ID that no job has may be the raw ID of an array's task.
+                let id = match lineages.contains_key(&parent.id) {
+                    true => Some(parent.id),
+                    false => queue.find(parent)?.map(|it| it.job.id),
+                };
+                if let Some(lineage) = id.and_then(|it| lineages.get(&it)) {
+                    follows.insert_all(lineage);
+                }
             }
             let lineage = lineages.entry(job.id).or_insert(follows.clone());
             let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id != 0 && !it.outputs.is_empty())
