@@ -53,6 +53,11 @@ impl Layout {
         self.meta().join("tasks.log")
     }
 
+    /// The IDs that may own files on this machine. It outlives the agent's ID, as volumes do.
+    pub fn allocated_ids(&self) -> PathBuf {
+        self.meta().join("allocated_ids")
+    }
+
     /// The lineage of the masters, if their registry was restored from a backup.
     pub fn lineage(&self) -> PathBuf {
         self.meta().join("lineage")

@@ -7,16 +7,21 @@
 use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Upid};
 use mesos_api::internal::{
-    AcknowledgementBatchMessage, CancelDrainMessage, DrainSlaveMessage, FrameworkToExecutorMessage,
-    KillTaskMessage, RunTaskGroupMessage, RunTaskMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage,
-    ShutdownMessage, StatusUpdateAcknowledgementMessage, UpdateFrameworkMessage,
+    AcknowledgementBatchMessage, AllocatedIds, CancelDrainMessage, DrainSlaveMessage,
+    FrameworkToExecutorMessage, KillTaskMessage, RunTaskGroupMessage, RunTaskMessage,
+    ShutdownExecutorMessage, ShutdownFrameworkMessage, ShutdownMessage, StatusUpdateAcknowledgementMessage,
+    UpdateFrameworkMessage,
 };
 use mesos_api::v1::FrameworkId;
-use mesos_checkpoint::journal;
+use mesos_checkpoint::{Write, journal};
 
 use super::{Agent, AgentState};
 use crate::status_updates::TaskKey;
 use crate::workload::RunTask;
+
+/// What the operator of an agent that was marked gone can do.
+const AFTER_GONE: &str = "Its tasks are killed, and its ID is given up. Start it again (`mesos admin nodes start`) to register \
+                          as a new agent, or take the machine out with `mesos admin nodes leave`";
 
 /// Returns the PID of a framework's driver. For an HTTP framework, Apache's master sends the null PID `@0.0.0.0:0`.
 fn driver_pid(pid: Option<String>) -> Option<String> {
@@ -28,6 +33,7 @@ impl Agent {
         if !self.admit_from_master(from, "run task", ctx) || self.state == AgentState::Terminating {
             return;
         }
+        self.checkpoint_allocated_ids(message.allocated_ids);
         let mut framework = message.framework;
         framework.id = framework.id.or(message.framework_id);
         let run = RunTask {
@@ -42,6 +48,16 @@ impl Agent {
         self.incoming.push_back(run);
         if self.incoming.len() == 1 {
             ctx.pid().call(Self::launch_next_task);
+        }
+    }
+
+    /// Call this before the launch of a task that may create files with one of these IDs.
+    fn checkpoint_allocated_ids(&mut self, ids: Option<AllocatedIds>) {
+        let known = self.registration.allocated_ids.unwrap_or_default();
+        let all = known.union(ids.unwrap_or_default());
+        if all != known {
+            self.registration.allocated_ids = Some(all);
+            self.write(Write::message(self.workload.settings.layout.allocated_ids(), &all).durable());
         }
     }
 
@@ -83,6 +99,7 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) {
         if self.accept_from_master(from, "run task group", ctx) && self.state != AgentState::Terminating {
+            self.checkpoint_allocated_ids(message.allocated_ids);
             self.act(ctx, |workload| workload.run_task_group(message));
         }
     }
@@ -187,6 +204,9 @@ impl Agent {
             // An anonymous message comes from within this process.
             self.retire(&reason, ctx);
         } else if self.accept_from_master(from, "shutdown", ctx) {
+            let reason =
+                if reason == ShutdownMessage::GONE { format!("{reason}. {AFTER_GONE}") } else { reason };
+            tracing::warn!(reason, "the master has shut this agent down");
             // A refusal is a failure, so that the service manager starts the agent again. A registered agent
             // is shut down only on an operator's order, and a restart would undo that order.
             if self.state == AgentState::Disconnected {

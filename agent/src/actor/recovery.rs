@@ -22,6 +22,7 @@ impl Agent {
         let mut recovered = std::mem::take(&mut self.recovered);
         self.state = AgentState::Recovering;
         self.registration.lineage = recovered.lineage;
+        self.registration.allocated_ids = recovered.allocated_ids;
         for why in &recovered.unreadable {
             tracing::error!(why, "a checkpoint is damaged; continuing without it");
             self.count("recovery_errors", ctx);

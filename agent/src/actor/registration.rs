@@ -5,9 +5,9 @@ use std::time::Duration;
 use libprocess::daemon::DaemonContext;
 use libprocess::{Backoff, Context, Limiter, Timer, Upid};
 use mesos_api::internal::{
-    ClockReadingMessage, ExitedExecutorMessage, MasterSlaveConnection, PingSlaveMessage, PongSlaveMessage,
-    ReadClockMessage, RegisterSlaveMessage, SlaveRegisteredMessage, SlaveReregisteredMessage,
-    UpdateSlaveMessage, update_slave_message,
+    AllocatedIds, ClockReadingMessage, ExitedExecutorMessage, MasterSlaveConnection, PingSlaveMessage,
+    PongSlaveMessage, ReadClockMessage, RegisterSlaveMessage, SlaveRegisteredMessage,
+    SlaveReregisteredMessage, UpdateSlaveMessage, update_slave_message,
 };
 use mesos_api::v1::agent_info::{Capability, capability};
 use mesos_api::v1::{AgentId, MachineId, Uuid};
@@ -52,6 +52,8 @@ pub(crate) struct Registration {
     pub(super) follower: Follower,
     /// The newest restored lineage seen. Masters of an older lineage are refused.
     pub(super) lineage: Option<Lineage>,
+    /// The highest counts that have come with a task.
+    pub(super) allocated_ids: Option<AllocatedIds>,
     /// The jitter window over which the leader wants registrations spread.
     pub(super) spread: Duration,
     /// The master that this agent is registered with, under the address that the master advertises.
@@ -82,6 +84,7 @@ impl Registration {
         Registration {
             follower: Follower::new(masters),
             lineage: None,
+            allocated_ids: None,
             spread: Duration::MAX,
             registered_with: None,
             accepts_batches: false,
@@ -212,6 +215,7 @@ impl Agent {
                 agent_capabilities: capabilities(),
                 last_registration: self.identity.outdated_registration(&self.current()),
                 epoch: self.identity.epoch(&self.current()),
+                allocated_ids: self.registration.allocated_ids,
                 conditions: self.conditions().to_vec(),
                 resource_version_uuid,
             };
@@ -224,6 +228,7 @@ impl Agent {
             message.conditions = self.conditions().to_vec();
             message.last_registration = self.identity.outdated_registration(&self.current());
             message.epoch = self.identity.epoch(&self.current());
+            message.allocated_ids = self.registration.allocated_ids;
             message.agent_capabilities = capabilities();
             message.resource_version_uuid = resource_version_uuid;
             ctx.send(&master, message);

@@ -8,6 +8,7 @@ pub(crate) mod resources;
 use std::path::PathBuf;
 
 use libprocess::Time;
+use mesos_api::internal::AllocatedIds;
 use mesos_api::v1::{AgentInfo, ContainerId, DrainConfig, FrameworkInfo, Operation, Resource};
 use mesos_detector::Lineage;
 
@@ -26,6 +27,7 @@ pub(crate) struct RecoveredState {
     pub(crate) lost: Option<String>,
     /// The newest restored lineage that the agent has seen.
     pub(crate) lineage: Option<Lineage>,
+    pub(crate) allocated_ids: Option<AllocatedIds>,
     /// Set if the agent was being drained.
     pub(crate) drain: Option<DrainConfig>,
     /// When the drain started, if known.

@@ -51,6 +51,7 @@ impl Reader<'_> {
             self.message(&self.layout.epoch(), "WorkDirEpoch")?,
             Fingerprint(self.text(&self.layout.fingerprint())?.unwrap_or_default()),
         );
+        self.recovered.allocated_ids = self.message(&self.layout.allocated_ids(), "AllocatedIds")?;
         if let Some(text) = self.text(&self.layout.lineage())? {
             self.recovered.lineage = Lineage::parse(&text);
             if self.recovered.lineage.is_none() {

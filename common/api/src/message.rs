@@ -27,6 +27,11 @@ macro_rules! messages {
 
 include!(concat!(env!("OUT_DIR"), "/messages.rs"));
 
+impl crate::internal::ShutdownMessage {
+    /// The message for an agent that an operator has marked gone, as in Apache Mesos.
+    pub const GONE: &str = "Agent has been marked gone";
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,6 +4,8 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
+use crate::internal::AllocatedIds;
+
 /// The host IDs to which a team's images map their users and groups. They are the same on all agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TeamIds {
@@ -35,6 +37,13 @@ impl TeamIds {
     /// Returns the host ID of an ID in an image. One from [`TeamIds::COUNT`] on becomes `nobody`.
     pub fn shift(self, id: u32) -> u32 {
         self.first + if id < Self::COUNT { id } else { 65_534 }
+    }
+}
+
+impl AllocatedIds {
+    /// Returns the higher of each count.
+    pub fn union(self, other: AllocatedIds) -> AllocatedIds {
+        AllocatedIds { n_teams: self.n_teams.max(other.n_teams), n_uids: self.n_uids.max(other.n_uids) }
     }
 }
 

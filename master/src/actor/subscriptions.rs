@@ -193,6 +193,7 @@ impl Master {
             agents: cluster.agents.registered().clone(),
             sums: *cluster.agents.sums(),
             recovered: cluster.agents.recovered().clone(),
+            allocated_ids: cluster.agents.allocated_ids(),
             admin_states: cluster.agents.admin_states().clone(),
             offers: cluster.offers.clone(),
             contested: cluster.contested_agents(),

@@ -13,6 +13,7 @@ use imbl::{OrdMap, OrdSet, Vector};
 use libprocess::access::Network;
 use libprocess::{Time, Upid};
 pub(crate) use limited::{limited_agent, sees_framework, with_visible_roles};
+use mesos_api::internal::AllocatedIds;
 use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, MasterInfo, TaskState};
 use mesos_auth::Permissions;
 use mesos_auth::directory::Directory;
@@ -113,6 +114,8 @@ pub struct Snapshot {
     pub sums: AgentTotals,
     /// The agents that have not reregistered since the failover.
     pub recovered: OrdMap<AgentId, Arc<AgentInfo>>,
+    /// The IDs that may own files on the agents, by their reports.
+    pub allocated_ids: AllocatedIds,
     /// Which agents operators have drained or deactivated.
     pub admin_states: OrdMap<AgentId, AgentAdminState>,
     /// The outstanding offers.

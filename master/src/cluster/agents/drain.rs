@@ -11,7 +11,7 @@ use crate::cluster::tables::AgentTransition;
 use crate::cluster::{Cluster, ClusterChange, OperatorError, time_info};
 
 /// The message sent to a gone agent and to the frameworks with tasks on it.
-pub(super) const GONE: &str = "Agent has been marked gone";
+pub(super) const GONE: &str = mesos_api::internal::ShutdownMessage::GONE;
 
 impl Cluster {
     /// Marks an agent gone, so that it can never reregister. Idempotent.

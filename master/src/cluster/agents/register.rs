@@ -33,6 +33,7 @@ impl Cluster {
         if !self.may_agent_register(from, &message.slave) || self.is_second_agent_of_node(from) {
             return;
         }
+        self.agents.record_allocated_ids(message.allocated_ids);
         message.slave.id = None;
         // An agent must not displace another node's agent by posing as its successor.
         message.last_registration.take_if(|last| {

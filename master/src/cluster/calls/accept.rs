@@ -340,6 +340,7 @@ impl Cluster {
                 .trusts_images(framework, role, std::slice::from_ref(task))
                 .then_some(true),
             team_number: self.team_number(role),
+            allocated_ids: self.directory().map(|it| it.allocated_ids()),
         };
         let (pid, info) = (agent.pid.clone(), framework.info.clone());
         if let Some(executor) = task.executor.clone().filter(|_| launch_executor) {
@@ -395,6 +396,7 @@ impl Cluster {
             launch_executor: Some(launch_executor),
             trusts_image_users: self.trusts_images(framework, role, tasks).then_some(true),
             team_number: self.team_number(role),
+            allocated_ids: self.directory().map(|it| it.allocated_ids()),
         };
         let pid = agent.pid.clone();
         if launch_executor {

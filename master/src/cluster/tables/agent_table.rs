@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use indexmap::IndexSet;
 use libprocess::{Time, Upid, quoted};
-use mesos_api::internal::{AgentCondition, ReregisterSlaveMessage};
+use mesos_api::internal::{AgentCondition, AllocatedIds, ReregisterSlaveMessage};
 use mesos_api::resources::{Conversion, Resources};
 use mesos_api::v1::{
     AgentId, AgentInfo, ExecutorId, ExecutorInfo, FrameworkId, OfferId, Operation, OperationStatus, Resource,
@@ -68,6 +68,8 @@ pub(crate) struct Agents {
     /// Processes that claim the ID of another agent, by address.
     duplicates: OrdMap<Upid, Duplicate>,
     removed: IndexSet<AgentId>,
+    /// The highest counts that an agent has reported to this leader.
+    allocated_ids: AllocatedIds,
 }
 
 impl Agents {
@@ -81,6 +83,14 @@ impl Agents {
 
     pub(crate) fn recovered(&self) -> &OrdMap<AgentId, Arc<AgentInfo>> {
         &self.recovered
+    }
+
+    pub(crate) fn allocated_ids(&self) -> AllocatedIds {
+        self.allocated_ids
+    }
+
+    pub(crate) fn record_allocated_ids(&mut self, reported: Option<AllocatedIds>) {
+        self.allocated_ids = self.allocated_ids.union(reported.unwrap_or_default());
     }
 
     pub(crate) fn registering(&self) -> &BTreeSet<Upid> {

@@ -91,6 +91,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         agents,
         sums: Default::default(),
         recovered: OrdMap::new(),
+        allocated_ids: Default::default(),
         admin_states: OrdMap::new(),
         offers: OrdMap::new(),
         contested: Default::default(),

@@ -234,9 +234,9 @@ impl Directory {
     fn check_user(&self, team: &str, user: &str) -> Result<(), TeamError> {
         // A UID has one spelling, so that users can be compared. To setresuid(2), -1 means "unchanged".
         let is_uid = user.parse::<u32>().is_ok_and(|uid| uid != u32::MAX && uid.to_string() == user);
-        let is_name = user.len() <= NAME_MAX
-            && user.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-            && user.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+        let has_valid_start = user.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+        let has_valid_characters = user.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+        let is_name = user.len() <= NAME_MAX && has_valid_start && has_valid_characters;
         if !is_uid && !is_name {
             return Err(TeamError::InvalidUser(user.to_owned()));
         }
