@@ -1,13 +1,15 @@
 //! Backups: the leader writes the registry to `--backup_dir` and deletes the oldest files, serves downloads, and accepts a restore.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
 use libprocess::http::{Request, Response, StatusCode};
-use libprocess::{Context, Future, Process, Timer};
+use libprocess::{Context, Future, Process, Time, Timer};
 use mesos_api::Timestamp;
 use mesos_api::store::{StoreError, Transaction};
+use mesos_auth::directory::Directory;
 use mesos_detector::Lineage;
 use mesos_registry::{Backup, write_private};
 
@@ -19,6 +21,8 @@ use crate::{BackupFlags, ClusterEvent, Fault, LeaderRequest, LocalMaster, Operat
 
 /// The delay after a failure, unless `--backup_interval` is shorter.
 const RETRY: Duration = Duration::from_secs(5);
+/// How often the leader looks for revocations that the last backup lacks.
+const REVOCATION_POLL: Duration = Duration::from_secs(5);
 /// A backup that takes longer is reported until it completes. A network file system may hang without an error.
 const SLOW: Duration = Duration::from_secs(10);
 
@@ -38,6 +42,13 @@ pub(crate) struct Backups {
     failure: Option<String>,
     /// The file of the last backup.
     latest: Option<PathBuf>,
+    /// The accounts and nodes in that backup.
+    backed_up: Option<Arc<Directory>>,
+    /// When the next regular backup is due. `None` means now.
+    due: Option<Time>,
+    /// The file of the last backup, if a revocation caused it. The next backup replaces it, so that a series of revocations does
+    /// not rotate the older backups away.
+    interim: Option<PathBuf>,
 }
 
 impl Process for Backups {
@@ -50,13 +61,25 @@ impl Process for Backups {
             self.master.subscribe(ctx, Self::follow_leadership);
             self.schedule(RETRY, ctx);
             self.check_latest(ctx);
+            self.follow_revocations(ctx);
         }
     }
 }
 
 impl Backups {
     pub(crate) fn new(master: LocalMaster, (flags, admins): (BackupFlags, AdminAddresses)) -> Backups {
-        Backups { master, flags, admins, leading_on: None, next: None, failure: None, latest: None }
+        Backups {
+            master,
+            flags,
+            admins,
+            leading_on: None,
+            next: None,
+            failure: None,
+            latest: None,
+            backed_up: None,
+            due: None,
+            interim: None,
+        }
     }
 
     /// A new leader writes a backup at once.
@@ -65,6 +88,7 @@ impl Backups {
             ClusterEvent::Standby => self.leading_on = None,
             ClusterEvent::Leading(cluster) => {
                 self.leading_on = Some(cluster.info.hostname().to_owned());
+                self.due = None;
                 self.back_up_now(ctx);
             }
             _ => {}
@@ -78,9 +102,24 @@ impl Backups {
             .blocking(move || latest.filter(|it| !fs::read(it).is_ok_and(|it| Backup::decode(&it).is_ok())));
         ctx.then(lost, move |this, lost, ctx| {
             if this.latest.take_if(|latest| lost.is_ok_and(|it| it.as_ref() == Some(latest))).is_some() {
+                (this.due, this.interim) = (None, None);
                 this.back_up_now(ctx);
             }
             ctx.delay(scrub_pause(ctx.now() - started), Self::check_latest);
+        });
+    }
+
+    /// Takes a backup after a revocation or a rotation of the keys, so that a restore of the newest one does not undo it.
+    fn follow_revocations(&mut self, ctx: &mut Context<Self>) {
+        ctx.then(self.master.snapshot(), |this, cluster, ctx| {
+            if let (Ok(Ok(cluster)), Some(backed_up)) = (cluster, &this.backed_up)
+                && let Some(current) = &cluster.directory
+                && current.version > backed_up.version
+                && current.has_revoked_since(backed_up)
+            {
+                this.back_up_now(ctx);
+            }
+            ctx.delay(REVOCATION_POLL, Self::follow_revocations);
         });
     }
 
@@ -110,13 +149,25 @@ impl Backups {
         let place = format!("`{}` on {host}", directory.display());
         let hangs = format!("writing to {place} takes more than {} s", SLOW.as_secs());
         let slow = ctx.timeout(SLOW, move |this, _| this.set_failure(Some(hangs)));
-        let saved = ctx.blocking(move || save(&backup, &directory, keep));
+        let (backed_up, replaced) = (backup.directory(), self.interim.clone());
+        let regular = self.due.filter(|due| ctx.now() < *due);
+        let saved = ctx.blocking(move || save(&backup, &directory, keep, replaced));
         ctx.then(saved, move |this, saved, ctx| {
             slow.cancel();
             let saved = saved.unwrap_or_else(|error| Err(io::Error::other(error)));
-            let error = saved.map(|file| this.latest = Some(file)).err();
-            this.schedule(if error.is_some() { interval.min(RETRY) } else { interval }, ctx);
-            this.set_failure(error.map(|error| format!("cannot write to {place}: {error}")));
+            match saved {
+                Ok(file) => {
+                    let due = regular.unwrap_or(ctx.now() + interval).max(ctx.now());
+                    this.interim = regular.map(|_| file.clone());
+                    (this.latest, this.backed_up, this.due) = (Some(file), Some(backed_up), Some(due));
+                    this.schedule(due - ctx.now(), ctx);
+                    this.set_failure(None);
+                }
+                Err(error) => {
+                    this.schedule(interval.min(RETRY), ctx);
+                    this.set_failure(Some(format!("cannot write to {place}: {error}")));
+                }
+            }
         });
     }
 
@@ -208,8 +259,8 @@ impl Backups {
     }
 }
 
-/// Writes `TIME_LINEAGE_INDEX.backup`, deletes the expired backups, and returns the new file. Blocks.
-fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<PathBuf> {
+/// Writes `TIME_LINEAGE_INDEX.backup`, deletes the `replaced` and the expired backups, and returns the new file. Blocks.
+fn save(backup: &Backup, directory: &Path, keep: usize, replaced: Option<PathBuf>) -> io::Result<PathBuf> {
     // Creating the directory would hide an unmounted disk.
     if !fs::exists(directory)? {
         return Err(io::Error::other("the directory does not exist; mount its disk, or create it"));
@@ -218,6 +269,9 @@ fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<PathBuf> {
     let path = directory.join(format!("{time}_{}_{}.backup", backup.lineage(), backup.index));
     write_private(&path, &backup.encode())?;
     tracing::info!(path = %path.display(), "wrote a backup");
+    if let Some(replaced) = replaced.filter(|it| *it != path && it.exists()) {
+        fs::remove_file(replaced)?;
+    }
     let names = fs::read_dir(directory)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     expired(names, backup.lineage(), keep)
         .into_iter()

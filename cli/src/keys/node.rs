@@ -6,6 +6,7 @@
 //! | `authority.key` | on masters, the CA: see [`Authority::bundle`] |
 //! | `node.crt`, `node.key` | the daemon's certificate, and its private key, which never leaves the machine |
 //! | `token.key` | on masters, the cluster keys |
+//! | `removed` | on masters, the name and hostname of each removed node, so that no restore admits it again |
 //! | `joined` | empty; marks the daemon's setup as complete |
 
 use std::fs;
@@ -19,6 +20,7 @@ use libprocess::Tls;
 use mesos_auth::Managed;
 use mesos_auth::authority::{Anchor, Authority, NodeCertificate, NodeKey};
 use mesos_auth::directory::nodes::{KeyFiles, NodeRole};
+use mesos_auth::directory::{Removals, SharedDirectory};
 use mesos_auth::keyring::{AgentKeys, ClusterKeys, DaemonKeys, KeyStore, Keyring};
 use mesos_cli::trust::{client_of_masters, node_tls};
 use mesos_client::HttpClient;
@@ -140,7 +142,22 @@ impl NodeKeys {
             NodeRole::Agent => DaemonKeys::Agent(AgentKeys::new(&self.read("node.key")?, self.anchor()?)),
             NodeRole::Master => DaemonKeys::Master(Keyring::new(self.cluster_keys(lifetime)?, self.clone())),
         };
-        Ok(Managed { name, keys, directory: Default::default() })
+        Ok(Managed { name, keys, directory: SharedDirectory::with_removals(self.removals()?) })
+    }
+
+    fn removals(&self) -> anyhow::Result<Removals> {
+        let text = if self.has("removed") { self.read("removed")? } else { String::new() };
+        let lines = text.lines().filter_map(|line| line.split_once(' '));
+        Ok(lines.map(|(name, hostname)| (name.to_owned(), hostname.to_owned())).collect())
+    }
+
+    /// Writes only a change, because the disk may be full.
+    pub(super) fn store_removals(&self, removals: &Removals) -> anyhow::Result<()> {
+        if self.has("removed") && self.removals()? == *removals {
+            return Ok(());
+        }
+        let lines = removals.iter().map(|(name, hostname)| format!("{name} {hostname}\n"));
+        self.write("removed", String::from_iter(lines))
     }
 
     /// Generates the node's private key, unless it exists.

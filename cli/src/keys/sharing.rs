@@ -1,4 +1,5 @@
-//! Keeps the keys of the masters equal: a master asks its peers for their CA, and fetches the keys of a newer one.
+//! Keeps the keys of the masters equal: a master asks its peers for their CA, and fetches the keys of a newer one. It also
+//! stores the removals of nodes with them.
 
 use std::io::Write;
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub(super) fn start(
 ) -> anyhow::Result<()> {
     let mut trusted = keyring.get();
     let mut http = client_of(trusted.authority.anchor())?;
+    let (own_dir, own_directory) = (dir.clone(), directory.clone());
     let mut poll = move || -> anyhow::Result<()> {
         let keys = keyring.get();
         if keys.generation() != trusted.generation() {
@@ -54,6 +56,9 @@ pub(super) fn start(
     };
     std::thread::Builder::new().name("keys".to_owned()).spawn(move || {
         loop {
+            if let Err(error) = own_dir.store_removals(&own_directory.removals()) {
+                tracing::warn!("could not store the list of removed nodes; retrying: {error:#}");
+            }
             if let Err(error) = poll() {
                 tracing::warn!("could not take over the new keys of the cluster; retrying: {error:#}");
             }

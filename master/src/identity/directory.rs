@@ -23,6 +23,11 @@ pub(crate) enum EditError<E> {
     NotManaged,
     #[error("the master is overloaded or has lost leadership; the change may not have been stored")]
     Unavailable,
+    #[error(
+        "a new team or member needs a UID that owns no files, and an agent has not reported its UIDs since the restore. Start \
+         the agents of `mesos agents state:recovering`, mark them gone, or run `mesos admin masters accept --force`"
+    )]
+    AgentsMissing,
 }
 
 impl<E: std::error::Error> EditError<E> {
@@ -30,7 +35,7 @@ impl<E: std::error::Error> EditError<E> {
     pub(crate) fn response(&self, status: impl FnOnce(&E) -> StatusCode) -> Response {
         let status = match self {
             EditError::Rejected(error) => status(error),
-            EditError::NotManaged => StatusCode::CONFLICT,
+            EditError::NotManaged | EditError::AgentsMissing => StatusCode::CONFLICT,
             EditError::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         };
         Response::text(status, self.to_string())
@@ -58,15 +63,24 @@ impl Writer {
         ctx.pause_mailbox();
         // Only a leader is sure to have the latest directory, which matters for an edit that changes nothing.
         ctx.and_then(self.master.snapshot(), |this, cluster, ctx| {
-            if cluster.is_err() {
-                return Future::ready(Err(EditError::Unavailable));
-            }
+            let Ok(cluster) = cluster else { return Future::ready(Err(EditError::Unavailable)) };
             let old = this.directory.get();
             let mut new = Directory::clone(&old);
+            // No edit sees a directory that lacks what a restore has lost.
+            new.skip_reported_ids(cluster.allocated_ids);
+            new.revoke_nodes(this.directory.lost_removals(), ctx.wall_time().as_secs_f64() as u64);
+            let allocated = new.allocated_ids();
             let value = match edit(&mut new) {
                 Ok(value) => value,
                 Err(error) => return Future::ready(Err(EditError::Rejected(error))),
             };
+            // Without any IDs, the backup was of a cluster that had no teams.
+            let awaits_reports = cluster.is_restore_pending()
+                && !cluster.recovered.is_empty()
+                && allocated != Default::default();
+            if awaits_reports && new.allocated_ids() != allocated {
+                return Future::ready(Err(EditError::AgentsMissing));
+            }
             new.count_demotions(&old);
             let Some(patch) = old.diff(&new) else { return Future::ready(Ok(value)) };
             let operation = RegistryOperation::PatchDirectory(Box::new(patch)).into();

@@ -100,6 +100,12 @@ impl Identity {
             let mut edits = Vec::new();
             if let (Ok(Ok(cluster)), Some(managed)) = (cluster, &this.security.managed) {
                 let directory = managed.directory.get();
+                let lacks_ids =
+                    directory.allocated_ids_with(cluster.allocated_ids) != directory.allocated_ids();
+                if lacks_ids || !managed.directory.lost_removals().is_empty() {
+                    // Every edit stores what a restore has lost.
+                    edits.push(this.edit_directory(ctx, |_| Ok::<_, Infallible>(())).map(drop));
+                }
                 edits.extend(this.delete_expired_tokens(&directory, ctx));
                 edits.extend(this.list_unlisted_nodes(&cluster, &directory, ctx));
                 edits.extend(this.reencrypt_secrets(&directory, ctx));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mesos_auth::authority::{Authority, NodeCertificate, NodeKey};
 use mesos_auth::directory::nodes::{NodeRole, NodeRow, NodeState};
+use mesos_auth::directory::teams::TeamRow;
 use mesos_testkit::{Cluster, SOON, capture, eventually, eventually_is, free_port};
 use rcgen::{CertificateParams, KeyPair};
 
@@ -248,6 +249,62 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     wait_for_agents(&cluster, 1);
 }
 
+/// Stops the cluster's first machine, restores `backup` there, and starts it.
+fn restore(cluster: &Cluster, backup: &str) {
+    let (admin, dir) = (cluster.admin(), cluster.dir.path());
+    admin.ok(&["admin", "nodes", "stop", &dir_flag(dir)]);
+    fs::remove_dir_all(dir.join("master/registry")).unwrap();
+    let work_dir = format!("--work_dir={}", dir.join("master").display());
+    admin.ok(&["admin", "masters", "restore", &cluster.address(), "--from", backup, &work_dir]);
+    admin.ok(&["admin", "nodes", "start", &dir_flag(dir)]);
+}
+
+#[test]
+fn a_second_restore_of_one_backup_reuses_no_ids() {
+    let cluster = Cluster::start();
+    let (admin, backup) = (cluster.admin(), cluster.dir.path().join("backup").display().to_string());
+    admin.ok(&["admin", "masters", "backup", &backup]);
+    let [first, second] = ["first", "second"].map(|name| {
+        restore(&cluster, &backup);
+        wait_for_agents(&cluster, 1);
+        admin.ok(&["admin", "masters", "accept", "--yes"]);
+        admin.ok(&["admin", "teams", "add", name]);
+        cluster.ok(&["execute", "--command=true"]);
+        let (_, body) = cluster.request(cluster.port, "GET", "/teams", Some(&admin.token), "");
+        let teams: Vec<TeamRow> = serde_json::from_str(&body).unwrap();
+        teams.into_iter().find(|it| it.name == name).unwrap()
+    });
+    assert!(first.users != second.users && first.image_ids != second.image_ids, "{first:?} {second:?}");
+}
+
+#[test]
+fn a_removal_is_backed_up_and_outlasts_the_restore_of_an_older_backup() {
+    let cluster = Cluster::start();
+    let (admin, dir) = (cluster.admin(), cluster.dir.path());
+    let (token, backup) = (admin.ok(&["admin", "nodes", "token"]), dir.join("backup").display().to_string());
+    assert_eq!(cluster.join("a2", &[&token]).code, Some(0));
+    let (stolen, name) =
+        (cluster.machine_dir("a2"), certificate(&cluster.machine_dir("a2").join("agent-keys")).name);
+    admin.ok(&["admin", "nodes", "stop", &dir_flag(&stolen)]);
+    admin.ok(&["admin", "masters", "backup", &backup]);
+    admin.ok(&["admin", "nodes", "remove", &name, "--yes"]);
+    let has_removal = |file: fs::DirEntry| {
+        let backup = mesos_master::Backup::decode(&fs::read(file.path()).unwrap_or_default());
+        backup.is_ok_and(|it| it.directory().nodes.get(&name).is_some_and(|node| node.revoked))
+    };
+    eventually(SOON, "it is backed up", || {
+        fs::read_dir(dir.join("backups")).unwrap().flatten().any(has_removal)
+    });
+    eventually(SOON, "it is with the keys", || read(&cluster.master_keys(), "removed").contains(&name));
+
+    restore(&cluster, &backup);
+    eventually(SOON, "it is listed as revoked", || {
+        nodes(&cluster).iter().any(|it| it.0 == NodeState::Revoked)
+    });
+    let refused = admin.run(&["admin", "nodes", "start", &dir_flag(&stolen)]);
+    assert!(refused.stderr.contains("was removed from the cluster"), "{refused:?}");
+}
+
 /// Returns the state and the version of each node, in the order in which they have joined.
 fn nodes(cluster: &Cluster) -> Vec<(NodeState, bool)> {
     let (_, body) = cluster.request(cluster.port, "GET", "/master/nodes", Some(&cluster.admin().token), "");
@@ -279,6 +336,7 @@ fn a_leading_master_leaves_and_joins_again() {
     admin.ok(&["admin", "masters", "transfer", &format!("127.0.0.1:{port}")]);
     let leave = ["admin", "nodes", "leave", &dir_flag(&cluster.machine_dir("m2"))];
     assert_eq!(admin.run(&leave).code, Some(2), "a program has to say --yes");
+    assert_eq!(admin.run(&[&leave[..], &["--yes", "--dry-run"]].concat()).code, Some(8));
     admin.ok(&[&leave[..], &["--yes"]].concat());
     assert_eq!(admin.run(&leave).code, Some(3), "it belongs to no cluster");
     let mut kept = mesos_testkit::script("ls master-keys.left-*/token.key master/left-*/registry");

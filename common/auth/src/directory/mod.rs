@@ -86,6 +86,16 @@ impl Directory {
             && self.masters().any(|(listed, _)| listed == name)
     }
 
+    /// Returns whether a return to `older` could undo a revocation, or a rotation of the keys.
+    pub fn has_revoked_since(&self, older: &Directory) -> bool {
+        self.key_generation != older.key_generation
+            || self.nodes.iter().any(|(name, node)| node.revoked && !older.is_node_revoked(name))
+            || older.tokens.keys().any(|id| !self.tokens.contains_key(id))
+            || older.join_tokens.keys().any(|id| !self.join_tokens.contains_key(id))
+            || older.accounts.iter().any(|(name, account)| self.accounts.get(name) != Some(account))
+            || older.teams.iter().any(|(name, team)| self.teams.get(name) != Some(team))
+    }
+
     /// Returns the patch that turns this directory into `new`, or `None` if they have the same records.
     pub fn diff(&self, new: &Directory) -> Option<Patch> {
         let (mut put, mut remove) = (Directory::default(), Directory::default());
@@ -166,17 +176,53 @@ fn patch<R: Clone>(table: &mut Table<R>, put: &Table<R>, remove: &Table<R>) {
 /// A master's latest committed directory, readable from any thread. Its registrar updates it, on standbys too.
 /// It is empty until the registry is open.
 #[derive(Clone, Default)]
-pub struct SharedDirectory(Arc<RwLock<Arc<Directory>>>);
+pub struct SharedDirectory(Arc<RwLock<Latest>>);
+
+#[derive(Default)]
+struct Latest {
+    directory: Arc<Directory>,
+    lost_removals: Removals,
+}
+
+/// The hostnames of removed nodes, by name.
+pub type Removals = BTreeMap<String, String>;
 
 impl SharedDirectory {
+    /// `removals` are those that this master has stored outside the registry. They hold whatever the registry says.
+    pub fn with_removals(removals: Removals) -> SharedDirectory {
+        SharedDirectory(Arc::new(RwLock::new(Latest { lost_removals: removals, ..Latest::default() })))
+    }
+
     /// Returns the current version.
     pub fn get(&self) -> Arc<Directory> {
-        self.0.read().clone()
+        self.0.read().directory.clone()
     }
 
     /// Publishes a committed version.
     pub fn set(&self, directory: Arc<Directory>) {
-        *self.0.write() = directory;
+        let mut latest = self.0.write();
+        latest.lost_removals.retain(|name, _| !directory.is_node_revoked(name));
+        latest.directory = directory;
+    }
+
+    /// Returns whether the node `name` was removed.
+    pub fn is_node_revoked(&self, name: &str) -> bool {
+        let latest = self.0.read();
+        latest.directory.is_node_revoked(name) || latest.lost_removals.contains_key(name)
+    }
+
+    /// Returns the removals that the current version lacks, because it was restored from an older backup.
+    pub fn lost_removals(&self) -> Removals {
+        self.0.read().lost_removals.clone()
+    }
+
+    /// Returns all removals, for [`with_removals`](Self::with_removals) after a restart.
+    pub fn removals(&self) -> Removals {
+        // In this order, because a removal may move to the directory in between.
+        let (mut removals, directory) = (self.lost_removals(), self.get());
+        let revoked = directory.nodes.iter().filter(|(_, node)| node.revoked);
+        removals.extend(revoked.map(|(name, node)| (name.clone(), node.hostname.clone())));
+        removals
     }
 }
 
@@ -217,5 +263,24 @@ mod tests {
         assert!(rotating.offers_keys("master:a", 1));
         assert!(!rotating.offers_keys("master:a", 2) && !rotating.offers_keys("master:b", 1));
         assert!(!Directory { key_generation: 1, ..rotating }.offers_keys("master:a", 1));
+    }
+
+    #[test]
+    fn a_removal_holds_in_a_directory_that_predates_it() {
+        let backup =
+            Directory { nodes: [("agent:old".into(), Default::default())].into(), ..Directory::default() };
+        let removals =
+            Removals::from(["agent:old", "agent:new"].map(|name| (name.to_owned(), "a1".to_owned())));
+        let shared = SharedDirectory::with_removals(removals.clone());
+        shared.set(Arc::new(backup.clone()));
+        assert!(shared.is_node_revoked("agent:old") && !shared.is_node_revoked("agent:other"));
+        assert_eq!(shared.removals(), removals);
+
+        let mut repaired = backup.clone();
+        repaired.revoke_nodes(shared.lost_removals(), 0);
+        assert!(repaired.has_revoked_since(&backup) && !repaired.has_revoked_since(&repaired));
+        shared.set(Arc::new(repaired));
+        assert!(shared.lost_removals().is_empty());
+        assert!(shared.removals().keys().eq(removals.keys()));
     }
 }

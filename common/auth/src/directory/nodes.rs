@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::Directory;
+use super::{Directory, Removals};
 
 /// The response header that tells a node that its certificate is revoked.
 pub const REMOVED_HEADER: &str = "mesos-node-removed";
@@ -300,10 +300,9 @@ pub fn join_token_id(secret: &str) -> String {
 /// Returns whether `host` is an IP address or a DNS name (RFC 1123).
 pub fn is_host(host: &str) -> bool {
     let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
+        let has_outer_hyphen = label.starts_with('-') || label.ends_with('-');
+        let has_valid_characters = label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
+        (1..=63).contains(&label.len()) && has_valid_characters && !has_outer_hyphen
     };
     host.parse::<IpAddr>().is_ok() || (host.len() <= 253 && host.split('.').all(is_label))
 }
@@ -396,6 +395,20 @@ impl Directory {
     /// The masters that have not been removed.
     pub fn masters(&self) -> impl Iterator<Item = (&String, &NodeRecord)> + Clone {
         self.nodes.range("master:".to_owned().."master;".to_owned()).filter(|(_, node)| !node.revoked)
+    }
+
+    pub(super) fn is_node_revoked(&self, name: &str) -> bool {
+        self.nodes.get(name).is_some_and(|node| node.revoked)
+    }
+
+    /// Revokes nodes, also those that have joined after the backup from which this directory was restored.
+    pub fn revoke_nodes(&mut self, removals: Removals, now: u64) {
+        for (name, hostname) in removals {
+            // The expiry of its certificate was lost with its record, and no lifetime is longer.
+            let expires_at = now + 366 * 24 * 3600;
+            let unlisted = NodeRecord { hostname, expires_at, joined_at: now, ..NodeRecord::default() };
+            self.nodes.entry(name).or_insert(unlisted).revoked = true;
+        }
     }
 
     /// Returns whether the agent with this ID belongs to a node that was removed.
