@@ -84,13 +84,19 @@ impl ClusterFlags {
     /// Resolves the cluster's masters and loads the credentials for them.
     pub fn masters(&self) -> anyhow::Result<Masters> {
         trust::install_credentials(self.keys.as_deref(), self.credential.as_deref())?;
-        match (&self.master, self.context.as_deref()) {
+        let masters = match (&self.master, self.context.as_deref()) {
             (Some(_), Some(_)) => {
-                Err(CommandError::Usage("--master and --context are mutually exclusive".into()).into())
+                return Err(
+                    CommandError::Usage("--master and --context are mutually exclusive".into()).into()
+                );
             }
-            (Some(masters), None) => contexts::reuse_login(masters).map(|()| masters.clone()),
-            (None, name) => contexts::masters(name),
+            (Some(masters), None) => contexts::reuse_login(masters).map(|()| masters.clone())?,
+            (None, name) => contexts::masters(name)?,
+        };
+        if let Some(dir) = &self.keys {
+            crate::discovery::follow_rotation(dir, &masters);
         }
+        Ok(masters)
     }
 
     /// Returns whether `--master` or `--context` is given.

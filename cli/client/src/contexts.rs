@@ -251,7 +251,9 @@ pub(crate) fn reuse_login(masters: &Masters) -> anyhow::Result<()> {
     let is_same = |it: &Cluster| {
         it.keys.as_ref().is_some_and(|dir| trusts_only_ca_of(dir) && discovery::is_of_cluster(dir, masters))
     };
-    cluster.filter(is_same).map_or(Ok(()), |it| it.install_credentials())
+    let Some(cluster) = cluster.filter(is_same) else { return Ok(()) };
+    cluster.keys.iter().for_each(|dir| discovery::follow_rotation(dir, masters));
+    cluster.install_credentials()
 }
 
 /// Returns false if the `LIBPROCESS_SSL_…` variables would let a server of another CA than that in `dir` see a token.
@@ -282,6 +284,9 @@ pub(crate) fn masters(name: Option<&str>) -> anyhow::Result<Masters> {
                 let seeds = flags::masters(&cluster.master)?;
                 discovery::refresh(&dir, &seeds, http::client());
                 return Ok(discovery::known_masters(&dir, &seeds));
+            }
+            if let Some(dir) = &cluster.keys {
+                discovery::follow_rotation(dir, &flags::masters(&cluster.master)?);
             }
             &cluster.master
         }

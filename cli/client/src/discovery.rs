@@ -45,18 +45,7 @@ pub(crate) fn refresh(dir: &Path, seeds: &Masters, http: HttpClient) {
     let known @ Masters::Listed(_) = known_masters(dir, seeds) else { return };
     // The command itself reports an unreachable cluster.
     let Some((members, authority)) = fetch(&known, http).filter(|(it, _)| !it.is_empty()) else { return };
-    // From now on, the thief of the old CA cannot pose as a master. A bundle is the user's own choice, and stays.
-    let file = dir.join("authority.crt");
-    let pinned = std::fs::read_to_string(&file).ok().and_then(|pem| Anchor::parse(pem).ok());
-    if let Some((new, _)) = authority.zip(pinned).filter(|(new, old)| new.fingerprint() != old.fingerprint())
-    {
-        match output_file::write_durably(&file, 0o644, new.pem()) {
-            Ok(()) => {
-                eprintln!("mesos: the cluster has a new CA, with the fingerprint {}", new.fingerprint())
-            }
-            Err(error) => eprintln!("mesos: warning: could not save the cluster's new CA: {error:#}"),
-        }
-    }
+    authority.iter().for_each(|it| pin(dir, it));
     let cache = Cache { seeds: seeds.to_string(), members };
     if read(dir).as_ref() != Some(&cache)
         && let Err(error) =
@@ -66,22 +55,52 @@ pub(crate) fn refresh(dir: &Path, seeds: &Masters, http: HttpClient) {
     }
 }
 
+/// Replaces the CA in `dir` by its successor. From then on, the thief of the old CA cannot pose as a master. A bundle is the user's
+/// own choice, and stays.
+fn pin(dir: &Path, current: &Anchor) {
+    let file = dir.join("authority.crt");
+    let pinned = std::fs::read_to_string(&file).ok().and_then(|pem| Anchor::parse(pem).ok());
+    if pinned.is_none_or(|it| it.fingerprint() == current.fingerprint()) {
+        return;
+    }
+    match output_file::write_durably(&file, 0o644, current.pem()) {
+        Ok(()) => {
+            eprintln!("mesos: the cluster has a new CA, with the fingerprint {}", current.fingerprint())
+        }
+        Err(error) => eprintln!("mesos: warning: could not save the cluster's new CA: {error:#}"),
+    }
+}
+
+/// Updates the CA in `dir`, if one of `masters` proves that it has a successor. A node's directory is left to its daemon.
+pub(crate) fn follow_rotation(dir: &Path, masters: &Masters) {
+    if !dir.join("node.crt").exists()
+        && let Some(Ok(Some(current))) = ask_for_authority(dir, masters).map(|it| it.recv_timeout(TIMEOUT))
+    {
+        pin(dir, &current);
+    }
+}
+
 /// Returns whether one of `masters` has a certificate from the CA in `dir`. Sends no credentials.
 pub(crate) fn is_of_cluster(dir: &Path, masters: &Masters) -> bool {
+    ask_for_authority(dir, masters).is_some_and(|responses| responses.recv().is_ok())
+}
+
+/// Yields the current CA, if it has one, of each master that the CA in `dir` verifies.
+fn ask_for_authority(dir: &Path, masters: &Masters) -> Option<mpsc::Receiver<Option<Anchor>>> {
     if matches!(masters, Masters::ZooKeeper(_)) {
-        return false;
+        return None;
     }
-    let Ok(http) = HttpClient::new().with_tls(&anonymous_tls(&dir.join("authority.crt"))) else {
-        return false;
-    };
+    let http = HttpClient::new().with_tls(&anonymous_tls(&dir.join("authority.crt"))).ok()?;
     // In parallel, because each dead machine takes a timeout.
     let (sender, responses) = mpsc::channel();
     for master in masters.hosts().unwrap_or_default() {
         let (http, sender) = (http.clone(), sender.clone());
-        std::thread::spawn(move || sender.send(http.send(&master, "GET", "/health", "").is_ok()));
+        std::thread::spawn(move || {
+            let response = http.send(&master, "GET", "/master/authority", "").ok()?;
+            sender.send(response.into_ok_body().ok().and_then(|pem| Anchor::parse(pem).ok())).ok()
+        });
     }
-    drop(sender);
-    responses.into_iter().any(|is_verified| is_verified)
+    Some(responses)
 }
 
 /// Returns the members of the Raft group, and the leader's CA.
