@@ -88,7 +88,7 @@ impl ChangeFlags {
         self.cluster.client()
     }
 
-    pub(crate) fn cluster(&self) -> &ClusterFlags {
+    pub fn cluster(&self) -> &ClusterFlags {
         &self.cluster
     }
 

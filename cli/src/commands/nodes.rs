@@ -94,9 +94,9 @@ enum NodesCommand {
         #[command(flatten)]
         change: ChangeFlags,
     },
-    /// Revoke a node's certificate, which disconnects it for good.
+    /// Revoke the certificates of a machine's master and agent, which disconnects them for good.
     Remove {
-        /// The node's name, hostname or IP address.
+        /// The machine's hostname or IP address, or the name of one node.
         node: String,
         #[command(flatten)]
         change: ChangeFlags,
@@ -149,11 +149,14 @@ pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
         }
         NodesCommand::Remove { node, change } => {
             let client = change.client()?;
-            let NodeRow { name, hostname, .. } = find(nodes(&client)?, &node)?;
-            change
-                .confirm(&format!("remove {name} on {hostname}, which disconnects it and its tasks"), true)?;
-            post(&client, &format!("/master/nodes/remove?name={name}"))?;
-            outln!("removed {name} on {hostname}");
+            let rows = find(nodes(&client)?, &node)?;
+            let described = Vec::from_iter(rows.iter().map(|it| format!("{} on {}", it.name, it.hostname)));
+            let plan = format!("remove {}, which disconnects it and its tasks", described.join(" and "));
+            change.confirm(&plan, true)?;
+            for NodeRow { name, hostname, .. } in rows {
+                post(&client, &format!("/master/nodes/remove?name={name}"))?;
+                outln!("removed {name} on {hostname}");
+            }
         }
         NodesCommand::RotateKeys { timeout, change } => rotate_keys(&change, timeout)?,
         NodesCommand::Start(layout) => {
@@ -224,12 +227,16 @@ fn nodes(client: &Client) -> anyhow::Result<Vec<NodeRow>> {
     Ok(rows)
 }
 
-/// Finds exactly one node. Hostnames are not unique, and a stolen agent can report any hostname.
-fn find(mut rows: Vec<NodeRow>, word: &str) -> Result<NodeRow, CommandError> {
+/// Finds one node, or the master and the agent at one address. Hostnames are not unique, and a stolen agent can report any
+/// hostname. The master comes first, because its removal may be refused.
+fn find(mut rows: Vec<NodeRow>, word: &str) -> Result<Vec<NodeRow>, CommandError> {
     rows.retain(|row| {
         row.name == word || (row.state != NodeState::Revoked && (row.hostname == word || row.address == word))
     });
-    if rows.len() > 1 {
+    let is_agent = |row: &NodeRow| NodeRole::of(&row.name) == Some(NodeRole::Agent);
+    rows.sort_by_key(is_agent);
+    let is_one_machine = matches!(&rows[..], [master, agent] if !is_agent(master) && is_agent(agent) && master.address == agent.address);
+    if rows.len() > 1 && !is_one_machine {
         let names: Vec<_> =
             rows.iter().map(|row| format!("{} at {} ({})", row.name, row.address, row.state)).collect();
         return Err(CommandError::Usage(format!(
@@ -237,8 +244,10 @@ fn find(mut rows: Vec<NodeRow>, word: &str) -> Result<NodeRow, CommandError> {
             names.join(", ")
         )));
     }
-    rows.pop()
-        .ok_or_else(|| CommandError::NotFound(format!("no node `{word}`; `mesos admin nodes` lists them")))
+    if rows.is_empty() {
+        return Err(CommandError::NotFound(format!("no node `{word}`; `mesos admin nodes` lists them")));
+    }
+    Ok(rows)
 }
 
 fn post(client: &Client, path: &str) -> anyhow::Result<()> {
@@ -259,4 +268,31 @@ fn daemons(flags: &LayoutFlags) -> anyhow::Result<Vec<(NodeRole, Daemon)>> {
         bail!(CommandError::NotFound(why));
     }
     Ok(daemons)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hostname_names_both_nodes_of_one_machine_and_never_two_machines() {
+        let found = |nodes: [(&str, &str); 2]| {
+            let rows = nodes.map(|(name, address)| NodeRow {
+                name: name.to_owned(),
+                hostname: "m1".to_owned(),
+                address: address.to_owned(),
+                state: NodeState::Down,
+                version: None,
+                joined_at: 0,
+                expires_at: None,
+            });
+            find(rows.into(), "m1").ok().map(|rows| Vec::from_iter(rows.into_iter().map(|it| it.name)))
+        };
+        assert_eq!(
+            found([("agent:a", "10.0.0.1"), ("master:m", "10.0.0.1")]).unwrap(),
+            ["master:m", "agent:a"]
+        );
+        assert_eq!(found([("agent:a", "10.0.0.2"), ("master:m", "10.0.0.1")]), None);
+        assert_eq!(found([("agent:a", "10.0.0.1"), ("agent:b", "10.0.0.1")]), None);
+    }
 }

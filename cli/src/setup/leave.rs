@@ -33,6 +33,9 @@ pub(crate) struct LeaveFlags {
     /// Do not ask for confirmation.
     #[arg(short = 'y', long = "yes")]
     yes: bool,
+    /// Print what would change without applying it. Exits with 8 if there are changes.
+    #[arg(long = "dry-run")]
+    dry_run: bool,
     /// Kill the tasks, and do not tell the cluster: for the last master, or if no master answers.
     #[arg(long = "force")]
     force: bool,
@@ -51,12 +54,13 @@ pub(crate) fn run(flags: LeaveFlags) -> anyhow::Result<()> {
         bail!(CommandError::NotFound(why));
     }
     let masters = (!flags.force).then(|| reach(&layout, has(Master))).transpose()?;
-    if !flags.yes {
-        let fate = if flags.force { "are killed" } else { "are moved or killed" };
-        crate::change::confirm(
-            "",
-            &format!("this machine leaves its cluster for good, and its tasks {fate}"),
-        )?;
+    let fate = if flags.force { "are killed" } else { "are moved or killed" };
+    let plan = format!("this machine leaves its cluster for good, and its tasks {fate}");
+    if flags.dry_run {
+        outln!("{plan}");
+        bail!(CommandError::DryRun);
+    } else if !flags.yes {
+        crate::change::confirm("", &plan)?;
     }
     if has(Agent) {
         remove_agent(&layout, masters.as_deref())?;

@@ -251,11 +251,7 @@ fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
     admin.ok(&["admin", "masters", "remove", &format!("127.0.0.2:{stolen_port}")]);
     let refused = admin.run(&["admin", "nodes", "rotate-keys", "--yes"]);
     assert!(refused.stderr.contains("would get the new keys"), "{refused:?}");
-    for keys in ["master-keys", "agent-keys"] {
-        let certificate = fs::read_to_string(stolen.join(keys).join("node.crt")).unwrap();
-        let name = mesos_auth::authority::NodeCertificate::parse(&certificate).unwrap().name;
-        admin.ok(&["admin", "nodes", "remove", &name, "--yes"]);
-    }
+    assert_eq!(admin.ok(&["admin", "nodes", "remove", "127.0.0.2", "--yes"]).lines().count(), 2);
 
     alice.ok(&["run", "web", "--cpus=0.1", "--", "echo started; exec sleep 600"]);
     let job = submit(&alice, &["--no-requeue"]);
@@ -298,11 +294,15 @@ fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
         alice.run(&["logs", "service:/eng/web"]).stdout.contains("started")
     });
     let pinned = cluster.dir.path().join("people/alice/mesos/login-alice/authority.crt");
-    assert_eq!(fs::read_to_string(pinned).unwrap(), new_ca.pem());
+    assert_eq!(fs::read_to_string(&pinned).unwrap(), new_ca.pem());
     let stale = tempfile::tempdir().unwrap();
     fs::write(stale.path().join("authority.crt"), loot.keys.authority.anchor().pem()).unwrap();
     let stale_keys = format!("--keys={}", stale.path().display());
     assert_eq!(alice.ok(&["admin", "accounts", "fingerprint", &stale_keys]), new_ca.fingerprint());
+    assert_eq!(fs::read_to_string(stale.path().join("authority.crt")).unwrap(), new_ca.pem());
+    fs::write(&pinned, loot.keys.authority.anchor().pem()).unwrap();
+    alice.ok(&["ps", &format!("--master=127.0.0.1:{}", cluster.port)]);
+    assert_eq!(fs::read_to_string(&pinned).unwrap(), new_ca.pem());
     let nested = format!("{} slurm squeue -h -o %i", binary().display());
     let in_job = [
         "slurm",
