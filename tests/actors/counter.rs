@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use libprocess::http::{Body, Method};
 use libprocess::{Address, sim};
-use mesos_actors::Cluster;
+use mesos_actors::{ActorError, Cluster};
 use mesos_testkit::{self as kit, SOON, eventually_some};
 
 use crate::{program, real, simulated};
@@ -66,6 +66,34 @@ pub(crate) fn in_one_process_across_runs() {
         }
         assert_eq!(cluster.shutdown().wait(SOON), Ok(Ok(())));
     }
+}
+
+pub(crate) fn a_second_copy_in_one_process_is_refused() {
+    let (dir, mut bounds) = (tempfile::tempdir().unwrap(), [Bounds::default(); 3]);
+    let [first, second] =
+        [(); 2].map(|()| Cluster::in_process_with_state(program::types(), dir.path().join("state")).unwrap());
+    let (address, _) = example::start(&first, "127.0.0.1:0").unwrap();
+    increment_all(address, &mut bounds);
+    let (_, shards) = example::start(&second, "127.0.0.1:0").unwrap();
+    let error = shards[0].exited().wait(SOON).unwrap().unwrap_err().to_string();
+    assert!(error.contains("another copy of this program"), "{error}");
+    increment_all(address, &mut bounds);
+    assert_eq!(first.shutdown().wait(SOON), Ok(Ok(())));
+}
+
+pub(crate) fn a_second_copy_on_a_cluster_ends_the_first() {
+    let (mesos, mut bounds) = (kit::Cluster::start(), [Bounds::default(); 3]);
+    let [first, second] = [(); 2].map(|()| real::connect_as_member(&mesos));
+    let (address, shards) = example::start(&first, "127.0.0.1:0").unwrap();
+    increment_all(address, &mut bounds);
+    let (address, _) = example::start(&second, "127.0.0.1:0").unwrap();
+    increment_all(address, &mut bounds);
+    for shard in shards {
+        assert_eq!(shard.exited().wait(SOON), Ok(Err(ActorError::Replaced)));
+    }
+    assert_eq!(first.shutdown().wait(SOON), Ok(Err(ActorError::Replaced)));
+    increment_all(address, &mut bounds);
+    assert_eq!(second.shutdown().wait(SOON), Ok(Ok(())));
 }
 
 pub(crate) fn in_a_simulation_with_faults() {

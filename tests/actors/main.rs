@@ -34,6 +34,8 @@ fn main() {
         guarantees::modes::between_simulated_nodes,
         counter::on_a_secure_cluster_that_loses_an_agent_and_its_master,
         counter::in_one_process_across_runs,
+        counter::a_second_copy_in_one_process_is_refused,
+        counter::a_second_copy_on_a_cluster_ends_the_first,
         counter::in_a_simulation_with_faults,
         real::the_program_runs_in_one_process,
         real::the_program_runs_on_a_cluster,

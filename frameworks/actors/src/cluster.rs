@@ -64,6 +64,8 @@ impl Cluster {
 
     /// Registers this program as a framework. Each actor then runs as a task, in a process of its own.
     ///
+    /// If another copy of the program begins to use the saved state, all actors of this copy end with [`ActorError::Replaced`].
+    ///
     /// # Errors
     ///
     /// [`ConnectError::NoMaster`] if no master has answered within the options' timeout, [`ConnectError::Refused`] if the master
@@ -71,8 +73,15 @@ impl Cluster {
     pub fn connect(types: ActorTypes, options: ConnectOptions) -> Result<Cluster, ConnectError> {
         // An executor that got this far would otherwise launch executors of its own.
         let types = types.run_if_executor();
-        let (node, launcher) = mesos::connect(options)?;
-        Cluster::new(node.reference(), Some(node), types, Arc::new(launcher))
+        let (node, launcher, replaced) = mesos::connect(options)?;
+        let cluster = Cluster::new(node.reference(), Some(node), types, Arc::new(launcher))?;
+        let this_copy = cluster.clone();
+        replaced.on_complete(move |replaced| {
+            if replaced.is_ok() {
+                this_copy.abort(ActorError::Replaced);
+            }
+        });
+        Ok(cluster)
     }
 
     /// Runs all actors in this process, without containers. As on a cluster, each actor has its own node, and messages travel over
@@ -85,7 +94,8 @@ impl Cluster {
         Cluster::in_process_with_state(types, format!("{}.state", mesos::program_name()))
     }
 
-    /// Like [`in_process`](Self::in_process), with the saved state in `directory`, which is created on first use.
+    /// Like [`in_process`](Self::in_process), with the saved state in `directory`, which is created and locked on first use.
+    /// The actors of a second copy of the program fail to load their state.
     ///
     /// # Errors
     ///
@@ -97,7 +107,9 @@ impl Cluster {
         let (types, key) = (types.run_if_executor(), SharedKey::generate().map_err(ConnectError::Key)?);
         // Each actor takes a few sockets.
         libprocess::open_files::raise_limit();
-        let node = key.node().listen(LOOPBACK).state_dir(directory).start()?;
+        let directory = directory.into();
+        let node = key.node().listen(LOOPBACK).state_dir(&directory).start()?;
+        crate::directory::lock_on_first_use(&node.reference(), directory)?;
         let agents = emulated::start(&node.reference(), types.clone())?;
         agents.add_this_process(key);
         Cluster::new(node.reference(), Some(node), types, Arc::new(agents))
@@ -223,8 +235,25 @@ impl Cluster {
         future
     }
 
+    /// Ends the placed and the local actors at once, and closes the program's ports.
+    fn abort(&self, error: ActorError) {
+        tracing::error!("ending all actors: {error}");
+        let mut phase = self.phase.lock();
+        let Phase::Running(actors) = &*phase else {
+            drop(phase);
+            // The shutdown that is under way reports what it could not stop.
+            return self.node.shutdown().on_complete(drop);
+        };
+        for actor in actors {
+            _ = actor.result.set(Err(error.clone()));
+        }
+        *phase = Phase::ShuttingDown(Vec::new());
+        drop(phase);
+        self.finish_after(self.node.shutdown().outcome().map(|_| Err(error)));
+    }
+
     fn stop_all(&self, actors: Vec<ActorRef>) {
-        let (launcher, node, phase) = (self.launcher.clone(), self.node.clone(), self.phase.clone());
+        let node = self.node.clone();
         // The library's own processes are older than the hub, and are needed until the end.
         let spawned = node.roots().into_iter().rev().take_while(|upid| upid.id() != GroupSync::ID);
         let n_dropped_before = node.n_dropped_messages();
@@ -252,6 +281,12 @@ impl Cluster {
             let closed = node.shutdown_gracefully(LOCAL_STOP_TIMEOUT).outcome();
             closed.map(|closed| dropped.and(closed.map_err(ActorError::Node)))
         });
+        self.finish_after(stopped);
+    }
+
+    /// Removes the framework, and answers the callers of [`shutdown`](Self::shutdown).
+    fn finish_after(&self, stopped: Stopped) {
+        let (launcher, phase) = (self.launcher.clone(), self.phase.clone());
         after(stopped, move || launcher.shutdown().outcome().map(|_| Ok(()))).on_complete(move |result| {
             let result = result.unwrap_or(Err(ActorError::Stopped));
             let before = std::mem::replace(&mut *phase.lock(), Phase::ShutDown(result.clone()));

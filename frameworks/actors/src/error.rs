@@ -81,6 +81,11 @@ pub enum ActorError {
     RestartLimit(ExitReason),
     #[error("the framework was removed or rejected by the master: {0}")]
     FrameworkRemoved(String),
+    /// All actors of this copy have ended.
+    #[error(
+        "another copy of this program has taken over its saved state, or a backup has replaced that state"
+    )]
+    Replaced,
     #[error(
         "`{actor}` did not stop within {timeout:?}: it never started, or it is stuck or unreachable and may still be running"
     )]

@@ -16,6 +16,7 @@
 #![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
 
 mod cluster;
+mod directory;
 mod emulated;
 mod error;
 mod host;

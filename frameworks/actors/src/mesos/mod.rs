@@ -3,6 +3,7 @@
 //! The program and each executor have two nodes. The driver's node talks to Mesos, with the cluster's TLS settings. The actors'
 //! node talks only to the other processes of this run of the program, with the key in [`key`](crate::key).
 
+mod claim;
 mod executor;
 mod scheduler;
 mod store;
@@ -10,6 +11,7 @@ mod store;
 use std::sync::Arc;
 use std::time::Duration;
 
+use claim::Claim;
 use libprocess::{Future, Node, Promise, Tls};
 use mesos_api::v1::framework_info::{Capability, capability};
 use mesos_api::v1::{FrameworkInfo, Labels};
@@ -84,8 +86,9 @@ pub(crate) struct MesosLauncher {
     driver_node: Node,
 }
 
-/// Registers the framework. Returns the node for actors, and the launcher.
-pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), ConnectError> {
+/// Registers the framework. Returns the node for actors, the launcher, and a future that resolves when another copy of the
+/// program has claimed the saved state.
+pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher, Future<()>), ConnectError> {
     let ConnectOptions { masters, name, role, user, account, tls, timeout, failover_timeout } = options;
     let capabilities =
         [capability::Type::MultiRole, capability::Type::GpuResources, capability::Type::PartitionAware];
@@ -106,7 +109,9 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), 
     let driver_node = bind_node_with(&masters, Node::builder().tls(tls))?;
     let actors_node = bind_node_with(&masters, key.node())?;
     let store = MastersStore::connect(&driver_node, masters.clone(), account.clone())?;
-    actors_node.reference().set_state_store(Arc::new(InMasters { store, program: name }));
+    let (on_lost, replaced) = Promise::new();
+    let claim = driver_node.spawn("claim", Claim::new(store.clone(), &name, on_lost))?;
+    actors_node.reference().set_state_store(Arc::new(InMasters { claim, store, program: name }));
     let no_answer = format!("no answer from {masters} within {timeout:?}");
     let options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let driver = SchedulerDriver::start_with(&driver_node, scheduler, framework, masters, options)?;
@@ -118,7 +123,7 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), 
     });
     registered
         .inspect_err(|_| Future::all([launcher.shutdown(), actors_node.shutdown()]).on_complete(drop))?;
-    Ok((actors_node, launcher))
+    Ok((actors_node, launcher, replaced))
 }
 
 impl Launcher for MesosLauncher {
