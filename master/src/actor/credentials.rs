@@ -1,4 +1,4 @@
-//! Disconnects the drivers and agents whose credentials were revoked.
+//! Disconnects the drivers and agents whose credentials were revoked, and tears down the frameworks of removed accounts.
 //!
 //! HTTP streams need nothing here, because libprocess rechecks them with the guard.
 
@@ -17,10 +17,17 @@ impl Master {
     pub(super) fn watch_credentials(&mut self, mut authorized_at: u64, ctx: &mut Context<Self>) {
         if self.catch_up(ctx) {
             self.disconnect_revoked_peers(ctx);
-            if let Some(version) = self.setup.security.managed.as_ref().map(|it| it.directory.get().version)
-                && std::mem::replace(&mut authorized_at, version) != version
-            {
-                self.act_when_allowed(ctx, Cluster::disconnect_unauthorized_frameworks);
+            if let Some(directory) = self.setup.security.managed.as_ref().map(|it| it.directory.get()) {
+                let has_changed = authorized_at != directory.version;
+                authorized_at = directory.version;
+                if !directory.removed_accounts.is_empty() {
+                    self.act_when_allowed(ctx, move |cluster| {
+                        cluster.remove_frameworks_of_removed_accounts(&directory)
+                    });
+                }
+                if has_changed {
+                    self.act_when_allowed(ctx, Cluster::disconnect_unauthorized_frameworks);
+                }
             }
         }
         ctx.delay(INTERVAL, move |master, ctx| master.watch_credentials(authorized_at, ctx));

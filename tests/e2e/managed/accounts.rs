@@ -161,6 +161,22 @@ fn every_revocation_closes_streams_and_drivers() {
 }
 
 #[test]
+fn a_removed_account_loses_its_frameworks_and_one_off_commands_but_not_its_services() {
+    let cluster = Cluster::start();
+    let (admin, mia) = (cluster.admin(), cluster.member());
+    let running = || admin.ok(&["tasks", "state:running", "-o", "name"]);
+    mia.ok(&["run", "web", "--cpus=0.1", "--", "sleep", "1000"]);
+    mia.ok(&["run", "--one-off", "web", "--no-wait", "--", "sleep", "1000"]);
+    std::thread::scope(|scope| {
+        scope.spawn(|| mia.run(&["execute", "--name=own", "--command=sleep 1000"]));
+        eventually(SOON, "all tasks run", || running().lines().count() == 3);
+        admin.ok(&["admin", "accounts", "remove", "mia", "--yes"]);
+    });
+    eventually(SOON, "one task is left", || running().lines().count() == 1);
+    assert!(running().contains("web") && !running().contains("-run-"), "{}", running());
+}
+
+#[test]
 fn an_account_that_leaves_the_credentials_file_is_locked_out() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
     let in_dir = || {

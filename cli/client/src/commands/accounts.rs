@@ -7,7 +7,6 @@ use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use libprocess::Time;
 use mesos_api::flag;
-use mesos_api::views::FrameworkRow;
 use mesos_auth::AccountToken;
 use mesos_auth::directory::accounts::{
     AccountError, AccountRow, IssuedToken, NewAccount, NewPassword, NewToken, TokenRow, check_name,
@@ -74,7 +73,7 @@ pub(crate) struct AccountsFlags {
 enum AccountsCommand {
     /// Create an account. Unless you give a password, prints a random one.
     Add(AddFlags),
-    /// Remove an account, revoke its tokens, and disconnect its clients.
+    /// Remove an account, revoke its tokens, and end all its work but the services of its teams.
     Remove {
         name: String,
         #[command(flatten)]
@@ -154,15 +153,12 @@ pub(crate) fn run(AccountsFlags { command, list }: AccountsFlags) -> anyhow::Res
         AccountsCommand::Remove { name, flags } => {
             let client = flags.client()?;
             check_exists(&client, &name)?;
-            flags.confirm(&format!("would remove the account {name} and disconnect its frameworks"), true)?;
-            // Read first, because an admin may remove their own account. A failure must not keep the account alive.
-            let frameworks = client.rows("frameworks", "not:state:ended").unwrap_or_default();
+            let plan =
+                format!("would remove the account {name}, and end its jobs, one-off commands and frameworks");
+            flags.confirm(&plan, true)?;
             client.request("DELETE", &path_of(&name), &())?;
             outln!("removed the account {name}");
-            super::teams::mention_workloads(&name);
-            if let Some(note) = frameworks_note(&name, &frameworks) {
-                eprintln!("{note}");
-            }
+            super::teams::mention_workloads(&format!("the jobs, one-off commands and frameworks of {name}"));
         }
         AccountsCommand::Password { name, password_file, current_password_file, cluster } => {
             let client = cluster.client()?;
@@ -234,24 +230,6 @@ fn add(
     Ok(())
 }
 
-/// Names the frameworks of a removed account, if it has any. The account has chosen their names, so they are escaped.
-fn frameworks_note(account: &str, frameworks: &[FrameworkRow<'_>]) -> Option<String> {
-    let own: Vec<_> = frameworks
-        .iter()
-        .filter(|it| it.principal.as_deref() == Some(account))
-        .map(|it| {
-            format!("{} ({})", it.name.as_deref().unwrap_or_default().escape_debug(), it.id.escape_debug())
-        })
-        .collect();
-    (!own.is_empty()).then(|| {
-        format!(
-            "note: the tasks of these frameworks of {account} keep running until their failover timeouts end: {}. \
-             `mesos frameworks teardown ID` kills them now",
-            own.join(", ")
-        )
-    })
-}
-
 fn set_password(
     client: &Client,
     name: &str,
@@ -314,23 +292,4 @@ fn ca_fingerprint(client: &Client) -> anyhow::Result<String> {
     let pem =
         std::fs::read_to_string(file).with_context(|| format!("could not read `{}`", file.display()))?;
     Ok(mesos_auth::authority::fingerprint(&pem)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_note_names_only_the_frameworks_of_the_removed_account() {
-        let frameworks =
-            [("F1", "spark", "bob"), ("F2", "flink", "eve")].map(|(id, name, principal)| FrameworkRow {
-                id: id.into(),
-                name: Some(name.into()),
-                principal: Some(principal.into()),
-                ..FrameworkRow::default()
-            });
-        let note = frameworks_note("bob", &frameworks).unwrap();
-        assert!(note.contains(": spark (F1). `mesos frameworks teardown"), "{note}");
-        assert_eq!(frameworks_note("alice", &frameworks), None);
-    }
 }

@@ -109,10 +109,10 @@ enum TeamsCommand {
     },
 }
 
-/// Reminds an admin who has taken away an account's access that its workloads belong to the team.
-pub(super) fn mention_workloads(account: &str) {
+/// Tells an admin who has taken away an account's access which work ends with it, and which stays.
+pub(super) fn mention_workloads(ending: &str) {
     eprintln!(
-        "note: the batch jobs of {account} are cancelled. Services belong to the team, and keep running with its current secrets"
+        "note: {ending} are being stopped. Services belong to the team, and keep running with its current secrets"
     );
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
             let change = TeamChange::RemoveMember { account: account.clone() };
             apply(&team, &change, &flags, &format!("will lose {account}"))?;
             outln!("Removed {account} from team {team}.");
-            mention_workloads(&account);
+            mention_workloads(&format!("the jobs and one-off commands of {account} in this team"));
         }
         TeamsCommand::Allow { team, privilege, flags } => {
             let change = TeamChange::Allow { privilege: privilege.clone() };

@@ -205,7 +205,8 @@ impl Hosted for ServiceScheduler {
         if self.leader.is_none() && !self.services.all.is_empty() && !self.pending_writes.is_held() {
             calls.register();
         }
-        if self.services.has_wakeups() && !std::mem::replace(&mut self.is_wake_scheduled, true) {
+        if self.services.has_wakeups() && !self.is_wake_scheduled {
+            self.is_wake_scheduled = true;
             calls.after(WAKE_INTERVAL, Self::wake);
         }
         self.update_offer_demand(calls);

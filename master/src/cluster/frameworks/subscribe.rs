@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use libprocess::{Upid, quoted};
 use mesos_api::internal::{
-    FrameworkRegisteredMessage, FrameworkReregisteredMessage, ShutdownFrameworkMessage,
+    FrameworkErrorMessage, FrameworkRegisteredMessage, FrameworkReregisteredMessage, ShutdownFrameworkMessage,
 };
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{FrameworkId, TaskState};
 use mesos_auth::Action;
 use mesos_auth::audit::{Entry, Outcome};
+use mesos_auth::directory::Directory;
 use uuid::Uuid;
 
 use crate::cluster::authentication::AuthenticationError;
@@ -257,9 +258,8 @@ impl Cluster {
         self.owners.cancel(&Connection::Driver(pid.clone()));
         if let Some(id) = self.frameworks.of_driver(pid).cloned() {
             // If the driver is still alive, this error makes it resubscribe.
-            let event = FrameworkEvent::Error(mesos_api::internal::FrameworkErrorMessage {
-                message: "Framework disconnected".into(),
-            });
+            let event =
+                FrameworkEvent::Error(FrameworkErrorMessage { message: "Framework disconnected".into() });
             self.send_to_framework(&id, event);
             self.disconnect_framework(&id);
         }
@@ -293,6 +293,25 @@ impl Cluster {
             {
                 self.refuse(connection.clone(), why);
                 self.disconnect_framework(&framework.id);
+            }
+        }
+    }
+
+    /// Tears down the frameworks of removed accounts. An agent may report such a framework at any time after a failover, so
+    /// call this periodically.
+    pub(crate) fn remove_frameworks_of_removed_accounts(&mut self, directory: &Directory) {
+        if self.is_restore_pending() {
+            return;
+        }
+        for framework in self.frameworks.registered().clone().values() {
+            if directory.removed_accounts.contains_key(framework.info.principal()) {
+                let message =
+                    "The framework's account was removed, and its credentials are revoked".to_owned();
+                self.send_to_framework(
+                    &framework.id,
+                    FrameworkEvent::Error(FrameworkErrorMessage { message }),
+                );
+                self.remove_framework(&framework.id);
             }
         }
     }

@@ -221,3 +221,28 @@ fn every_user_that_a_task_needs_is_authorized() {
         false
     ));
 }
+
+#[test]
+fn the_frameworks_of_a_removed_account_are_torn_down_also_after_a_failover() {
+    let of_alice = FrameworkInfo { principal: Some("alice".into()), ..framework() };
+    let old = ClusterFixture::running(of_alice.clone());
+    let mut next = old.failover();
+    let mut message = reregistration("S0", vec![reported(TaskState::TaskRunning)]);
+    message.frameworks = vec![FrameworkInfo { id: Some(id("0000").into()), ..of_alice }];
+    next.come_back(1, message);
+    for mut world in [old, next] {
+        let mut directory = mesos_auth::directory::Directory::default();
+        for removed in ["bob", "alice"] {
+            directory.removed_accounts.insert(removed.to_owned(), 1);
+            world.cluster.remove_frameworks_of_removed_accounts(&directory);
+            world.settle();
+            assert_eq!(
+                world.log.contains("-> agent shut down framework 0000"),
+                removed == "alice",
+                "{}",
+                world.log
+            );
+        }
+        assert!(world.cluster.frameworks.is_completed(&id("0000").into()));
+    }
+}

@@ -34,6 +34,31 @@ impl Services {
         Ok(version)
     }
 
+    /// Removes each one-off command whose account is no longer allowed to run it.
+    pub(crate) fn revoke_commands(&mut self, may_run: impl Fn(&str, &PathId) -> bool, now: Timestamp) {
+        let mut revoked = Vec::new();
+        for (id, stack) in &self.stacks {
+            if let Some(account) = &stack.command_of
+                && self.has_service(id)
+                && !may_run(account, id)
+            {
+                revoked.push(id.clone());
+            }
+        }
+        for id in revoked {
+            let request =
+                Request { services: [(id.clone(), None)].into(), cause: Cause::Remove, ..Request::default() };
+            match self.update(&request, id.as_str(), now) {
+                Ok(_) => {
+                    tracing::info!(service = %id, "removing a one-off command, because its account has lost access")
+                }
+                Err(error) => {
+                    tracing::warn!(service = %id, %error, "cannot remove a revoked one-off command")
+                }
+            }
+        }
+    }
+
     /// Returns whether `edits` give `stack` a new revision.
     pub(crate) fn revises(&self, stack: &PathId, edits: &BTreeMap<PathId, Edit>, cause: Cause) -> bool {
         // A deploy needs a new revision if the latest has failed, or if its outcome would only cover removals.
@@ -69,6 +94,9 @@ impl Services {
     fn revise(&mut self, stack_id: PathId, edits: BTreeMap<PathId, Edit>, stamp: &Stamp<'_>) {
         let Stamp { request, version, .. } = *stamp;
         let mut stack = self.stacks.remove(&stack_id).unwrap_or_default();
+        if request.beside.is_some() {
+            stack.command_of.clone_from(&request.author);
+        }
         let (previous, specs_before) = (stack.revisions.last(), stack.spec_keys());
         let mut revision = Revision {
             number: previous.map_or(0, |it| it.number) + 1,

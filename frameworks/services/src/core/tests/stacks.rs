@@ -200,6 +200,24 @@ fn a_one_off_command_needs_the_resolved_image() {
 }
 
 #[test]
+fn a_one_off_command_ends_with_the_access_of_its_account_and_a_service_stays() {
+    let mut world = ServicesFixture::new(&["a"]);
+    for (name, author, beside) in
+        [("web", "alice", None), ("a", "alice", Some("/web")), ("b", "bob", Some("/web"))]
+    {
+        let services = specs(json!([{"id": format!("/{name}"), "cmd": name}]));
+        let (author, beside) = (Some(author.to_owned()), beside.map(id));
+        world.request(Request { services, author, beside, ..Request::default() }).unwrap();
+    }
+    world.run(5);
+    world.restart();
+    world.services.revoke_commands(|account, _| account != "alice", world.now);
+    world.run(60);
+    assert_eq!(Vec::from_iter(world.services.all.keys().map(PathId::as_str)), ["/b", "/web"]);
+    assert_eq!(world.tasks.len(), 2);
+}
+
+#[test]
 fn a_newer_revision_supersedes_an_unfinished_one() {
     let mut world = running(&[service("web", "web 1", &[])]);
     world.deploy(json!([service("web", "hang", &[])]), false).unwrap();
