@@ -27,7 +27,8 @@ pub enum ErrorCode {
     AlreadyExists,
     /// The agent's machine is in the maintenance schedule.
     InMaintenance,
-    /// The quota guarantees exceed cluster capacity, or the role already exceeds its new limits. `force` skips both checks.
+    /// A quota names an unknown role or resource, guarantees more than the cluster has, or limits a role to less than it uses.
+    /// `force` skips these checks.
     QuotaNeedsForce,
     /// The container was started without a TTY.
     NoTerminal,

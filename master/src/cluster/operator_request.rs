@@ -26,7 +26,7 @@ pub enum OperatorRequest {
     UpdateQuota {
         /// The new quotas.
         configs: Vec<QuotaConfig>,
-        /// Apply even if the guarantees exceed cluster capacity, or a role already exceeds its new limits.
+        /// Apply even if a role or resource is unknown, the guarantees exceed cluster capacity, or a role already exceeds its new limits.
         force: bool,
     },
     /// Set the quota of a role that has none. The guarantee is also the limit.
@@ -65,6 +65,12 @@ pub enum OperatorError {
     /// No framework with this id is registered.
     #[error("framework {0} is unknown: no registered framework has this id")]
     UnknownFramework(String),
+    /// In a cluster with teams, a quota names a role that is no team's, and not in use.
+    #[error("there is no team `{0}`, and nothing uses such a role; `mesos admin teams` lists the teams")]
+    UnknownRole(String),
+    /// A quota names a resource that is neither standard nor on an agent.
+    #[error("no agent has the resource `{}`; the standard ones are cpus, mem, disk and gpus", libprocess::quoted(.0))]
+    UnknownResource(String),
     /// The quota guarantees would exceed cluster capacity.
     #[error("{guaranteed} would be guaranteed, but the agents have only {capacity}, and 'force' is not set")]
     ExceedsCapacity {

@@ -1,5 +1,7 @@
 //! Validates quota requests against cluster capacity and current usage.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use mesos_api::resources::{Quantities, Resources};
 use mesos_api::v1::Resource;
 use mesos_api::v1::quota::QuotaConfig;
@@ -8,9 +10,12 @@ use mesos_registry::{Quotas, RegistryOperation};
 
 use crate::cluster::{Cluster, OperatorError};
 
+/// The resources that a quota may name before any agent has them.
+const STANDARD_RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
+
 impl Cluster {
-    /// Sets quotas. Unless `force` is set, the guarantees must fit the cluster's capacity, and no role may
-    /// already exceed its new limits.
+    /// Sets quotas. Unless `force` is set, the roles and resources must exist, the guarantees must fit the cluster's
+    /// capacity, and no role may already exceed its new limits.
     pub(crate) fn update_quota(
         &mut self,
         configs: Vec<QuotaConfig>,
@@ -35,6 +40,9 @@ impl Cluster {
         for agent in self.agents.registered().values() {
             capacity += &agent.total.clone().non_revocable().scalar_quantities();
         }
+        for config in configs {
+            self.check_names(config, &capacity)?;
+        }
         let adds = configs.iter().any(|config| !config.guarantees.is_empty());
         if adds && !capacity.contains(&guaranteed) {
             return Err(OperatorError::ExceedsCapacity {
@@ -56,12 +64,39 @@ impl Cluster {
         Ok(())
     }
 
+    /// Refuses a misspelled role or resource, whose limit would limit nothing. What the role's quota has already may stay.
+    fn check_names(&self, config: &QuotaConfig, capacity: &Quantities) -> Result<(), OperatorError> {
+        let old = self.quota_of(&config.role);
+        let mut known = BTreeSet::from(STANDARD_RESOURCES.map(str::to_owned));
+        known.extend(capacity.iter().map(|(name, _)| name.to_string()));
+        if let Some(old) = &old {
+            known.extend(old.guarantees.iter().chain(old.limits.iter()).map(|(name, _)| name.to_string()));
+        }
+        for name in config.guarantees.keys().chain(config.limits.keys()) {
+            if !known.contains(name) {
+                return Err(OperatorError::UnknownResource(name.clone()));
+            }
+        }
+        let is_empty = config.guarantees.is_empty() && config.limits.is_empty();
+        if old.is_none() && !is_empty && !self.is_known_role(&config.role) {
+            return Err(OperatorError::UnknownRole(config.role.clone()));
+        }
+        Ok(())
+    }
+
+    /// Returns true if the role is a team's, or in use. Without teams, every role exists, as in Apache Mesos.
+    fn is_known_role(&self, role: &str) -> bool {
+        let Some(directory) = self.directory() else { return true };
+        let mut subscribed = self.frameworks.registered().values().flat_map(|framework| framework.roles());
+        directory.team_of_role(role).is_some()
+            || subscribed.any(|other| is_within(&other, role))
+            || !self.consumed(role).is_empty()
+    }
+
     /// Returns a role's quota consumption: the resources used by or reserved for the role and its
     /// descendants.
     pub(super) fn consumed(&self, role: &str) -> Quantities {
-        let is_below = |other: &str| {
-            other.strip_prefix(role).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
+        let is_below = |other: &str| is_within(other, role);
         let mut consumed = Quantities::new();
         for framework in self.frameworks.registered().values() {
             for (_, used) in
@@ -92,7 +127,7 @@ impl Cluster {
         if guarantee.is_empty() {
             return refused("'guarantee' must not be empty");
         }
-        let mut amounts = std::collections::BTreeMap::new();
+        let mut amounts = BTreeMap::new();
         for resource in guarantee {
             let plain =
                 resource.disk.is_none() && resource.revocable.is_none() && resource.reservations.is_empty();
@@ -117,4 +152,9 @@ impl Cluster {
     fn quota_of(&self, role: &str) -> Option<mesos_allocator::Quota> {
         self.policy.quotas().ok()?.remove(role)
     }
+}
+
+/// Returns true if `role` is `ancestor` or one of its descendants.
+fn is_within(role: &str, ancestor: &str) -> bool {
+    role.strip_prefix(ancestor).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -52,7 +52,7 @@ enum QuotaCommand {
         /// Maximum resources the role may consume.
         #[arg(long = "limit", value_name = "RESOURCES")]
         limit: Option<String>,
-        /// Apply even if the guarantee exceeds cluster capacity, or the role already exceeds the limit.
+        /// Apply even if the team or a resource is unknown, the guarantee exceeds cluster capacity, or the role already exceeds the limit.
         #[arg(long = "force")]
         force: bool,
         #[command(flatten)]
@@ -86,9 +86,6 @@ pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
             {
                 let Some(text) = text else { continue };
                 let given = parse(&text)?;
-                if !force {
-                    check_names(&client, &given)?;
-                }
                 let changed = given.into_iter().map(|(name, value)| {
                     let old = amounts.insert(name.clone(), Scalar { value });
                     let old = old.map_or("–".to_owned(), |old| number(old.value));
@@ -143,23 +140,6 @@ fn parse(text: &str) -> anyhow::Result<BTreeMap<String, f64>> {
         amounts.extend(others.iter().map(|(name, amount)| (name.to_string(), amount.to_f64())));
     }
     Ok(amounts)
-}
-
-/// Fails for a resource that is neither standard nor on an agent, because a misspelled limit limits nothing.
-fn check_names(client: &Client, amounts: &BTreeMap<String, f64>) -> anyhow::Result<()> {
-    let is_standard = |name: &str| matches!(name, "cpus" | "mem" | "disk" | "gpus");
-    let custom: Vec<_> = amounts.keys().filter(|name| !is_standard(name)).collect();
-    if custom.is_empty() {
-        return Ok(());
-    }
-    let agents = client.agents()?;
-    let exists = |name: &str| agents.iter().flat_map(|it| &it.total_resources).any(|it| it.name == name);
-    if let Some(name) = custom.into_iter().find(|name| !exists(name)) {
-        bail!(CommandError::Conflict(format!(
-            "no agent has the resource `{name}`; the standard ones are cpus, mem, disk and gpus. Add --force to apply it anyway"
-        )));
-    }
-    Ok(())
 }
 
 /// Returns the command that restores the quota `before`.

@@ -217,3 +217,30 @@ fn a_drain_waits_half_its_grace_period_for_a_scheduler_that_can_move_its_tasks()
         assert_eq!(!world.cluster.held_drains().is_empty(), is_held, "after {secs} s");
     }
 }
+
+#[test]
+fn a_quota_with_a_misspelled_team_or_resource_needs_force() {
+    let set = |world: &mut ClusterFixture, role: &str, resource: &str, force| {
+        let limits = [(resource.to_owned(), mesos_api::v1::value::Scalar { value: 1.0 })].into();
+        let config =
+            mesos_api::v1::quota::QuotaConfig { role: role.to_owned(), limits, ..Default::default() };
+        let result = world.cluster.update_quota(vec![config], force);
+        world.settle();
+        result
+    };
+    let mut open = ClusterFixture::new();
+    open.agent(1, "cpus:4;mem:1024;fpgas:2");
+    assert_eq!(set(&mut open, "any", "fpgas", false), Ok(()));
+    assert_eq!(set(&mut open, "any", "cpu", false), Err(OperatorError::UnknownResource("cpu".to_owned())));
+
+    let (mut directory, shared) =
+        (mesos_auth::directory::Directory::default(), mesos_auth::directory::SharedDirectory::default());
+    directory.teams.entry("eng".to_owned()).or_default();
+    shared.set(directory.into());
+    let acls = "{}".parse::<mesos_auth::Acls>().unwrap().with_teams(shared);
+    let mut world = ClusterFixture::with(ClusterConfig { acls: Some(acls.into()), ..cluster_config() });
+    assert_eq!(set(&mut world, "eng/ml", "gpus", false), Ok(()));
+    assert_eq!(set(&mut world, "egn", "cpus", false), Err(OperatorError::UnknownRole("egn".to_owned())));
+    assert_eq!(set(&mut world, "future", "tpus", true), Ok(()));
+    assert_eq!(set(&mut world, "future", "tpus", false), Ok(()), "what was forced once may stay");
+}

@@ -29,11 +29,12 @@ export function RoleChange({ row, button }) {
     const changes = isNew(values)
     if (!changes.priority && !changes.weight && !changes.quota) throw new Error('No changes.')
     if (changes.priority && !/^-?\d+$/.test(values.priority.trim())) throw new Error('A priority is a whole number, such as 10.')
-    if (changes.priority) await send('PUT', '/priorities', { [values.role]: Number(values.priority) })
+    // First, so that nothing has changed if the master refuses it.
     if (changes.quota) {
       const config = { role: values.role, guarantees: amounts(values.guarantee), limits: amounts(values.limit) }
       await call('UPDATE_QUOTA', { force: values.force, quota_configs: [config] })
     }
+    if (changes.priority) await send('PUT', '/priorities', { [values.role]: Number(values.priority) })
     if (changes.weight) await call('UPDATE_WEIGHTS', { weight_infos: [{ role: values.role, weight: Number(values.weight) }] })
     return `Role ${values.role} updated.`
   }
