@@ -3,7 +3,6 @@
 use libprocess::http::{Answer, Request, Response, StatusCode};
 use libprocess::{Context, Future, Process, Upid, quoted};
 use mesos_auth::AuthPolicy;
-use mesos_auth::gate::forbidden;
 use mesos_detector::HostPort;
 use mesos_http::json::Object;
 use mesos_registry::{ChangeError, MemberStatus, Registrar};
@@ -95,7 +94,7 @@ impl Membership {
 
     fn change_on_leader(&mut self, request: Request, ctx: &mut Context<Self>, change: Change) -> Answer {
         if !self.may_change_masters(&request) {
-            return forbidden().into();
+            return self.security.permissions(request.principal).only_admins().into();
         }
         let named = request.query.get("master").map_or("", String::as_str);
         let master: HostPort = match named.parse() {

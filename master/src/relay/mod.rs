@@ -33,7 +33,7 @@ use mesos_api::error::ErrorCode;
 use mesos_api::v1::{AgentId, TaskId};
 use mesos_auth::admission::{Needs, Privilege, admit_to_team};
 use mesos_auth::directory::teams::Level;
-use mesos_auth::gate::{CUSTOM_ROUTE_HEADER, forbidden};
+use mesos_auth::gate::CUSTOM_ROUTE_HEADER;
 use mesos_auth::grant::{Grant, LIFETIME};
 use mesos_auth::peers::AGENT_PREFIX;
 use mesos_auth::{Action, AuthPolicy};
@@ -120,7 +120,10 @@ impl Relay {
             _ => permissions.allow(Action::AccessSandbox, None),
         };
         if !may_read {
-            return forbidden().into();
+            let is_sandbox = matches!(grant, Some(Grant::Sandbox { .. }));
+            let refusal =
+                if is_sandbox { permissions.only_team(Level::Viewer) } else { permissions.only_admins() };
+            return refusal.into();
         }
         let agent = match reachable(&cluster, &id) {
             Ok(agent) => agent,
@@ -185,7 +188,7 @@ impl Relay {
             _ => return Response::new(StatusCode::NOT_FOUND).into(),
         };
         if !may_see || request.query.contains_key("jsonp") {
-            return forbidden().into();
+            return permissions.only_admins().into();
         }
         let agent = match reachable(&cluster, &id) {
             Ok(agent) => agent,
@@ -198,7 +201,7 @@ impl Relay {
     fn custom(&mut self, call: LeaderRequest, ctx: &mut Context<Self>) -> Answer {
         let LeaderRequest { request, permissions, cluster } = call;
         if !permissions.is_administrator() || request.query.contains_key("jsonp") {
-            return forbidden().into();
+            return permissions.only_admins().into();
         }
         let [id, path @ ..] = &request.rest[..] else { return Response::new(StatusCode::NOT_FOUND).into() };
         let agent = match reachable(&cluster, &id.as_str().into()) {
@@ -259,7 +262,9 @@ impl Relay {
         };
         let permissions = self.settings.security.permissions(request.principal.clone());
         let directory = permissions.directory().filter(|_| permissions.has_level(name, Level::Member));
-        let Some(team) = directory.as_ref().and_then(|it| it.teams.get(name)) else { return forbidden() };
+        let Some(team) = directory.as_ref().and_then(|it| it.teams.get(name)) else {
+            return permissions.only_team(Level::Member);
+        };
         let needs = Needs { privileges: [Privilege::Standalone].into(), ..Needs::default() };
         if let Err(refusal) = admit_to_team(name, team, &needs) {
             return Response::text(StatusCode::FORBIDDEN, refusal.to_string());
@@ -284,7 +289,7 @@ impl Relay {
             return Response::new(StatusCode::NOT_FOUND).into();
         };
         if !permissions.allow(Action::ViewFlags, None) || request.query.contains_key("jsonp") {
-            return forbidden().into();
+            return permissions.only_admins().into();
         }
         let mut outgoing = Outgoing::get(if what == "activity" { ACTIVITY } else { "/flags" });
         // In a managed cluster, this master's certificate authenticates the request.
@@ -317,7 +322,7 @@ impl Relay {
             .unwrap_or_default();
         let actions = [Action::LaunchSession, Action::LaunchSessionUnder];
         if !actions.into_iter().all(|action| permissions.allow_owned(action, user.as_deref(), role)) {
-            return reject_websocket(&request, forbidden()).into();
+            return reject_websocket(&request, permissions.only_team(Level::Member)).into();
         }
         let record = task.and_then(|(framework, task)| {
             cluster.framework(&(&**framework).into())?.tasks.get(&TaskId::from(&**task))

@@ -62,6 +62,8 @@ fn metrics_name_nothing_that_the_lists_hide() {
     ["eng", "ops"].into_iter().for_each(|team| cluster.add_team(team));
     let (admin, bob) = (cluster.admin(), cluster.add_person("bob", "ops", "member"));
     admin.ok(&["admin", "quota", "set", "eng", "--limit", "cpus:1", "--yes"]);
+    let refused = bob.run(&["admin", "quota", "set", "ops", "--limit", "cpus:9", "--yes"]);
+    assert!(refused.stderr.contains("only a cluster admin may do this"), "{refused:?}");
     admin.ok(&["execute", "--name=classified", "--command=true"]);
     for path in ["/metrics/snapshot", "/metrics"] {
         let names = |token: &str| {

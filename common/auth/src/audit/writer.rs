@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 
 use super::files::{Files, Stream};
 use super::{Entry, LIMIT_MAX, Outcome};
-use crate::refusals::forbidden;
 use crate::{Acls, Action, Permissions};
 
 /// How long entries that no client waits for are batched. Also the interval between retries.
@@ -171,7 +170,7 @@ impl Writer {
     fn serve(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         let permissions = Permissions::new(self.acls.clone(), request.principal.clone());
         if !permissions.allow(Action::AccessLog, None) {
-            return forbidden().into();
+            return permissions.only_admins().into();
         }
         let Some(files) = self.files.clone() else {
             let why = "This daemon has no --work_dir, so its audit entries are only in its log.";
@@ -238,9 +237,9 @@ impl Filter {
     }
 
     fn matches(&self, entry: &Entry) -> bool {
-        entry.time >= self.since
-            && (self.account.is_none() || self.account == entry.account)
-            && self.outcome.is_none_or(|it| it == entry.outcome)
-            && (entry.action.eq_ignore_ascii_case(&self.text) || entry.object.contains(&self.text))
+        let has_account = self.account.is_none() || self.account == entry.account;
+        let has_outcome = self.outcome.is_none_or(|it| it == entry.outcome);
+        let has_text = entry.action.eq_ignore_ascii_case(&self.text) || entry.object.contains(&self.text);
+        entry.time >= self.since && has_account && has_outcome && has_text
     }
 }

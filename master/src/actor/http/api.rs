@@ -3,7 +3,6 @@
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, Future};
 use mesos_api::v1::master::{Call, Response as Said, call, response};
-use mesos_auth::gate::forbidden;
 use mesos_auth::{Action, Permissions};
 use mesos_http::files::Readable;
 use mesos_http::{Media, calls};
@@ -33,7 +32,7 @@ impl Master {
             Some(Err(missing)) => {
                 return Response::text(StatusCode::BAD_REQUEST, expected(missing.name)).into();
             }
-            Some(Ok(asked)) if !may_ask(&permissions, &asked) => return forbidden().into(),
+            Some(Ok(asked)) if !may_ask(&permissions, &asked) => return permissions.only_admins().into(),
             Some(Ok(asked)) => {
                 let files = Readable {
                     places: self.setup.places.clone(),

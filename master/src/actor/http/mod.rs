@@ -16,7 +16,6 @@ use libprocess::Context;
 use libprocess::daemon::DaemonContext;
 use libprocess::http::{Request, Response, StatusCode};
 use mesos_auth::Action;
-use mesos_auth::gate::forbidden;
 use mesos_http::json::Object;
 pub(crate) use reads::Reads;
 
@@ -62,8 +61,9 @@ impl Master {
 
     /// `/flags`: the flags that have a value, and which of them differ from their defaults.
     pub(crate) fn flags(&mut self, request: Request, _: &mut Context<Self>) -> Response {
-        if !self.permissions(&request).allow(Action::ViewFlags, None) {
-            return forbidden();
+        let permissions = self.permissions(&request);
+        if !permissions.allow(Action::ViewFlags, None) {
+            return permissions.only_admins();
         }
         let mut out = Vec::new();
         let mut object = Object::new(&mut out);

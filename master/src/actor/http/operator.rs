@@ -4,7 +4,7 @@ use libprocess::Context;
 use libprocess::http::{Answer, Request, Response, StatusCode};
 use mesos_api::error::ErrorCode;
 use mesos_auth::Permissions;
-use mesos_auth::gate::forbidden;
+use mesos_auth::directory::teams::Level;
 
 use crate::actor::Master;
 use crate::cluster::authorization::check_own_principal;
@@ -24,7 +24,10 @@ impl Master {
         tracing::info!(?change, peer = ?request.peer, "processing an operator request");
         let permissions = self.permissions(request);
         if !self.cluster.permits(&permissions, &change) {
-            return forbidden().into();
+            let is_for_members = converts || matches!(change, OperatorRequest::Teardown(_));
+            let refusal =
+                if is_for_members { permissions.only_team(Level::Member) } else { permissions.only_admins() };
+            return refusal.into();
         }
         if let Err(why) = check_own_principal(&permissions, &change) {
             return Response::text(StatusCode::BAD_REQUEST, why.to_string()).into();
@@ -57,9 +60,10 @@ impl Master {
 fn code_of(error: &OperatorError) -> Option<ErrorCode> {
     match error {
         OperatorError::InMaintenance(..) => Some(ErrorCode::InMaintenance),
-        OperatorError::ExceedsCapacity { .. } | OperatorError::ExceedsLimits { .. } => {
-            Some(ErrorCode::QuotaNeedsForce)
-        }
+        OperatorError::ExceedsCapacity { .. }
+        | OperatorError::ExceedsLimits { .. }
+        | OperatorError::UnknownRole(_)
+        | OperatorError::UnknownResource(_) => Some(ErrorCode::QuotaNeedsForce),
         _ => None,
     }
 }
@@ -78,7 +82,7 @@ pub(super) fn status_of(error: &OperatorError) -> StatusCode {
 
 /// The legacy quota calls report insufficient cluster capacity as 409 Conflict.
 pub(super) fn status_of_set_quota(error: &OperatorError) -> StatusCode {
-    if matches!(error, OperatorError::ExceedsCapacity { .. }) {
+    if matches!(error, OperatorError::ExceedsCapacity { .. } | OperatorError::UnknownResource(_)) {
         StatusCode::CONFLICT
     } else {
         status_of(error)

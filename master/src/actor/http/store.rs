@@ -9,7 +9,7 @@ use mesos_api::store::{
     TransactionResponse, Version, WAIT_MAX,
 };
 use mesos_auth::Action;
-use mesos_auth::gate::forbidden;
+use mesos_auth::directory::teams::Level;
 use mesos_registry::{Refused, RegistrarError, RegistryOperation, StoreChange};
 use serde::Serialize;
 
@@ -39,8 +39,9 @@ impl Master {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        if !self.permissions(&request).allow_some(Action::RegisterFramework) {
-            return forbidden().into();
+        let permissions = self.permissions(&request);
+        if !permissions.allow_some(Action::RegisterFramework) {
+            return permissions.only_team(Level::Member).into();
         }
         // Without authentication, all frameworks share one namespace.
         let owner = request.principal.as_ref().and_then(|client| client.name.clone()).unwrap_or_default();
