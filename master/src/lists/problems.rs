@@ -398,14 +398,14 @@ fn missing_agents(seen: &ViewSnapshot) -> Option<Problem> {
 
 /// Reports frameworks that sit on offers, but only while another framework waits for offers.
 fn held_offers(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
-    let waiting: Vec<_> = seen
-        .snapshot
-        .frameworks
-        .values()
-        .filter(|it| it.active && it.offers.is_empty())
-        .filter(|it| it.roles().iter().any(|role| !it.options.suppressed_roles.contains(role)))
-        .map(|it| it.info.name.as_str())
-        .collect();
+    let mut waiting = Vec::new();
+    for framework in seen.snapshot.frameworks.values() {
+        let suppressed = &framework.options.suppressed_roles;
+        let wants_offers = framework.roles().iter().any(|role| !suppressed.contains(role));
+        if framework.active && wants_offers && framework.offers.is_empty() {
+            waiting.push(framework.info.name.as_str());
+        }
+    }
     let held = if waiting.is_empty() { Vec::new() } else { unanswered_offers(seen, None) };
     held.into_iter().map(move |held| Problem {
         key: format!("unanswered offers {}", held.framework.id),

@@ -30,6 +30,11 @@ fn rounded(amount: f64) -> f64 {
     if amount > 0.0 { (amount * 1000.0).round() / 1000.0 } else { 0.0 }
 }
 
+/// Returns a text such as `0.3 of 1 cpus`.
+pub(super) fn share_of_guarantee(name: &str, guaranteed: f64, missing: f64) -> String {
+    format!("{} of {guaranteed} {name}", rounded(guaranteed - missing))
+}
+
 /// Returns a text such as `needs 2 CPUs; eng uses 7 of its quota of 8`, if a limit of `role` or of a role above it is in the way.
 pub(super) fn exceeded_quota(needs: [f64; 4], role: &str, roles: &[RoleView]) -> Option<String> {
     let applies = |it: &&RoleView| {
@@ -87,6 +92,11 @@ pub(super) fn shortage(needs: [f64; 4], agents: &[Capacity]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_share_of_a_guarantee_has_at_most_three_decimal_places() {
+        assert_eq!(share_of_guarantee("cpus", 1.0, 0.7), "0.3 of 1 cpus");
+    }
 
     #[test]
     fn a_shortage_has_the_real_amounts() {
