@@ -26,6 +26,9 @@ use crate::host::users::{look_up, numeric_user};
 use crate::images::AccountError;
 use crate::plan::ContainerConfig;
 
+/// The mode of a directory that tasks pass on the way to their sandboxes, but may not list.
+const UNLISTED: u32 = 0o711;
+
 /// Why a container could not be launched.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
@@ -157,8 +160,12 @@ pub(crate) fn make_sandbox(config: &ContainerConfig, owner: Option<&User>) -> Re
         && runs.ends_with("runs")
     {
         // Root in an image can put a setuid program or a device in its sandbox, and open the sandbox to everyone.
-        let mode = if config.image.is_some() && owner.is_none() { 0o700 } else { 0o755 };
+        let mode = if config.image.is_some() && owner.is_none() { 0o700 } else { UNLISTED };
         fs::set_permissions(runs, fs::Permissions::from_mode(mode)).map_err(making())?;
+        // Its entries are named after the tasks.
+        if let Some(executors) = runs.ancestors().nth(2).filter(|it| it.ends_with("executors")) {
+            fs::set_permissions(executors, fs::Permissions::from_mode(UNLISTED)).map_err(making())?;
+        }
         Write::Link { path: runs.join("latest"), target: name.into() }.perform()?;
     }
     Ok(())
@@ -269,6 +276,16 @@ mod tests {
         assert!(open_output(&fifo).is_err());
         drop(reader);
         assert!(open_output(&fifo).is_err());
+    }
+
+    #[test]
+    fn other_users_cannot_list_the_tasks_of_a_framework() {
+        let directory = tempfile::tempdir().unwrap();
+        let sandbox = directory.path().join("executors/web/runs/1");
+        make_sandbox(&ContainerConfig { sandbox, ..ContainerConfig::default() }, None).unwrap();
+        for path in ["executors", "executors/web/runs"] {
+            assert_eq!(fs::metadata(directory.path().join(path)).unwrap().mode() & 0o777, 0o711, "{path}");
+        }
     }
 
     #[test]
