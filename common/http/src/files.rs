@@ -69,18 +69,32 @@ pub enum FileError {
     /// The path is a directory.
     #[error("`{0}` is a directory")]
     Directory(String),
+    /// The path is a FIFO, a socket, a device or a loop of symlinks.
+    #[error("`{0}` is not a regular file")]
+    NotRegular(String),
     /// An I/O error.
     #[error("Cannot read `{0}`: {1}")]
     Failed(String, io::Error),
 }
 
 impl FileError {
+    /// Converts an error from opening or reading the file `name`.
+    fn of_read(name: String, error: io::Error) -> FileError {
+        match error.kind() {
+            io::ErrorKind::IsADirectory => FileError::Directory(name),
+            io::ErrorKind::InvalidInput => FileError::NotRegular(name),
+            _ => FileError::Failed(name, error),
+        }
+    }
+
     /// Returns the HTTP status for this error.
     pub fn status(&self) -> StatusCode {
         match self {
             FileError::NotFound(_) => StatusCode::NOT_FOUND,
             FileError::Forbidden => StatusCode::FORBIDDEN,
-            FileError::Outside(_) | FileError::Directory(_) => StatusCode::BAD_REQUEST,
+            FileError::Outside(_) | FileError::Directory(_) | FileError::NotRegular(_) => {
+                StatusCode::BAD_REQUEST
+            }
             FileError::Failed(..) => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -115,6 +129,7 @@ fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Err(FileError::NotFound(shown()))
         }
+        Err(error) if error.raw_os_error() == Some(nix::libc::ELOOP) => Err(FileError::NotRegular(shown())),
         Err(error) => Err(FileError::Failed(shown(), error)),
     };
     let root = resolve(&place.root)?;
@@ -222,10 +237,8 @@ pub fn read(
     length: Option<u64>,
 ) -> Result<(u64, Vec<u8>), FileError> {
     let real = locate(files, path)?;
-    read_real(&real, offset, length.unwrap_or(READ_MAX).min(READ_MAX)).map_err(|error| match error.kind() {
-        io::ErrorKind::IsADirectory => FileError::Directory(quoted(path).to_string()),
-        _ => FileError::Failed(quoted(path).to_string(), error),
-    })
+    read_real(&real, offset, length.unwrap_or(READ_MAX).min(READ_MAX))
+        .map_err(|error| FileError::of_read(quoted(path).to_string(), error))
 }
 
 fn read_real(path: &Path, offset: u64, length: u64) -> io::Result<(u64, Vec<u8>)> {
@@ -482,7 +495,7 @@ mod tests {
         }
         // A FIFO without a writer.
         nix::unistd::mkfifo(&root.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
-        assert!(matches!(read(&files, "/pipe", 0, None), Err(FileError::Failed(..))));
+        assert!(matches!(read(&files, "/pipe", 0, None), Err(FileError::NotRegular(_))));
         assert!(matches!(read(&files, "", 0, None), Err(FileError::Directory(_))));
         std::os::unix::fs::symlink(".", root.join("cycle")).unwrap();
         assert!(list(&root.join("cycle")).is_err(), "a directory that has become a symlink is not listed");

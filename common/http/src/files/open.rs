@@ -8,16 +8,23 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-/// Opens a regular file by its canonical path, and returns it with its size.
+/// Opens a regular file by its canonical path, and returns it with its size. Fails with `InvalidInput` for a FIFO, a socket or a
+/// device.
 pub(super) fn open(path: &Path) -> io::Result<(File, u64)> {
     // Without O_NONBLOCK, opening a FIFO would block until a writer opens it. See fifo(7).
-    let file = OpenOptions::new().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path)?;
+    let file = match OpenOptions::new().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path) {
+        // A socket cannot be opened.
+        Err(error) if error.raw_os_error() == Some(nix::libc::ENXIO) => {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        file => file?,
+    };
     let found = file.metadata()?;
     if found.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());
     }
     if !found.is_file() {
-        return Err(io::Error::other("it is a device or a pipe"));
+        return Err(io::ErrorKind::InvalidInput.into());
     }
     pin(&file, path)?;
     Ok((file, found.len()))

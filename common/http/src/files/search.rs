@@ -204,10 +204,19 @@ impl Search<'_> {
         Ok(())
     }
 
-    fn open(&self, directory: &str, name: &str) -> Result<Option<(File, u64)>, FileError> {
-        match locate(self.files, &format!("{directory}/{name}")) {
+    /// A task can put anything in the place of a log. That must not hide its other logs.
+    fn open(&mut self, directory: &str, name: &str) -> Result<Option<(File, u64)>, FileError> {
+        let opened = locate(self.files, &format!("{directory}/{name}"))
+            .and_then(|real| open(&real).map_err(|error| FileError::of_read(name.to_owned(), error)));
+        match opened {
             Err(FileError::NotFound(_)) => Ok(None),
-            real => open(&real?).map(Some).map_err(|it| FileError::Failed(name.to_owned(), it)),
+            Err(FileError::NotRegular(_) | FileError::Directory(_) | FileError::Outside(_)) => {
+                self.found
+                    .warnings
+                    .push(format!("{name} is not a regular file in the sandbox, and was skipped"));
+                Ok(None)
+            }
+            opened => opened.map(Some),
         }
     }
 
@@ -306,6 +315,10 @@ mod tests {
         let root = directory.path().to_owned();
         fs::create_dir(root.join("logs")).unwrap();
         files.iter().for_each(|(name, bytes)| fs::write(root.join(name), bytes).unwrap());
+        find_in(root, subject, query)
+    }
+
+    fn find_in(root: std::path::PathBuf, subject: Subject, query: &[(&str, &str)]) -> Logs {
         let place = move |path: &str| {
             Some(ConfinedPath { path: root.join(path.trim_start_matches('/')), root: root.clone() })
         };
@@ -323,6 +336,24 @@ mod tests {
             .iter()
             .flat_map(|(offset, secs)| Mark { offset: *offset, time: secs * 1_000_000_000 }.encode())
             .collect()
+    }
+
+    #[test]
+    fn a_special_file_in_the_place_of_a_log_does_not_hide_the_other_log() {
+        let replacements: [fn(&std::path::Path); 4] = [
+            |path| nix::unistd::mkfifo(path, nix::sys::stat::Mode::S_IRWXU).unwrap(),
+            |path| drop(std::os::unix::net::UnixListener::bind(path).unwrap()),
+            |path| std::os::unix::fs::symlink(path, path).unwrap(),
+            |path| fs::create_dir(path).unwrap(),
+        ];
+        for replace in replacements {
+            let directory = tempfile::tempdir().unwrap();
+            fs::write(directory.path().join("stdout"), "one\n").unwrap();
+            replace(&directory.path().join("stderr"));
+            let logs = find_in(directory.path().to_owned(), Subject::Service(String::new()), &[]);
+            assert_eq!(texts(&logs), ["one"]);
+            assert_eq!(logs.warnings, ["stderr is not a regular file in the sandbox, and was skipped"]);
+        }
     }
 
     #[test]
