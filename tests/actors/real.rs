@@ -162,6 +162,10 @@ pub(crate) fn a_killed_process_is_restarted() {
     let first = os_pid(&cluster, &counter);
     signal(first, "-KILL");
     assert_ne!(os_pid(&cluster, &counter), first);
+    let current = counter.ready().wait(SOON).unwrap().unwrap().task_id;
+    kit::eventually(SOON, "`mesos why` explains the current instance", || {
+        mesos.run(&["why", "counter"]).stdout.starts_with(&format!("Task {current} is running"))
+    });
     shut_down(&cluster, mesos.port);
 }
 

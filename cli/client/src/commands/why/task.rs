@@ -15,7 +15,7 @@ pub(crate) fn explain(
     name: &str,
     is_json: bool,
 ) -> anyhow::Result<Option<(String, String)>> {
-    let Some(task) = find(client, name)? else { return Ok(None) };
+    let Some(Found { task, failed }) = find(client, name)? else { return Ok(None) };
     let part =
         |before: &str, value: Option<&str>| value.map(|value| format!("{before}{value}")).unwrap_or_default();
     let (id, state) = (&*task.id, &*task.state);
@@ -32,14 +32,20 @@ pub(crate) fn explain(
     // Show the reason even if the agent is unreachable or the user may not read the sandbox.
     let stderr = stderr_of(client, id, Some(&task.framework_id)).unwrap_or_default();
     if is_json {
-        let document =
-            json!({ "about": "task", "name": name, "answer": answer, "task": task, "stderr": stderr });
+        let document = json!({ "about": "task", "name": name, "answer": answer, "task": task, "stderr": stderr, "last_failed": failed });
         return Ok(Some((format!("{document}\n"), format!("{document}\n"))));
     }
     let ago = if task.since.is_some() { format!(" ({} ago)", age(task.since)) } else { String::new() };
     let mut whole = wrapped(&format!("{answer}{ago}\n"));
     if !stderr.is_empty() {
         whole.push_str(&format!("\nIts stderr ends with:\n  {}\n", stderr.join("\n  ")));
+    }
+    if let Some(failed) = &failed {
+        let reason = part(": ", failed.reason.as_deref());
+        whole.push_str(&format!("\nThe last failure under this name was task {}{reason}\n", failed.id));
+        if failed.id != task.id {
+            whole.push_str(&format!("  mesos why {}\n", shell_word(&format!("task:{}", failed.id))));
+        }
     }
     if let n @ 2.. =
         client.page::<TaskRow<'_>>("tasks", &format!("id:=\"{id}\""), "", 0).map_or(0, |it| it.matching)
@@ -51,27 +57,25 @@ pub(crate) fn explain(
     Ok(Some((whole, answer + "\n")))
 }
 
-/// Finds the latest failed task with this name, or else the latest task. A scheduler may already have
-/// replaced the failed one. A later task of another framework belongs to a later run of the program, and comes first.
-fn find(client: &Client, name: &str) -> anyhow::Result<Option<TaskRow<'static>>> {
+struct Found {
+    /// The latest task that is active, or else the latest task.
+    task: TaskRow<'static>,
+    /// The latest task that has failed, if that is another one.
+    failed: Option<TaskRow<'static>>,
+}
+
+fn find(client: &Client, name: &str) -> anyhow::Result<Option<Found>> {
     for filter in name_filters(name).concat() {
         let latest = |states: &str| {
             anyhow::Ok(
                 client.page::<TaskRow<'_>>("tasks", &format!("{filter} {states}"), "-since", 1)?.rows.pop(),
             )
         };
-        let Some(failed) = latest("state:failed,error,lost,dropped,gone")? else {
-            match latest("")? {
-                None => continue,
-                task => return Ok(task),
-            }
-        };
-        let others = [latest("state:staging,starting,running")?, latest("")?];
-        // A staging task has no time yet.
-        let is_later = |it: &TaskRow| it.since.is_none() || it.since >= failed.since;
-        let later_run =
-            others.into_iter().flatten().find(|it| it.framework_id != failed.framework_id && is_later(it));
-        return Ok(Some(later_run.unwrap_or(failed)));
+        let Some(any) = latest("")? else { continue };
+        let task = latest("state:staging,starting,running")?.unwrap_or(any);
+        let is_other = |it: &TaskRow| it.id != task.id || it.framework_id != task.framework_id;
+        let failed = latest("state:failed,error,lost,dropped,gone")?.filter(is_other);
+        return Ok(Some(Found { task, failed }));
     }
     Ok(None)
 }
