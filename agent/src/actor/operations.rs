@@ -198,9 +198,10 @@ impl Agent {
 
     /// Resends all operation updates until each is acknowledged.
     pub(super) fn retry_operations(&mut self, ctx: &mut Context<Self>) {
-        if self.operations.known.is_empty() || std::mem::replace(&mut self.operations.retries, true) {
+        if self.operations.known.is_empty() || self.operations.retries {
             return;
         }
+        self.operations.retries = true;
         ctx.delay(RETRY, |agent, ctx| {
             agent.operations.retries = false;
             if agent.state == AgentState::Running {

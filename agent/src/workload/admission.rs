@@ -164,11 +164,8 @@ impl Workload {
 /// Whether a resource is a reservation or a persistent volume, which the agent must have checkpointed.
 fn needs_checkpoint(resource: &Resource) -> bool {
     use resource::reservation_info::Type;
-    resource.provider_id.is_none()
-        && (resource.disk.as_ref().is_some_and(|disk| disk.persistence.is_some())
-            || resource.reservation.is_some()
-            || resource
-                .reservations
-                .iter()
-                .any(|reservation| reservation.r#type == Some(Type::Dynamic as i32)))
+    let is_volume = resource.disk.as_ref().is_some_and(|disk| disk.persistence.is_some());
+    let is_dynamic = resource.reservations.iter().any(|it| it.r#type == Some(Type::Dynamic as i32));
+    let is_reserved = is_dynamic || resource.reservation.is_some();
+    resource.provider_id.is_none() && (is_volume || is_reserved)
 }

@@ -108,10 +108,16 @@ impl ClientAgentPair<'_> {
 
     pub(crate) fn is_eligible_for(&self, entry: &Entry) -> bool {
         let framework = self.framework.capabilities;
+        if entry.is_revocable() && !framework.revocable_resources {
+            return false;
+        }
+        if entry.is_shared() && !framework.shared_resources {
+            return false;
+        }
+        if entry.has_refined_reservation() && !framework.reservation_refinement {
+            return false;
+        }
         entry.is_allocatable_to(&self.role.name)
-            && (framework.revocable_resources || !entry.is_revocable())
-            && (framework.shared_resources || !entry.is_shared())
-            && (framework.reservation_refinement || !entry.has_refined_reservation())
     }
 
     /// Returns true if `offer` is nonempty and satisfies one of the sets of minimum amounts, if any are

@@ -130,7 +130,8 @@ pub(crate) fn run(flags: ParticlesFlags) -> anyhow::Result<ExitCode> {
 
 /// Returns whether executors could not open `path` and seek in it, as with a pipe or `/dev/stdin`.
 fn is_stream(path: &Path) -> bool {
-    output_file::is_descriptor(path) || path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir())
+    let is_special = path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir());
+    is_special || output_file::is_descriptor(path)
 }
 
 fn copy_stream(from: &Path, to: &Path) -> io::Result<()> {

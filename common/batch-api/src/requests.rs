@@ -269,9 +269,10 @@ impl Filter {
 
     /// Returns whether a job matches `names`, `roles` and `partitions`.
     pub fn matches_spec(&self, spec: &JobSpec) -> bool {
-        (self.names.is_empty() || self.names.contains(&spec.name))
-            && (self.roles.is_empty() || self.roles.contains(&spec.role))
-            && (self.partitions.is_empty()
-                || spec.request.partitions.iter().any(|it| self.partitions.contains(it)))
+        let has_name = self.names.is_empty() || self.names.contains(&spec.name);
+        let has_role = self.roles.is_empty() || self.roles.contains(&spec.role);
+        let has_partition = self.partitions.is_empty()
+            || spec.request.partitions.iter().any(|it| self.partitions.contains(it));
+        has_name && has_role && has_partition
     }
 }

@@ -110,7 +110,8 @@ impl Commits {
 
     fn close(&mut self) {
         let (of, entries) = (self.of, std::mem::take(&mut self.open));
-        if std::mem::take(&mut self.n_bytes) > COMMIT_MAX && entries.len() > 1 {
+        let n_bytes = std::mem::take(&mut self.n_bytes);
+        if n_bytes > COMMIT_MAX && entries.len() > 1 {
             self.divide(entries.clone(), |commit, key, value| {
                 put(commit, format!("{of}:~{key}"), Some(value.unwrap_or_default()));
             });

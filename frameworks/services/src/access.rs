@@ -15,7 +15,9 @@ pub(crate) fn check_run_service(permissions: &Permissions, service: &ServiceSpec
     let role = service.role();
     let is_in_team = role.is_some_and(|role| is_team(permissions, role));
     let user = service.template.process.user.as_deref();
-    check_run(permissions, role, user.filter(|_| !(is_in_team && service.can_map_users())))?;
+    let is_mapped = is_in_team && service.can_map_users();
+    let host_user = if is_mapped { None } else { user };
+    check_run(permissions, role, host_user)?;
     if service.runs_in_docker() && !is_in_team {
         check_run(permissions, role, Some("root"))?;
     }

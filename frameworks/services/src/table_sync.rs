@@ -26,9 +26,11 @@ impl ServiceScheduler {
         let is_embedded = self.is_embedded();
         let table = &mut self.directory.table;
         let Some(id) = calls.framework_id().filter(|_| calls.is_connected()) else { return };
-        if !(is_embedded || table.has_routed) || std::mem::replace(&mut self.is_syncing, true) {
+        let is_needed = is_embedded || table.has_routed;
+        if !is_needed || self.is_syncing {
             return;
         }
+        self.is_syncing = true;
         table.versioned.set_owner(id.as_str(), self.services.subnet(), self.services.tunnel_key());
         // A master that refuses the table gets an empty update, not a snapshot every second.
         let base =

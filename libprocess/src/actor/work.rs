@@ -167,7 +167,8 @@ impl State {
 
     fn after_event(&mut self, phase: &mut Phase) {
         // One event at a time, so that a long stash shares the thread like a long queue.
-        if std::mem::take(&mut self.is_unstashing) && !self.stash.is_empty() {
+        let was_unstashing = std::mem::take(&mut self.is_unstashing);
+        if was_unstashing && !self.stash.is_empty() {
             self.counts.process.post(Event::Resume);
         }
         if self.drains.is_empty() {

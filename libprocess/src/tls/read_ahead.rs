@@ -49,7 +49,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.check_trust()?;
-        if this.unread.is_empty() && std::mem::take(&mut this.is_busy) {
+        if this.unread.is_empty() && this.is_busy {
+            this.is_busy = false;
             let mut chunk = BytesMut::with_capacity(READ_BYTES);
             ready!(pin!(this.stream.read_buf(&mut chunk)).poll(cx))?;
             this.unread = chunk;

@@ -416,10 +416,11 @@ impl Connection {
                 let state = if is_unresponsive { "unresponsive" } else { "responsive again" };
                 tracing::info!(peer = %self.address, "the peer is {state}");
             }
-            if std::mem::replace(&mut was_unresponsive, is_unresponsive) || is_unresponsive {
+            if was_unresponsive || is_unresponsive {
                 retransmission.set_silence(is_unresponsive.then(|| last_received.elapsed()));
                 transport.set_responsive(self, !is_unresponsive);
             }
+            was_unresponsive = is_unresponsive;
             // A peer that does not read must not keep a closing connection open.
             ending += u32::from(self.outbox.is_closing());
             if ending == 0 {

@@ -407,10 +407,12 @@ impl Transport for TcpTransport {
         let is_here = at.ip().is_loopback() || at.ip() == self.own.ip();
         let expected = there.unwrap_or(if is_here { crate::net::LOCALHOST } else { at.ip().to_canonical() });
         let has_name = name == at || ip.is_loopback() && at.ip().is_loopback() && name.port() == at.port();
-        has_name
-            && ip == expected
-            && linked.claimed_from().is_none_or(|known| known == ip)
-            && (there.is_some() || self.apache.contains(at))
+        if !has_name || ip != expected {
+            return false;
+        }
+        let matches_earlier_claim = linked.claimed_from().is_none_or(|known| known == ip);
+        let is_apache = there.is_some() || self.apache.contains(at);
+        matches_earlier_claim && is_apache
     }
 
     fn path_to(&self, to: &Upid) -> MessagePath {

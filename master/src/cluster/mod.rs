@@ -194,10 +194,10 @@ impl Cluster {
     /// Returns the registered agent if `from` is its PID. A disconnected agent must have authenticated again,
     /// because another process may have taken over its address.
     pub(crate) fn agent_of(&self, id: &AgentId, from: &Upid) -> Option<&Agent> {
-        self.agents
-            .get(id)
-            .filter(|agent| agent.pid == *from && (agent.connected || self.is_agent_authenticated(from)))
-            .filter(|agent| self.node_of(&agent.pid) == self.node_of(from))
+        let agent = self.agents.get(id)?;
+        let is_sender = agent.pid == *from && self.node_of(&agent.pid) == self.node_of(from);
+        let is_authenticated = agent.connected || self.is_agent_authenticated(from);
+        if is_sender && is_authenticated { Some(agent) } else { None }
     }
 }
 

@@ -189,7 +189,8 @@ impl Tabs {
                 continue;
             }
             for (id, window) in &mut tab.windows {
-                if std::mem::take(&mut window.is_new) || all {
+                if window.is_new || all {
+                    window.is_new = false;
                     work.push((*tab_id, *id, window.wanted.clone(), window.sent.clone()));
                 }
             }

@@ -21,22 +21,19 @@ pub(super) fn unanswered_offers<'a>(
     seen: &'a ViewSnapshot,
     agent: Option<&AgentId>,
 ) -> Vec<UnansweredOffers<'a>> {
-    let frameworks = seen.snapshot.frameworks.values();
-    frameworks
-        .filter_map(|framework| {
-            let times: Vec<f64> = framework
-                .offers
-                .iter()
-                .filter_map(|id| seen.snapshot.offers.get(id))
-                .filter(|offer| agent.is_none_or(|agent| offer.agent_id() == agent))
-                .map(|offer| seen.unix_secs(offer.outstanding_since))
-                .filter(|made| seen.now - made > UNANSWERED_SECS)
-                .collect();
-            Some(UnansweredOffers {
-                framework,
-                count: times.len(),
-                since: times.into_iter().reduce(f64::min)?,
-            })
-        })
-        .collect()
+    let mut unanswered = Vec::new();
+    for framework in seen.snapshot.frameworks.values() {
+        let mut times = Vec::new();
+        for offer in framework.offers.iter().filter_map(|id| seen.snapshot.offers.get(id)) {
+            let is_on_agent = agent.is_none_or(|agent| offer.agent_id() == agent);
+            let made = seen.unix_secs(offer.outstanding_since);
+            if is_on_agent && seen.now - made > UNANSWERED_SECS {
+                times.push(made);
+            }
+        }
+        if let Some(since) = times.iter().copied().reduce(f64::min) {
+            unanswered.push(UnansweredOffers { framework, count: times.len(), since });
+        }
+    }
+    unanswered
 }

@@ -140,7 +140,8 @@ impl Scheduler for Framework {
             let refuse = if self.work.has_waiting() { self.refuse_worse } else { self.refuse };
             calls.decline(unused, Some(refuse_for(refuse)));
         }
-        if !self.work.has_waiting() && std::mem::replace(&mut self.wants_offers, false) {
+        if !self.work.has_waiting() && self.wants_offers {
+            self.wants_offers = false;
             calls.suppress(Vec::new());
         }
     }

@@ -117,10 +117,14 @@ pub fn replay(jobs: &[TracedJob], nodes: &Nodes, policy: Policy) -> Replay {
         cluster.advance_to(now);
         loop {
             // Under FCFS, the queue gets one waiting job at a time. A user who is at the queue's limit tries again later.
-            while let Some(job) = arrivals.front().filter(|it| it.job.submitted_at <= now)
-                && (policy == Policy::Queue || !cluster.has_waiting_jobs())
-                && cluster.submit(job).is_ok()
-            {
+            while let Some(job) = arrivals.front() {
+                let is_due = job.job.submitted_at <= now;
+                if !is_due || (policy != Policy::Queue && cluster.has_waiting_jobs()) {
+                    break;
+                }
+                if cluster.submit(job).is_err() {
+                    break;
+                }
                 arrivals.pop_front();
             }
             if !cluster.start_jobs() {

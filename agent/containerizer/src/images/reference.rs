@@ -54,12 +54,15 @@ impl FromStr for Reference {
                 && word != ".."
                 && word.bytes().all(|c| c.is_ascii_alphanumeric() || b"._-".contains(&c))
         };
-        let is_valid = repository.split('/').all(is_word)
-            && tag.as_deref().is_none_or(is_word)
-            && registry.as_deref().is_none_or(|it| it.split(':').all(is_word))
-            && digest.as_deref().is_none_or(|it| {
-                it.split_once(':').is_some_and(|(kind, hash)| is_word(kind) && is_word(hash))
-            });
+        let is_registry = |text: &str| text.split(':').all(is_word);
+        let is_digest = |text: &str| match text.split_once(':') {
+            Some((kind, hash)) => is_word(kind) && is_word(hash),
+            None => false,
+        };
+        let has_valid_name =
+            repository.split('/').all(is_word) && registry.as_deref().is_none_or(is_registry);
+        let has_valid_version = tag.as_deref().is_none_or(is_word) && digest.as_deref().is_none_or(is_digest);
+        let is_valid = has_valid_name && has_valid_version;
         if is_valid {
             Ok(Reference { registry, repository, tag, digest })
         } else {

@@ -102,8 +102,10 @@ pub(crate) fn name_server(line: &str) -> Option<IpAddr> {
 /// Removes the unreachable name servers from a `resolv.conf`. Returns `None` if no server is left.
 fn with_reachable_servers(text: &str, has_ipv6: bool) -> Option<String> {
     let is_reachable = |line: &str| {
-        name_server(line)
-            .is_some_and(|it| !it.is_loopback() && !it.is_unspecified() && (has_ipv6 || it.is_ipv4()))
+        let Some(server) = name_server(line) else { return false };
+        let is_local = server.is_loopback() || server.is_unspecified();
+        let has_route = has_ipv6 || server.is_ipv4();
+        has_route && !is_local
     };
     let kept = text.lines().filter(|line| !line.starts_with("nameserver") || is_reachable(line));
     text.lines().any(is_reachable).then(|| kept.flat_map(|line| [line, "\n"]).collect())

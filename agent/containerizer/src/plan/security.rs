@@ -46,9 +46,9 @@ impl LaunchPlan {
         let added = caps::all()
             .into_iter()
             .filter(|it| wanted.contains(&it.index()) && !bounding.contains(&it.index()));
-        if let Some(added) =
-            added.min_by_key(|it| it.index()).filter(|_| is_limited || !is_mapped && !self.is_rootless)
-        {
+        let has_user_namespace = is_mapped || self.is_rootless;
+        let may_add = has_user_namespace && !is_limited;
+        if !may_add && let Some(added) = added.min_by_key(|it| it.index()) {
             return Err(SecurityError::HostCapability(added));
         }
         // As under Docker, another user than root gains capabilities only from a program's file.

@@ -173,7 +173,8 @@ pub fn normalize(
         let Some(name) = name.to_ascii_lowercase().strip_prefix("mesos_").map(underscored) else { continue };
         if let Some(flag) = flags.get(&name) {
             // MESOS_MASTER is an address, not a value for the switch of `mesos join --master`.
-            if !(seen.contains(&flag.name) || (has_cluster || flag.boolean) && names_cluster(&flag.name)) {
+            let is_ignored = names_cluster(&flag.name) && (has_cluster || flag.boolean);
+            if !is_ignored && !seen.contains(&flag.name) {
                 variables.insert(&flag.name, (flag, value));
             }
         } else {

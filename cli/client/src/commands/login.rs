@@ -126,11 +126,11 @@ fn own_master_keys(flags: &LoginFlags, masters: &Masters, known: Option<&Cluster
     let is_own_cluster =
         flags.masters.is_none() && *masters == Masters::File(trust::SYSTEM_MASTERS_FILE.into());
     let keys = Path::new(trust::SYSTEM_MASTER_KEYS);
-    (is_own_cluster
-        && !has_credential
-        && account.is_none_or(|it| it == "admin")
-        && keys.join("node.crt").exists())
-    .then_some(keys)
+    let is_admin = account.is_none_or(|it| it == "admin");
+    if has_credential || !is_own_cluster || !is_admin {
+        return None;
+    }
+    keys.join("node.crt").exists().then_some(keys)
 }
 
 /// Returns the CA certificate in PEM format. No credential is sent before the user has vouched for it.

@@ -243,9 +243,10 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 }
                 Err(error) if flags.follow && !it.ended && !is_revoked => {
                     // The agent may be restarting.
-                    if !std::mem::replace(&mut it.has_warned, true) && !is_denied {
+                    if !it.has_warned && !is_denied {
                         eprintln!("waiting for the output of {}: {error:#}", it.task.id);
                     }
+                    it.has_warned = true;
                 }
                 // The output of the others is still of use.
                 Err(error) => (it.has_failed, failure) = (true, Some(error)),

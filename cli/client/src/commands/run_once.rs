@@ -49,8 +49,14 @@ pub(crate) fn run(service: String, command: Vec<String>, go: &DeploymentFlags) -
 /// Returns whether stdin is redirected, and not at its end. A command such as `cat > file` would take lost input for none.
 fn may_have_input() -> bool {
     let stdin = std::io::stdin();
-    let is_readable = || poll(&mut [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)], EOF_WAIT_MS) == Ok(1);
-    !stdin.is_terminal() && (!is_readable() || stdin.lock().read(&mut [0]).is_ok_and(|n| n > 0))
+    if stdin.is_terminal() {
+        return false;
+    }
+    let is_readable = poll(&mut [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)], EOF_WAIT_MS) == Ok(1);
+    if !is_readable {
+        return true;
+    }
+    stdin.lock().read(&mut [0]).is_ok_and(|n| n > 0)
 }
 
 fn attend(services: &Services, id: &str, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {

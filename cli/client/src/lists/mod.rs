@@ -112,12 +112,10 @@ impl ListFlags {
     /// Returns whether no filter, sort, watch or format flag is given.
     pub fn is_plain(&self) -> bool {
         let RowFlags { sort, watch, until, form, .. } = &self.rows;
-        self.rows.filter().is_empty()
-            && sort.is_none()
-            && until.is_none()
-            && !watch
-            && form.output().is_none()
-            && !form.no_header
+        let selects = sort.is_some() || !self.rows.filter().is_empty();
+        let follows = *watch || until.is_some();
+        let formats = form.no_header || form.output().is_some();
+        !selects && !follows && !formats
     }
 
     /// Prints the rows of `fetch` as these flags say.

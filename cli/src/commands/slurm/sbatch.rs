@@ -126,9 +126,8 @@ fn wait(queue: &Queue, id: JobId) -> anyhow::Result<ExitCode> {
             State::Failed => !row.message.is_empty(),
             _ => true,
         };
-        if let Some(row) = progress.results.iter().find(is_unexplained)
-            && !std::mem::replace(&mut is_failure_reported, true)
-        {
+        if !is_failure_reported && let Some(row) = progress.results.iter().find(is_unexplained) {
+            is_failure_reported = true;
             eprintln!("sbatch: error: job {id} {}", describe::status(row));
         }
         let code = |row: &JobRow| u8::try_from(row.exit.code).unwrap_or(1);

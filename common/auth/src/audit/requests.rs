@@ -46,11 +46,9 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
     // The master records the calls of schedulers. Executors only report.
     let is_protocol =
         route.is_empty() || route.ends_with("/api/v1/scheduler") || route.ends_with("/api/v1/executor");
-    if !is_refusal
-        && (is_read
-            || is_protocol
-            || queue_route(request, route).is_some_and(|it| QUEUE_READS.contains(&&*it)))
-    {
+    let is_queue_read = queue_route(request, route).is_some_and(|it| QUEUE_READS.contains(&&*it));
+    let is_routine = is_read || is_protocol || is_queue_read;
+    if is_routine && !is_refusal {
         return None;
     }
     let is_parsed = request.body.len() <= BODY_MAX

@@ -181,10 +181,10 @@ impl FromStr for SecretName {
     /// Ignores leading slashes, which Marathon's definitions often have.
     fn from_str(text: &str) -> Result<SecretName, SecretError> {
         let name = text.trim_start_matches('/');
-        let is_valid = name.len() <= NAME_MAX
-            && name.contains('/')
-            && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_./".contains(it))
-            && !name.split('/').any(|part| matches!(part, "" | "." | ".."));
+        let has_valid_characters = name.chars().all(|it| it.is_ascii_alphanumeric() || "-_./".contains(it));
+        let has_special_part = name.split('/').any(|part| matches!(part, "" | "." | ".."));
+        let is_valid =
+            name.len() <= NAME_MAX && name.contains('/') && has_valid_characters && !has_special_part;
         if is_valid {
             Ok(SecretName(name.to_owned()))
         } else {

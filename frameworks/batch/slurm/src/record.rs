@@ -71,11 +71,12 @@ impl Selection {
 
     pub(crate) fn matches(&self, record: &Record) -> bool {
         let partitions = &self.filter.partitions;
-        self.can_match()
-            && (partitions.is_empty()
-                || record.row.partitions(record.job).iter().any(|it| partitions.contains(it)))
-            && (self.accounts.is_empty() || self.accounts.contains(&record.job.spec.account))
-            && (self.hosts.is_empty() || record.row.nodes.iter().any(|it| self.hosts.contains(&it.host)))
+        let has_partition = partitions.is_empty()
+            || record.row.partitions(record.job).iter().any(|it| partitions.contains(it));
+        let has_account = self.accounts.is_empty() || self.accounts.contains(&record.job.spec.account);
+        let has_host =
+            self.hosts.is_empty() || record.row.nodes.iter().any(|it| self.hosts.contains(&it.host));
+        self.can_match() && has_partition && has_account && has_host
     }
 }
 

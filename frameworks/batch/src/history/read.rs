@@ -89,7 +89,9 @@ impl History {
                 !group.is_empty()
             }
             None => {
-                row.index.is_some_and(|it| only.is_none_or(|only| only.contains(it)) && superseded.insert(it))
+                let Some(index) = row.index else { return false };
+                let is_selected = only.is_none_or(|only| only.contains(index));
+                is_selected && superseded.insert(index)
             }
         });
         page.rows.reverse();

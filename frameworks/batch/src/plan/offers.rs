@@ -142,7 +142,12 @@ impl OfferPool {
             due.iter().flat_map(|it| it.parts.iter().map(|part| (&it.class.account.role, part)))
         {
             let (agent_id, caps) = (&part.agent_id, self.caps.get(role));
-            if caps.is_some_and(|it| !it.contains_key(agent_id)) || !visited.insert(agent_id) {
+            let lacks_cap = caps.is_some_and(|it| !it.contains_key(agent_id));
+            if lacks_cap {
+                continue;
+            }
+            let is_first_visit = visited.insert(agent_id);
+            if !is_first_visit {
                 continue;
             }
             let offered = self.quantities(agent_id).remove(role.as_str()).unwrap_or_default();

@@ -97,10 +97,16 @@ impl Shape {
     /// Returns whether the node's name, partitions and attributes suit the job.
     pub(super) fn admits(&self, node: &Node) -> bool {
         let Request { features, partitions, .. } = &self.request;
-        !self.excluded.contains(node.host())
-            && (partitions.is_empty() || partitions.iter().any(|it| node.partitions.contains(it)))
-            && (self.required.len() < self.nodes_max as usize || self.required.contains(node.host()))
-            && (features.is_empty() || features.iter().any(|all| all.iter().all(|it| node.has_feature(it))))
+        let takes_any_host = self.required.len() < self.nodes_max as usize;
+        let is_eligible = takes_any_host || self.required.contains(node.host());
+        if !is_eligible || self.excluded.contains(node.host()) {
+            return false;
+        }
+        let has_partition = partitions.is_empty() || partitions.iter().any(|it| node.partitions.contains(it));
+        let has_features =
+            features.is_empty() || features.iter().any(|all| all.iter().all(|it| node.has_feature(it)));
+        has_partition
+            && has_features
             && are_satisfied(&self.constraints, &node.description, std::iter::empty(), None)
     }
 

@@ -110,14 +110,13 @@ impl Queue {
                 !set.is_empty() && (filter.states.is_empty() || filter.states.contains(state))
             });
             let indices = self.affected_tasks(id, action, &by_state);
+            let has_program = self.has_program(id) && !self.programs.is_discarded(id);
+            let may_requeue = has_program && !found.job().spec.no_requeue;
             if by_state.is_empty() {
                 continue;
             } else if !(caller.may_change)(found.job()) {
                 refused.push((id, Refusal::Forbidden));
-            } else if restarts
-                && (found.job().spec.no_requeue || !self.has_program(id) || self.programs.is_discarded(id))
-                && !indices.is_empty()
-            {
+            } else if restarts && !indices.is_empty() && !may_requeue {
                 refused.push((id, Refusal::NoRequeue));
             } else if !restarts && by_state.keys().all(|state| state.is_terminal()) {
                 refused.push((id, Refusal::Ended));

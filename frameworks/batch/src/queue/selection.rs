@@ -43,11 +43,12 @@ fn matches(found: &Found<'_>, query: &Query, caller: &Caller<'_>) -> bool {
         Found::Active(record) if !state.is_terminal() => *state == State::Pending || !record.slots.is_empty(),
         _ => found.ended().contains_key(state),
     };
-    filter.matches_owner(&job.owner, caller.name)
-        && filter.matches_spec(&job.spec)
-        && query.submitted_until.is_none_or(|until| job.submitted_at <= until)
-        && (filter.states.is_empty() || filter.states.iter().any(may_have))
-        && (caller.may_view)(job)
+    if !filter.matches_owner(&job.owner, caller.name) || !filter.matches_spec(&job.spec) {
+        return false;
+    }
+    let is_in_period = query.submitted_until.is_none_or(|until| job.submitted_at <= until);
+    let has_state = filter.states.is_empty() || filter.states.iter().any(may_have);
+    is_in_period && has_state && (caller.may_view)(job)
 }
 
 impl Queue {

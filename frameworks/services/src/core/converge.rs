@@ -58,10 +58,9 @@ impl ManagedService {
             return self.has_active_run() || self.instances.is_empty();
         }
         let counts = self.counts();
-        counts.are_done(self.wanted)
-            && counts.new == self.wanted
-            && !self.has_given_up()
-            && (self.wanted == 0 || !self.is_once())
+        let has_exact_count = counts.are_done(self.wanted) && counts.new == self.wanted;
+        let has_yet_to_complete = self.is_once() && self.wanted > 0;
+        has_exact_count && !has_yet_to_complete && !self.has_given_up()
     }
 
     /// Returns the versions that have instances to launch and are not in backoff, the most urgent first.
@@ -271,9 +270,11 @@ impl ManagedService {
     fn secs_without_room(&self, now: Timestamp) -> u64 {
         let is_changing =
             |it: &Instance| it.is_being_killed() || (it.is_active() && !it.is_proven(self.template_id));
-        let since =
-            self.queue.since.filter(|_| self.to_launch > 0 && !self.instances.values().any(is_changing));
-        since.map_or(0, |since| now.secs_since(since.max(self.delay.until)))
+        let Some(since) = self.queue.since else { return 0 };
+        if self.to_launch == 0 || self.instances.values().any(is_changing) {
+            return 0;
+        }
+        now.secs_since(since.max(self.delay.until))
     }
 
     /// Selects one outdated instance whose fixed host port is all that the new version lacks. The capacity drops by
@@ -363,7 +364,8 @@ impl Services {
         let Some(managed) = self.all.get_mut(id) else { return };
         let is_upgrading = managed.fallback_version().is_some();
         let n_stable = managed.n_instances(|it| {
-            it.is_stable && it.is_running() && !it.is_withdrawn() && !(is_upgrading && it.is_evicted)
+            let is_leaving = it.is_withdrawn() || (is_upgrading && it.is_evicted);
+            it.is_stable && it.is_running() && !is_leaving
         });
         if !is_upgrading {
             managed.capacity = n_stable;
@@ -371,7 +373,8 @@ impl Services {
         }
         // A place that the upgrade has taken is not the old version's again, even after a scale-up.
         let capacity = managed.capacity.max(n_stable).min(managed.limits(managed.wanted).restorable());
-        if std::mem::replace(&mut managed.capacity, capacity) != capacity {
+        if managed.capacity != capacity {
+            managed.capacity = capacity;
             self.dirty.services.insert(id.clone());
         }
     }

@@ -17,7 +17,10 @@ impl ByRole {
     }
 
     pub(super) fn remove(&mut self, id: &PathId) {
-        self.0.retain(|_, ids| !(ids.remove(id) && ids.is_empty()));
+        self.0.retain(|_, ids| {
+            let was_listed = ids.remove(id);
+            !was_listed || !ids.is_empty()
+        });
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &BTreeSet<PathId>)> {

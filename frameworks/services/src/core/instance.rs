@@ -312,10 +312,17 @@ impl Instance {
 
     /// Forgets what was known about the previous launch.
     pub(super) fn reset_for_launch(&mut self) {
-        (self.phase, self.is_ready, self.readiness) = (Phase::Active, false, None);
-        (self.has_been_healthy, self.awaits_check) = (false, false);
-        (self.is_stable, self.is_unpublished, self.is_evicted) = (false, true, false);
-        (self.ready_since, self.stop_at, self.n_absent_reports) = (None, None, 0);
+        self.phase = Phase::Active;
+        self.is_ready = false;
+        self.readiness = None;
+        self.has_been_healthy = false;
+        self.awaits_check = false;
+        self.is_stable = false;
+        self.is_unpublished = true;
+        self.is_evicted = false;
+        self.ready_since = None;
+        self.stop_at = None;
+        self.n_absent_reports = 0;
     }
 
     pub(crate) fn is_checked(&self) -> bool {

@@ -213,9 +213,11 @@ impl Services {
     /// Returns the task ID and agent ID of every task that should exist.
     pub(super) fn tasks(&self) -> impl Iterator<Item = (String, &str)> {
         let instances = self.all.values().flat_map(|managed| managed.instances.values());
-        instances
-            .filter(|it| !it.is_waiting() && it.task.as_ref().is_some_and(|task| !task.has_terminated()))
-            .map(|it| (it.task_id(), &*it.agent_id))
+        let has_live_task = |it: &&Instance| match &it.task {
+            Some(task) => !it.is_waiting() && !task.has_terminated(),
+            None => false,
+        };
+        instances.filter(has_live_task).map(|it| (it.task_id(), &*it.agent_id))
     }
 
     /// Returns the clients that may see the service `id`.

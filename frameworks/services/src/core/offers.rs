@@ -21,7 +21,8 @@ impl Services {
         let is_waiting = |id| self.all.get(id).is_some_and(|it| it.launchable_versions(now).next().is_some());
         let roles =
             self.index.queued.iter().filter(|(_, ids)| ids.iter().any(is_waiting)).map(|(role, _)| role);
-        let watching = self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.target_spec().role());
+        let watching =
+            self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.target_spec().role());
         let pulling = self.waiting_pulls().filter_map(|(.., spec)| spec.role());
         roles
             .chain(watching)
@@ -93,10 +94,10 @@ pub(super) fn fit(
     let again = waiting.into_iter().find(|it| it.agent_id == agent && has_volumes(pool, it));
     if again.is_none() {
         // Ignore outdated and evicted instances, which are about to be replaced.
-        let others = managed
-            .instances
-            .values()
-            .filter(|it| it.template_id == template_id && !it.is_being_killed() && (it.is_waiting() || !it.is_evicted));
+        let others = managed.instances.values().filter(|it| {
+            let is_leaving = it.is_being_killed() || (it.is_evicted && !it.is_waiting());
+            it.template_id == template_id && !is_leaving
+        });
         if !constraints::are_satisfied(
             &service.template.constraints,
             offer,

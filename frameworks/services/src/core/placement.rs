@@ -273,13 +273,14 @@ impl Services {
                 needs_offers = true;
                 continue;
             }
-            let may_be_beaten =
-                !is_pinned && expects_unknown_agents && rank.may_be_beaten();
+            let may_be_beaten = !is_pinned && expects_unknown_agents && rank.may_be_beaten();
             if let (Candidate::Offer(n), false) = (candidate, may_be_beaten) {
                 let plan = &mut plans[n];
                 if plan.is_full() || *room == 0 {
                     // Move to the back of the queue, or one large service would consume every offer.
-                    managed.queue.since = managed.queue.since.filter(|_| !has_launched).or(Some(now));
+                    if has_launched || managed.queue.since.is_none() {
+                        managed.queue.since = Some(now);
+                    }
                     if *room == 0 {
                         managed.search.get_or_insert_default().needs_offers = true;
                     }
@@ -301,7 +302,9 @@ impl Services {
                         if is_quota_divided && why.lacking_amount().is_some() {
                             // Another offer may have taken the quota, so the agent gets another turn.
                             candidates.push(Reverse((rank, Candidate::Expected)));
-                        } else if why != Mismatch::UnfulfilledRole && let Some(search) = &mut managed.search {
+                        } else if why != Mismatch::UnfulfilledRole
+                            && let Some(search) = &mut managed.search
+                        {
                             search.unfit.insert(agent.to_owned());
                         }
                         plan.record_mismatch(&mut managed.queue, why, now);

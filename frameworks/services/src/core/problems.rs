@@ -244,9 +244,7 @@ impl Diagnosis<'_> {
         }
         let named = self.services.named_volumes.of(self.id, managed.target_spec());
         let (cause, needs) = match self.hosts(|it| it.is_waiting() && it.spare_since.is_none()) {
-            _ if !named.is_empty() => {
-                (self.pinned_cause(named[0]), None)
-            }
+            _ if !named.is_empty() => (self.pinned_cause(named[0]), None),
             Some(hosts) => (format!("waits for its persistent volumes on {hosts}"), None),
             None => {
                 let mismatches = managed.queue.rejected.values().map(|(_, why, _)| *why);
@@ -360,12 +358,17 @@ impl Diagnosis<'_> {
         let step = |what: &str, is_in: fn(&Instance) -> bool| {
             self.hosts(is_in).map(|hosts| format!("{what} on {hosts}"))
         };
-        step("still starting", |it| it.is_active() && !it.is_running())
-            .or_else(|| step("still stopping", Instance::is_being_killed))
-            .or_else(|| step("no health check has passed yet", |it| it.is_running() && !it.is_healthy()))
-            .or_else(|| step("not stable yet", |it| it.is_running() && !it.is_stable))
-            .or_else(|| (self.managed.to_launch > 0).then(|| "its launch is delayed by backoff".to_owned()))
-            .unwrap_or_default()
+        let steps = [
+            step("still starting", |it| it.is_active() && !it.is_running()),
+            step("still stopping", Instance::is_being_killed),
+            step("no health check has passed yet", |it| it.is_running() && !it.is_healthy()),
+            step("not stable yet", |it| it.is_running() && !it.is_stable),
+        ];
+        match steps.into_iter().flatten().next() {
+            Some(step) => step,
+            None if self.managed.to_launch > 0 => "its launch is delayed by backoff".to_owned(),
+            None => String::new(),
+        }
     }
 
     fn deployment(&self) -> Option<WorkloadProblem> {

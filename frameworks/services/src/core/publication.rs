@@ -104,10 +104,11 @@ impl Services {
             }
         }
         for (instance, is_ready) in managed.instances.values_mut().zip(readiness) {
-            let is_published = is_ready.unwrap_or(!instance.is_unpublished)
-                && (instance.is_stable || !instance.is_unpublished || !has_proven)
-                && (instance.n_absent_reports < ABSENT_REPORTS_MAX || !has_reachable);
-            if instance.is_unpublished == is_published {
+            let was_published = !instance.is_unpublished;
+            let is_held_back = has_proven && !instance.is_stable && !was_published;
+            let is_avoided = has_reachable && instance.n_absent_reports >= ABSENT_REPORTS_MAX;
+            let is_published = is_ready.unwrap_or(was_published) && !is_held_back && !is_avoided;
+            if is_published != was_published {
                 instance.is_unpublished = !is_published;
                 self.dirty.instances.insert(instance.id.clone());
             }

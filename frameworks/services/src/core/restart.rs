@@ -102,7 +102,9 @@ impl Services {
             }
             None => requested.saturating_sub(exited.count()),
         };
-        std::mem::replace(&mut managed.wanted, wanted) != wanted
+        let has_changed = managed.wanted != wanted;
+        managed.wanted = wanted;
+        has_changed
     }
 
     /// Applies the restart policy to a terminated instance. Returns whether it has completed, which is no failure.

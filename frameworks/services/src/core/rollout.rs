@@ -103,7 +103,9 @@ impl ManagedService {
         if promotes {
             self.promote();
         }
-        std::mem::replace(&mut self.rollout.halt, halt) != halt || promotes
+        let has_changed = promotes || self.rollout.halt != halt;
+        self.rollout.halt = halt;
+        has_changed
     }
 
     /// Returns the number of canaries, until they are promoted.
@@ -155,7 +157,8 @@ impl ManagedService {
         let healthy = self.last_healthy().and_then(|it| self.versions.get(&it));
         let is_restart = healthy.is_some_and(|it| it.has_same_template(&self.versions[&self.latest()]));
         self.rollout.awaits_promotion = !is_rollback && !is_restart && self.wanted > 0;
-        (self.template_id, self.crashes, self.delay) = (self.latest_template_id(), None, LaunchBackoff::default());
+        (self.template_id, self.crashes, self.delay) =
+            (self.latest_template_id(), None, LaunchBackoff::default());
     }
 
     /// Records that the latest spec is ready, or has completed.
@@ -177,12 +180,12 @@ impl ManagedService {
     pub(super) fn observe_progress(&mut self, is_excused: bool, now: Timestamp) {
         let reached = Progress { at: now, n_stable: self.counts().new, n_crashes: self.n_crashes() };
         // Pulls and kills have timeouts of their own.
-        let is_excused = is_excused
-            || self.has_moved()
-                && (reached.n_stable >= self.rollout_target()
-                    || self.current_instances().flat_map(|it| &it.task).any(|it| it.pull_progress.is_some())
-                    || (self.current_instances().count() <= reached.n_stable
-                        && self.outdated_instances().any(Instance::is_being_killed)));
+        let is_pulling =
+            self.current_instances().flat_map(|it| &it.task).any(|it| it.pull_progress.is_some());
+        let are_all_stable = self.current_instances().count() <= reached.n_stable;
+        let awaits_kill = are_all_stable && self.outdated_instances().any(Instance::is_being_killed);
+        let is_not_at_fault = is_pulling || awaits_kill || reached.n_stable >= self.rollout_target();
+        let is_excused = is_excused || (self.has_moved() && is_not_at_fault);
         let progress = self.rollout.progress.get_or_insert(reached);
         progress.n_crashes = progress.n_crashes.min(reached.n_crashes);
         if reached.n_stable > progress.n_stable {
@@ -275,7 +278,8 @@ impl Services {
             return;
         }
         managed.finish_run(now);
-        let (is_new_template, wanted_before) = (managed.template_id != managed.latest_template_id(), managed.wanted);
+        let (is_new_template, wanted_before) =
+            (managed.template_id != managed.latest_template_id(), managed.wanted);
         if is_new_template {
             managed.begin_upgrade(is_rollback);
         }

@@ -43,10 +43,9 @@ pub(super) fn take_disk(
         let source =
             resource.disk().filter(|disk| disk.persistence.is_none()).and_then(|it| it.source.as_ref());
         let size = resource.scalar().map_or(0.0, Scalar::to_f64);
-        access.allows(resource)
-            && source.is_some_and(|source| source.r#type() == kind && is_wanted(source, volume))
-            && size >= volume.size as f64
-            && volume.max_size.is_none_or(|most| size <= most as f64)
+        let has_source = source.is_some_and(|source| source.r#type() == kind && is_wanted(source, volume));
+        let has_size = size >= volume.size as f64 && volume.max_size.is_none_or(|most| size <= most as f64);
+        access.allows(resource) && has_source && has_size
     };
     pool.take_one(Some(Scalar::from_f64(volume.size as f64).ok()?), fits)
 }

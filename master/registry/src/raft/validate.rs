@@ -36,10 +36,12 @@ pub(super) fn is_valid(message: &Message, own: &Raft<LogCache>) -> bool {
     match message.get_msg_type() {
         MessageType::MsgAppend => {
             // raft-rs treats a missing entry as having term 0.
+            let has_matching_term = (message.index == 0) == (message.log_term == 0);
+            // A member without a group first needs a snapshot, which carries the membership.
+            let precedes_snapshot = waits && message.index == 0 && !message.entries.is_empty();
             follows
-                && (message.index == 0) == (message.log_term == 0)
-                // A member without a group first needs a snapshot, which carries the membership.
-                && (message.index > 0 || message.entries.is_empty() || !waits)
+                && has_matching_term
+                && !precedes_snapshot
                 && are_consecutive(message.index, message.log_term, term, &message.entries)
                 && message.entries.iter().all(is_readable)
         }
@@ -101,14 +103,11 @@ fn is_usable(snapshot: &Snapshot, newest: u64) -> bool {
     });
     let votes = |id: &u64| voters.contains(id) || outgoing.contains(id);
     let staged = conf.learners_next.iter().all(|id| outgoing.contains(id) && !voters.contains(id));
-    metadata.index > 0
-        && metadata.index <= LARGEST
-        && metadata.term > 0
-        && metadata.term <= newest
-        && !voters.is_empty()
-        && distinct
-        && staged
+    let has_valid_position = (1..=LARGEST).contains(&metadata.index) && (1..=newest).contains(&metadata.term);
+    let has_voting_learner = conf.learners.iter().any(votes);
+    let has_valid_members = !voters.is_empty() && distinct && staged && !has_voting_learner;
+    has_valid_position
+        && has_valid_members
         && !conf.auto_leave
-        && !conf.learners.iter().any(votes)
         && Image::decode(snapshot.data.as_ref()).is_ok_and(|image| StateMachine::from_image(&image).is_ok())
 }

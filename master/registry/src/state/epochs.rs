@@ -26,11 +26,13 @@ impl Registry {
 
     /// Returns whether `claim` is a valid move that is not recorded yet.
     pub fn is_new_epoch(&self, claim: &WorkDirEpoch) -> bool {
-        claim.number > 0
-            && !self.is_superseded(claim)
-            && self
-                .current_epoch(claim)
-                .is_none_or(|it| it.holder != claim.holder || it.number < claim.number)
+        if claim.number == 0 || self.is_superseded(claim) {
+            return false;
+        }
+        match self.current_epoch(claim) {
+            Some(current) => current.holder != claim.holder || current.number < claim.number,
+            None => true,
+        }
     }
 
     pub(super) fn begin_epoch(&mut self, claim: &WorkDirEpoch) {

@@ -147,11 +147,12 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
 fn unknown_volumes(seen: &ViewSnapshot) -> Option<Problem> {
     let snapshot = &seen.snapshot;
     let known = &snapshot.whole.as_ref().unwrap_or(snapshot).frameworks;
-    if snapshot.sums.n_with_volumes == 0
-        || !snapshot.permissions.allow(Action::ViewFramework, None)
-        || seen.stores.iter().any(has_scheduler)
-        || known.values().any(|it| it.is_connected() && reported_workloads(&it.info) == Some(SERVICES))
-    {
+    if snapshot.sums.n_with_volumes == 0 || !snapshot.permissions.allow(Action::ViewFramework, None) {
+        return None;
+    }
+    let is_scheduler_connected =
+        known.values().any(|it| it.is_connected() && reported_workloads(&it.info) == Some(SERVICES));
+    if is_scheduler_connected || seen.stores.iter().any(has_scheduler) {
         return None;
     }
     let resources = snapshot.agents.values().flat_map(|agent| agent.total.iter());

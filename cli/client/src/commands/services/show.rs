@@ -20,8 +20,9 @@ pub(crate) static SERVICES: List<ServiceRow> = List {
         column("SERVICE", |row| row.id.clone()),
         column("STATE", |row| row.state.clone()),
         amount("RUNNING", |row| format!("{}/{}", running(row), number(row.instances as f64))),
-        amount("HEALTHY", |row| {
-            row.healthy.filter(|_| !row.is_held).map_or("–".to_owned(), |n| number(n as f64))
+        amount("HEALTHY", |row| match row.healthy {
+            Some(n) if !row.is_held => number(n as f64),
+            _ => "–".to_owned(),
         }),
         amount("CPUS", |row| number(row.cpus)),
         amount("MEM", |row| megabytes(row.mem)),

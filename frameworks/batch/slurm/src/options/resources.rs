@@ -38,9 +38,10 @@ impl Options {
 
     pub(super) fn set_memory(&mut self, memory: Memory) -> Result<(), ValueError> {
         let differs = self.spec.request.memory.as_ref().map(discriminant) != Some(discriminant(&memory));
-        if std::mem::replace(&mut self.set_by_source.memory, true) && differs {
+        if self.set_by_source.memory && differs {
             return Err(Expected("only one of --mem and --mem-per-cpu, which are mutually exclusive"));
         }
+        self.set_by_source.memory = true;
         self.spec.request.memory = Some(memory);
         Ok(())
     }

@@ -160,8 +160,11 @@ impl Identity {
     /// jobs, so with these IDs one job could replace the code or the results of a job in another role or of another Unix user.
     pub(super) fn redact(&self, job: &mut Job) {
         let Some(mut shipment) = job.spec.shipment.take() else { return };
-        let is_foreign_token =
-            self.job_token().is_some_and(|it| !(it.job == job.id && self.owns(job) || self.may_enter(job)));
+        let is_foreign_token = match self.job_token() {
+            Some(token) if token.job == job.id && self.owns(job) => false,
+            Some(_) => !self.may_enter(job),
+            None => false,
+        };
         if is_foreign_token || shipment.namespace != self.shipping_namespace() {
             shipment.id = 0;
             shipment.after.clear();
@@ -192,11 +195,13 @@ impl Identity {
 
     /// Ownership lasts only while the client could still submit the job.
     fn owns(&self, job: &Job) -> bool {
-        job.owner.principal.as_deref() == self.permissions.name()
-            && (self.proof == Proof::Account || job.owner.user == self.user)
-            && self.covers(job)
-            && self.job_token().is_none_or(|token| token.check_covers(&job.spec.access).is_ok())
-            && self.may_run_as(&job.spec.role, &job.owner.user)
+        let is_same_principal = job.owner.principal.as_deref() == self.permissions.name();
+        let is_same_user = self.proof == Proof::Account || job.owner.user == self.user;
+        if !is_same_principal || !is_same_user {
+            return false;
+        }
+        let has_access = self.job_token().is_none_or(|token| token.check_covers(&job.spec.access).is_ok());
+        has_access && self.covers(job) && self.may_run_as(&job.spec.role, &job.owner.user)
     }
 
     /// A job's token reaches only the job's role, even if an administrator has submitted it.

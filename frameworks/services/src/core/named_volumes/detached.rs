@@ -139,10 +139,13 @@ impl Services {
     pub(super) fn forget_missing(&mut self, offer: &Offer, now: Timestamp) {
         let role = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
         self.named_volumes.detached.retain(|_, it| {
-            let is_missing = it.agent_id == offer.agent_id.as_str()
-                && role.is_none_or(|role| role == it.role)
-                && !offer.resources.iter().any(|resource| it.is(resource))
-                && now.secs_since(*it.missing_since.get_or_insert(now)) >= MISSING_AFTER_SECS;
+            let is_expected =
+                it.agent_id == offer.agent_id.as_str() && role.is_none_or(|role| role == it.role);
+            if !is_expected || offer.resources.iter().any(|resource| it.is(resource)) {
+                return true;
+            }
+            let since = *it.missing_since.get_or_insert(now);
+            let is_missing = now.secs_since(since) >= MISSING_AFTER_SECS;
             self.dirty.volumes |= is_missing;
             !is_missing
         });

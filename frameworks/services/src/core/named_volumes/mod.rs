@@ -202,7 +202,7 @@ impl Services {
                     ));
                 } else if mount.size.is_some_and(|it| it > volume.size) {
                     let why = crate::spec::cannot_resize(&path, &volume.host);
- return refuse(format!("the volume has {} MB, and {why}", volume.size));
+                    return refuse(format!("the volume has {} MB, and {why}", volume.size));
                 } else if self.has_new_seed(id, service, target, volume) {
                     return refuse(format!(
                         "the local files for {target} have changed since they filled {path}, where {id} writes. To deploy the local files, mount them with `:ro`, or destroy that volume; to keep the volume's, empty the local directory"
@@ -366,10 +366,14 @@ impl Services {
 
     /// Fails if a service mounts the volume, even one that is stopped.
     pub(crate) fn check_unused(&self, id: &str) -> Result<(), VolumeInUse> {
-        let user = parse_persistence_id(id)
-            .and_then(|(group, name)| Some(self.mounting(&group, name).next()?.0.clone()));
-        user.filter(|_| !self.named_volumes.detached.contains_key(id))
-            .map_or(Ok(()), |it| Err(VolumeInUse(it)))
+        if self.named_volumes.detached.contains_key(id) {
+            return Ok(());
+        }
+        let Some((group, name)) = parse_persistence_id(id) else { return Ok(()) };
+        match self.mounting(&group, name).next() {
+            Some((service, _)) => Err(VolumeInUse(service.clone())),
+            None => Ok(()),
+        }
     }
 
     fn release_named_volume(&mut self, NamedVolume { id, agent_id, role, .. }: NamedVolume, now: Timestamp) {

@@ -34,7 +34,10 @@ pub(super) fn is_linear(regex: &Hir, replacement: &str) -> bool {
     let are_distinct = replacement.replace("$$", "-").split('$').skip(1).all(|rest| {
         let name =
             rest.trim_start_matches('{').split(|it: char| !it.is_ascii_alphanumeric() && it != '_').next();
-        name.and_then(|it| it.parse().ok()).is_some_and(|group: u32| group > 0 && used.insert(group))
+        match name.map(str::parse::<u32>) {
+            Some(Ok(group)) if group > 0 => used.insert(group),
+            _ => false,
+        }
     });
     are_distinct && regex.properties().look_set_prefix().contains(Look::Start) && depth(regex, &used) <= 1
 }

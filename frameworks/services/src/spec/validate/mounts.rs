@@ -88,10 +88,9 @@ impl Validator<'_> {
                 format_args!("`{shown}` must be a path below `/` without `.` or `..`"),
             );
             // Shipped files can be the first contents of a named volume.
-            let is_seeded = field == VOLUMES
-                && template.image.is_some()
-                && template.files.contains_key(target)
-                && template.volumes.get(target).is_some_and(|it| !it.no_copy && !it.read_only);
+            let has_seed = template.image.is_some() && template.files.contains_key(target);
+            let takes_seed = template.volumes.get(target).is_some_and(|it| !it.no_copy && !it.read_only);
+            let is_seeded = field == VOLUMES && has_seed && takes_seed;
             self.reject_if(
                 !used.insert(Path::new(target)) && !is_seeded,
                 field,

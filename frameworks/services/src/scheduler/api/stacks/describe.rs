@@ -288,11 +288,16 @@ fn unchecked_port(spec: &ServiceSpec) -> Option<String> {
     let secs = spec.update.rollout.unwrap_or(default).min_healthy_seconds;
     let is_checked = !spec.template.health_checks.is_empty() || spec.template.readiness_check.is_some();
     let has_fallback = spec.instances > 1 || spec.capacity().max_surge > 0.0;
-    (!spec.template.network.published_ports().is_empty() && !is_checked && has_fallback && secs <= default.min_healthy_seconds).then(|| {
-        // The image is not pulled yet.
-        let unless = if spec.template.image.is_some() { "unless its image has one, " } else { "" };
-        format!("no health check, so {unless}an upgrade loses requests if it takes over {secs} s to listen; add `healthcheck` or --check")
-    })
+    let is_published = !spec.template.network.published_ports().is_empty();
+    let is_at_risk = is_published && has_fallback && secs <= default.min_healthy_seconds;
+    if is_checked || !is_at_risk {
+        return None;
+    }
+    // The image is not pulled yet.
+    let unless = if spec.template.image.is_some() { "unless its image has one, " } else { "" };
+    Some(format!(
+        "no health check, so {unless}an upgrade loses requests if it takes over {secs} s to listen; add `healthcheck` or --check"
+    ))
 }
 
 fn unplaced_writer(spec: &ServiceSpec) -> Option<String> {

@@ -81,8 +81,9 @@ pub(super) fn app(app: &mut App, budget: &mut RequestBudget) {
     health_checks(app);
     if let Some(Container { kind, docker: Some(docker), .. }) = &mut app.container
         && kind == "MESOS"
-        && std::mem::take(&mut docker.privileged)
+        && docker.privileged
     {
+        docker.privileged = false;
         budget.ignore("/container/docker/privileged", "is only for the container type DOCKER");
     }
 }
