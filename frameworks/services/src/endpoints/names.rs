@@ -18,7 +18,7 @@ pub(crate) struct Names(Arc<BTreeMap<String, Vec<NamedService>>>);
 pub(super) enum Records {
     Addresses(Vec<IpAddr>),
     /// SRV records: ports, each with the name and address of its host or container.
-    Services(Vec<NamedService>),
+    Services(Vec<Service>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
