@@ -83,7 +83,8 @@ pub fn spread_under_quota(seed: u64) {
         change(&mut world, &Method::PUT, "/services/v2/apps/eng/web", &app);
         complete(&mut world, 0, N_AGENTS);
         assert_eq!(world.tasks().1, (n + 1) * N_AGENTS, "seed {seed}");
-        let n_running: Vec<_> = world.computers().iter().map(|it| it.tasks.lock().running().count()).collect();
+        let n_running: Vec<_> =
+            world.computers().iter().map(|it| it.tasks.lock().running().count()).collect();
         assert_eq!(n_running, [1; N_AGENTS], "seed {seed}: version {n} is not spread");
     }
 }

@@ -193,10 +193,15 @@ fn describe_unknown_loss(host: &str, kept: &[&str]) -> String {
 
 /// Shows the number of remaining tasks, and the services that cannot move, until all agents are drained.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool, mut impact: Impact) -> anyhow::Result<ExitCode> {
+fn wait_for(
+    client: &Client,
+    mut agents: Vec<Agent>,
+    gone: bool,
+    mut impact: Impact,
+) -> anyhow::Result<ExitCode> {
     let (started, shows) = (Instant::now(), std::io::stderr().is_terminal());
     let mut shown = None;
-let mut explained_at = started;
+    let mut explained_at = started;
     while !agents.is_empty() {
         let (mut waiting, mut empty, mut left) = (Vec::new(), Vec::new(), 0.0);
         for agent in agents {

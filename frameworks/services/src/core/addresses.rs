@@ -120,8 +120,8 @@ impl Services {
             .flat_map(|(id, it)| hosts(id, it).into_iter().map(move |host| (host, it.team(id))))
             .collect();
         let present = self.addressed().take_while(|_| !wanted.is_empty());
-        let present =
-            present.flat_map(|(id, it)| it.live_specs().chain([&**it.latest_spec()]).map(move |spec| (id, spec)));
+        let present = present
+            .flat_map(|(id, it)| it.live_specs().chain([&**it.latest_spec()]).map(move |spec| (id, spec)));
         for (id, spec) in present.chain(changed()) {
             let is_taken = |host: &String| wanted.get(host).is_some_and(|team| *team != spec.team(id));
             if let Some(host) = hosts(id, spec).into_iter().find(is_taken) {
@@ -170,13 +170,14 @@ impl Services {
             }
             if is_in_stack(service) {
                 let old = self.all.get(id).filter(|it| it.virtual_ip.is_some());
-                n_needed +=
-                    (1 + service.instances).saturating_sub(old.map_or(0, |it| 1 + it.latest_spec().instances));
+                n_needed += (1 + service.instances)
+                    .saturating_sub(old.map_or(0, |it| 1 + it.latest_spec().instances));
             }
         }
         let others = self.addressed().filter(|(id, it)| !changes.contains_key(*id) && !it.is_being_deleted);
         for (_, other) in others.take_while(|_| !ports.is_empty()) {
-            let latest = other.latest_spec().template.network.published_ports().into_iter().map(|(port, _)| port);
+            let latest =
+                other.latest_spec().template.network.published_ports().into_iter().map(|(port, _)| port);
             for port in latest.chain(other.live_ports()) {
                 if let Some(id) = ports.get(&(port.port, port.protocol)) {
                     return conflict(id, port);

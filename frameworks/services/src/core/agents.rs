@@ -122,7 +122,7 @@ impl Services {
             roles.extend(managed.target_spec().role().filter(|_| needs_offers).map(str::to_owned));
         }
         // Under a quota, a missing offer says nothing about its agent.
-if has_waited_in_vain && !self.agents.has_quotas {
+        if has_waited_in_vain && !self.agents.has_quotas {
             for agent in self.agents.by_id.values_mut() {
                 agent.offered_in.take_if(|round| *round + ROUNDS_MAX <= self.agents.round);
             }

@@ -56,12 +56,16 @@ impl ManagedService {
         message: Option<&str>,
         now: Timestamp,
     ) {
-        let Some(instance) = self.instances.get(instance_of(task_id)).filter(|it| it.template_id == self.template_id)
+        let Some(instance) =
+            self.instances.get(instance_of(task_id)).filter(|it| it.template_id == self.template_id)
         else {
             return;
         };
         let uptime_secs = uptime_secs(instance, now);
-        let series = self.crashes.as_ref().filter(|it| it.template_id == self.template_id && uptime_secs < SERIES_SECS);
+        let series = self
+            .crashes
+            .as_ref()
+            .filter(|it| it.template_id == self.template_id && uptime_secs < SERIES_SECS);
         let check = instance.task.as_ref().and_then(|task| task.failing_checks.values().next_back());
         // Instances that crash together count once.
         let n_new = u32::from(series.is_none_or(|it| instance.staged_at >= it.at));
@@ -90,8 +94,10 @@ impl ManagedService {
             + if crashes.is_loop() && crashes.kind != CrashKind::Unhealthy { crashes.uptime_secs } else { 0 };
         // A change that fails must still be able to name the crash.
         let is_changing = self.rollout.progress.is_some();
-        let current =
-            self.instances.values().filter(|it| it.template_id == self.template_id && (it.is_stable || !is_changing));
+        let current = self
+            .instances
+            .values()
+            .filter(|it| it.template_id == self.template_id && (it.is_stable || !is_changing));
         crashes.has_recovered =
             current.filter(|it| it.is_healthy() && uptime_secs(it, now) >= needed).count() >= self.wanted;
     }

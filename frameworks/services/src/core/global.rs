@@ -59,8 +59,10 @@ impl ManagedService {
     /// only fills gaps, so any proven instance makes it unnecessary.
     pub(super) fn covers(&self, agent: &str, template_id: Timestamp) -> bool {
         let mut here = self.instances.values().filter(|it| it.agent_id == agent);
-        let suffices =
-            |it: &Instance| it.template_id == template_id || (template_id != self.template_id && it.is_proven(self.template_id));
+        let suffices = |it: &Instance| {
+            it.template_id == template_id
+                || (template_id != self.template_id && it.is_proven(self.template_id))
+        };
         here.any(|it| (suffices(it) && !it.is_being_killed()) || !it.volumes.is_empty())
     }
 }

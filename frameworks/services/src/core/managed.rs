@@ -220,7 +220,8 @@ impl ManagedService {
         let backoff = self.target_spec().template.restart.backoff;
         let [initial_ms, max_ms] =
             [backoff.initial_seconds, backoff.max_seconds].map(|it| it.saturating_mul(1000));
-        let is_outdated = self.instances.get(instance_id).is_some_and(|it| it.template_id != self.template_id);
+        let is_outdated =
+            self.instances.get(instance_id).is_some_and(|it| it.template_id != self.template_id);
         let has_policy = self.target_spec().update.rollout.is_some();
         let delay = if is_outdated { &mut self.restore_delay } else { &mut self.delay };
         // If each of 20 instances counted, the third attempt and the rollback would take minutes.

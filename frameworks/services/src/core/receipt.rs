@@ -74,7 +74,8 @@ impl Services {
         let mut hashes = BTreeMap::new();
         for task in tasks {
             let Some((id, instance)) = self.instance(task.task_id.as_str()) else { continue };
-            let hash = || self.all.get(id).map(|it| self.template_hash(it.spec_of(instance))).unwrap_or_default();
+            let hash =
+                || self.all.get(id).map(|it| self.template_hash(it.spec_of(instance))).unwrap_or_default();
             let receipt = Receipt {
                 template: hashes.entry((id, instance.version)).or_insert_with(hash).clone(),
                 image: self.stack_of(id).and_then(|it| it.spec_at(id, instance.version)?.image.clone()),

@@ -36,9 +36,11 @@ impl ServiceScheduler {
             return false;
         }
         let offered = calls.offered_roles();
-        let suppressed = self.framework.roles.iter().filter(|role| !offered.contains(role)).cloned().collect();
+        let suppressed =
+            self.framework.roles.iter().filter(|role| !offered.contains(role)).cloned().collect();
         // It fails only before the registration, and is then repeated.
-        let is_sent = calls.update_framework(self.framework.clone(), suppressed, Some(constraints.clone())).is_ok();
+        let is_sent =
+            calls.update_framework(self.framework.clone(), suppressed, Some(constraints.clone())).is_ok();
         if is_sent {
             self.constraints = constraints;
         }

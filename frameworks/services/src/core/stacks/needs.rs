@@ -30,7 +30,8 @@ impl Services {
         } else if managed.schedule.is_some() {
             return true;
         }
-        let up = managed.placed_instances().filter(|it| it.template_id == managed.template_id && self.is_up(it));
+        let up =
+            managed.placed_instances().filter(|it| it.template_id == managed.template_id && self.is_up(it));
         let n = match condition {
             Condition::Started => up.count(),
             Condition::Healthy | Condition::HealthyIfPresent => {
@@ -97,7 +98,8 @@ impl Services {
             old.chain(new.filter(|id| !self.all.contains_key(*id))).collect()
         };
         let dependencies_of = |id: &PathId| {
-            let service = changed.get(id).map_or(self.all.get(id).map(|it| &**it.latest_spec()), Option::as_ref);
+            let service =
+                changed.get(id).map_or(self.all.get(id).map(|it| &**it.latest_spec()), Option::as_ref);
             service.map(|it| it.needs.keys().cloned().collect()).unwrap_or_default()
         };
         levels(roots, starting_with, dependencies_of)
