@@ -591,3 +591,25 @@ fn a_compose_command_runs_on_an_agent_without_isolation() {
     deploy("a/data", 0, "limit is not enforced");
     eventually(SOON, "the command succeeds", || apps.run(&["ps"]).1.contains("finished"));
 }
+
+#[test]
+fn an_import_without_disk_says_so_and_leaves_nothing_behind_on_sigterm() {
+    let apps = AppsFixture::open(&[], &[NO_ISOLATION, "--resources=cpus:1;mem:512;disk:1500"]);
+    let directory = tempfile::tempdir().unwrap();
+    let service = json!({"command": "sleep 1000", "volumes": ["v:data"], "stop_grace_period": "0s"});
+    let file = json!({"name": "s", "services": {"a": service}, "volumes": {"v": {}}});
+    std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
+    apps.check(&["deploy", directory.path().to_str().unwrap()], 0, "");
+    apps.check(&["scale", "s/a", "0", "--yes"], 0, "");
+
+    let log = directory.path().join("stderr");
+    let mut command = apps.cluster.command();
+    command.args(["volumes", "import", "s/v", "--yes"]).stdin(Stdio::piped());
+    let mut import = command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap();
+    eventually(Duration::from_secs(60), "it names the disk", || {
+        std::fs::read_to_string(&log).unwrap().contains("of disk beside the volume")
+    });
+    Command::new("kill").args(["-TERM", &import.id().to_string()]).status().unwrap();
+    assert!(!import.wait().unwrap().success());
+    eventually(SOON, "its service is removed", || !apps.run(&["ps"]).1.contains("volume-copy-"));
+}
