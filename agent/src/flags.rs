@@ -97,13 +97,13 @@ pub struct Flags {
     /// after an image pull.
     #[arg(long, default_value = "1mins")]
     pub executor_registration_timeout: Duration,
-    /// Maximum backoff between an executor's attempts to reconnect to the agent.
-    #[arg(long, default_value = "2secs")]
+    /// How long a restarted agent waits for an executor to reconnect, before it kills it. The agent registers as soon as
+    /// all have reconnected.
+    #[arg(long, default_value = "15secs")]
     pub executor_reregistration_timeout: Duration,
-    /// Interval at which a restarted agent resends reconnect requests to driver-based executors. Defaults to a
-    /// quarter of --executor_reregistration_timeout.
-    #[arg(long)]
-    pub executor_reregistration_retry_interval: Option<Duration>,
+    /// Interval at which a restarted agent resends reconnect requests to driver-based executors.
+    #[arg(long, default_value = "500ms")]
+    pub executor_reregistration_retry_interval: Duration,
     /// Grace period for executor shutdown, unless the executor sets its own.
     #[arg(long, default_value = "5secs")]
     pub executor_shutdown_grace_period: Duration,

@@ -418,13 +418,13 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
         return refused("registration_backoff_factor", "it must be at most 1mins");
     }
     let periods = [
-        ("container_disk_watch_interval", Some(flags.disk.container_disk_watch_interval)),
-        ("container_ports_watch_interval", Some(flags.container_ports_watch_interval)),
-        ("disk_watch_interval", Some(flags.disk_watch_interval)),
+        ("container_disk_watch_interval", flags.disk.container_disk_watch_interval),
+        ("container_ports_watch_interval", flags.container_ports_watch_interval),
+        ("disk_watch_interval", flags.disk_watch_interval),
         ("executor_reregistration_retry_interval", flags.executor_reregistration_retry_interval),
-        ("oversubscribed_resources_interval", Some(flags.oversubscription.oversubscribed_resources_interval)),
+        ("oversubscribed_resources_interval", flags.oversubscription.oversubscribed_resources_interval),
     ];
-    if let Some((flag, _)) = periods.iter().find(|(_, period)| period.is_some_and(|it| it.is_zero())) {
+    if let Some((flag, _)) = periods.iter().find(|(_, period)| period.is_zero()) {
         return refused(flag, "it must be more than 0secs");
     }
     let invalid = |flag| move |error: ConfigError| StartError::Flag { flag, reason: error.to_string() };

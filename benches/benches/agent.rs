@@ -52,7 +52,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
 }
 
 fn start() -> io::Result<Cluster> {
-    let flags = [RESOURCES, "--executor_reregistration_timeout=15secs", "--registration_backoff_factor=10ms"];
+    let flags = [RESOURCES, "--registration_backoff_factor=10ms"];
     Ok(masters::cluster()?.agent_flags(&flags).start())
 }
 

@@ -1,7 +1,6 @@
 //! Agent recovery: reconnecting to executors after a restart, and exiting while they keep running.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use libprocess::Context;
 use mesos_api::internal::UnregisterSlaveMessage;
@@ -10,11 +9,6 @@ use mesos_checkpoint::{Write, journal};
 
 use super::{Agent, AgentState, ExitMode};
 use crate::workload::Workload;
-
-/// Extra time for an executor's last reconnect attempt. HTTP executors may back off for the whole
-/// reregistration timeout, as pymesos does.
-const LAST_ATTEMPT: Duration = Duration::from_secs(1);
-const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 impl Agent {
     /// Recovers the checkpointed state, then starts leader detection.
@@ -39,7 +33,7 @@ impl Agent {
             helpers.updates.call(|manager, _| manager.recover(updates));
             helpers.collector.call(|collector, ctx| collector.schedule_since(over, ctx));
         }
-        ctx.timeout(*self.flags.executor_reregistration_timeout + LAST_ATTEMPT, |agent, ctx| {
+        ctx.timeout(*self.flags.executor_reregistration_timeout, |agent, ctx| {
             if agent.state == AgentState::Recovering {
                 agent.act(ctx, Workload::recovery_timeout);
             }
@@ -55,16 +49,12 @@ impl Agent {
     /// Retries the reconnect request. A driver may have answered the first request over its stale connection
     /// to the previous agent.
     fn reconnect_later(&self, ctx: &mut Context<Self>) {
-        let default = RETRY_INTERVAL_MIN.max(*self.flags.executor_reregistration_timeout / 4);
-        ctx.delay(
-            self.flags.executor_reregistration_retry_interval.map_or(default, |it| *it),
-            |agent, ctx| {
-                if agent.state == AgentState::Recovering {
-                    agent.act(ctx, Workload::reconnect_again);
-                    agent.reconnect_later(ctx);
-                }
-            },
-        );
+        ctx.delay(*self.flags.executor_reregistration_retry_interval, |agent, ctx| {
+            if agent.state == AgentState::Recovering {
+                agent.act(ctx, Workload::reconnect_again);
+                agent.reconnect_later(ctx);
+            }
+        });
     }
 
     /// Checkpoints the `AgentInfo` and the boot ID.

@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use mesos_api::duration;
 use mesos_api::v1::{ExecutorInfo, FrameworkId};
 use mesos_containerizer::host::environment::{DEFAULT_PATH, is_variable, variables};
 
 use crate::flags::Flags;
+
+/// As in Apache Mesos by default.
+const SUBSCRIPTION_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// The agent-side inputs to an executor's environment.
 #[derive(Debug, Clone, Copy)]
@@ -82,11 +86,13 @@ pub(super) fn of_executor(
     let grace = executor
         .shutdown_grace_period
         .and_then(|grace| u64::try_from(grace.nanoseconds).ok())
-        .map_or(*flags.executor_shutdown_grace_period, std::time::Duration::from_nanos);
+        .map_or(*flags.executor_shutdown_grace_period, Duration::from_nanos);
     set("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", &duration::format(grace));
     if checkpoint {
         set("MESOS_RECOVERY_TIMEOUT", &flags.recovery_timeout.to_string());
-        set("MESOS_SUBSCRIPTION_BACKOFF_MAX", &flags.executor_reregistration_timeout.to_string());
+        // An executor may sleep for the whole backoff, as pymesos does, and then needs time to subscribe.
+        let backoff = SUBSCRIPTION_BACKOFF_MAX.min(*flags.executor_reregistration_timeout / 2);
+        set("MESOS_SUBSCRIPTION_BACKOFF_MAX", &duration::format(backoff));
     }
     for (name, value) in agent.added.iter().filter(|(name, value)| is_variable(name, value)) {
         set(name, value);

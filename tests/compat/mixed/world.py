@@ -85,7 +85,6 @@ class World:
             "--work_dir=" + self.path("agent"),
             "--resources=cpus:4;mem:1024;disk:1024;ports:[31000-31100]",
             "--registration_backoff_factor=100ms",
-            "--executor_reregistration_timeout=15secs",
             *flags,
         )
         return port

@@ -202,7 +202,6 @@ fn an_agent_that_unregisters_during_recovery_stops_its_tasks_gracefully() {
     signal(executor, "-STOP");
     let log = tempfile::NamedTempFile::new().expect("a file");
     let mut agent = it.agent_command();
-    agent.arg("--executor_reregistration_timeout=15secs");
     it.cluster.agents[0] = mesos_testkit::Daemon::start(agent.stderr(log.reopen().expect("a file")));
     eventually(SOON, "the agent has started", || it.metric("slave/registered").is_some());
     it.cluster.agents[0].signal("-USR1");

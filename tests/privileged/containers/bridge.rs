@@ -92,8 +92,7 @@ fn published_ports_answer_from_everywhere_and_nothing_else_does() {
 #[ignore = "needs root: cargo xtask privileged"]
 fn an_agent_on_loopback_recovers_its_bridge_and_removes_it() {
     let test = "an_agent_on_loopback_recovers_its_bridge_and_removes_it";
-    let flags =
-        [ISOLATION, "--network_bridge_pool=10.231.0.0/21", "--executor_reregistration_timeout=15secs"];
+    let flags = [ISOLATION, "--network_bridge_pool=10.231.0.0/21"];
     let (mut cluster, port) = cluster(test, &flags);
     let is_on_host = || sh("ip link; nft list tables").contains("mesosbr0ae7");
     assert!(!is_on_host());

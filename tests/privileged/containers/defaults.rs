@@ -112,7 +112,7 @@ fn tasks_survive_the_switch_to_auto() {
     }
     cluster.agents[0].signal("-TERM");
     cluster.agents[0].wait(SOON);
-    let flags = ["--isolation=auto", "--executor_reregistration_timeout=15secs"];
+    let flags = ["--isolation=auto"];
     cluster.agents[0] = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
     eventually_is(SOON, "the agent is registered", Some(1.0), || {
         get_json(port, "/metrics/snapshot")["slave/registered"].as_f64()

@@ -371,8 +371,7 @@ fn survive_a_killed_agent(
     run("kill", &["-KILL", &shim.to_string()]);
     let root = format!("--cgroups_root={}", root_of("docker"));
     let mut again = agent_command_at(port, cluster.port, cluster.dir.path());
-    cluster.agents[0] =
-        Daemon::start(again.args(flags).args([&root, "--executor_reregistration_timeout=15secs"]));
+    cluster.agents[0] = Daemon::start(again.args(flags).arg(&root));
     framework.until("orphan", "TASK_FAILED");
     eventually(SOON, "the orphan is removed", || engine.containers().len() == 1);
     assert_eq!(get(PORT, "/index.html").map(|(_, body)| body).as_deref(), Some("served\n"));

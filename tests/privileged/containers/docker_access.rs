@@ -78,7 +78,7 @@ fn docker_tasks_have_sessions_options_and_gpus() {
     for signal in ["-TERM", "-KILL"] {
         stop_agent_during_sessions(&mut cluster, signal);
         let mut command = mesos_testkit::agent_command_at(port, cluster.port, cluster.dir.path());
-        change(command.arg("--executor_reregistration_timeout=15secs"));
+        change(&mut command);
         cluster.agents[0] =
             Daemon::start(command.arg(format!("--cgroups_root={}", root_of("docker-access"))));
         let files = eventually_some(SOON, "exec works again", || {

@@ -83,7 +83,7 @@ fn a_task_can_open_only_its_own_gpus() {
     cluster.agents[0].signal("-KILL");
     cluster.agents[0].wait(SOON);
     let mut command = mesos_testkit::agent_command_at(port, cluster.port, cluster.dir.path());
-    change(command.arg("--executor_reregistration_timeout=15secs"));
+    change(&mut command);
     cluster.agents[0] = Daemon::start(command.arg(format!("--cgroups_root={}", root_of(test))));
     framework.kill("second");
     framework.until("second", "TASK_KILLED");

@@ -136,7 +136,7 @@ fn checks_sessions_and_the_stop_signal_follow_the_launch_across_a_restart() {
     });
     save(images.path(), "app", &config);
     let registry = format!("--docker_registry={}", images.path().display());
-    let flags = [ISOLATION, "--executor_reregistration_timeout=15secs", &registry];
+    let flags = [ISOLATION, &registry];
     let (mut cluster, port) = cluster("follow_the_launch", &flags);
     let framework = Framework::start(cluster.port);
     let (show, expected) = ("$(id -u) $(id -G) $HOME $COLOR $PWD", "70 71 80 /home/app green /data");

@@ -38,7 +38,6 @@ fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
     let flags = [
         ISOLATION,
         "--ip=10.214.0.3",
-        "--executor_reregistration_timeout=15secs",
         r#"--default_container_dns={"mesos":[{"network_mode":"CNI","dns":{"nameservers":["192.0.2.1"]}}]}"#,
         &format!("--network_cni_config_dir={here}"),
         &format!("--seccomp_config_dir={here}"),

@@ -112,7 +112,7 @@ def daemon(kind, port, *flags):
 def start_agent():
     return daemon(
         "agent", AGENT, f"--master=master@127.0.0.1:{MASTER}", "--resources=cpus:100;mem:32000;disk:1000", "--gc_delay=0secs",
-        "--registration_backoff_factor=0secs", "--executor_reregistration_timeout=15secs",
+        "--registration_backoff_factor=0secs",
     )
 
 
