@@ -141,10 +141,12 @@ pub fn run(
     follow: impl FnMut(&Event) + Send + 'static,
     cancel: &Cancel,
 ) -> Result<Vec<TaskStatus>, ExecuteError> {
-    let mut capabilities = vec![capability::Type::MultiRole, capability::Type::ReservationRefinement];
-    if options.tasks.iter().flat_map(|task| &task.resources).any(|resource| resource.name == "gpus") {
-        capabilities.push(capability::Type::GpuResources);
-    }
+    // Without `GpuResources`, a command would never start in a cluster whose machines all have GPUs.
+    let capabilities = [
+        capability::Type::MultiRole,
+        capability::Type::ReservationRefinement,
+        capability::Type::GpuResources,
+    ];
     let framework = FrameworkInfo {
         user: mesos_driver::user(),
         name: options.name.clone(),
