@@ -239,7 +239,7 @@ fn a_quota_with_a_misspelled_team_or_resource_needs_force() {
     shared.set(directory.into());
     let acls = "{}".parse::<mesos_auth::Acls>().unwrap().with_teams(shared);
     let mut world = ClusterFixture::with(ClusterConfig { acls: Some(acls.into()), ..cluster_config() });
-    assert_eq!(set(&mut world, "eng/ml", "gpus", false), Ok(()));
+    assert_eq!(set(&mut world, "eng", "gpus", false), Ok(()));
     assert_eq!(set(&mut world, "egn", "cpus", false), Err(OperatorError::UnknownRole("egn".to_owned())));
     assert_eq!(set(&mut world, "future", "tpus", true), Ok(()));
     assert_eq!(set(&mut world, "future", "tpus", false), Ok(()), "what was forced once may stay");
