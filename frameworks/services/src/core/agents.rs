@@ -15,12 +15,14 @@ use mesos_api::v1::Offer;
 use uuid::Uuid;
 
 use super::host_ports::HostPorts;
-use super::{Services, Timestamp};
+use super::{Mismatch, Services, Timestamp};
 
 /// The length of one round of a [`Search`].
 pub(crate) const SEARCH_ROUND: Duration = Duration::from_millis(250);
 /// The number of rounds after which a service takes any offer that fits.
 const ROUNDS_MAX: u64 = 8;
+/// The number of offers that are too small, after which their agent is taken to be full although there are quotas.
+const SMALL_OFFERS_MAX: usize = 5;
 
 /// The agents that have made an offer.
 #[derive(Default)]
@@ -30,9 +32,8 @@ pub(super) struct KnownAgents {
     round: u64,
     /// The round of the first offer.
     first_round: Option<u64>,
-    /// Whether the master's first report of the next two fields is due.
-    awaits_report: bool,
-    pub(super) has_quotas: bool,
+    pub(super) quotas: Quotas,
+    /// The number of agents that can make offers, as the master has reported it.
     n_active: usize,
 }
 
@@ -49,11 +50,53 @@ pub(super) struct KnownAgent {
 /// A service's wait for the offers of all agents.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Search {
-    pub(super) n_rounds: u64,
+    n_rounds: u64,
     /// Whether the next round revives offers.
     pub(super) needs_offers: bool,
     /// The IDs of the agents whose offers did not fit.
     pub(super) unfit: BTreeSet<String>,
+    /// How many offers of each agent have been too small under a quota, since the latest launch.
+    n_small_offers: BTreeMap<String, usize>,
+}
+
+impl Search {
+    /// Notes why an offer of `agent` did not fit. Returns whether the agent gets another turn, because another offer may have
+    /// held the role's quota. That offer need not be in the same batch.
+    pub(super) fn reject(&mut self, agent: &str, why: Mismatch, quotas: Quotas) -> bool {
+        if why == Mismatch::UnfulfilledRole {
+            return false;
+        }
+        let may_be_cut = why.lacking_amount().is_some();
+        let gets_another_turn = match quotas {
+            Quotas::Unreported if may_be_cut => true,
+            Quotas::Present if may_be_cut => {
+                let n = self.n_small_offers.entry(agent.to_owned()).or_default();
+                *n += 1;
+                *n < SMALL_OFFERS_MAX
+            }
+            _ => false,
+        };
+        if !gets_another_turn {
+            self.unfit.insert(agent.to_owned());
+        }
+        gets_another_turn
+    }
+
+    /// Starts the wait again after a launch, because a quota may allow only one agent in each round.
+    pub(super) fn extend_wait(&mut self) {
+        self.n_rounds = 0;
+        self.n_small_offers.clear();
+    }
+}
+
+/// Whether any role has a quota.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Quotas {
+    #[default]
+    Absent,
+    /// The master's first report is due.
+    Unreported,
+    Present,
 }
 
 /// Returns whether the offer contains GPUs.
@@ -73,15 +116,18 @@ impl KnownAgents {
     }
 
     pub(super) fn observe_report(&mut self, report: &ProblemRequest) {
-        self.awaits_report = false;
-        self.has_quotas = report.has_quotas;
+        self.quotas = if report.has_quotas { Quotas::Present } else { Quotas::Absent };
         self.n_active = report.n_active_agents;
     }
 
     /// Returns whether the scheduler may have seen only some of the agents: it is new, or a quota has hidden the others.
     pub(super) fn is_incomplete(&self) -> bool {
-        let is_new = self.awaits_report || self.first_round == Some(self.round);
-        is_new || (self.has_quotas && self.by_id.len() < self.n_active)
+        let may_hide_agents = match self.quotas {
+            Quotas::Absent => false,
+            Quotas::Unreported => true,
+            Quotas::Present => self.by_id.len() < self.n_active,
+        };
+        may_hide_agents || self.first_round == Some(self.round)
     }
 
     /// Returns whether the agent `id` is lost, and another agent has its hostname.
@@ -98,7 +144,7 @@ impl KnownAgents {
 impl Services {
     /// Notes that the master will soon report whether there are quotas. A master of Apache Mesos does not.
     pub(crate) fn await_report(&mut self) {
-        self.agents.awaits_report = true;
+        self.agents.quotas = Quotas::Unreported;
     }
 
     /// Returns whether to call [`next_search_round`](Self::next_search_round) after [`SEARCH_ROUND`].
@@ -122,7 +168,7 @@ impl Services {
             roles.extend(managed.target_spec().role().filter(|_| needs_offers).map(str::to_owned));
         }
         // Under a quota, a missing offer says nothing about its agent.
-        if has_waited_in_vain && !self.agents.has_quotas {
+        if has_waited_in_vain && self.agents.quotas == Quotas::Absent {
             for agent in self.agents.by_id.values_mut() {
                 agent.offered_in.take_if(|round| *round + ROUNDS_MAX <= self.agents.round);
             }

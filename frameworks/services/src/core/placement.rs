@@ -11,7 +11,7 @@ use mesos_driver::OfferRemainder;
 use prost::Message as _;
 use uuid::Uuid;
 
-use super::agents::Search;
+use super::agents::{Quotas, Search};
 use super::launch::{ExtraVariables, InstanceResources};
 use super::managed::OfferStats;
 use super::named_volumes::Site;
@@ -183,7 +183,7 @@ impl Services {
     /// pass over.
     pub(crate) fn excluded_hosts(&self, now: Timestamp) -> BTreeMap<&str, BTreeSet<&str>> {
         let mut by_role: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        if !self.agents.has_quotas {
+        if self.agents.quotas != Quotas::Present {
             return by_role;
         }
         for (_, managed) in self.waiting(now) {
@@ -259,8 +259,9 @@ impl Services {
         let mut demand = self.volume_demand(id, version, &mut *uuid);
         let Some(managed) = self.all.get_mut(id) else { return };
         let expects_unknown_agents = self.agents.is_incomplete() && managed.may_wait();
-        let may_search_further = self.agents.has_quotas && managed.may_wait() && !managed.is_global();
-        let is_quota_divided = may_search_further && plans.len() > 1;
+        // Quotas matter only to a service that has a choice of agents.
+        let has_choice = managed.may_wait() && !managed.is_global();
+        let quotas = if has_choice { self.agents.quotas } else { Quotas::Absent };
         let (is_restore, sequence) = (version != managed.target, managed.next_sequence());
         let mut n_missing =
             if is_restore { managed.to_restore } else { managed.to_launch - managed.to_restore };
@@ -299,13 +300,11 @@ impl Services {
                 let (mut instance, taken) = match placed {
                     Ok(placed) => placed,
                     Err(why) => {
-                        if is_quota_divided && why.lacking_amount().is_some() {
-                            // Another offer may have taken the quota, so the agent gets another turn.
-                            candidates.push(Reverse((rank, Candidate::Expected)));
-                        } else if why != Mismatch::UnfulfilledRole
-                            && let Some(search) = &mut managed.search
-                        {
-                            search.unfit.insert(agent.to_owned());
+                        if let Some(search) = &mut managed.search {
+                            let gets_another_turn = search.reject(agent, why, quotas);
+                            if gets_another_turn {
+                                candidates.push(Reverse((rank, Candidate::Expected)));
+                            }
                         }
                         plan.record_mismatch(&mut managed.queue, why, now);
                         continue;
@@ -332,9 +331,8 @@ impl Services {
         managed.queue.processed += tried.len();
         if let Some(search) = &mut managed.search {
             search.needs_offers |= needs_offers;
-            // A quota may allow only one agent in each round.
-            if has_launched && may_search_further {
-                search.n_rounds = 0;
+            if has_launched && quotas != Quotas::Absent {
+                search.extend_wait();
             }
         }
         if has_launched {

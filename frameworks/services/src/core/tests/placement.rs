@@ -110,6 +110,24 @@ fn instances_spread_although_a_quota_hides_agents() {
 }
 
 #[test]
+fn under_a_quota_only_repeated_small_offers_show_that_an_agent_is_full() {
+    for (n_small, expected) in [(2, "ab"), (5, "aa")] {
+        let mut world = ServicesFixture::new(&["a", "b"]);
+        let report = ProblemRequest { has_quotas: true, n_active_agents: 2, ..ProblemRequest::default() };
+        world.services.observe_agents(report, world.now);
+        world.update(json!([app("/web", 2, json!({}))])).unwrap();
+        batch(&mut world, "a");
+        let whole = world.agents.clone();
+        world.agents.get_mut("b").unwrap().retain(|it| it.name != "cpus");
+        (0..n_small).for_each(|_| batch(&mut world, "b"));
+        world.agents = whole;
+        batch(&mut world, "a");
+        batch(&mut world, "b");
+        assert_eq!(hosts(&world), expected);
+    }
+}
+
+#[test]
 fn gpu_agents_take_only_what_fits_nowhere_else() {
     let mut world = ServicesFixture::new(&[]);
     for (agent, resources) in [("a", "cpus:9;gpus:1"), ("b", "cpus:3")] {
