@@ -263,6 +263,8 @@ fn restore(cluster: &Cluster, backup: &str) {
 fn a_second_restore_of_one_backup_reuses_no_ids() {
     let cluster = Cluster::start();
     let (admin, backup) = (cluster.admin(), cluster.dir.path().join("backup").display().to_string());
+    // This creates the member, who must be in the backup.
+    cluster.ok(&["ps"]);
     admin.ok(&["admin", "masters", "backup", &backup]);
     let [first, second] = ["first", "second"].map(|name| {
         restore(&cluster, &backup);
