@@ -284,6 +284,8 @@ fn a_job_whose_files_were_released_is_not_restarted() {
 #[test]
 fn a_service_that_waits_for_quota_says_so() {
     let shell = Shell::start();
+    // The team is added with its first member.
+    shell.cluster.member();
     shell.cluster.admin().ok(&["admin", "quota", "set", TEAM, "--limit=cpus:1", "--yes"]);
     shell.expect("run big --cpus=2 --no-wait -- true", "", 0, "");
     let cause = format!("needs 2 CPUs; {TEAM} uses 0 of its quota of 1");
