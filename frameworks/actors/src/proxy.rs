@@ -119,7 +119,8 @@ impl Process for Proxy {
 
     fn unresponsive(&mut self, host: &Upid, ctx: &mut Context<Self>) {
         tracing::warn!(actor = self.start.name, address = %host.address(), "an actor's process is not responding");
-        if host.id() == self.task_id && !std::mem::replace(&mut self.is_unresponsive, true) {
+        if host.id() == self.task_id && !self.is_unresponsive {
+            self.is_unresponsive = true;
             Self::report_silence(host.clone(), ctx);
         }
     }

@@ -88,12 +88,14 @@ impl Directory {
 
     /// Returns whether a return to `older` could undo a revocation, or a rotation of the keys.
     pub fn has_revoked_since(&self, older: &Directory) -> bool {
-        self.key_generation != older.key_generation
-            || self.nodes.iter().any(|(name, node)| node.revoked && !older.is_node_revoked(name))
-            || older.tokens.keys().any(|id| !self.tokens.contains_key(id))
-            || older.join_tokens.keys().any(|id| !self.join_tokens.contains_key(id))
-            || older.accounts.iter().any(|(name, account)| self.accounts.get(name) != Some(account))
-            || older.teams.iter().any(|(name, team)| self.teams.get(name) != Some(team))
+        let has_rotated = self.key_generation != older.key_generation;
+        let has_revoked_node =
+            self.nodes.iter().any(|(name, node)| node.revoked && !older.is_node_revoked(name));
+        let has_revoked_token = older.tokens.keys().any(|id| !self.tokens.contains_key(id))
+            || older.join_tokens.keys().any(|id| !self.join_tokens.contains_key(id));
+        let has_changed_account = older.accounts.iter().any(|(name, it)| self.accounts.get(name) != Some(it));
+        let has_changed_team = older.teams.iter().any(|(name, it)| self.teams.get(name) != Some(it));
+        has_rotated || has_revoked_node || has_revoked_token || has_changed_account || has_changed_team
     }
 
     /// Returns the patch that turns this directory into `new`, or `None` if they have the same records.

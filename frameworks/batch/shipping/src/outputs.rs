@@ -94,11 +94,16 @@ fn agree(pattern: &str, path: &Path) -> bool {
 fn matches(pattern: &str, name: &str) -> bool {
     let Some((head, rest)) = pattern.split_once('*') else { return pattern == name };
     let (middle, tail) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let inner = name.strip_prefix(head).and_then(|it| it.strip_suffix(tail));
-    !(head.is_empty() && name.starts_with('.'))
-        && inner
-            .and_then(|it| middle.split('*').try_fold(it, |left, part| Some(left.split_once(part)?.1)))
-            .is_some()
+    // As in a shell, a leading `*` does not match a hidden file.
+    if head.is_empty() && name.starts_with('.') {
+        return false;
+    }
+    let Some(mut left) = name.strip_prefix(head).and_then(|it| it.strip_suffix(tail)) else { return false };
+    for part in middle.split('*') {
+        let Some((_, after)) = left.split_once(part) else { return false };
+        left = after;
+    }
+    true
 }
 
 #[cfg(test)]

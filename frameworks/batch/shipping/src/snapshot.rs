@@ -91,9 +91,11 @@ impl Snapshot {
         let n_bytes = io::copy(&mut (&file).take(opened.len()), copy.as_file_mut())?;
         let after = file.metadata()?;
         let has_grown = after.len() > stamp.size && stamp.is_of(&after);
-        if n_bytes != opened.len()
-            || !(stamp.is_version_of(&after) || has_grown && starts_with(&file, copy.as_file(), n_bytes)?)
-        {
+        if n_bytes != opened.len() {
+            return Ok(false);
+        }
+        let was_appended_to = has_grown && starts_with(&file, copy.as_file(), n_bytes)?;
+        if !was_appended_to && !stamp.is_version_of(&after) {
             return Ok(false);
         }
         copy.as_file().set_permissions(opened.permissions())?;

@@ -198,12 +198,13 @@ impl Tree {
                     continue;
                 };
                 let is_selected = selection.includes(&entry.path(), file.is_dir());
-                if !(file.is_file() || file.is_dir() || file.is_symlink())
-                    || !(is_selected || outputs.covers(&path) || !file.is_file() && outputs.leads_to(&path))
-                    || path.ends_with(PYTHON_CACHE)
-                    || is_git_directory(&entry.path())
-                    || is_excluded(&path)
-                {
+                let is_special = !file.is_file() && !file.is_dir() && !file.is_symlink();
+                let leads_to_output = !file.is_file() && outputs.leads_to(&path);
+                let is_wanted = is_selected || outputs.covers(&path) || leads_to_output;
+                if is_special || !is_wanted {
+                    continue;
+                }
+                if path.ends_with(PYTHON_CACHE) || is_git_directory(&entry.path()) || is_excluded(&path) {
                     continue;
                 }
                 let descends = file.is_dir() && !is_unreadable(&entry.path());

@@ -170,10 +170,12 @@ impl Attempts {
     }
 
     fn set_time_limit(&mut self, limit: Option<Duration>, now: Duration) {
-        if std::mem::replace(&mut self.time_limit, limit) != limit
-            && self.warning_time().is_none_or(|at| at > now)
-            && let Some(running) = &mut self.running
-        {
+        if self.time_limit == limit {
+            return;
+        }
+        self.time_limit = limit;
+        let is_warning_ahead = self.warning_time().is_none_or(|at| at > now);
+        if is_warning_ahead && let Some(running) = &mut self.running {
             running.is_warned = false;
         }
     }
@@ -271,7 +273,8 @@ impl Attempts {
             // A warning that is due from the start would kill the program before it has installed its handler.
             let earliest = running.started + WARNING_DELAY.min((limit - running.started) / 2);
             let at = if at <= running.started { earliest } else { at };
-            if now >= at && !std::mem::replace(&mut running.is_warned, true) {
+            if now >= at && !running.is_warned {
+                running.is_warned = true;
                 running.actions.push(Action::Signal(warning.signal, warning.target));
             }
         }
@@ -334,7 +337,8 @@ impl Attempts {
             },
             ..measured
         });
-        if let Some(setback) = self.unreported.last().filter(|_| !self.is_follower).and_then(setback)
+        if !self.is_follower
+            && let Some(setback) = self.unreported.last().and_then(setback)
             && (setback.0 == TaskState::TaskFailed || self.setback.is_none())
         {
             self.setback = Some(setback);

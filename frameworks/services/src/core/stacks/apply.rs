@@ -67,8 +67,9 @@ impl Services {
             RevisionState::Deploying => it.cause != Cause::Remove,
             _ => true,
         };
-        cause == Cause::Deploy && self.stacks.get(stack).is_some_and(|it| !covers_deploy(it.latest()))
-            || edits.values().any(|it| it.action != Action::Unchanged)
+        let is_uncovered = self.stacks.get(stack).is_some_and(|it| !covers_deploy(it.latest()));
+        let changes_a_service = edits.values().any(|it| it.action != Action::Unchanged);
+        changes_a_service || (cause == Cause::Deploy && is_uncovered)
     }
 
     pub(super) fn store(

@@ -120,10 +120,12 @@ pub(crate) fn discard_unused(
 ) -> anyhow::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        if let Some(id) = Shipment::id_of_marker(&path).filter(|id| current.is_none_or(|it| it.id != *id))
-            && (Marker::read(&path)?.is_some_and(|it| it.is_collected)
-                || Remote::new(queue, id).archives()?.is_empty())
-        {
+        let Some(id) = Shipment::id_of_marker(&path) else { continue };
+        if current.is_some_and(|it| it.id == id) {
+            continue;
+        }
+        let is_collected = Marker::read(&path)?.is_some_and(|it| it.is_collected);
+        if is_collected || Remote::new(queue, id).archives()?.is_empty() {
             discard(queue, id, &path)?;
         }
     }
