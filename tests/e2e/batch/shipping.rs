@@ -458,3 +458,11 @@ fn what_a_stage_deletes_in_its_outputs_stays_deleted_unless_it_fails() {
         for end in false true; do mesos submit --name=$end --output=d -- \"rm -r d; $end\" || ls d; done");
     assert_eq!(output, "kept\n".repeat(4));
 }
+
+#[test]
+fn a_job_that_empties_its_output_or_fails_on_another_node_deletes_nothing() {
+    let output = run("mkdir d; touch d/a d/b
+        mesos submit --name=empties --output=d -- 'rm d/*; false | cat' || ls d
+        mesos submit --name=gang --nodes=2 --output=d -- 'srun rm -f d/a; false' || ls d");
+    assert_eq!(output, "a\nb\n".repeat(2));
+}

@@ -289,7 +289,10 @@ impl Runner {
         self.workspace = workspace;
         let mut outcome = Outcome::default();
         if let Some(workspace) = &mut self.workspace {
-            let has_succeeded = self.shared.attempts.lock().has_succeeded();
+            // The other nodes are told only that the command has ended, and not how.
+            let knows_outcome = self.launch.node_index == 0;
+            let has_succeeded =
+                knows_outcome && out_of_memory.is_none() && self.shared.attempts.lock().has_succeeded();
             self.shared.fail_on_error(workspace.return_files(has_succeeded, &mut outcome));
             // The message of a failure is its cause.
             if self.shared.attempts.lock().has_succeeded() {

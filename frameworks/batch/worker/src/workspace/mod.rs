@@ -257,7 +257,8 @@ impl Workspace {
             // A value may begin with `./`.
             let output = Outputs::new(Outputs::normalize(path));
             // A command that removes its old output and then fails must not cost the user that output.
-            if has_succeeded && self.known.paths().any(|it| output.covers(it)) {
+            let is_file = |path: &Path| self.root.join(path).is_file();
+            if has_succeeded && self.known.paths().any(|it| output.covers(it) && is_file(it)) {
                 deleted.extend(gone.iter().filter(|it| output.covers(it)).cloned());
             }
             let is_written =
