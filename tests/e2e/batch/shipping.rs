@@ -466,3 +466,13 @@ fn a_job_that_empties_its_output_or_fails_on_another_node_deletes_nothing() {
         mesos submit --name=gang --nodes=2 --output=d -- 'srun rm -f d/a; false' || ls d");
     assert_eq!(output, "a\nb\n".repeat(2));
 }
+
+#[test]
+fn two_versions_of_an_output_collide_although_two_commands_fetch_them() {
+    let output = run(r#"gate=$PWD/../gate
+        mesos submit -d --name=a --array=1-2 --at-once=1 --output=f -- "[ {} = 1 ] || until [ -e $gate ]; do sleep 0.1; done; echo {} > f" >&2
+        until [ -e f ]; do mesos cp a >&2 || sleep 0.1; done
+        touch $gate
+        mesos wait a >&2 || echo $?"#);
+    assert_eq!(output, "9\n");
+}

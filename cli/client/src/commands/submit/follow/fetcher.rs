@@ -129,16 +129,18 @@ impl Destination {
             } else if !path.iter().any(|it| it.eq_ignore_ascii_case(".git")) {
                 targets.push(named(&paths[0]).join(path));
                 if archive.kind == ArchiveKind::Save && self.may_replace(path) {
-                    match self.deliveries.source(path) {
-                        Source::Other => kept.push((path.to_owned(), kind, targets[0].clone())),
-                        // Another task or node has written this version.
-                        Source::Fetch(other)
-                            if kind == EntryKind::Deletion && other.job == self.job && other != writer => {}
-                        Source::Submission | Source::Fetch(_) => {
-                            self.writers.add(root.join(path), kind, writer, &[]);
-                            targets.push(path.to_owned());
-                            delivered.push(path.to_owned());
-                        }
+                    let source = self.deliveries.source(path);
+                    // An earlier command may have fetched the version of another task.
+                    if let Source::Fetch(other) = source
+                        && other.job == self.job
+                    {
+                        self.writers.add(root.join(path), EntryKind::File, other, &[]);
+                    }
+                    if source == Source::Other {
+                        kept.push((path.to_owned(), kind, targets[0].clone()));
+                    } else if self.writers.add(root.join(path), kind, writer, &[]) {
+                        targets.push(path.to_owned());
+                        delivered.push(path.to_owned());
                     }
                 }
                 self.n_files += usize::from(is_file);
@@ -148,14 +150,19 @@ impl Destination {
         };
         let downloaded =
             remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place);
-        downloaded.and(self.deliveries.add(writer, &delivered, &self.results))?;
-        for (path, kind, fetched) in kept {
-            if kind == EntryKind::Deletion {
-                self.edited = Some(Incomplete::NotDeleted(path));
-            } else if digest(&root.join(&path)) != digest(&root.join(&fetched)) {
-                self.edited = Some(Incomplete::Edited { path, fetched });
+        if downloaded.is_ok() {
+            for (path, kind, fetched) in kept {
+                if kind == EntryKind::Deletion {
+                    self.edited = Some(Incomplete::NotDeleted(path));
+                } else if digest(&root.join(&path)) == digest(&root.join(&fetched)) {
+                    // An interrupted fetch has put it there, or an edit has made it the same.
+                    delivered.push(path);
+                } else {
+                    self.edited = Some(Incomplete::Edited { path, fetched });
+                }
             }
         }
+        downloaded.and(self.deliveries.add(writer, &delivered, &self.results))?;
         self.collision = self.writers.check(&root).err().or(self.collision.take());
         Ok(())
     }
