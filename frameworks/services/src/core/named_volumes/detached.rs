@@ -169,8 +169,12 @@ impl Services {
                 Some(DataLoss { host: volume.host.clone(), at: now, version: managed.latest() });
             self.dirty.services.insert(service.clone());
         }
-        // Only an attached volume is known to be complete.
-        self.named_volumes.lost.extend(was_attached.then_some((path, volume)));
+        if was_attached {
+            self.named_volumes.lost.insert(path, volume);
+        } else {
+            // Only an attached volume is known to be complete. Without its ID, this one stays detached if it returns.
+            self.named_volumes.lost.entry(path).or_insert(NamedVolume { id: String::new(), ..volume });
+        }
     }
 
     /// Returns the roles in whose offers a volume may return or disappear, also while no service waits for an offer.

@@ -464,7 +464,13 @@ fn a_lost_volume_stops_deploys_until_it_is_abandoned_and_then_the_migration_runs
     assert!(world.deploy(json!(stack), true).unwrap_err().to_string().contains(advice));
 
     world.request(world.services.abandon_request(&id("/s/db")).unwrap()).unwrap();
+    // With a machine less, there may be no room before the deadline. A rollback would then skip the migration.
+    let agents = std::mem::take(&mut world.agents);
     world.restart();
+    world.run(900);
+    assert_eq!(world.services.stacks[&id("/s")].latest().cause, Cause::Restart);
+    world.agents = agents;
+    world.deploy(json!(stack), true).unwrap();
     world.run(60);
     assert_eq!(Vec::from_iter(world.launched.iter().map(command_of)), ["db", "finish", "db", "finish"]);
     assert_eq!((world.outcome_of(&stack), world.services.problems(world.now)), (Outcome::Good, vec![]));
