@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use libprocess::{Upid, quoted};
-use mesos_api::internal::{MasterSlaveConnection, RegisterSlaveMessage, SlaveRegisteredMessage};
+use mesos_api::internal::{
+    AllocatedIds, MasterSlaveConnection, RegisterSlaveMessage, SlaveRegisteredMessage,
+};
 use mesos_api::resources::{Resources, upgrade_all};
 use mesos_api::v1::{AgentId, AgentInfo, Resource};
 use mesos_registry::{Refused, RegistryOperation};
@@ -16,6 +18,13 @@ use crate::cluster::validation::agent::AgentError;
 use crate::cluster::{Cluster, validation};
 
 impl Cluster {
+    /// Only a restore loses allocations. At any other time, a report could only be a lie that uses up IDs.
+    pub(super) fn learn_allocated_ids(&mut self, reported: Option<AllocatedIds>) {
+        if self.is_restore_pending() {
+            self.agents.record_allocated_ids(reported);
+        }
+    }
+
     /// Handles `RegisterSlaveMessage`. The agent retries until it gets a reply.
     pub(crate) fn register_agent(&mut self, from: &Upid, mut message: RegisterSlaveMessage) {
         self.count("master/messages_register_slave");
@@ -33,7 +42,7 @@ impl Cluster {
         if !self.may_agent_register(from, &message.slave) || self.is_second_agent_of_node(from) {
             return;
         }
-        self.agents.record_allocated_ids(message.allocated_ids);
+        self.learn_allocated_ids(message.allocated_ids);
         message.slave.id = None;
         // An agent must not displace another node's agent by posing as its successor.
         message.last_registration.take_if(|last| {

@@ -78,7 +78,7 @@ impl Cluster {
         if !self.may_agent_register(from, info) || self.displaces_leased_tasks(from, Some(&id)) {
             return;
         }
-        self.agents.record_allocated_ids(message.allocated_ids);
+        self.learn_allocated_ids(message.allocated_ids);
         if !self.claim_id(&id, info, from, message.last_registration.as_ref(), message.epoch.as_ref())
             || self.is_second_agent_of_node(from)
         {
