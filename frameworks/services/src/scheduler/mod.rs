@@ -401,7 +401,12 @@ impl ServiceScheduler {
     fn update_offer_demand(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
         let wanted = self.services.wanted_roles(now);
-        subscribe_roles(&mut self.framework, &self.services.roles(), |role| wanted.contains(role), calls);
+        let roles = self.services.roles();
+        if !roles.iter().eq(self.framework.roles.iter()) {
+            // The update of the roles lifts them.
+            self.constraints = OfferConstraints::default();
+        }
+        subscribe_roles(&mut self.framework, &roles, |role| wanted.contains(role), calls);
         // The round after a search lifts its constraints.
         let is_constrained = !self.constraints.role_constraints.is_empty();
         if !self.is_search_scheduled && (is_constrained || self.services.is_searching(now)) {
