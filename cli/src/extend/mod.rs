@@ -15,7 +15,7 @@ use mesos_api::parts::{Extensions, Monitor};
 use mesos_api::v1::{FrameworkInfo, TaskInfo};
 use mesos_auth::extend::{Authenticator, Authorizer};
 use mesos_auth::flags::HttpFlags;
-use mesos_batch_api::protocol::Launch;
+use mesos_batch_api::protocol::{Launch, check_version};
 use mesos_batch_api::{Job, Program};
 
 pub(crate) use self::failures::{CHECKS_MAX, INTERVAL};
@@ -265,7 +265,7 @@ fn present<'a, const N: usize>(
 pub fn batch_job(task: &TaskInfo, framework: &FrameworkInfo) -> Option<(Job, Program)> {
     // No account can have this name, so the data is the queue's.
     framework.principal.as_deref().filter(|principal| *principal == mesos_batch::ID)?;
-    let Launch { job, program, .. } = serde_json::from_slice(task.data()).ok()?;
+    let Launch { job, program, .. } = serde_json::from_slice(check_version(task.data()).ok()?).ok()?;
     Some((job, program))
 }
 
