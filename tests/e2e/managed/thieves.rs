@@ -126,7 +126,9 @@ fn a_job_learns_nothing_of_the_files_that_its_owner_has_shipped_for_another_team
     admin.ok(&["admin", "teams", "add", "ops"]);
     admin.ok(&["admin", "teams", "set-member", "ops", "alice"]);
     let held = submit(&alice, &["--hold", "--account=ops"]);
-    let spec = json!({"role": "eng", "dependencies": [{"after_ok": {"id": held.parse::<u64>().unwrap()}}], "shipment": {"id": 2, "after": [1]}});
+    let held: u64 = held.parse().unwrap();
+    let shipment = json!({"id": 2, "after": [{"id": 1, "job": held}]});
+    let spec = json!({"role": "eng", "dependencies": [{"after_ok": {"id": held}}], "shipment": shipment});
     let (status, why) = send(
         &alice.token,
         "/jobs/queue/submit",

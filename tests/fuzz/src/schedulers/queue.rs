@@ -22,7 +22,7 @@ pub(super) fn requests() -> Vec<(&'static str, Value)> {
     });
     let dependent = json!({
         "dependencies": [{"after_ok": tasks}, {"after_corr": {"id": 1}}, "singleton"], "array": {"indices": "1-4"},
-        "role": "r", "cancels_on_failed_dependency": true, "begin": FUTURE, "shipment": {"id": 1, "after": [2]},
+        "role": "r", "cancels_on_failed_dependency": true, "begin": FUTURE, "shipment": {"id": 1, "after": [{"id": 2, "job": 1}]},
     });
     let program = json!({
         "command": {"argv": ["x", "{}"]}, "directory": "/", "env": {"A": "1"}, "output": {"directory": "out"},

@@ -212,7 +212,7 @@ fn a_rollback_deletes_no_data() {
     );
     let at = &first["version"];
     let instance = json!({
-        "id": "db.instance-1", "launches": 2, "agentId": "a", "host": "h", "role": "marathon", "version": at, "config": at,
+        "id": "db.instance-1", "launches": 2, "agentId": "a", "host": "h", "role": "marathon", "version": at, "templateId": at,
         "stagedAt": at, "sequence": 1, "volumes": [{"containerPath": "data", "uuid": "u", "persistenceId": "p"}],
     });
     let stored = json!({"service": "/db", "instance": instance}).to_string();
