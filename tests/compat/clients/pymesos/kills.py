@@ -79,9 +79,9 @@ class Framework(Scheduler):
             one["data"] = encode_data(one.pop("command")["value"].encode())
             one["executor"] = executor(kind, command={"value": f"{sys.executable} {HERE}/kills_executor.py 2>>{WORK}/kills-executor.log"})
         if kind == "driver":
-            # A worker of the batch queue. It gets nothing to run, and waits until it is killed.
+            # A worker of the batch queue. It gets nothing to run, and waits until it is killed. The first byte is the protocol's version.
             del one["command"]
-            one["data"] = encode_data(b'{"nodes": [{}], "secret": "unused", "program": {"directory": "/"}}')
+            one["data"] = encode_data(b'\x01{"nodes": [{}], "secret": "unused", "program": {"directory": "/"}}')
             one["executor"] = executor(name, command={"value": "mesos-batch-worker", "shell": False})
         return {"type": "LAUNCH", "launch": {"task_infos": [one]}}
 
