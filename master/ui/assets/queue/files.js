@@ -49,12 +49,18 @@ export function useArchives(job, version) {
   return archives
 }
 
+/** The byte that precedes the tar data. */
+const ARCHIVE_VERSION = 1
+
 async function download(job, record, file) {
   const hashes = await read(job, { get_record: record })
   if (hashes.length > CHUNKS_MAX * HASH_BYTES) throw new Error(`These files are too large for the browser. Run: mesos cp ${job.id}`)
   const chunks = []
   for (let at = 0; at < hashes.length; at += HASH_BYTES) chunks.push(new Blob([await read(job, { get_chunk: [...hashes.subarray(at, at + HASH_BYTES)] })]))
-  const href = URL.createObjectURL(new Blob(chunks, { type: 'application/x-tar' }))
+  const archive = new Blob(chunks)
+  const [version] = new Uint8Array(await archive.slice(0, 1).arrayBuffer())
+  if (version !== ARCHIVE_VERSION) throw new Error(`These files have format version ${version}, which this page cannot read. Run: mesos cp ${job.id}`)
+  const href = URL.createObjectURL(archive.slice(1, archive.size, 'application/x-tar'))
   Object.assign(document.createElement('a'), { href, download: file }).click()
   URL.revokeObjectURL(href)
 }
