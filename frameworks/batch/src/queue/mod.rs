@@ -81,7 +81,7 @@ pub enum Effect {
     /// Launches a task on each node of the placement. The caller sets [`Launch::node_index`].
     Launch { placement: Placement, launch: Box<Launch> },
     /// Sends a framework message to a worker.
-    Send { task_id: String, agent_id: String, message: ToWorker },
+    Send { task_id: String, agent_id: String, message: Box<ToWorker> },
     /// Kills a task.
     Kill { task_id: String, agent_id: String },
 }

@@ -308,7 +308,11 @@ impl Slot {
                 None => message.recalls.push(*sequence),
             }
         }
-        Effect::Send { task_id: worker.node.task_id.clone(), agent_id: worker.node.agent_id.clone(), message }
+        Effect::Send {
+            task_id: worker.node.task_id.clone(),
+            agent_id: worker.node.agent_id.clone(),
+            message: Box::new(message),
+        }
     }
 }
 

@@ -327,7 +327,7 @@ impl JobScheduler {
                     }
                 }
                 queue::Effect::Send { task_id, agent_id, message } => {
-                    others.push(Effect::Send { task_id, agent_id, message: Box::new(message) })
+                    others.push(Effect::Send { task_id, agent_id, message })
                 }
                 queue::Effect::Kill { task_id, agent_id } => others.push(Effect::Kill { task_id, agent_id }),
             }

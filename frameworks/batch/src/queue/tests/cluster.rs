@@ -327,7 +327,7 @@ impl Cluster {
                 self.terminate(&task_id, TaskState::TaskFinished)
             }
             Effect::Send { task_id, message, .. } => {
-                _ = self.workers.get_mut(&task_id).map(|it| it.receive(message))
+                _ = self.workers.get_mut(&task_id).map(|it| it.receive(*message))
             }
         }
     }
