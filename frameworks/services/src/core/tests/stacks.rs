@@ -465,7 +465,7 @@ fn a_lost_volume_stops_deploys_until_it_is_abandoned_and_then_the_migration_runs
 
     world.request(world.services.abandon_request(&id("/s/db")).unwrap()).unwrap();
     // With a machine less, there may be no room before the deadline. A rollback would then skip the migration.
-    let agents = std::mem::take(&mut world.agents);
+    let agents = std::mem::replace(&mut world.agents, [("a".to_owned(), Vec::new())].into());
     world.restart();
     world.run(900);
     assert_eq!(world.services.stacks[&id("/s")].latest().cause, Cause::Restart);
