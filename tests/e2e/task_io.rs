@@ -524,3 +524,17 @@ fn execute_streams_task_output() {
         assert!(numbers.eq(1..=count), "{shown}");
     }
 }
+
+#[test]
+fn logs_end_although_the_task_keeps_writing() {
+    let cluster = Cluster::open();
+    let framework = Framework::start(cluster.port);
+    // Each request for its output finds a new line.
+    for name in ["one", "two"] {
+        framework.launch(name, "python3 -uc 'import time\nwhile True: print(1); time.sleep(0.001)'");
+        framework.until(name, "TASK_RUNNING");
+        eventually(SOON, "its output", || run(&cluster, &["logs", "--tail=1", name]).1.starts_with('1'));
+    }
+    let (code, both, said) = run(&cluster, &["logs", "state:running"]);
+    assert!(code == Some(0) && both.contains("one | 1") && both.contains("two | 1"), "{code:?} {said}");
+}

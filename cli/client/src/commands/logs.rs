@@ -83,6 +83,11 @@ impl LogsFlags {
     fn begin(&self) -> StartAt {
         self.since.map(StartAt::Since).or(self.tail.map(StartAt::Tail)).unwrap_or(StartAt::Start)
     }
+
+    fn output(&self, sandbox: Sandbox, files: &[&'static str]) -> Output {
+        let output = Output::new(sandbox, files);
+        if self.follow { output } else { output.until_now() }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -227,8 +232,8 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             }
             let read = match it.ended {
                 // No later round would repeat this read.
-                true => retry_during_outage(|| it.read(&client, &files, has_labels, flags.timestamps)),
-                false => it.read(&client, &files, has_labels, flags.timestamps),
+                true => retry_during_outage(|| it.read(&client, &files, has_labels, &flags)),
+                false => it.read(&client, &files, has_labels, &flags),
             };
             let is_denied = read
                 .as_ref()
@@ -364,7 +369,7 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         );
         bail!(CommandError::NotFound(why));
     }
-    let mut output = Output::new(sandbox, &["log"]);
+    let mut output = flags.output(sandbox, &["log"]);
     loop {
         while output.read(flags.begin())? {}
         if !flags.follow {
@@ -395,16 +400,16 @@ impl FollowedTask {
         client: &Client,
         files: &[&'static str],
         has_label: bool,
-        has_timestamps: bool,
+        flags: &LogsFlags,
     ) -> anyhow::Result<bool> {
         let output = match &mut self.output {
             Some(output) => output,
             None if self.task.is_starting() => return Ok(false),
-            none => none.insert(Output::new(self.task.sandbox(client)?, files)),
+            none => none.insert(flags.output(self.task.sandbox(client)?, files)),
         };
         (output.label, output.is_merged) =
             (has_label.then(|| source(self.task.service.as_deref(), &self.task.id)), has_label);
-        output.has_timestamps = has_timestamps;
+        output.has_timestamps = flags.timestamps;
         output.read(self.begin)
     }
 

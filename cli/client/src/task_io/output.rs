@@ -31,6 +31,17 @@ pub enum StartAt {
     Since(f64),
 }
 
+/// Where to stop printing.
+#[derive(Clone, Copy, Default)]
+enum End {
+    #[default]
+    Never,
+    /// Where the output ends when it is first read.
+    Now,
+    /// At this offset, in the file that follows this many rotations.
+    At { generation: u64, offset: u64 },
+}
+
 /// A position in one file.
 #[derive(Default)]
 struct Cursor {
@@ -57,6 +68,7 @@ struct Stream {
     has_gap: bool,
     /// Whether nothing has been read yet.
     begins: bool,
+    end: End,
     /// Whether the latest read has not found the file.
     is_missing: bool,
     /// A buffered partial line.
@@ -114,6 +126,12 @@ impl Output {
         for stream in &mut self.streams {
             (stream.closed_pipe_code, stream.reports_gaps) = (CLOSED_PIPE, true);
         }
+        self
+    }
+
+    /// Stops at what has been written before the first read. Otherwise a task that writes more often than it is read has no end.
+    pub(crate) fn until_now(mut self) -> Output {
+        self.streams.iter_mut().for_each(|stream| stream.end = End::Now);
         self
     }
 
@@ -379,6 +397,12 @@ impl Stream {
             }
         }
         self.backlog = older.into_iter().map(|(file, offset)| (file, Cursor::at(offset))).collect();
+        if let End::Now = self.end {
+            // In this order, a rotation in between moves the end further, and so loses nothing.
+            let size = size_of_file(sandbox, self.name)?;
+            self.end = End::At { generation: self.read_sequence(sandbox)? / 2, offset: size.unwrap_or(0) };
+            self.is_missing = size.is_none();
+        }
         Ok(())
     }
 
@@ -390,6 +414,11 @@ impl Stream {
                 None => drop(self.backlog.pop_front()),
             }
             return Ok(true);
+        }
+        if let End::At { generation, offset } = self.end
+            && (self.generation, self.cursor.offset) >= (generation, offset)
+        {
+            return Ok(false);
         }
         let rotations = self.sequence / 2;
         let age = rotations.saturating_sub(self.generation);
