@@ -66,6 +66,8 @@ enum AgentsCommand {
     /// killed still terminate.
     Reactivate(AgentSelection),
     /// Mark agents as permanently gone and report their tasks as gone. This cannot be undone.
+    ///
+    /// Services whose volumes were on these agents start elsewhere, on empty volumes. Stop such a service first to keep it from that.
     Gone(AgentSelection),
 }
 

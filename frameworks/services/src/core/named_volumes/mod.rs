@@ -1,10 +1,9 @@
 //! Named volumes. Each is a shared persistent volume that belongs to a group, and outlives the services that mount it.
 //!
-//! Only a request that names a volume destroys it. `mount` places the instances that mount volumes, `moves` copies them,
-//! `detached` decides which of several volumes has a name, and `lost` what follows the loss of a machine.
+//! Only a request that names a volume destroys it. `mount` places the instances that mount volumes, `moves` copies them, and
+//! `detached` decides which of several volumes has a name.
 
 mod detached;
-mod lost;
 mod mount;
 mod moves;
 
@@ -56,9 +55,6 @@ pub(crate) struct NamedVolume {
     pub(super) seed: Option<String>,
     /// The IDs of tasks that have no instance any more, but may still be writing.
     pub(super) orphans: BTreeSet<String>,
-    /// For a lost volume, whether a client has agreed that its name gets an empty one.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_abandoned: bool,
     /// Since when the agent's offers have lacked the volume.
     #[serde(skip)]
     pub(super) missing_since: Option<Timestamp>,
@@ -351,12 +347,6 @@ impl Services {
     /// Schedules the volume with this persistence ID for destruction.
     pub(crate) fn destroy_named_volume(&mut self, id: &str, now: Timestamp) -> Result<(), VolumeInUse> {
         self.check_unused(id)?;
-        if let Some(path) =
-            path_in(id).filter(|it| self.named_volumes.attached.get(it).is_some_and(|it| it.id == id))
-        {
-            // It may have replaced a lost volume.
-            self.abandon_named_volume(&path);
-        }
         if let Some(volume) = self.named_volumes.remove(id) {
             self.named_volumes.lost.retain(|_, it| it.id != id);
             self.release_named_volume(volume, now);

@@ -36,6 +36,8 @@ pub(in crate::core) struct VolumeDemand {
     suffix: u32,
     /// Whether [`NamedVolumes`] has changed.
     pub(in crate::core) has_changed: bool,
+    /// Whether an empty volume has taken the name of a lost one.
+    pub(in crate::core) replaces_lost: bool,
 }
 
 /// An offer, and the response to it so far.
@@ -103,6 +105,7 @@ impl Services {
             room,
             suffix: uuid().as_u128() as u32,
             has_changed: false,
+            replaces_lost: false,
         })
     }
 
@@ -195,10 +198,9 @@ impl NamedVolumes {
             // Otherwise a copy could succeed on an empty volume, which would also take the name of one that may return.
             let may_create = !demand.service.is_volume_holder() || name.ends_with(INCOMING);
             let is_undecided = self.detached_at(&path).next().is_some();
-            let is_lost = self.awaited_at(&path).is_some();
             let volume = match self.attached.get_mut(&path) {
                 None if !may_create && demand.sizes.len() > 1 => continue,
-                None if !may_create || is_undecided || is_lost => {
+                None if !may_create || is_undecided => {
                     return Err(Mismatch::NoCorrespondingReservationFound);
                 }
                 Some(volume) => {
@@ -252,6 +254,7 @@ impl NamedVolumes {
         *pool = left;
         taken.task.extend(resources);
         for (path, volume, steps) in created {
+            demand.replaces_lost |= self.lost.contains_key(&path);
             self.attached.insert(path, volume);
             operations.extend(steps);
             demand.has_changed = true;

@@ -3,9 +3,11 @@
 //! A spec gets its result when the service completes with it, and a rollback restores the result with the spec. A deploy that
 //! returns to an earlier template starts without one: the data may have been restored since.
 
-use crate::core::Services;
+use super::Request;
 use crate::core::spec::Spec;
-use crate::spec::PathId;
+use crate::core::{Services, Timestamp};
+use crate::spec::{PathId, ServiceSpec};
+use crate::stacks::Cause;
 
 /// Whether a one-off service runs with a spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +40,29 @@ impl Services {
             _ if n_ended < spec.written.instances => OneOff::Runs,
             true => OneOff::Failed,
             false => OneOff::Completed,
+        }
+    }
+
+    /// Runs the completed one-off services of a stack again, in a new revision, because their results were in a volume that is lost.
+    pub(in crate::core) fn discard_results(&mut self, id: &PathId, now: Timestamp) {
+        let Some(stack) = self.stacks.get(id) else { return };
+        let mut request = Request { cause: Cause::Restart, ..Request::default() };
+        for (service, spec) in stack.specs_of(stack.latest()) {
+            if self.all.get(service).is_some_and(|it| it.is_once() && it.has_completed())
+                && spec.written.mode.is_once()
+            {
+                request.services.insert(service.clone(), Some(ServiceSpec::clone(&spec.written)));
+            }
+        }
+        let Some(first) = request.services.keys().next() else { return };
+        let request_id = format!("{}-rerun", stack.latest().request_id);
+        match self.plan(&request) {
+            Ok(edits) => _ = self.store(&request, edits, &request_id, now),
+            Err(error) => return tracing::warn!(stack = %id, %error, "cannot run the one-off services again"),
+        }
+        // An automatic rollback would restore the results, but not the volume.
+        if let Some(stack) = self.stacks.get_mut(id) {
+            stack.note_changed_data(first);
         }
     }
 

@@ -65,12 +65,7 @@ pub(super) fn plan(
             plan.warnings.extend(risks.into_iter().chain(advice).map(|it| format!("{id}: {it}")));
         }
     }
-    for path in &request.abandoned {
-        let risk = format!("{path}: its data is given up, and the volume starts empty");
-        plan.warnings.push(risk.clone());
-        plan.risks.push(risk);
-    }
-    plan.needs_confirmation |= n_changed > 1 || !request.abandoned.is_empty();
+    plan.needs_confirmation |= n_changed > 1;
     plan
 }
 
