@@ -6,7 +6,7 @@
 //! | `authority.key` | on masters, the CA: see [`Authority::bundle`] |
 //! | `node.crt`, `node.key` | the daemon's certificate, and its private key, which never leaves the machine |
 //! | `token.key` | on masters, the cluster keys |
-//! | `removed` | on masters, the name and hostname of each removed node, so that no restore admits it again |
+//! | `directory` | on masters, a copy of the [`Directory`], so that no restore undoes a revocation |
 //! | `joined` | empty; marks the daemon's setup as complete |
 
 use std::fs;
@@ -20,11 +20,12 @@ use libprocess::Tls;
 use mesos_auth::Managed;
 use mesos_auth::authority::{Anchor, Authority, NodeCertificate, NodeKey};
 use mesos_auth::directory::nodes::{KeyFiles, NodeRole};
-use mesos_auth::directory::{Removals, SharedDirectory};
+use mesos_auth::directory::{Directory, SharedDirectory};
 use mesos_auth::keyring::{AgentKeys, ClusterKeys, DaemonKeys, KeyStore, Keyring};
 use mesos_cli::trust::{client_of_masters, node_tls};
 use mesos_client::HttpClient;
 use nix::ifaddrs::getifaddrs;
+use prost::Message as _;
 use rcgen::KeyPair;
 
 use crate::output::now;
@@ -142,22 +143,28 @@ impl NodeKeys {
             NodeRole::Agent => DaemonKeys::Agent(AgentKeys::new(&self.read("node.key")?, self.anchor()?)),
             NodeRole::Master => DaemonKeys::Master(Keyring::new(self.cluster_keys(lifetime)?, self.clone())),
         };
-        Ok(Managed { name, keys, directory: SharedDirectory::with_removals(self.removals()?) })
+        Ok(Managed { name, keys, directory: SharedDirectory::with_copy(self.directory()?) })
     }
 
-    fn removals(&self) -> anyhow::Result<Removals> {
-        let text = if self.has("removed") { self.read("removed")? } else { String::new() };
-        let lines = text.lines().filter_map(|line| line.split_once(' '));
-        Ok(lines.map(|(name, hostname)| (name.to_owned(), hostname.to_owned())).collect())
+    /// Returns the stored copy of the directory, or an empty one.
+    fn directory(&self) -> anyhow::Result<Directory> {
+        if !self.has("directory") {
+            return Ok(Directory::default());
+        }
+        let path = self.0.join("directory");
+        let bytes = fs::read(&path).with_context(|| format!("could not read `{}`", path.display()))?;
+        Directory::decode(&*bytes).with_context(|| {
+            format!("`{}` is damaged; delete it, and the master writes it again", path.display())
+        })
     }
 
     /// Writes only a change, because the disk may be full.
-    pub(super) fn store_removals(&self, removals: &Removals) -> anyhow::Result<()> {
-        if self.has("removed") && self.removals()? == *removals {
+    pub(super) fn store_directory(&self, directory: &Directory) -> anyhow::Result<()> {
+        let copy = directory.without_secrets();
+        if self.directory().is_ok_and(|stored| stored == copy) {
             return Ok(());
         }
-        let lines = removals.iter().map(|(name, hostname)| format!("{name} {hostname}\n"));
-        self.write("removed", String::from_iter(lines))
+        self.write("directory", copy.encode_to_vec())
     }
 
     /// Generates the node's private key, unless it exists.

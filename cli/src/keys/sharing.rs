@@ -1,5 +1,5 @@
 //! Keeps the keys of the masters equal: a master asks its peers for their CA, and fetches the keys of a newer one. It also
-//! stores the removals of nodes with them.
+//! stores a copy of the directory with them.
 
 use std::io::Write;
 use std::time::Duration;
@@ -55,9 +55,17 @@ pub(super) fn start(
         Ok(())
     };
     std::thread::Builder::new().name("keys".to_owned()).spawn(move || {
+        // The directory has this version until the registry is open.
+        let mut stored_version = 0;
         loop {
-            if let Err(error) = own_dir.store_removals(&own_directory.removals()) {
-                tracing::warn!("could not store the list of removed nodes; retrying: {error:#}");
+            let current = own_directory.get();
+            if current.version != stored_version && !current.is_restored {
+                match own_dir.store_directory(&current) {
+                    Ok(()) => stored_version = current.version,
+                    Err(error) => {
+                        tracing::warn!("could not store the copy of the directory; retrying: {error:#}")
+                    }
+                }
             }
             if let Err(error) = poll() {
                 tracing::warn!("could not take over the new keys of the cluster; retrying: {error:#}");

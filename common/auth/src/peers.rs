@@ -33,7 +33,7 @@ pub fn is_master(name: Option<&str>) -> bool {
 
 impl PeerPolicy for Managed {
     fn is_revoked(&self, peer: &str) -> bool {
-        self.directory.is_node_revoked(peer)
+        self.directory.get().is_node_revoked(peer)
     }
 
     fn classify(&self, peer: Option<&str>) -> Option<Peer> {

@@ -64,11 +64,10 @@ impl Writer {
         // Only a leader is sure to have the latest directory, which matters for an edit that changes nothing.
         ctx.and_then(self.master.snapshot(), |this, cluster, ctx| {
             let Ok(cluster) = cluster else { return Future::ready(Err(EditError::Unavailable)) };
-            let old = this.directory.get();
-            let mut new = Directory::clone(&old);
+            let old = this.directory.committed();
+            let mut new = Directory::clone(&this.directory.get());
             // No edit sees a directory that lacks what a restore has lost.
             new.skip_reported_ids(cluster.allocated_ids);
-            new.revoke_nodes(this.directory.lost_removals(), ctx.wall_time().as_secs_f64() as u64);
             let allocated = new.allocated_ids();
             let value = match edit(&mut new) {
                 Ok(value) => value,

@@ -102,7 +102,7 @@ impl Identity {
                 let directory = managed.directory.get();
                 let lacks_ids =
                     directory.allocated_ids_with(cluster.allocated_ids) != directory.allocated_ids();
-                if lacks_ids || !managed.directory.lost_removals().is_empty() {
+                if lacks_ids || directory.is_restored {
                     // Every edit stores what a restore has lost.
                     edits.push(this.edit_directory(ctx, |_| Ok::<_, Infallible>(())).map(drop));
                 }

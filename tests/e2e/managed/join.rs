@@ -6,9 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesos_auth::authority::{Authority, NodeCertificate, NodeKey};
+use mesos_auth::directory::Directory;
 use mesos_auth::directory::nodes::{NodeRole, NodeRow, NodeState};
 use mesos_auth::directory::teams::TeamRow;
 use mesos_testkit::{Cluster, SOON, capture, eventually, eventually_is, free_port};
+use prost::Message as _;
 use rcgen::{CertificateParams, KeyPair};
 
 fn read(dir: &Path, file: &str) -> String {
@@ -288,7 +290,9 @@ fn a_removal_is_backed_up_and_outlasts_the_restore_of_an_older_backup() {
     let (stolen, name) =
         (cluster.machine_dir("a2"), certificate(&cluster.machine_dir("a2").join("agent-keys")).name);
     admin.ok(&["admin", "nodes", "stop", &dir_flag(&stolen)]);
+    let mia = cluster.member();
     admin.ok(&["admin", "masters", "backup", &backup]);
+    admin.ok(&["admin", "accounts", "remove", "mia", "--yes"]);
     admin.ok(&["admin", "nodes", "remove", &name, "--yes"]);
     let has_removal = |file: fs::DirEntry| {
         let backup = mesos_master::Backup::decode(&fs::read(file.path()).unwrap_or_default());
@@ -297,7 +301,10 @@ fn a_removal_is_backed_up_and_outlasts_the_restore_of_an_older_backup() {
     eventually(SOON, "it is backed up", || {
         fs::read_dir(dir.join("backups")).unwrap().flatten().any(has_removal)
     });
-    eventually(SOON, "it is with the keys", || read(&cluster.master_keys(), "removed").contains(&name));
+    eventually(SOON, "it is with the keys", || {
+        let copy = Directory::decode(&*fs::read(cluster.master_keys().join("directory")).unwrap_or_default());
+        copy.is_ok_and(|it| it.is_node_revoked(&name))
+    });
 
     restore(&cluster, &backup);
     eventually(SOON, "it is listed as revoked", || {
@@ -305,6 +312,7 @@ fn a_removal_is_backed_up_and_outlasts_the_restore_of_an_older_backup() {
     });
     let refused = admin.run(&["admin", "nodes", "start", &dir_flag(&stolen)]);
     assert!(refused.stderr.contains("was removed from the cluster"), "{refused:?}");
+    assert_eq!(cluster.request(cluster.port, "GET", "/teams", Some(&mia.token), "").0, 401);
 }
 
 /// Returns the state and the version of each node, in the order in which they have joined.

@@ -28,10 +28,9 @@ use crate::output::{counted, outln};
 const AGENTS_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NOT_PENDING: &str = "no restore is pending";
-pub(super) const REVOCATIONS_LOST: &str = "Warning: accounts, passwords, tokens and team rights that were revoked \
-    after the backup are valid again as soon as the master runs. Review `mesos admin accounts`, `mesos admin accounts tokens`, \
-    `mesos admin teams` and `mesos admin nodes tokens`, and revoke them again. Do the same with `mesos admin nodes` if this master's \
-    keys come from a copy: it knows only the removals before that copy. Secrets are also as in the backup: \
+pub(super) const REVOCATIONS_LOST: &str = "Warning: if this master's keys come from a copy, the accounts, tokens, team rights and \
+    machines that were revoked after both that copy and the backup are valid again. Review `mesos admin accounts`, `mesos admin \
+    accounts tokens`, `mesos admin teams` and `mesos admin nodes`, and revoke them again. Secrets are always as in the backup: \
     set those that you have rotated since, and remove those that you have removed (`mesos secrets`).";
 
 /// The consequences of accepting the pending restore now.

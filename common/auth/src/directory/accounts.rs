@@ -289,6 +289,11 @@ impl Directory {
         Ok(())
     }
 
+    /// Returns whether `name` is an account, or was one.
+    pub fn knows_account(&self, name: &str) -> bool {
+        self.accounts.contains_key(name) || self.removed_accounts.contains_key(name)
+    }
+
     /// Lets the next account of this name own all that a removed one did.
     pub fn release_name(&mut self, name: &str) {
         self.removed_accounts.remove(name);
@@ -338,13 +343,17 @@ impl Directory {
         if self.account_mut(name)?.admin && self.accounts.values().filter(|it| it.admin).count() == 1 {
             return Err(AccountError::LastAdmin(name.to_owned()));
         }
+        self.delete_account(name);
+        Ok(())
+    }
+
+    pub(super) fn delete_account(&mut self, name: &str) {
         self.accounts.remove(name);
         self.removed_accounts.insert(name.to_owned(), self.version);
         self.tokens.retain(|_, token| token.account != name);
         for team in self.teams.values_mut() {
             team.remove_member(name);
         }
-        Ok(())
     }
 
     /// Returns the hash of an account's password, if the account exists and has a password.

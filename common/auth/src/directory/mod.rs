@@ -7,6 +7,7 @@
 
 pub mod accounts;
 pub mod nodes;
+mod restore;
 pub mod secrets;
 pub mod teams;
 
@@ -18,7 +19,7 @@ use parking_lot::RwLock;
 /// One version of the directory.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Directory {
-    /// The number of patches applied so far.
+    /// Increases with each patch.
     #[prost(uint64, tag = "1")]
     pub version: u64,
     /// Accounts by name.
@@ -55,6 +56,12 @@ pub struct Directory {
     /// The number of UIDs that were ever allocated to teams and members, for the same reason.
     #[prost(uint32, tag = "12")]
     pub n_uids_allocated: u32,
+    /// Whether it comes from a backup, and has had no patch since. See [`SharedDirectory::with_copy`].
+    #[prost(bool, tag = "13")]
+    pub is_restored: bool,
+    /// The version of the backup that it was last restored from, or 0.
+    #[prost(uint64, tag = "14")]
+    pub restored_from: u64,
 }
 
 /// The difference between two consecutive versions of the directory.
@@ -98,7 +105,7 @@ impl Directory {
         has_rotated || has_revoked_node || has_revoked_token || has_changed_account || has_changed_team
     }
 
-    /// Returns the patch that turns this directory into `new`, or `None` if they have the same records.
+    /// Returns the patch that turns this directory into `new`, or `None` if there is nothing to store.
     pub fn diff(&self, new: &Directory) -> Option<Patch> {
         let (mut put, mut remove) = (Directory::default(), Directory::default());
         (put.accounts, remove.accounts) = diff(&self.accounts, &new.accounts);
@@ -114,8 +121,13 @@ impl Directory {
         put.n_teams_added = if new.n_teams_added > self.n_teams_added { new.n_teams_added } else { 0 };
         let n_uids = new.n_uids_allocated;
         put.n_uids_allocated = if n_uids > self.n_uids_allocated { n_uids } else { 0 };
+        put.version = if new.version > self.version { new.version } else { 0 };
         let empty = Directory::default();
-        (put != empty || remove != empty).then_some(Patch { base: self.version, put, remove })
+        (put != empty || remove != empty || self.is_restored).then_some(Patch {
+            base: self.version,
+            put,
+            remove,
+        })
     }
 
     /// Applies a patch and increments the version.
@@ -130,6 +142,8 @@ impl Directory {
         // Without `..`, so that a new field does not compile until it is replicated.
         let Directory {
             version,
+            is_restored,
+            restored_from,
             key_generation,
             approved_generation,
             n_teams_added,
@@ -142,7 +156,10 @@ impl Directory {
             join_tokens,
             secrets,
         } = self;
-        *version += 1;
+        if std::mem::take(is_restored) {
+            *restored_from = *version;
+        }
+        *version = put.version.max(*version) + 1;
         *key_generation = put.key_generation.max(*key_generation);
         *approved_generation = put.approved_generation.max(*approved_generation);
         *n_teams_added = put.n_teams_added.max(*n_teams_added);
@@ -182,49 +199,40 @@ pub struct SharedDirectory(Arc<RwLock<Latest>>);
 
 #[derive(Default)]
 struct Latest {
-    directory: Arc<Directory>,
-    lost_removals: Removals,
+    committed: Arc<Directory>,
+    /// `committed`, without what `copy` has revoked.
+    effective: Arc<Directory>,
+    copy: Option<Directory>,
 }
 
-/// The hostnames of removed nodes, by name.
-pub type Removals = BTreeMap<String, String>;
-
 impl SharedDirectory {
-    /// `removals` are those that this master has stored outside the registry. They hold whatever the registry says.
-    pub fn with_removals(removals: Removals) -> SharedDirectory {
-        SharedDirectory(Arc::new(RwLock::new(Latest { lost_removals: removals, ..Latest::default() })))
+    /// `copy` is the last version that this master has stored with its keys. If the registry was restored from an older backup, it
+    /// tells which access was revoked in between.
+    pub fn with_copy(copy: Directory) -> SharedDirectory {
+        SharedDirectory(Arc::new(RwLock::new(Latest { copy: Some(copy), ..Latest::default() })))
     }
 
-    /// Returns the current version.
+    /// Returns the version that is in effect.
     pub fn get(&self) -> Arc<Directory> {
-        self.0.read().directory.clone()
+        self.0.read().effective.clone()
+    }
+
+    /// Returns the version in the registry. It differs from [`get`](Self::get) only between a restore and the next patch.
+    pub fn committed(&self) -> Arc<Directory> {
+        self.0.read().committed.clone()
     }
 
     /// Publishes a committed version.
-    pub fn set(&self, directory: Arc<Directory>) {
+    pub fn set(&self, committed: Arc<Directory>) {
         let mut latest = self.0.write();
-        latest.lost_removals.retain(|name, _| !directory.is_node_revoked(name));
-        latest.directory = directory;
-    }
-
-    /// Returns whether the node `name` was removed.
-    pub fn is_node_revoked(&self, name: &str) -> bool {
-        let latest = self.0.read();
-        latest.directory.is_node_revoked(name) || latest.lost_removals.contains_key(name)
-    }
-
-    /// Returns the removals that the current version lacks, because it was restored from an older backup.
-    pub fn lost_removals(&self) -> Removals {
-        self.0.read().lost_removals.clone()
-    }
-
-    /// Returns all removals, for [`with_removals`](Self::with_removals) after a restart.
-    pub fn removals(&self) -> Removals {
-        // In this order, because a removal may move to the directory in between.
-        let (mut removals, directory) = (self.lost_removals(), self.get());
-        let revoked = directory.nodes.iter().filter(|(_, node)| node.revoked);
-        removals.extend(revoked.map(|(name, node)| (name.clone(), node.hostname.clone())));
-        removals
+        if Arc::ptr_eq(&latest.committed, &committed) {
+            return;
+        }
+        latest.effective = match &latest.copy {
+            Some(copy) if committed.is_restored => Arc::new(committed.restricted_to(copy)),
+            _ => committed.clone(),
+        };
+        latest.committed = committed;
     }
 }
 
@@ -265,24 +273,5 @@ mod tests {
         assert!(rotating.offers_keys("master:a", 1));
         assert!(!rotating.offers_keys("master:a", 2) && !rotating.offers_keys("master:b", 1));
         assert!(!Directory { key_generation: 1, ..rotating }.offers_keys("master:a", 1));
-    }
-
-    #[test]
-    fn a_removal_holds_in_a_directory_that_predates_it() {
-        let backup =
-            Directory { nodes: [("agent:old".into(), Default::default())].into(), ..Directory::default() };
-        let removals =
-            Removals::from(["agent:old", "agent:new"].map(|name| (name.to_owned(), "a1".to_owned())));
-        let shared = SharedDirectory::with_removals(removals.clone());
-        shared.set(Arc::new(backup.clone()));
-        assert!(shared.is_node_revoked("agent:old") && !shared.is_node_revoked("agent:other"));
-        assert_eq!(shared.removals(), removals);
-
-        let mut repaired = backup.clone();
-        repaired.revoke_nodes(shared.lost_removals(), 0);
-        assert!(repaired.has_revoked_since(&backup) && !repaired.has_revoked_since(&repaired));
-        shared.set(Arc::new(repaired));
-        assert!(shared.lost_removals().is_empty());
-        assert!(shared.removals().keys().eq(removals.keys()));
     }
 }

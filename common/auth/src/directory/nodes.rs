@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::{Directory, Removals};
+use super::Directory;
 
 /// The response header that tells a node that its certificate is revoked.
 pub const REMOVED_HEADER: &str = "mesos-node-removed";
@@ -397,18 +397,9 @@ impl Directory {
         self.nodes.range("master:".to_owned().."master;".to_owned()).filter(|(_, node)| !node.revoked)
     }
 
-    pub(super) fn is_node_revoked(&self, name: &str) -> bool {
+    /// Returns whether the node `name` was removed.
+    pub fn is_node_revoked(&self, name: &str) -> bool {
         self.nodes.get(name).is_some_and(|node| node.revoked)
-    }
-
-    /// Revokes nodes, also those that have joined after the backup from which this directory was restored.
-    pub fn revoke_nodes(&mut self, removals: Removals, now: u64) {
-        for (name, hostname) in removals {
-            // The expiry of its certificate was lost with its record, and no lifetime is longer.
-            let expires_at = now + 366 * 24 * 3600;
-            let unlisted = NodeRecord { hostname, expires_at, joined_at: now, ..NodeRecord::default() };
-            self.nodes.entry(name).or_insert(unlisted).revoked = true;
-        }
     }
 
     /// Returns whether the agent with this ID belongs to a node that was removed.
