@@ -1,4 +1,4 @@
-//! Disconnects the drivers and agents whose credentials were revoked, and tears down the frameworks of removed accounts.
+//! Disconnects the drivers and agents whose credentials were revoked, and tears down the frameworks of accounts that have lost access.
 //!
 //! HTTP streams need nothing here, because libprocess rechecks them with the guard.
 
@@ -7,7 +7,6 @@ use std::time::Duration;
 use libprocess::Context;
 
 use super::Master;
-use crate::cluster::Cluster;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -20,13 +19,9 @@ impl Master {
             if let Some(directory) = self.setup.security.managed.as_ref().map(|it| it.directory.get()) {
                 let has_changed = authorized_at != directory.version;
                 authorized_at = directory.version;
-                if !directory.removed_accounts.is_empty() {
-                    self.act_when_allowed(ctx, move |cluster| {
-                        cluster.remove_frameworks_of_removed_accounts(&directory)
-                    });
-                }
-                if has_changed {
-                    self.act_when_allowed(ctx, Cluster::disconnect_unauthorized_frameworks);
+                for (id, why) in self.cluster.unauthorized_frameworks(&directory, has_changed) {
+                    let directory = directory.clone();
+                    self.act_when_allowed(ctx, move |cluster| cluster.revoke_framework(&directory, &id, why));
                 }
             }
         }

@@ -212,3 +212,16 @@ fn an_account_that_leaves_the_credentials_file_is_locked_out() {
     streams.into_iter().for_each(assert_reset);
     assert_eq!(credentials.map(|it| api.status(&it)), [401, 401]);
 }
+
+#[test]
+fn who_leaves_a_team_loses_the_frameworks_in_it() {
+    let cluster = Cluster::start();
+    let (admin, mia) = (cluster.admin(), cluster.member());
+    let running = || admin.ok(&["tasks", "state:running", "-o", "name"]);
+    std::thread::scope(|scope| {
+        scope.spawn(|| mia.run(&["execute", "--name=own", "--command=sleep 1000"]));
+        eventually(SOON, "its task runs", || running().contains("own"));
+        admin.ok(&["admin", "teams", "remove-member", "eng", "mia", "--yes"]);
+    });
+    eventually(SOON, "no task is left", || running().is_empty());
+}

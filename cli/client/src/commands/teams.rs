@@ -147,7 +147,9 @@ pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
             let change = TeamChange::RemoveMember { account: account.clone() };
             apply(&team, &change, &flags, &format!("will lose {account}"))?;
             outln!("Removed {account} from team {team}.");
-            mention_workloads(&format!("the jobs and one-off commands of {account} in this team"));
+            mention_workloads(&format!(
+                "the jobs, one-off commands and frameworks of {account} in this team"
+            ));
         }
         TeamsCommand::Allow { team, privilege, flags } => {
             let change = TeamChange::Allow { privilege: privilege.clone() };

@@ -285,34 +285,40 @@ impl Cluster {
         self.agent_exited(pid);
     }
 
-    /// Disconnects the frameworks whose principals may no longer use their roles.
-    pub(crate) fn disconnect_unauthorized_frameworks(&mut self) {
-        for framework in self.frameworks.registered().clone().values() {
-            if let Some(connection) = &framework.connection
-                && let Err(why) = self.authorize_roles(&framework.info)
+    /// Returns the frameworks whose principals were removed or may no longer use their roles, each with the reason.
+    ///
+    /// A connected framework was authorized when it subscribed, so it is checked only if the directory `has_changed`. An agent may
+    /// report any other at any time after a failover, so call this periodically.
+    pub(crate) fn unauthorized_frameworks(
+        &self,
+        directory: &Directory,
+        has_changed: bool,
+    ) -> Vec<(FrameworkId, String)> {
+        let mut found = Vec::new();
+        for framework in self.frameworks.registered().values().filter(|it| has_changed || !it.is_connected())
+        {
+            if directory.removed_accounts.contains_key(framework.info.principal()) {
+                let why = "The framework's account was removed, and its credentials are revoked";
+                found.push((framework.id.clone(), why.to_owned()));
+            } else if let Err(why) = self.authorize_roles(&framework.info)
+                && (framework.is_connected() || directory.knows_account(framework.info.principal()))
             {
-                self.refuse(connection.clone(), why);
-                self.disconnect_framework(&framework.id);
+                found.push((framework.id.clone(), why.to_string()));
             }
         }
+        found
     }
 
-    /// Tears down the frameworks of removed accounts. An agent may report such a framework at any time after a failover, so
-    /// call this periodically.
-    pub(crate) fn remove_frameworks_of_removed_accounts(&mut self, directory: &Directory) {
-        if self.is_restore_pending() {
-            return;
-        }
-        for framework in self.frameworks.registered().clone().values() {
-            if directory.removed_accounts.contains_key(framework.info.principal()) {
-                let message =
-                    "The framework's account was removed, and its credentials are revoked".to_owned();
-                self.send_to_framework(
-                    &framework.id,
-                    FrameworkEvent::Error(FrameworkErrorMessage { message }),
-                );
-                self.remove_framework(&framework.id);
-            }
+    /// Tears down an unauthorized framework if it is an account's, and otherwise disconnects it.
+    pub(crate) fn revoke_framework(&mut self, directory: &Directory, id: &FrameworkId, message: String) {
+        let Some(framework) = self.frameworks.get(id) else { return };
+        // A restored directory may lack a membership that is about to be added again.
+        if directory.knows_account(framework.info.principal()) && !self.is_restore_pending() {
+            self.send_to_framework(id, FrameworkEvent::Error(FrameworkErrorMessage { message }));
+            self.remove_framework(id);
+        } else if let Some(connection) = framework.connection.clone() {
+            self.refuse(connection, message);
+            self.disconnect_framework(id);
         }
     }
 

@@ -234,7 +234,9 @@ fn the_frameworks_of_a_removed_account_are_torn_down_also_after_a_failover() {
         let mut directory = mesos_auth::directory::Directory::default();
         for removed in ["bob", "alice"] {
             directory.removed_accounts.insert(removed.to_owned(), 1);
-            world.cluster.remove_frameworks_of_removed_accounts(&directory);
+            for (id, why) in world.cluster.unauthorized_frameworks(&directory, true) {
+                world.cluster.revoke_framework(&directory, &id, why);
+            }
             world.settle();
             assert_eq!(
                 world.log.contains("-> agent shut down framework 0000"),
