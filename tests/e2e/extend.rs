@@ -164,6 +164,9 @@ fn a_controller_a_hook_and_a_policy_work_on_a_secure_cluster_through_a_failover(
     let olga = cluster.add_person("olga", "oncall", "member");
     // The policy is asked only about roles that have work.
     assert_eq!(submit(&olga, &["--detach", "--hold", "--", "true"]).code, Some(0));
+    assert!(admin.run(&["roles", "priority", "web=7", "--yes"]).stderr.contains("there is no team `web`"));
+    assert!(admin.run(&["roles", "weight", "web=7", "--yes"]).stderr.contains("there is no team `web`"));
+    cluster.add_team("web");
     assert_ne!(member.run(&["roles", "priority", "web=7", "--yes"]).code, Some(0));
     admin.ok(&["roles", "priority", "web=7", "--yes"]);
     let priority = |cluster: &Cluster, role: &str| {

@@ -4,7 +4,7 @@
 //! are confirmed by the agent instead.
 
 use mesos_api::internal::FrameworkErrorMessage;
-use mesos_registry::{Machines, Priorities, RegistryOperation, Weights};
+use mesos_registry::{Machines, RegistryOperation};
 
 use super::operator_request::{OperatorError, OperatorRequest};
 use crate::cluster::Cluster;
@@ -43,17 +43,8 @@ impl Cluster {
                 Ok(())
             }
             OperatorRequest::Teardown(id) => Err(OperatorError::UnknownFramework(id.to_string())),
-            OperatorRequest::UpdatePriorities(by_role)
-                if !self.config.has_priorities && by_role.values().any(|it| *it != 0) =>
-            {
-                Err(OperatorError::NoPriorities)
-            }
-            OperatorRequest::UpdatePriorities(by_role) => {
-                self.change_policy(RegistryOperation::UpdatePriorities(Priorities { by_role }))
-            }
-            OperatorRequest::UpdateWeights(weights) => {
-                self.change_policy(RegistryOperation::UpdateWeights(Weights { weights }))
-            }
+            OperatorRequest::UpdatePriorities(by_role) => self.update_priorities(by_role),
+            OperatorRequest::UpdateWeights(weights) => self.update_weights(weights),
             OperatorRequest::UpdateSchedule(schedule) => {
                 self.change_policy(RegistryOperation::UpdateSchedule(schedule))
             }

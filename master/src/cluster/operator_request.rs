@@ -65,7 +65,7 @@ pub enum OperatorError {
     /// No framework with this id is registered.
     #[error("framework {0} is unknown: no registered framework has this id")]
     UnknownFramework(String),
-    /// In a cluster with teams, a quota names a role that is no team's, and not in use.
+    /// In a cluster with teams, a quota, weight or priority names a role that is no team's, and not in use.
     #[error("there is no team `{0}`, and nothing uses such a role; `mesos admin teams` lists the teams")]
     UnknownRole(String),
     /// A quota names a resource that is neither standard nor on an agent.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use mesos_api::roles::{is_below, lineage};
-use mesos_api::v1::AgentId;
-use mesos_registry::RegistryOperation;
+use mesos_api::v1::{AgentId, WeightInfo};
+use mesos_registry::{Priorities, RegistryOperation, Weights};
 
 use crate::cluster::effect::{AllocatorCall, Continuation};
 use crate::cluster::{Cluster, OperatorError, validation};
@@ -89,6 +89,25 @@ impl Cluster {
             | RegistryOperation::RenameMachine(_) => self.apply_schedule(),
             _ => {}
         }
+    }
+
+    /// Sets priorities. Any role may return to the default, also one whose team was removed.
+    pub(super) fn update_priorities(&mut self, by_role: BTreeMap<String, i32>) -> Result<(), OperatorError> {
+        for (role, _) in by_role.iter().filter(|(_, priority)| **priority != 0) {
+            if !self.config.has_priorities {
+                return Err(OperatorError::NoPriorities);
+            }
+            self.check_role(role)?;
+        }
+        self.change_policy(RegistryOperation::UpdatePriorities(Priorities { by_role }))
+    }
+
+    /// Like [`update_priorities`](Self::update_priorities), for weights.
+    pub(super) fn update_weights(&mut self, weights: Vec<WeightInfo>) -> Result<(), OperatorError> {
+        for weight in weights.iter().filter(|it| it.weight != 1.0) {
+            self.check_role(weight.role())?;
+        }
+        self.change_policy(RegistryOperation::UpdateWeights(Weights { weights }))
     }
 
     /// Returns the priorities that are in effect, by role.

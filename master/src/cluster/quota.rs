@@ -78,19 +78,18 @@ impl Cluster {
             }
         }
         let is_empty = config.guarantees.is_empty() && config.limits.is_empty();
-        if old.is_none() && !is_empty && !self.is_known_role(&config.role) {
-            return Err(OperatorError::UnknownRole(config.role.clone()));
-        }
-        Ok(())
+        if is_empty { Ok(()) } else { self.check_role(&config.role) }
     }
 
-    /// Returns true if the role is a team's, or in use. Without teams, every role exists, as in Apache Mesos.
-    fn is_known_role(&self, role: &str) -> bool {
-        let Some(directory) = self.directory() else { return true };
+    /// Refuses a role that is no team's, is not in use, and has no quota. Without teams, every role exists, as in Apache Mesos.
+    pub(super) fn check_role(&self, role: &str) -> Result<(), OperatorError> {
+        let Some(directory) = self.directory() else { return Ok(()) };
         let mut subscribed = self.frameworks.registered().values().flat_map(|framework| framework.roles());
-        directory.team_of_role(role).is_some()
+        let is_known = directory.team_of_role(role).is_some()
+            || self.quota_of(role).is_some()
             || subscribed.any(|other| is_within(&other, role))
-            || !self.consumed(role).is_empty()
+            || !self.consumed(role).is_empty();
+        if is_known { Ok(()) } else { Err(OperatorError::UnknownRole(role.to_owned())) }
     }
 
     /// Returns a role's quota consumption: the resources used by or reserved for the role and its
