@@ -27,6 +27,7 @@ use std::{fmt, io};
 
 use libprocess::{Node, Promise};
 use mesos_api::v1::FrameworkInfo;
+use mesos_api::v1::framework_info::{Capability, capability};
 use mesos_driver::run::{
     Cancel, ExecutorCommand, FAILOVER_TIMEOUT, ProgressObserver, RunError, WaitErrors, wait_for_result,
 };
@@ -154,6 +155,8 @@ pub fn run(
         name: "particles".to_owned(),
         role,
         failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
+        // Without it, agents that have a GPU make no offers.
+        capabilities: vec![Capability { r#type: Some(capability::Type::GpuResources.into()) }],
         ..Default::default()
     };
     let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, driver_options)

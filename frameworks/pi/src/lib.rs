@@ -19,6 +19,7 @@ use std::time::Duration;
 pub use estimate::Estimate;
 use libprocess::{Node, Promise};
 use mesos_api::v1::FrameworkInfo;
+use mesos_api::v1::framework_info::{Capability, capability};
 use mesos_driver::run::{
     Cancel, ExecutorCommand, FAILOVER_TIMEOUT, ProgressObserver, RunError, WaitErrors, wait_for_result,
 };
@@ -114,6 +115,8 @@ pub fn run(
         name: "pi".to_owned(),
         role,
         failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
+        // Without it, agents that have a GPU make no offers.
+        capabilities: vec![Capability { r#type: Some(capability::Type::GpuResources.into()) }],
         ..Default::default()
     };
     let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, driver_options)
