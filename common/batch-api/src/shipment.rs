@@ -1,5 +1,6 @@
 //! How a job gets the submitter's directory.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use schemars::JsonSchema;
@@ -43,6 +44,9 @@ pub struct InheritedShipment {
     /// The positions in the same list of the jobs that it depends on, directly or not. It may replace only their outputs.
     #[serde(skip_serializing_if = "is_default")]
     pub follows: IndexSet,
+    /// The files in the shipped directory that other dependencies have delivered and that it must not replace, with those jobs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rivals: BTreeMap<String, JobId>,
 }
 
 /// When a worker uses a copy of the submitter's directory.

@@ -476,3 +476,15 @@ fn two_versions_of_an_output_collide_although_two_commands_fetch_them() {
         mesos wait a >&2 || echo $?"#);
     assert_eq!(output, "9\n");
 }
+
+#[test]
+fn a_job_does_not_start_with_one_of_two_versions_if_the_other_was_fetched() {
+    let output = run(r#"mesos submit -d --hold --name=y --output=f -- 'echo y > f' >&2
+        mesos submit --name=x --output=f -- 'echo x > f'
+        id=$(mesos submit -d --after=x,y -- cat f); mesos promote y >&2
+        until mesos show $id | grep -q 'jobs 2 and 1 have written different versions'; do sleep 0.05; done
+        mesos submit -d --hold --name=successor --after=x --output=f -- 'echo successor > f' >&2
+        mesos submit -d --name=last --after=successor -- cat f >&2; mesos promote successor >&2
+        mesos wait last >&2; mesos logs last"#);
+    assert_eq!(output, "successor\n");
+}

@@ -35,6 +35,11 @@ pub struct Writers {
 }
 
 impl Writers {
+    /// Notes that the file at `path` is an output of `job`, unless a task has written it since.
+    pub fn assume(&mut self, path: PathBuf, job: u64) {
+        self.by_path.entry(path).or_insert(Writer { job, index: 0, node: 0 });
+    }
+
     /// Call it before an entry is unpacked to `path`. `predecessors` are the jobs whose outputs the writer has started with.
     ///
     /// Returns false if the entry must be skipped, because it would delete a version that the writer has not started with.

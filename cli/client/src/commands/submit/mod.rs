@@ -1,5 +1,6 @@
 //! `mesos submit`: adds a job to the batch queue, follows it, and records its results.
 
+mod deliveries;
 pub(crate) mod flags;
 mod follow;
 mod interrupt;

@@ -153,6 +153,9 @@ impl Workspace {
             if !remote.has(INPUT)? {
                 return Err(WorkerError::DependencyFilesGone);
             }
+            for (path, job) in &dependency.rivals {
+                writers.assume(self.root.join(path), *job);
+            }
             let followed = (0..).zip(dependencies).filter(|(n, _)| dependency.follows.contains(*n));
             let predecessors = Vec::from_iter(followed.map(|(_, it)| it.job));
             for save in ArchiveName::latest_saves(remote.archives()?).values().rev() {

@@ -20,10 +20,10 @@ use mesos_batch_shipping::{
     is_results_directory,
 };
 
-use super::deliveries::{Deliveries, Source};
 use super::fetch_dependencies;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
+use crate::commands::submit::deliveries::{Deliveries, Source};
 use crate::commands::submit::results::{Receipt, local_directory};
 use crate::commands::submit::shipping::{
     LOST, Marker, OnDemand, Upload, ancestors, discard, progress, repair_shipments,

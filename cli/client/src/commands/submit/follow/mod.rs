@@ -3,7 +3,6 @@
 //! Following and fetching are mutually recursive: before a job's files are fetched, its dependencies are followed.
 
 mod cp;
-mod deliveries;
 mod fetcher;
 
 use std::collections::BTreeMap;
@@ -342,7 +341,7 @@ impl Display {
         {
             self.note(&format!("job {} {}", self.id, describe::status(row)));
         }
-        if let Some(bar) = &mut self.bar {
+        if let Some(bar) = self.bar.as_mut().filter(|_| !progress.counts.is_empty()) {
             let n_ended =
                 progress.counts.iter().filter(|(state, _)| state.is_terminal()).map(|(_, n)| n).sum();
             bar.set(n_ended, progress.counts.values().sum(), format!("{n_running} running"));

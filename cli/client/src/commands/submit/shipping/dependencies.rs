@@ -1,20 +1,24 @@
 //! Passes the declared outputs of a job's dependencies on to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use mesos_batch_api::{
     Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobSpec, JobView, Shipment, State,
 };
-use mesos_batch_shipping::Remote;
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
+use mesos_batch_shipping::{Outputs, Remote};
 
 use super::files::{has_stored_files, recreate_results};
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
-use crate::commands::submit::results::local_directory;
+use crate::commands::submit::deliveries::Deliveries;
+use crate::commands::submit::results::{ChangeTime, local_directory};
 use crate::error::CommandError;
+
+/// The most files in [`InheritedShipment::rivals`], which the queue stores with the job.
+const RIVALS_MAX: usize = 1000;
 
 /// The declared outputs of the jobs before a new job.
 #[derive(Default)]
@@ -28,21 +32,21 @@ impl Inherited {
     /// Fails if a job with outputs was not submitted from `root`, because the new job would start without them.
     pub(super) fn of(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Inherited> {
         let mut inherited = Inherited::default();
-        // For each job, the positions in `shipments` of itself and of the jobs before it.
-        let mut lineages = BTreeMap::<JobId, IndexSet>::new();
+        // The jobs before each job, directly or not.
+        let mut lineages = BTreeMap::<JobId, BTreeSet<JobId>>::new();
+        let (mut fetched, mut unfetched) = (Deliveries::new(root, ChangeTime::default()), Vec::new());
         for JobView { job, .. } in ancestors(queue, spec, root)? {
-            let mut follows = IndexSet::default();
+            let mut lineage = BTreeSet::new();
             for parent in parents(&job.spec) {
                 // An ID that no job has may be the raw ID of an array's task.
                 let id = match lineages.contains_key(&parent.id) {
                     true => Some(parent.id),
                     false => queue.find(parent)?.map(|it| it.job.id),
                 };
-                if let Some(lineage) = id.and_then(|it| lineages.get(&it)) {
-                    follows.insert_all(lineage);
-                }
+                lineage.extend(id);
+                lineage.extend(id.and_then(|it| lineages.get(&it)).into_iter().flatten());
             }
-            let lineage = lineages.entry(job.id).or_insert(follows.clone());
+            lineages.insert(job.id, lineage);
             let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id != 0 && !it.outputs.is_empty())
             else {
                 continue;
@@ -59,14 +63,37 @@ impl Inherited {
             }
             let remote = Remote::new(queue, shipment.id);
             if remote.has(INPUT)? && !remote.has(DISCARDED)? {
-                lineage.insert(inherited.shipments.len() as u32);
-                inherited.shipments.push(InheritedShipment { id: shipment.id, job: id, follows });
-            } else if results.is_some_and(|it| shipment.marker(&it).exists()) {
-                bail!(CommandError::Conflict(format!(
-                    "the masters no longer have the outputs of job {id}; submit it again"
-                )));
+                unfetched.push((id, shipment.clone()));
+            } else if let Some(results) = results {
+                ensure!(
+                    !shipment.marker(&results).exists(),
+                    CommandError::Conflict(format!(
+                        "the masters no longer have the outputs of job {id}; submit it again"
+                    ))
+                );
+                fetched.load(id, &std::path::absolute(results)?)?;
             }
             inherited.outputs.extend(shipment.outputs.iter().cloned());
+        }
+        let (fetched, mut n_rivals) = (fetched.unchanged(), 0);
+        for (job, shipment) in unfetched {
+            let lineage = lineages.remove(&job).unwrap_or_default();
+            let mut follows = IndexSet::default();
+            for (position, earlier) in (0..).zip(&inherited.shipments) {
+                if lineage.contains(&earlier.job) {
+                    follows.insert(position);
+                }
+            }
+            let (outputs, mut rivals) = (Outputs::new(shipment.outputs), fetched.clone());
+            rivals.retain(|path, writer| !lineage.contains(writer) && outputs.covers(Path::new(path)));
+            n_rivals += rivals.len();
+            ensure!(
+                n_rivals <= RIVALS_MAX,
+                CommandError::Conflict(format!(
+                    "job {job} may replace over {RIVALS_MAX} outputs of the other dependencies; run `mesos wait {job}` first"
+                ))
+            );
+            inherited.shipments.push(InheritedShipment { id: shipment.id, job, follows, rivals });
         }
         Ok(inherited)
     }

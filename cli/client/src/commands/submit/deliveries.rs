@@ -12,7 +12,7 @@ use mesos_batch_api::JobId;
 use mesos_batch_shipping::{ShipError, Writer};
 use serde::{Deserialize, Serialize};
 
-use crate::commands::submit::results::{ChangeTime, open_if_present};
+use super::results::{ChangeTime, open_if_present};
 
 const DELIVERED: &str = ".delivered";
 
@@ -65,6 +65,17 @@ impl Deliveries {
             }
             _ => Source::Submission,
         }
+    }
+
+    /// Returns the files that are still as a fetch has left them, with their jobs.
+    pub(super) fn unchanged(&self) -> BTreeMap<String, JobId> {
+        let mut unchanged = BTreeMap::new();
+        for (version @ (path, _), writer) in &self.writers {
+            if self.version(Path::new(path)).as_ref() == Some(version) {
+                unchanged.insert(path.clone(), writer.job);
+            }
+        }
+        unchanged
     }
 
     /// Notes the current versions of `paths`.
