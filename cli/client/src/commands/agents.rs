@@ -67,7 +67,8 @@ enum AgentsCommand {
     Reactivate(AgentSelection),
     /// Mark agents as permanently gone and report their tasks as gone. This cannot be undone.
     ///
-    /// Services whose volumes were on these agents start elsewhere, on empty volumes. Stop such a service first to keep it from that.
+    /// Services whose volumes were on these agents start elsewhere on empty volumes, and their migrations run again. To prevent that,
+    /// stop them first.
     Gone(AgentSelection),
 }
 

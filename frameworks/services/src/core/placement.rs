@@ -343,8 +343,8 @@ impl Services {
             managed.search = None;
             self.dequeue(id);
         }
-        if demand.is_some_and(|it| it.replaces_lost) {
-            self.discard_results(&id.parent(), now);
+        if let Some(demand) = demand.filter(|it| !it.replaced.is_empty()) {
+            self.discard_results(&id.parent(), &demand.replaced, now);
         }
     }
 }

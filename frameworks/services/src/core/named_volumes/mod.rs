@@ -153,7 +153,7 @@ impl ManagedService {
     }
 
     /// Returns whether the service `id` mounts the volume `path`, will mount it, or would after a rollback.
-    fn mounts(&self, id: &PathId, path: &str) -> bool {
+    pub(super) fn mounts(&self, id: &PathId, path: &str) -> bool {
         let fallback = self.fallback_version().and_then(|it| self.versions.get(&it));
         let running = self.instances.values().map(|it| self.spec_of(it));
         running

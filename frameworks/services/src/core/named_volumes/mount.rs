@@ -36,8 +36,8 @@ pub(in crate::core) struct VolumeDemand {
     suffix: u32,
     /// Whether [`NamedVolumes`] has changed.
     pub(in crate::core) has_changed: bool,
-    /// Whether an empty volume has taken the name of a lost one.
-    pub(in crate::core) replaces_lost: bool,
+    /// The paths at which an empty volume has replaced a lost one.
+    pub(in crate::core) replaced: BTreeSet<String>,
 }
 
 /// An offer, and the response to it so far.
@@ -105,7 +105,7 @@ impl Services {
             room,
             suffix: uuid().as_u128() as u32,
             has_changed: false,
-            replaces_lost: false,
+            replaced: BTreeSet::new(),
         })
     }
 
@@ -254,7 +254,9 @@ impl NamedVolumes {
         *pool = left;
         taken.task.extend(resources);
         for (path, volume, steps) in created {
-            demand.replaces_lost |= self.lost.contains_key(&path);
+            if self.lost.contains_key(&path) {
+                demand.replaced.insert(path.clone());
+            }
             self.attached.insert(path, volume);
             operations.extend(steps);
             demand.has_changed = true;

@@ -444,10 +444,12 @@ fn an_awaited_one_off_cannot_be_scaled_to_zero() {
 
 #[test]
 fn the_migration_runs_again_when_a_lost_volume_starts_empty() {
-    let stack = [service("db", "db", &[]), service("init", "finish", &["db"])];
+    let stack =
+        [service("db", "db", &[]), service("init", "finish", &["db"]), service("unrelated", "finish", &[])];
     let mut world = ServicesFixture::new(&["a"]);
     let empty = world.agents.clone();
     assert_eq!(world.outcome_of(&stack), Outcome::Good);
+    world.launched.clear();
     let (task_id, state) =
         (named_volumes::volume_ids(&world)[0].as_str().into(), TaskState::TaskGoneByOperator);
     world.agents = empty;
@@ -458,7 +460,7 @@ fn the_migration_runs_again_when_a_lost_volume_starts_empty() {
     world.act();
     world.restart();
     world.run(60);
-    assert_eq!(Vec::from_iter(world.launched.iter().map(command_of)), ["db", "finish", "db", "finish"]);
+    assert_eq!(Vec::from_iter(world.launched.iter().map(command_of)), ["db", "finish"]);
     assert_eq!(world.outcome_of(&stack), Outcome::Good);
     let problems = world.services.problems(world.now);
     assert!(problems.iter().any(|it| it.summary.contains("lost its data")), "{problems:?}");
