@@ -1,6 +1,6 @@
 //! Decides what happens when several tasks have changed one output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -38,6 +38,11 @@ impl Writers {
     /// Notes that the file at `path` is an output of `job`, unless a task has written it since.
     pub fn assume(&mut self, path: PathBuf, job: u64) {
         self.by_path.entry(path).or_insert(Writer { job, index: 0, node: 0 });
+    }
+
+    /// Undoes [`assume`](Self::assume) for the files that no task has written since.
+    pub fn forget(&mut self, jobs: &BTreeSet<u64>) {
+        self.by_path.retain(|_, writer| !jobs.contains(&writer.job));
     }
 
     /// Call it before an entry is unpacked to `path`. `predecessors` are the jobs whose outputs the writer has started with.

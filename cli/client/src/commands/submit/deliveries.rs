@@ -67,11 +67,11 @@ impl Deliveries {
         }
     }
 
-    /// Returns the files that are still as a fetch has left them, with their jobs.
-    pub(super) fn unchanged(&self) -> BTreeMap<String, JobId> {
+    /// Returns the files that a fetch has delivered after `time` and that have not changed since, with their jobs.
+    pub(super) fn delivered_after(&self, time: ChangeTime) -> BTreeMap<String, JobId> {
         let mut unchanged = BTreeMap::new();
-        for (version @ (path, _), writer) in &self.writers {
-            if self.version(Path::new(path)).as_ref() == Some(version) {
+        for (version @ (path, changed_at), writer) in &self.writers {
+            if *changed_at > time && self.version(Path::new(path)).as_ref() == Some(version) {
                 unchanged.insert(path.clone(), writer.job);
             }
         }

@@ -166,6 +166,7 @@ impl Workspace {
                 })?;
                 writers.check(&self.root)?;
             }
+            writers.forget(&dependency.rivals.values().copied().collect());
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use super::files::{has_stored_files, recreate_results};
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::deliveries::Deliveries;
-use crate::commands::submit::results::{ChangeTime, local_directory};
+use crate::commands::submit::results::{ChangeTime, Receipt, local_directory};
 use crate::error::CommandError;
 
 /// The most files in [`InheritedShipment::rivals`], which the queue stores with the job.
@@ -63,7 +63,8 @@ impl Inherited {
             }
             let remote = Remote::new(queue, shipment.id);
             if remote.has(INPUT)? && !remote.has(DISCARDED)? {
-                unfetched.push((id, shipment.clone()));
+                let receipt = results.map(|it| Receipt::read(&it)).transpose()?.flatten();
+                unfetched.push((id, shipment.clone(), receipt.map(|it| it.shipped_at).unwrap_or_default()));
             } else if let Some(results) = results {
                 ensure!(
                     !shipment.marker(&results).exists(),
@@ -75,8 +76,8 @@ impl Inherited {
             }
             inherited.outputs.extend(shipment.outputs.iter().cloned());
         }
-        let (fetched, mut n_rivals) = (fetched.unchanged(), 0);
-        for (job, shipment) in unfetched {
+        let mut n_rivals = 0;
+        for (job, shipment, shipped_at) in unfetched {
             let lineage = lineages.remove(&job).unwrap_or_default();
             let mut follows = IndexSet::default();
             for (position, earlier) in (0..).zip(&inherited.shipments) {
@@ -84,7 +85,8 @@ impl Inherited {
                     follows.insert(position);
                 }
             }
-            let (outputs, mut rivals) = (Outputs::new(shipment.outputs), fetched.clone());
+            // A job may replace the files that it has started with.
+            let (outputs, mut rivals) = (Outputs::new(shipment.outputs), fetched.delivered_after(shipped_at));
             rivals.retain(|path, writer| !lineage.contains(writer) && outputs.covers(Path::new(path)));
             n_rivals += rivals.len();
             ensure!(
