@@ -12,6 +12,7 @@ mod teams;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::{Context, Future, Pid, Process, Time, Upid};
@@ -102,7 +103,7 @@ impl Identity {
                 let directory = managed.directory.get();
                 let lacks_ids =
                     directory.allocated_ids_with(cluster.allocated_ids) != directory.allocated_ids();
-                if lacks_ids || directory.is_restored {
+                if lacks_ids || !Arc::ptr_eq(&directory, &managed.directory.committed()) {
                     // Every edit stores what a restore has lost.
                     edits.push(this.edit_directory(ctx, |_| Ok::<_, Infallible>(())).map(drop));
                 }

@@ -289,11 +289,6 @@ impl Directory {
         Ok(())
     }
 
-    /// Returns whether `name` is an account, or was one.
-    pub fn knows_account(&self, name: &str) -> bool {
-        self.accounts.contains_key(name) || self.removed_accounts.contains_key(name)
-    }
-
     /// Lets the next account of this name own all that a removed one did.
     pub fn release_name(&mut self, name: &str) {
         self.removed_accounts.remove(name);

@@ -62,6 +62,9 @@ pub struct Directory {
     /// The version of the backup that it was last restored from, or 0.
     #[prost(uint64, tag = "14")]
     pub restored_from: u64,
+    /// The first version after that restore, or 0.
+    #[prost(uint64, tag = "15")]
+    pub restored_as: u64,
 }
 
 /// The difference between two consecutive versions of the directory.
@@ -144,6 +147,7 @@ impl Directory {
             version,
             is_restored,
             restored_from,
+            restored_as,
             key_generation,
             approved_generation,
             n_teams_added,
@@ -156,10 +160,10 @@ impl Directory {
             join_tokens,
             secrets,
         } = self;
-        if std::mem::take(is_restored) {
-            *restored_from = *version;
-        }
         *version = put.version.max(*version) + 1;
+        if std::mem::take(is_restored) {
+            (*restored_from, *restored_as) = (*base, *version);
+        }
         *key_generation = put.key_generation.max(*key_generation);
         *approved_generation = put.approved_generation.max(*approved_generation);
         *n_teams_added = put.n_teams_added.max(*n_teams_added);
@@ -217,7 +221,7 @@ impl SharedDirectory {
         self.0.read().effective.clone()
     }
 
-    /// Returns the version in the registry. It differs from [`get`](Self::get) only between a restore and the next patch.
+    /// Returns the version in the registry. It differs from [`get`](Self::get) only between a loss of the registry and the next patch.
     pub fn committed(&self) -> Arc<Directory> {
         self.0.read().committed.clone()
     }
@@ -230,6 +234,10 @@ impl SharedDirectory {
         }
         latest.effective = match &latest.copy {
             Some(copy) if committed.is_restored => Arc::new(committed.restricted_to(copy)),
+            // The registry may also have been lost, and created again with the same keys.
+            Some(copy) if committed.version > 0 && committed.lacks_removals_of(copy) => {
+                Arc::new(committed.with_removals_of(copy))
+            }
             _ => committed.clone(),
         };
         latest.committed = committed;

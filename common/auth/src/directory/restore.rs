@@ -14,12 +14,10 @@ impl Directory {
 
     /// Returns this directory without the access that `copy` has revoked. It continues after the version and the IDs of `copy`.
     pub(super) fn restricted_to(&self, copy: &Directory) -> Directory {
-        let mut new = self.clone();
+        let mut new = self.with_removals_of(copy);
         new.version = self.version.max(copy.version);
         new.n_teams_added = self.n_teams_added.max(copy.n_teams_added);
         new.n_uids_allocated = self.n_uids_allocated.max(copy.n_uids_allocated);
-        let revoked = copy.nodes.iter().filter(|(_, node)| node.revoked);
-        new.nodes.extend(revoked.map(|(name, node)| (name.clone(), node.clone())));
         for (name, last_version) in &copy.removed_accounts {
             // An account with a higher version has reused the name.
             if self.accounts.get(name).is_none_or(|it| it.version <= *last_version) {
@@ -32,10 +30,23 @@ impl Directory {
         new
     }
 
+    /// Returns whether `copy` is newer, and has removed a node that this directory would admit.
+    pub(super) fn lacks_removals_of(&self, copy: &Directory) -> bool {
+        copy.version > self.version
+            && copy.nodes.iter().any(|(name, node)| node.revoked && !self.is_node_revoked(name))
+    }
+
+    pub(super) fn with_removals_of(&self, copy: &Directory) -> Directory {
+        let mut new = self.clone();
+        let revoked = copy.nodes.iter().filter(|(_, node)| node.revoked);
+        new.nodes.extend(revoked.map(|(name, node)| (name.clone(), node.clone())));
+        new
+    }
+
     /// Returns whether this directory has had all records of `backup`, so that it lacks only those that were revoked. It has not if
     /// it was restored from an even older backup.
     fn descends_from(&self, backup: &Directory) -> bool {
-        let has_same_history = self.restored_from == backup.restored_from;
+        let has_same_history = self.restored_as == backup.restored_as;
         (has_same_history && self.version > backup.version) || self.restored_from >= backup.version
     }
 
@@ -47,8 +58,6 @@ impl Directory {
                 replaced.push(name.clone());
                 continue;
             };
-            account.admin &= current.admin;
-            account.monitor &= current.monitor;
             if account.password_hash != current.password_hash {
                 account.password_hash = None;
             }
@@ -157,6 +166,13 @@ mod tests {
         edit(&mut stored, |it| add(it, "new"));
         shared.set(Arc::new(stored));
         assert!(shared.get().accounts.contains_key("new"));
+    }
+
+    #[test]
+    fn a_removed_node_stays_out_of_a_new_registry() {
+        let shared = SharedDirectory::with_copy(history().1);
+        shared.set(Arc::new(Directory { version: 1, ..Directory::default() }));
+        assert!(shared.get().is_node_revoked("agent:stolen") && shared.get().accounts.is_empty());
     }
 
     #[test]

@@ -112,7 +112,8 @@ impl Directory {
     /// Returns true if `user` is a Unix user of `team` that is named like an account, and is not the team's default user.
     /// A removed account counts, so that its files do not pass to its former teammates.
     pub fn is_personal_user(&self, team: &Team, user: &str) -> bool {
-        self.knows_account(user) && team.users.iter().skip(1).any(|it| it == user)
+        let is_account = self.accounts.contains_key(user) || self.removed_accounts.contains_key(user);
+        is_account && team.users.iter().skip(1).any(|it| it == user)
     }
 
     /// Returns the account that alone may run as `user` in `team`, because that is its personal user or its allocated UID.
