@@ -7,6 +7,7 @@ use std::time::Duration;
 use libprocess::Context;
 
 use super::Master;
+use crate::cluster::Cluster;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -19,9 +20,11 @@ impl Master {
             if let Some(directory) = self.setup.security.managed.as_ref().map(|it| it.directory.get()) {
                 let has_changed = authorized_at != directory.version;
                 authorized_at = directory.version;
-                for (id, why) in self.cluster.unauthorized_frameworks(&directory, has_changed) {
-                    let directory = directory.clone();
-                    self.act_when_allowed(ctx, move |cluster| cluster.revoke_framework(&directory, &id, why));
+                for id in self.cluster.frameworks_without_access(&directory) {
+                    self.act_when_allowed(ctx, move |cluster| cluster.revoke_framework(&id));
+                }
+                if has_changed {
+                    self.act_when_allowed(ctx, Cluster::disconnect_unauthorized_frameworks);
                 }
             }
         }

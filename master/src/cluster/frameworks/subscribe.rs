@@ -11,6 +11,7 @@ use mesos_api::v1::{FrameworkId, TaskState};
 use mesos_auth::Action;
 use mesos_auth::audit::{Entry, Outcome};
 use mesos_auth::directory::Directory;
+use mesos_auth::directory::teams::Level;
 use uuid::Uuid;
 
 use crate::cluster::authentication::AuthenticationError;
@@ -285,40 +286,52 @@ impl Cluster {
         self.agent_exited(pid);
     }
 
-    /// Returns the frameworks whose principals were removed or may no longer use their roles, each with the reason.
-    ///
-    /// A connected framework was authorized when it subscribed, so it is checked only if the directory `has_changed`. An agent may
-    /// report any other at any time after a failover, so call this periodically.
-    pub(crate) fn unauthorized_frameworks(
-        &self,
-        directory: &Directory,
-        has_changed: bool,
-    ) -> Vec<(FrameworkId, String)> {
-        let mut found = Vec::new();
-        for framework in self.frameworks.registered().values().filter(|it| has_changed || !it.is_connected())
-        {
-            if directory.removed_accounts.contains_key(framework.info.principal()) {
-                let why = "The framework's account was removed, and its credentials are revoked";
-                found.push((framework.id.clone(), why.to_owned()));
-            } else if let Err(why) = self.authorize_roles(&framework.info)
-                && (framework.is_connected() || directory.knows_account(framework.info.principal()))
+    /// Disconnects the frameworks whose principals may no longer use their roles.
+    pub(crate) fn disconnect_unauthorized_frameworks(&mut self) {
+        for framework in self.frameworks.registered().clone().values() {
+            if let Some(connection) = &framework.connection
+                && let Err(why) = self.authorize_roles(&framework.info)
             {
-                found.push((framework.id.clone(), why.to_string()));
+                self.refuse(connection.clone(), why);
+                self.disconnect_framework(&framework.id);
+            }
+        }
+    }
+
+    /// Returns the frameworks whose accounts were removed, or have left a team in which they have tasks. An agent may report such a
+    /// framework at any time after a failover, so call this periodically.
+    pub(crate) fn frameworks_without_access(&self, directory: &Directory) -> Vec<FrameworkId> {
+        // A restored directory may lack a membership that is about to be added again.
+        if self.is_restore_pending() {
+            return Vec::new();
+        }
+        let mut found = Vec::new();
+        for framework in self.frameworks.registered().values() {
+            let account = framework.info.principal();
+            let is_foreign = |role: &str| {
+                directory
+                    .team_of_role(role)
+                    .is_some_and(|(team, _)| directory.level(account, team) < Some(Level::Member))
+            };
+            // Someone outside a team may be a cluster admin, or be allowed by the ACLs.
+            let has_left = directory.accounts.contains_key(account)
+                && framework.roles_in_use().into_iter().any(is_foreign)
+                && self.authorize_roles(&framework.info).is_err();
+            if has_left || directory.removed_accounts.contains_key(account) {
+                found.push(framework.id.clone());
             }
         }
         found
     }
 
-    /// Tears down an unauthorized framework if it is an account's, and otherwise disconnects it.
-    pub(crate) fn revoke_framework(&mut self, directory: &Directory, id: &FrameworkId, message: String) {
-        let Some(framework) = self.frameworks.get(id) else { return };
-        // A restored directory may lack a membership that is about to be added again.
-        if directory.knows_account(framework.info.principal()) && !self.is_restore_pending() {
+    /// Tears down one of the [`frameworks_without_access`](Self::frameworks_without_access).
+    pub(crate) fn revoke_framework(&mut self, id: &FrameworkId) {
+        if self.frameworks.get(id).is_some() {
+            let message =
+                "The framework is no longer authorized: its account was removed, or its access revoked"
+                    .to_owned();
             self.send_to_framework(id, FrameworkEvent::Error(FrameworkErrorMessage { message }));
             self.remove_framework(id);
-        } else if let Some(connection) = framework.connection.clone() {
-            self.refuse(connection, message);
-            self.disconnect_framework(id);
         }
     }
 

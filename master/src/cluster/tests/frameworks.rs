@@ -234,8 +234,8 @@ fn the_frameworks_of_a_removed_account_are_torn_down_also_after_a_failover() {
         let mut directory = mesos_auth::directory::Directory::default();
         for removed in ["bob", "alice"] {
             directory.removed_accounts.insert(removed.to_owned(), 1);
-            for (id, why) in world.cluster.unauthorized_frameworks(&directory, true) {
-                world.cluster.revoke_framework(&directory, &id, why);
+            for id in world.cluster.frameworks_without_access(&directory) {
+                world.cluster.revoke_framework(&id);
             }
             world.settle();
             assert_eq!(
