@@ -7,15 +7,20 @@ import { Age, State, html } from './parts.js'
 /** The number of problems whose stderr is shown. Each takes a request to an agent. */
 const WITH_STDERR = 5
 const LINES = 5
+const ATTEMPTS = 4
 
 export const rowsOf = view => [...view?.rows.entries() ?? []].sort(([a], [b]) => a - b).map(([, row]) => row)
 
 /** The conditions of services that match `filter`, including those that are too recent to be problems. */
 export const useConditions = filter => rowsOf(useView({ view: 'conditions', filter, rows: 500 }))
 
+/** Asks again if the agent has not answered in time. */
 async function stderrOf({ task_id: task, framework_id: framework }) {
-  const response = await fetch(`/logs?${new URLSearchParams({ task, framework, stream: 'stderr', limit: LINES })}`)
-  return (await response.json()).lines.map(line => line.text).join('\n')
+  for (let attempt = 1; ; attempt++) {
+    const response = await fetch(`/logs?${new URLSearchParams({ task, framework, stream: 'stderr', limit: LINES })}`)
+    const { lines, errors } = await response.json()
+    if (!errors?.length || attempt === ATTEMPTS) return lines.map(line => line.text).join('\n')
+  }
 }
 
 /** Shows nothing if the agent does not respond, or if the user may not read the sandbox. */

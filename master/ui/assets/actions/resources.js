@@ -26,7 +26,7 @@ const isDynamic = resource => resource.reservations?.at(-1)?.type === 'DYNAMIC'
 async function applyOperation(agent, type, part) {
   await call(type, { agent_id: { value: agent }, ...part })
   const isPending = ({ agent_id, latest_status }) => agent_id?.value === agent && latest_status?.state === 'OPERATION_PENDING'
-  for (let n = 0; n < 50; n++) {
+  for (let n = 0; n < 150; n++) {
     const { get_operations: { operations = [] } } = await call('GET_OPERATIONS')
     if (!operations.some(isPending)) return
     await new Promise(done => setTimeout(done, 100))
