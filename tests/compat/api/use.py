@@ -67,7 +67,7 @@ def run_a_sweep():
     query = m.JobQuery(filter_=m.JobFilter(jobs=[m.JobRef(id=job)]), ended_since="1970-01-01T00:00:00Z")
     until("the sweep has completed", lambda: call(list_jobs, body=query).jobs[0].indices.to_dict() == {"completed": "1-3"})
     assert call(get_values, body=m.JobRef(id=job, indices="3")).to_dict() == {"3": {"n": "6"}}
-    assert sorted(it.text for it in call(get_logs, job=str(job)).lines) == ["28", "35", "42"]
+    until("its output", lambda: sorted(it.text for it in call(get_logs, job=str(job)).lines) == ["28", "35", "42"])
     print("ok: a sweep has run")
 
 

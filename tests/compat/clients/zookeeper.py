@@ -21,7 +21,7 @@ import master as apache
 from ports import free_port
 
 MESOS, FOLDER = sys.argv[1:]
-SOON = 20
+SOON = 60
 running = []
 
 
@@ -62,7 +62,7 @@ class Server:
         self.port = free_port()
         self.config = f"{FOLDER}/zoo.cfg"
         with open(self.config, "w") as config:
-            config.write(f"tickTime=200\ndataDir={FOLDER}/zookeeper\nclientPort={self.port}\n"
+            config.write(f"tickTime=200\nmaxSessionTimeout=20000\ndataDir={FOLDER}/zookeeper\nclientPort={self.port}\n"
                          "clientPortAddress=127.0.0.1\nadmin.enableServer=false\n")
         self.start()
 
@@ -105,7 +105,7 @@ def main():
     # Three masters with ZooKeeper credentials: only the leader creates a znode.
     ports = [free_port() for _ in range(3)]
     group = ",".join(f"127.0.0.1:{port}" for port in ports)
-    flags = [f"--masters={group}", f"--zk=zk://us:secret@{address}/a/mesos", "--zk_session_timeout=4secs", "--quorum=2"]
+    flags = [f"--masters={group}", f"--zk=zk://us:secret@{address}/a/mesos", "--zk_session_timeout=12secs", "--quorum=2"]
     masters = {port: master(f"master-{port}", port, *flags) for port in ports}
     agent("agent", "/a/mesos")
     leader = until("a leader is announced", lambda: announced("/a/mesos"))[0]

@@ -22,9 +22,9 @@ public class Events implements Scheduler {
     public Object[] await(String callback) throws InterruptedException {
         StringBuilder others = new StringBuilder();
         while (true) {
-            Object[] event = queueOf(callback).poll(30, TimeUnit.SECONDS);
+            Object[] event = queueOf(callback).poll(120, TimeUnit.SECONDS);
             if (event == null) {
-                throw new AssertionError("no callback `" + callback + "` within 30 s, but:" + others);
+                throw new AssertionError("no callback `" + callback + "` within 120 s, but:" + others);
             }
             if (event[0].equals(callback)) {
                 return event;

@@ -142,7 +142,7 @@ class World:
 
 
 def get(port, path):
-    with urllib.request.urlopen("http://127.0.0.1:%d%s" % (port, path), timeout=5) as answer:
+    with urllib.request.urlopen("http://127.0.0.1:%d%s" % (port, path), timeout=SOON) as answer:
         return json.load(answer)
 
 
@@ -152,7 +152,7 @@ def operate(port, call, status=200):
         "http://127.0.0.1:%d/api/v1" % port, json.dumps(call).encode(), {"Content-Type": "application/json"}
     )
     try:
-        with urllib.request.urlopen(request, timeout=10) as answer:
+        with urllib.request.urlopen(request, timeout=SOON) as answer:
             got, text = answer.status, b""
     except urllib.error.HTTPError as error:
         got, text = error.code, error.read()

@@ -79,8 +79,10 @@ test('a long log renders a bounded number of lines, and its start is reachable',
   const page = await open(browser, cluster, at(await task('floods'), 'log'))
   const log = page.getByRole('log', { name: 'Log of floods' })
   await log.getByText('400000', { exact: true }).waitFor()
-  for (let n = 0; n < 8; n++) await log.getByRole('button', { name: 'Show earlier lines' }).evaluate(button => button.click())
-  await until('earlier lines', () => log.evaluate(box => box.querySelectorAll('li').length > 15_000))
+  // A click during a read is ignored.
+  const showEarlier = () => log.getByRole('button', { name: 'Show earlier lines' }).evaluate(button => button.click())
+  await until('earlier lines', async () => { await showEarlier(); return log.evaluate(box => box.querySelectorAll('li').length > 15_000) })
+  for (let n = 0; n < 5; n++) await showEarlier()
   assert.ok(await log.evaluate(box => box.querySelectorAll('li').length <= 20_100))
   await page.context().close()
 })
@@ -147,6 +149,8 @@ const toast = (page, text) => page.locator('.toast', { hasText: text }).waitFor(
 test('an agent is drained after typing its name, and reactivated', async () => {
   const { agent_id, agent } = await task('floods')
   const page = await open(browser, cluster, `#/agents/${agent_id}`)
+  // Keeps the toast open, however long the drain takes.
+  await page.evaluate(() => { const later = setTimeout; window.setTimeout = (f, ms, ...rest) => ms === 10_000 ? 0 : later(f, ms, ...rest) })
   await page.getByRole('button', { name: 'Drain…' }).click()
   const asks = dialog(page, `Drain ${agent}?`)
   await asks.getByText('will be killed').waitFor()

@@ -98,6 +98,8 @@ test('screenshots for the README and the book', async () => {
 test('pages are reachable by keyboard', async () => {
   const page = await open(browser, cluster)
   await page.locator('summary', { hasText: 'Mesos' }).waitFor()
+  // The second key of a shortcut has a deadline.
+  await page.evaluate(() => { const now = Date.now(); Date.now = () => now })
   for (const [key, title] of [['a', 'Agents'], ['t', 'Tasks'], ['f', 'Frameworks'], ['r', 'Roles'], ['s', 'Offers'], ['e', 'Events'], ['m', 'Map']]) {
     await page.keyboard.press('g')
     await page.keyboard.press(key)
@@ -193,10 +195,11 @@ test('many tabs show the same state, and none is rejected below the limit', asyn
 test('the web UI follows the leader after a transfer and after a crash', async () => {
   const group = await Cluster.start({ masters: 3, agents: 1, name: 'group' })
   try {
-    const leader = await group.leader()
+    await group.leader()
     // Every master redirects to the leader's web UI.
     const page = await open(browser, group, '#/agents')
-    assert.equal(new URL(page.url()).host, leader)
+    let leader
+    await until('it shows the leader', async () => new URL(page.url()).host === (leader = await group.leader()))
     await page.getByRole('rowheader', { name: 'a1' }).waitFor()
     await page.evaluate(() => { location.hash = '#/flags' })
     await page.getByText('the same on all masters').waitFor()

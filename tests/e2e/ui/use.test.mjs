@@ -81,7 +81,7 @@ test('lists are paginated, and navigable by keyboard', async () => {
 })
 
 test('task usage is shown against its limits', async () => {
-  cluster.task('burns', 'while :; do :; done', '--resources=cpus:2;mem:256')
+  cluster.task('burns', 'renice -n -5 -p $$; while :; do :; done', '--resources=cpus:2;mem:256')
   let row
   await until('it runs', async () => (row = (await cluster.get('/views/tasks?filter=id:burns+state:running')).rows[0]))
   const page = await open(browser, cluster, `#/tasks/${row.framework_id}/burns`, { scheme: 'light' })
