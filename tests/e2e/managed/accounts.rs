@@ -221,7 +221,7 @@ fn who_leaves_a_team_loses_the_frameworks_in_it() {
     std::thread::scope(|scope| {
         scope.spawn(|| mia.run(&["execute", "--name=own", "--command=sleep 1000"]));
         eventually(SOON, "its task runs", || running().contains("own"));
-        admin.ok(&["admin", "teams", "remove-member", "eng", "mia", "--yes"]);
+        admin.ok(&["admin", "teams", "remove-member", "dev", "mia", "--yes"]);
     });
     eventually(SOON, "no task is left", || running().is_empty());
 }

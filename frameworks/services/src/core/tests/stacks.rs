@@ -444,8 +444,9 @@ fn an_awaited_one_off_cannot_be_scaled_to_zero() {
 
 #[test]
 fn the_migration_runs_again_when_a_lost_volume_starts_empty() {
-    let stack =
-        [service("db", "db", &[]), service("init", "finish", &["db"]), service("unrelated", "finish", &[])];
+    let mut unrelated = service("init", "finish", &[]);
+    unrelated["id"] = "/s/unrelated".into();
+    let stack = [service("db", "db", &[]), service("init", "finish", &["db"]), unrelated];
     let mut world = ServicesFixture::new(&["a"]);
     let empty = world.agents.clone();
     assert_eq!(world.outcome_of(&stack), Outcome::Good);

@@ -14,7 +14,7 @@ use super::files::{has_stored_files, recreate_results};
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::deliveries::Deliveries;
-use crate::commands::submit::results::{ChangeTime, Receipt, local_directory};
+use crate::commands::submit::results::{ChangeTime, Receipt, local_directory, results_directory};
 use crate::error::CommandError;
 
 /// The most files in [`InheritedShipment::rivals`], which the queue stores with the job.
@@ -30,7 +30,13 @@ pub(super) struct Inherited {
 
 impl Inherited {
     /// Fails if a job with outputs was not submitted from `root`, because the new job would start without them.
-    pub(super) fn of(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Inherited> {
+    /// `names` are the words of `--after`.
+    pub(super) fn of(
+        queue: &QueueSession,
+        spec: &JobSpec,
+        names: &[String],
+        root: &Path,
+    ) -> anyhow::Result<Inherited> {
         let mut inherited = Inherited::default();
         // The jobs before each job, directly or not.
         let mut lineages = BTreeMap::<JobId, BTreeSet<JobId>>::new();
@@ -75,6 +81,14 @@ impl Inherited {
                 fetched.load(id, &std::path::absolute(results)?)?;
             }
             inherited.outputs.extend(shipment.outputs.iter().cloned());
+        }
+        // A job whose results are all here is no dependency in `spec`, and the queue may have forgotten it.
+        for results in names.iter().map(|name| results_directory(name)) {
+            let Some(receipt) = Receipt::read(&results)? else { continue };
+            inherited.outputs.extend(receipt.outputs);
+            if let Some(id) = receipt.id.filter(|id| !lineages.contains_key(id)) {
+                fetched.load(id, &results)?;
+            }
         }
         let mut n_rivals = 0;
         for (job, shipment, shipped_at) in unfetched {

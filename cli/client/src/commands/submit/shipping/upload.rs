@@ -16,7 +16,7 @@ use super::dependencies::Inherited;
 use super::{Marker, progress};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::flags::{ShipFlags, SubmitFlags, When};
-use crate::commands::submit::results::{Receipt, results_directory};
+use crate::commands::submit::results::results_directory;
 use crate::error::CommandError;
 use crate::output::{counted, outln};
 
@@ -45,11 +45,7 @@ fn plan(
     {
         bail!(CommandError::Usage(format!("--output={path}: {}", InvalidOutput::Git)));
     }
-    let mut inherited = Inherited::of(queue, &submission.spec, &root)?;
-    // The queue may have forgotten a job whose results are here.
-    for name in &flags.after {
-        inherited.outputs.extend(Receipt::read(&results_directory(name))?.unwrap_or_default().outputs);
-    }
+    let inherited = Inherited::of(queue, &submission.spec, &flags.after, &root)?;
     let needs_copy = if Shipment::copy_around(flags.chdir.as_ref().map_or(&root, Path::new)).is_some() {
         Some("it is submitted from another job's temporary copy")
     } else if !outputs.is_empty() {
