@@ -65,7 +65,12 @@ pub(super) fn plan(
             plan.warnings.extend(risks.into_iter().chain(advice).map(|it| format!("{id}: {it}")));
         }
     }
-    plan.needs_confirmation |= n_changed > 1;
+    for path in &request.abandoned {
+        let risk = format!("{path}: its data is given up, and the volume starts empty");
+        plan.warnings.push(risk.clone());
+        plan.risks.push(risk);
+    }
+    plan.needs_confirmation |= n_changed > 1 || !request.abandoned.is_empty();
     plan
 }
 
@@ -109,7 +114,9 @@ fn service(id: &PathId, Edit { effect: action, base, new, turnover, one_off, .. 
 
 fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turnover) -> String {
     let (n_replaced, n_running) = (turnover.replaced.len(), turnover.running());
-    let stops_first = new.capacity().max_surge == 0.0 || old.stops_first();
+    // `new` lacks the volumes of its image, which `old` has.
+    let overlaps = !new.written_volumes().is_empty() && !new.stops_first();
+    let stops_first = new.capacity().max_surge == 0.0 || (old.stops_first() && !overlaps);
     let replaces = if old.mode.schedule().is_some() && new.mode.schedule().is_some() {
         "changes its later runs".to_owned()
     } else if new.mode.schedule().is_some() {
@@ -256,7 +263,12 @@ fn risks_to_data(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
             it.name
         )
     });
-    lost.chain(shared).collect()
+    let starts_first_now = old.stops_first() && !new.stops_first() && new.mode.is_continuous();
+    let (written_before, written_after) = (old.written_volumes(), new.written_volumes());
+    let overlapped = written_before.intersection(&written_after).next().filter(|_| starts_first_now).map(|name| {
+        format!("the new instance will start while the old one writes to the volume `{name}`, which corrupts a database")
+    });
+    lost.chain(shared).chain(overlapped).collect()
 }
 
 /// Finds a service that writes to the same volume as `spec`, such as the one that has taken over under another name.
@@ -354,6 +366,16 @@ mod tests {
                 "{n} {volumes}"
             );
         }
+    }
+
+    #[test]
+    fn a_writer_that_no_longer_stops_first_is_a_risk() {
+        let old = spec(json!({"instances": 1, "template": {"volumes": {"/a": {"name": "db"}}}}));
+        let mut new = old.clone();
+        new.update.capacity = Some(crate::spec::Capacity::START_FIRST);
+        assert_eq!([risks_to_data(&old, &new).len(), risks_to_data(&new, &new).len()], [1, 0]);
+        let turnover = Turnover { wanted: 1, replaced: vec![String::new()], ..Turnover::default() };
+        assert_eq!(changed(Action::Replace, &old, &new, &turnover), "replaces 1 instance");
     }
 
     #[test]
