@@ -108,6 +108,9 @@ pub enum Change {
         /// The hostname of another machine. By default, it is placed like the volume.
         host: Option<String>,
     },
+    /// Gives up the named volumes of this service whose machine was declared gone, and starts it on empty ones. The one-off services
+    /// that depend on them run again.
+    AbandonVolumes(String),
     /// Applies apps and groups in Marathon's format. New apps of one group form a stack, unless the group is a team.
     Import {
         /// The definitions.

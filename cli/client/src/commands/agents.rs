@@ -67,8 +67,7 @@ enum AgentsCommand {
     Reactivate(AgentSelection),
     /// Mark agents as permanently gone and report their tasks as gone. This cannot be undone.
     ///
-    /// Services whose volumes were on these agents start elsewhere on empty volumes, and their migrations run again. To prevent that,
-    /// stop them first.
+    /// A team's services wait until it has imported or abandoned their named volumes. Any other volume starts empty elsewhere.
     Gone(AgentSelection),
 }
 

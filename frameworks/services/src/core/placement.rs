@@ -327,7 +327,7 @@ impl Services {
                 candidates.push(Reverse((rank.after_launch(), candidate)));
             }
         }
-        self.dirty.volumes |= demand.as_ref().is_some_and(|it| it.has_changed);
+        self.dirty.volumes |= demand.is_some_and(|it| it.has_changed);
         managed.queue.processed += tried.len();
         if let Some(search) = &mut managed.search {
             search.needs_offers |= needs_offers;
@@ -342,9 +342,6 @@ impl Services {
         if managed.to_launch == 0 {
             managed.search = None;
             self.dequeue(id);
-        }
-        if let Some(demand) = demand.filter(|it| !it.replaced.is_empty()) {
-            self.discard_results(&id.parent(), &demand.replaced, now);
         }
     }
 }

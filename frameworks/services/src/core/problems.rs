@@ -185,9 +185,13 @@ impl Diagnosis<'_> {
         })
     }
 
-    /// Reports volumes whose agent was drained, or was replaced by an agent that lacks them. Waiting does not help.
+    /// Reports volumes whose agent is gone, was drained, or was replaced by an agent that lacks them. Waiting does not help.
     fn unavailable_volumes(&self) -> Option<WorkloadProblem> {
         let managed = self.managed;
+        let loss = self.services.named_volumes.describe_loss(self.id, managed.target_spec());
+        if let Some(cause) = loss.filter(|_| managed.wanted > 0) {
+            return Some(self.problem(Condition::Waiting, "is waiting for its volumes", &cause));
+        }
         let is_down = |it: &Instance| !it.is_active() || it.is_evicted;
         let named = self.services.named_volumes.of(self.id, managed.target_spec());
         let needs_named = managed.wanted > 0 && managed.instances.values().all(is_down);

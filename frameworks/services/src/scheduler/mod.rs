@@ -483,6 +483,11 @@ impl ServiceScheduler {
             self.services.postpone_deadlines(now);
         }
         self.revoke_commands(now);
+        if !self.is_held() {
+            let directory = self.anonymous.directory();
+            let has_team = |role: &str| directory.as_ref().is_some_and(|it| it.team_of_role(role).is_some());
+            self.services.abandon_outside_teams(has_team, now);
+        }
         self.services.tick(now);
         if (now.0 / 1000).is_multiple_of(HEARTBEAT_SECS) {
             self.directory.heartbeat();

@@ -8,23 +8,25 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
+use mesos_api::names::Kind;
 use mesos_api::v1::master::call;
 use mesos_api::v1::resource::disk_info::Persistence;
 use mesos_api::v1::resource::{DiskInfo, ReservationInfo};
 use mesos_api::v1::value::{self, Scalar};
 use mesos_api::v1::{Resource, Volume, volume};
 use mesos_services::spec::{cannot_resize, parse_persistence_id};
-use mesos_services::stacks::VolumeState;
+use mesos_services::stacks::{Change, VolumeState};
 use serde_json::json;
 
 use self::copy::CopyFlags;
-use super::services::Services;
+use super::services::{DeploymentFlags, Services, request};
 use crate::change::{
     Agent, ChangeFlags, WaitFlags, convert, has_id, reservation, resources_of, role_of, scalar, volume_id,
 };
 use crate::client::{Client, with_query};
 use crate::error::CommandError;
 use crate::lists::{AGENTS, List, ListFlags, Object, amount, column, fields, find, float, text};
+use crate::names::resolve;
 use crate::output::{counted, megabytes, number, outln};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -90,6 +92,15 @@ enum VolumesCommand {
     },
     /// Make a stack's services mount this volume, instead of another with the same name. They must be stopped.
     Attach(VolumeArgs),
+    /// Start a service on empty volumes, after the machine with its named volumes was declared gone. The one-off services that depend on them,
+    /// such as migrations, run again.
+    Abandon {
+        /// A service that waits for a lost volume, such as shop/db.
+        #[arg(value_name = "SERVICE")]
+        service: String,
+        #[command(flatten)]
+        go: DeploymentFlags,
+    },
     /// Destroy a volume and delete its data.
     Destroy(VolumeArgs),
     /// Grow a volume that was created by hand, by the given number of MB.
@@ -173,6 +184,11 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
         VolumesCommand::Export(flags) => copy::export(&flags)?,
         VolumesCommand::Import(flags) => copy::import(&flags)?,
         VolumesCommand::Move { volume, agent } => copy::move_to(&volume, &agent)?,
+        VolumesCommand::Abandon { service, go } => {
+            let services = go.services()?;
+            let id = resolve(&services.client, &service, &[Kind::Service])?.id;
+            return go.apply(&services, request(Change::AbandonVolumes(id)));
+        }
         VolumesCommand::Attach(mut volume) => {
             let (client, Agent { host, .. }, found) = volume.find()?;
             let (id, role) = (volume.id.as_str(), role_of(&found).unwrap_or_default());

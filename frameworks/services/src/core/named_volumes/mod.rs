@@ -1,9 +1,10 @@
 //! Named volumes. Each is a shared persistent volume that belongs to a group, and outlives the services that mount it.
 //!
-//! Only a request that names a volume destroys it. `mount` places the instances that mount volumes, `moves` copies them, and
-//! `detached` decides which of several volumes has a name.
+//! Only a request that names a volume destroys it. `mount` places the instances that mount volumes, `moves` copies them,
+//! `detached` decides which of several volumes has a name, and `lost` what follows the loss of a machine.
 
 mod detached;
+mod lost;
 mod mount;
 mod moves;
 
@@ -55,6 +56,9 @@ pub(crate) struct NamedVolume {
     pub(super) seed: Option<String>,
     /// The IDs of tasks that have no instance any more, but may still be writing.
     pub(super) orphans: BTreeSet<String>,
+    /// For a lost volume, whether a client has agreed that its name gets an empty one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_abandoned: bool,
     /// Since when the agent's offers have lacked the volume.
     #[serde(skip)]
     pub(super) missing_since: Option<Timestamp>,
@@ -153,7 +157,7 @@ impl ManagedService {
     }
 
     /// Returns whether the service `id` mounts the volume `path`, will mount it, or would after a rollback.
-    pub(super) fn mounts(&self, id: &PathId, path: &str) -> bool {
+    fn mounts(&self, id: &PathId, path: &str) -> bool {
         let fallback = self.fallback_version().and_then(|it| self.versions.get(&it));
         let running = self.instances.values().map(|it| self.spec_of(it));
         running
@@ -347,6 +351,12 @@ impl Services {
     /// Schedules the volume with this persistence ID for destruction.
     pub(crate) fn destroy_named_volume(&mut self, id: &str, now: Timestamp) -> Result<(), VolumeInUse> {
         self.check_unused(id)?;
+        if let Some(path) =
+            path_in(id).filter(|it| self.named_volumes.attached.get(it).is_some_and(|it| it.id == id))
+        {
+            // It may have replaced a lost volume.
+            self.abandon_named_volume(&path);
+        }
         if let Some(volume) = self.named_volumes.remove(id) {
             self.named_volumes.lost.retain(|_, it| it.id != id);
             self.release_named_volume(volume, now);

@@ -36,8 +36,6 @@ pub(in crate::core) struct VolumeDemand {
     suffix: u32,
     /// Whether [`NamedVolumes`] has changed.
     pub(in crate::core) has_changed: bool,
-    /// The paths at which an empty volume has replaced a lost one.
-    pub(in crate::core) replaced: BTreeSet<String>,
 }
 
 /// An offer, and the response to it so far.
@@ -105,7 +103,6 @@ impl Services {
             room,
             suffix: uuid().as_u128() as u32,
             has_changed: false,
-            replaced: BTreeSet::new(),
         })
     }
 
@@ -198,9 +195,10 @@ impl NamedVolumes {
             // Otherwise a copy could succeed on an empty volume, which would also take the name of one that may return.
             let may_create = !demand.service.is_volume_holder() || name.ends_with(INCOMING);
             let is_undecided = self.detached_at(&path).next().is_some();
+            let is_lost = self.awaited_at(&path).is_some();
             let volume = match self.attached.get_mut(&path) {
                 None if !may_create && demand.sizes.len() > 1 => continue,
-                None if !may_create || is_undecided => {
+                None if !may_create || is_undecided || is_lost => {
                     return Err(Mismatch::NoCorrespondingReservationFound);
                 }
                 Some(volume) => {
@@ -254,9 +252,6 @@ impl NamedVolumes {
         *pool = left;
         taken.task.extend(resources);
         for (path, volume, steps) in created {
-            if self.lost.contains_key(&path) {
-                demand.replaced.insert(path.clone());
-            }
             self.attached.insert(path, volume);
             operations.extend(steps);
             demand.has_changed = true;

@@ -28,6 +28,7 @@ impl Services {
     ) -> Result<Timestamp, ChangeError> {
         let edits = self.plan(request)?;
         request.beside.iter().for_each(|it| self.lend_template(it));
+        request.abandoned.iter().for_each(|path| self.abandon_named_volume(path));
         let version = self.store(request, edits, id, now);
         self.reconcile(now);
         Ok(version)
@@ -138,6 +139,12 @@ impl Services {
             stack.insert_spec(id, version, spec);
         }
         stack.push(revision);
+        // No rollback brings an abandoned volume back, so it must not restore the results of one-off services.
+        if !request.abandoned.is_empty()
+            && let Some(id) = request.services.keys().next()
+        {
+            stack.note_changed_data(id);
+        }
         let specs = stack.spec_keys();
         let changed = specs.symmetric_difference(&specs_before);
         self.dirty.specs.extend(changed.map(|(id, version)| (stack_id.clone(), id.clone(), *version)));

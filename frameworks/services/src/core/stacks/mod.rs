@@ -4,8 +4,7 @@
 //!    the wanted state. Nothing is queued, locked or inherited.
 //! 2. Nothing starts or stops for a revision until all its images are resolved to digests.
 //! 3. A service moves to its new spec when its own dependencies hold for their new specs. `converge` does the rest.
-//! 4. A one-off service runs whenever its template changes, unless a rollback restores a spec that it has completed with. It
-//!    also runs again when a lost volume starts empty that it mounts, or that a service which it needs mounts.
+//! 4. A one-off service runs whenever its template changes, unless a rollback restores a spec that it has completed with.
 //! 5. A revision is good once every service has been ready. Only then are the services that it prunes removed.
 //! 6. If a service fails, the last good revision is applied again, unless there is none, or a changed one-off service or
 //!    a changed service with a writable volume has started since. Then no further instance is replaced.

@@ -23,6 +23,8 @@ pub(crate) struct Request {
     pub(crate) new_stacks: BTreeSet<PathId>,
     /// The service whose template a one-off command runs with.
     pub(crate) beside: Option<PathId>,
+    /// The paths of the lost volumes that may get empty ones.
+    pub(crate) abandoned: BTreeSet<String>,
     pub(crate) cause: Cause,
     /// Whether removals wait until the revision is good.
     pub(crate) prunes: bool,
@@ -112,6 +114,7 @@ impl Cause {
 impl Services {
     /// Validates a request, and returns what it would change.
     pub(crate) fn plan(&self, request: &Request) -> Result<Edits, ChangeError> {
+        self.check_lost_volumes(request)?;
         let specs = self.admit(request)?;
         let (mut edits, refreshed) = (Edits::new(), request.refreshed_tags());
         for (id, written) in

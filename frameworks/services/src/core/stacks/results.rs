@@ -3,13 +3,9 @@
 //! A spec gets its result when the service completes with it, and a rollback restores the result with the spec. A deploy that
 //! returns to an earlier template starts without one: the data may have been restored since.
 
-use std::collections::BTreeSet;
-
-use super::{Request, Stack};
+use crate::core::Services;
 use crate::core::spec::Spec;
-use crate::core::{Services, Timestamp};
-use crate::spec::{PathId, ServiceSpec};
-use crate::stacks::Cause;
+use crate::spec::PathId;
 
 /// Whether a one-off service runs with a spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,45 +38,6 @@ impl Services {
             _ if n_ended < spec.written.instances => OneOff::Runs,
             true => OneOff::Failed,
             false => OneOff::Completed,
-        }
-    }
-
-    /// Runs those completed one-off services of a stack again, in a new revision, whose results were in the lost volumes at `paths`.
-    pub(in crate::core) fn discard_results(&mut self, id: &PathId, paths: &BTreeSet<String>, now: Timestamp) {
-        let Some(stack) = self.stacks.get(id) else { return };
-        let mut request = Request { cause: Cause::Restart, ..Request::default() };
-        for service in self.users_of(stack, paths) {
-            let has_completed = self.all.get(service).is_some_and(|it| it.is_once() && it.has_completed());
-            if let Some(spec) = stack.spec(service).filter(|it| has_completed && it.written.mode.is_once()) {
-                request.services.insert(service.clone(), Some(ServiceSpec::clone(&spec.written)));
-            }
-        }
-        let Some(first) = request.services.keys().next() else { return };
-        let request_id = format!("{}-rerun", stack.latest().request_id);
-        match self.plan(&request) {
-            Ok(edits) => _ = self.store(&request, edits, &request_id, now),
-            Err(error) => return tracing::warn!(stack = %id, %error, "cannot run the one-off services again"),
-        }
-        // An automatic rollback would restore the results, but not the volume.
-        if let Some(stack) = self.stacks.get_mut(id) {
-            stack.note_changed_data(first);
-        }
-    }
-
-    /// Returns the services of `stack` that mount one of the volumes at `paths`, or need such a service, directly or not.
-    fn users_of<'a>(&self, stack: &'a Stack, paths: &BTreeSet<String>) -> BTreeSet<&'a PathId> {
-        let mut users = BTreeSet::new();
-        loop {
-            let n_before = users.len();
-            for (id, spec) in stack.specs_of(stack.latest()) {
-                let mounts = self.all.get(id).is_some_and(|it| paths.iter().any(|path| it.mounts(id, path)));
-                if mounts || spec.written.needs.keys().any(|need| users.contains(need)) {
-                    users.insert(id);
-                }
-            }
-            if users.len() == n_before {
-                return users;
-            }
         }
     }
 

@@ -176,7 +176,7 @@ fn a_drain_stops_a_database_last_and_reports_that_at_once() {
 }
 
 #[test]
-fn only_a_gone_agent_lets_a_service_start_without_its_data() {
+fn only_the_volume_of_a_gone_agent_can_be_abandoned() {
     let (mut world, task) = with_database();
     world.agents.remove("a");
     world.send_status(&task, TaskState::TaskGone);
@@ -191,6 +191,11 @@ fn only_a_gone_agent_lets_a_service_start_without_its_data() {
         };
         world.services.status(&status, world.now);
         world.settle();
+        assert!(hosts(&world).is_empty());
+        if let Some(request) = world.services.abandon_request(&id("/shop/db")) {
+            world.request(request).unwrap();
+            world.settle();
+        }
         assert_eq!(hosts(&world), expected);
     }
     assert_eq!(world.services.all[&id("/shop/db")].data_loss.as_ref().unwrap().host, "a");

@@ -443,14 +443,11 @@ fn an_awaited_one_off_cannot_be_scaled_to_zero() {
 }
 
 #[test]
-fn the_migration_runs_again_when_a_lost_volume_starts_empty() {
-    let mut unrelated = service("init", "finish", &[]);
-    unrelated["id"] = "/s/unrelated".into();
-    let stack = [service("db", "db", &[]), service("init", "finish", &["db"]), unrelated];
+fn a_lost_volume_stops_deploys_until_it_is_abandoned_and_then_the_migration_runs() {
+    let stack = [service("db", "db", &[]), service("init", "finish", &["db"])];
     let mut world = ServicesFixture::new(&["a"]);
     let empty = world.agents.clone();
     assert_eq!(world.outcome_of(&stack), Outcome::Good);
-    world.launched.clear();
     let (task_id, state) =
         (named_volumes::volume_ids(&world)[0].as_str().into(), TaskState::TaskGoneByOperator);
     world.agents = empty;
@@ -461,8 +458,45 @@ fn the_migration_runs_again_when_a_lost_volume_starts_empty() {
     world.act();
     world.restart();
     world.run(60);
-    assert_eq!(Vec::from_iter(world.launched.iter().map(command_of)), ["db", "finish"]);
+    assert!(world.tasks.is_empty());
+    let advice = "mesos volumes abandon /s/db";
+    assert!(world.services.problems(world.now).iter().any(|it| it.detail.contains(advice)));
+    assert!(world.deploy(json!(stack), true).unwrap_err().to_string().contains(advice));
+
+    world.request(world.services.abandon_request(&id("/s/db")).unwrap()).unwrap();
+    // With a machine less, there may be no room before the deadline. A rollback would then skip the migration.
+    let agents = std::mem::replace(&mut world.agents, [("a".to_owned(), Vec::new())].into());
+    world.restart();
+    world.run(900);
+    assert_eq!(world.services.stacks[&id("/s")].latest().cause, Cause::Restart);
+    world.agents = agents;
+    world.deploy(json!(stack), true).unwrap();
+    world.run(60);
+    assert_eq!(Vec::from_iter(world.launched.iter().map(command_of)), ["db", "finish", "db", "finish"]);
+    assert_eq!((world.outcome_of(&stack), world.services.problems(world.now)), (Outcome::Good, vec![]));
+}
+
+#[test]
+fn outside_teams_a_lost_volume_starts_empty_and_only_its_migration_runs_again() {
+    let mut unrelated = service("init", "finish", &[]);
+    unrelated["id"] = "/s/unrelated".into();
+    let stack = [service("db", "db", &[]), service("init", "finish", &["db"]), unrelated];
+    let mut world = ServicesFixture::new(&["a"]);
+    let empty = world.agents.clone();
     assert_eq!(world.outcome_of(&stack), Outcome::Good);
+    let (task_id, state) =
+        (named_volumes::volume_ids(&world)[0].as_str().into(), TaskState::TaskGoneByOperator);
+    world.agents = empty;
+    world.launched.clear();
+    world.send_status(&world.task_ids()[0], state);
+    let status =
+        TaskStatus { task_id, agent_id: Some("a".into()), state: state as i32, ..TaskStatus::default() };
+    world.services.status(&status, world.now);
+    world.act();
+    world.run(60);
+    world.services.abandon_outside_teams(|_| false, world.now);
+    world.run(60);
+    assert_eq!(Vec::from_iter(world.launched.iter().map(command_of)), ["db", "finish"]);
     let problems = world.services.problems(world.now);
     assert!(problems.iter().any(|it| it.summary.contains("lost its data")), "{problems:?}");
 }

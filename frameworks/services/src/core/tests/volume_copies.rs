@@ -147,7 +147,8 @@ fn with_two_volumes() -> (ServicesFixture, String, String) {
     let mut world = with_stopped_database();
     let (old, resources) = (volume_ids(&world).remove(0), world.agents.remove("a").unwrap());
     mark_gone(&mut world, "a", &old);
-    scale(&mut world, 1);
+    world.request(world.services.abandon_request(&id("/shop/db")).unwrap()).unwrap();
+    world.settle();
     let new = mounted(&world).unwrap();
     world.restart();
     assert!(!world.services.wanted_roles(world.now).is_empty());

@@ -87,6 +87,7 @@ impl Call<'_, '_> {
                     host.map(|host| self.followers(&volume, &host)).transpose()?.unwrap_or_default();
                 return Ok(Proposal { request, followers, ..Proposal::default() });
             }
+            Change::AbandonVolumes(service) => self.abandon_volumes(&service)?,
             Change::Import { apps, groups, prune } => {
                 let (mut request, groups) =
                     self.import(apps, &groups, prune.as_deref().map(parse_id).transpose()?)?;
@@ -223,6 +224,17 @@ impl Call<'_, '_> {
             return Err(not_pulled(&id));
         }
         Ok((id, Some(service)))
+    }
+
+    fn abandon_volumes(&self, name: &str) -> Result<Request, ApiError> {
+        let (id, _) = self.current(name)?;
+        let nothing_lost = || {
+            let why = format!(
+                "{id} waits for no lost volume; a volume is lost once its machine is declared gone (`mesos agents gone`)"
+            );
+            ApiError::new(409, why)
+        };
+        self.scheduler.services.abandon_request(&id).ok_or_else(nothing_lost)
     }
 
     fn removed(&self, names: &[String]) -> Result<Specs, ApiError> {
