@@ -7,6 +7,7 @@
 //! | `node.crt`, `node.key` | the daemon's certificate, and its private key, which never leaves the machine |
 //! | `token.key` | on masters, the cluster keys |
 //! | `directory` | on masters, a copy of the [`Directory`], so that no restore undoes a revocation |
+//! | `directory.N` | the copy as it was at its version N, before a restore |
 //! | `joined` | empty; marks the daemon's setup as complete |
 
 use std::fs;
@@ -143,26 +144,39 @@ impl NodeKeys {
             NodeRole::Agent => DaemonKeys::Agent(AgentKeys::new(&self.read("node.key")?, self.anchor()?)),
             NodeRole::Master => DaemonKeys::Master(Keyring::new(self.cluster_keys(lifetime)?, self.clone())),
         };
-        Ok(Managed { name, keys, directory: SharedDirectory::with_copy(self.directory()?) })
+        Ok(Managed { name, keys, directory: SharedDirectory::with_copies(self.directories()?) })
     }
 
-    /// Returns the stored copy of the directory, or an empty one.
-    fn directory(&self) -> anyhow::Result<Directory> {
-        if !self.has("directory") {
-            return Ok(Directory::default());
+    /// Returns all stored copies of the directory.
+    fn directories(&self) -> anyhow::Result<Vec<Directory>> {
+        let mut copies = Vec::new();
+        for file in fs::read_dir(&self.0).with_context(|| format!("could not list `{}`", self.0.display()))? {
+            let name = file?.file_name().to_string_lossy().into_owned();
+            let is_earlier = name.strip_prefix("directory.").is_some_and(|it| it.parse::<u64>().is_ok());
+            if name == "directory" || is_earlier {
+                copies.push(self.directory(&name)?);
+            }
         }
-        let path = self.0.join("directory");
+        Ok(copies)
+    }
+
+    fn directory(&self, file: &str) -> anyhow::Result<Directory> {
+        let path = self.0.join(file);
         let bytes = fs::read(&path).with_context(|| format!("could not read `{}`", path.display()))?;
-        Directory::decode(&*bytes).with_context(|| {
-            format!("`{}` is damaged; delete it, and the master writes it again", path.display())
-        })
+        Directory::decode(&*bytes).with_context(|| format!("`{}` is damaged; delete it", path.display()))
     }
 
     /// Writes only a change, because the disk may be full.
     pub(super) fn store_directory(&self, directory: &Directory) -> anyhow::Result<()> {
         let copy = directory.without_secrets();
-        if self.directory().is_ok_and(|stored| stored == copy) {
-            return Ok(());
+        if let Ok(stored) = self.directory("directory") {
+            if stored == copy {
+                return Ok(());
+            }
+            // Only the old copy knows what was revoked after a newer backup, which may be restored next.
+            if stored.restored_as != copy.restored_as {
+                self.write(&format!("directory.{}", stored.version), stored.encode_to_vec())?;
+            }
         }
         self.write("directory", copy.encode_to_vec())
     }

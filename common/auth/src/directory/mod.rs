@@ -56,7 +56,7 @@ pub struct Directory {
     /// The number of UIDs that were ever allocated to teams and members, for the same reason.
     #[prost(uint32, tag = "12")]
     pub n_uids_allocated: u32,
-    /// Whether it comes from a backup, and has had no patch since. See [`SharedDirectory::with_copy`].
+    /// Whether it comes from a backup, and has had no patch since. See [`SharedDirectory::with_copies`].
     #[prost(bool, tag = "13")]
     pub is_restored: bool,
     /// The version of the backup that it was last restored from, or 0.
@@ -204,16 +204,16 @@ pub struct SharedDirectory(Arc<RwLock<Latest>>);
 #[derive(Default)]
 struct Latest {
     committed: Arc<Directory>,
-    /// `committed`, without what `copy` has revoked.
+    /// `committed`, without what the copies have revoked.
     effective: Arc<Directory>,
-    copy: Option<Directory>,
+    copies: Vec<Directory>,
 }
 
 impl SharedDirectory {
-    /// `copy` is the last version that this master has stored with its keys. If the registry was restored from an older backup, it
-    /// tells which access was revoked in between.
-    pub fn with_copy(copy: Directory) -> SharedDirectory {
-        SharedDirectory(Arc::new(RwLock::new(Latest { copy: Some(copy), ..Latest::default() })))
+    /// `copies` are what this master has stored with its keys: the last version, and the last one before each restore. If the registry
+    /// was restored from an older backup, they tell which access was revoked in between.
+    pub fn with_copies(copies: Vec<Directory>) -> SharedDirectory {
+        SharedDirectory(Arc::new(RwLock::new(Latest { copies, ..Latest::default() })))
     }
 
     /// Returns the version that is in effect.
@@ -232,8 +232,9 @@ impl SharedDirectory {
         if Arc::ptr_eq(&latest.committed, &committed) {
             return;
         }
-        latest.effective = match &latest.copy {
-            Some(copy) if committed.is_restored => Arc::new(committed.restricted_to(copy)),
+        let newest = latest.copies.iter().max_by_key(|it| it.version);
+        latest.effective = match newest {
+            _ if committed.is_restored => Arc::new(committed.restricted_to(&latest.copies)),
             // The registry may also have been lost, and created again with the same keys.
             Some(copy) if committed.version > 0 && committed.lacks_removals_of(copy) => {
                 Arc::new(committed.with_removals_of(copy))

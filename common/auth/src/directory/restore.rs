@@ -12,20 +12,23 @@ impl Directory {
         Directory { secrets: Default::default(), ..self.clone() }
     }
 
-    /// Returns this directory without the access that `copy` has revoked. It continues after the version and the IDs of `copy`.
-    pub(super) fn restricted_to(&self, copy: &Directory) -> Directory {
-        let mut new = self.with_removals_of(copy);
-        new.version = self.version.max(copy.version);
-        new.n_teams_added = self.n_teams_added.max(copy.n_teams_added);
-        new.n_uids_allocated = self.n_uids_allocated.max(copy.n_uids_allocated);
-        for (name, last_version) in &copy.removed_accounts {
-            // An account with a higher version has reused the name.
-            if self.accounts.get(name).is_none_or(|it| it.version <= *last_version) {
-                new.delete_account(name);
+    /// Returns this directory without the access that `copies` have revoked. It continues after their versions and IDs.
+    pub(super) fn restricted_to(&self, copies: &[Directory]) -> Directory {
+        let mut new = self.clone();
+        for copy in copies {
+            new = new.with_removals_of(copy);
+            new.version = new.version.max(copy.version);
+            new.n_teams_added = new.n_teams_added.max(copy.n_teams_added);
+            new.n_uids_allocated = new.n_uids_allocated.max(copy.n_uids_allocated);
+            for (name, last_version) in &copy.removed_accounts {
+                // An account with a higher version has reused the name.
+                if self.accounts.get(name).is_none_or(|it| it.version <= *last_version) {
+                    new.delete_account(name);
+                }
             }
-        }
-        if copy.descends_from(self) {
-            new.intersect(copy);
+            if copy.descends_from(self) {
+                new.intersect(copy);
+            }
         }
         new
     }
@@ -147,7 +150,7 @@ mod tests {
     #[test]
     fn a_restored_directory_grants_only_what_the_backup_and_the_copy_both_grant() {
         let (backup, later) = history();
-        let shared = SharedDirectory::with_copy(later.without_secrets());
+        let shared = SharedDirectory::with_copies(vec![later.without_secrets()]);
         shared.set(Arc::new(backup.clone()));
         let restored = shared.get();
         assert!(restored.accounts.keys().eq(["demoted", "left", "robbed", "stays"]));
@@ -169,8 +172,19 @@ mod tests {
     }
 
     #[test]
+    fn a_revocation_outlasts_the_restore_of_a_wrong_backup() {
+        let (wrong, mut later) = history();
+        let right = Directory { is_restored: true, ..later.clone() };
+        edit(&mut later, |it| it.revoke_token("stays"));
+        let mut after_wrong = wrong.clone();
+        after_wrong.apply(&wrong.diff(&wrong.restricted_to(&[later.clone()])).unwrap()).unwrap();
+        let restored = right.restricted_to(&[after_wrong, later]);
+        assert!(!restored.tokens.contains_key("stays") && restored.tokens.contains_key("intruder"));
+    }
+
+    #[test]
     fn a_removed_node_stays_out_of_a_new_registry() {
-        let shared = SharedDirectory::with_copy(history().1);
+        let shared = SharedDirectory::with_copies(vec![history().1]);
         shared.set(Arc::new(Directory { version: 1, ..Directory::default() }));
         assert!(shared.get().is_node_revoked("agent:stolen") && shared.get().accounts.is_empty());
     }
@@ -184,7 +198,7 @@ mod tests {
             edit(&mut after_wrong_restore, |it| add(it, name));
         }
         for copy in [old_backup, after_wrong_restore] {
-            let restored = new_backup.restricted_to(&copy);
+            let restored = new_backup.restricted_to(&[copy]);
             assert_eq!((&restored.accounts, &restored.tokens), (&new_backup.accounts, &new_backup.tokens));
             assert_eq!(restored.teams, new_backup.teams);
         }
