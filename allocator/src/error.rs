@@ -38,6 +38,8 @@ pub enum AllocatorError {
         "`{0}` has a parent role; set the quota of the top-level role, which applies to all its descendants"
     )]
     NestedQuota(String),
+    #[error("role `{role}` would consume more than its quota limits, which leave {name}:{left}")]
+    OverLimit { role: String, name: String, left: f64 },
     #[error("role `{role}` cannot be guaranteed {name}:{guarantee}, as its limit is {limit}")]
     GuaranteeAboveLimit { role: String, name: String, guarantee: Scalar, limit: Scalar },
 }

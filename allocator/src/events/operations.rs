@@ -1,6 +1,7 @@
 //! Operations on resources: reserve, unreserve, create and destroy volumes.
 
-use mesos_api::resources::{Conversion, Resources};
+use mesos_api::resources::{Conversion, Entry, Resources};
+use mesos_api::roles::top_level;
 use mesos_api::v1::{AgentId, FrameworkId};
 
 use super::{Result, check_allocated};
@@ -109,6 +110,29 @@ impl Allocator {
         self.forget_unused_names();
         let total = self.converted_total(agent, agent_id, conversions)?;
         self.convert_total(agent, total, conversions, conversions);
+        Ok(())
+    }
+
+    /// Checks that an operator's reservation fits into the quota limits of its roles, beside what they use and are offered.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OverLimit`.
+    pub fn check_limits(&self, conversion: &Conversion) -> Result<()> {
+        for (_, account) in self.ledger.iter() {
+            let reserved = |resources: &Resources| {
+                let is_charged = |it: &&Entry| it.reservation_role().map(top_level) == Some(&*account.role);
+                self.pool.amounts(resources.iter().filter(is_charged))
+            };
+            let mut added = reserved(&conversion.converted);
+            added.subtract(&reserved(&conversion.consumed));
+            for (name, amount) in added.iter() {
+                if let Some(left) = account.limit_left(name).filter(|left| *left < amount) {
+                    let (role, name) = (account.role.to_string(), self.pool.name_of(name).to_owned());
+                    return Err(AllocatorError::OverLimit { role, name, left: left as f64 / 1000.0 });
+                }
+            }
+        }
         Ok(())
     }
 

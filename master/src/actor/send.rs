@@ -31,10 +31,13 @@ impl Master {
         self.flush_allocator_calls();
         let Some(allocator) = &self.allocator else { return };
         let (id, conversion) = (change.agent_id.clone(), change.conversion.clone());
+        // In Apache Mesos, only offers are limited. But the members of teams are operators too.
+        let is_limited = self.cluster.directory().is_some();
         let outcome = ctx.dispatch(allocator, move |allocator, ctx| {
             let mut outcome = Ok(());
             allocator.apply(ctx, |state, _| {
-                outcome = state.update_available(&id, &[conversion]);
+                let allowed = if is_limited { state.check_limits(&conversion) } else { Ok(()) };
+                outcome = allowed.and_then(|()| state.update_available(&id, &[conversion]));
                 Ok(())
             });
             outcome

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use libprocess::quoted;
-use mesos_api::resources::{Conversion, Entry, upgrade_all};
+use mesos_api::resources::Entry;
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::{
     AgentId, ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskId, TaskInfo, container_info,
@@ -42,8 +42,6 @@ pub(crate) enum AuthorizationError {
         quoted(authenticated)
     )]
     OtherPrincipal { entry: Box<Entry>, named: String, authenticated: String },
-    #[error("Role '{role}' would consume {consumed}, more than its quota limits ({limits})")]
-    OverLimit { role: String, consumed: String, limits: String },
     #[error("{entry} names no principal; it has to be '{}'", quoted(authenticated))]
     MissingPrincipal { entry: Box<Entry>, authenticated: String },
 }
@@ -164,48 +162,6 @@ impl Cluster {
         }
         let (principal, kind) = (quoted(info.principal()), operation.r#type().as_str_name());
         Err(AuthorizationError::Operation { principal: principal.to_string(), kind })
-    }
-
-    /// Checks a member's reservation against quota limits. The allocator enforces limits only on offers, which an
-    /// operator call does not need.
-    pub(crate) fn check_member_limits(
-        &self,
-        permissions: &Permissions,
-        request: &OperatorRequest,
-    ) -> Result<(), AuthorizationError> {
-        let OperatorRequest::Convert(_, operation) = request else { return Ok(()) };
-        if operation.r#type() != operation::Type::Reserve
-            || permissions.directory().is_none()
-            || permissions.is_administrator()
-        {
-            return Ok(());
-        }
-        let mut operation = operation.clone();
-        // Invalid resources are rejected later, with a specific error.
-        let is_valid = operation
-            .reserve
-            .as_mut()
-            .is_some_and(|it| upgrade_all(&mut it.source).is_ok() && upgrade_all(&mut it.resources).is_ok());
-        let Some(conversion) = Conversion::of(&operation).ok().filter(|_| is_valid) else { return Ok(()) };
-        for (role, quota) in self.policy.quotas().unwrap_or_default() {
-            let below = format!("{role}/");
-            let is_charged =
-                |it: &Entry| it.reservation_role().is_some_and(|it| it == role || it.starts_with(&below));
-            let mut consumed = conversion.converted.filter(is_charged).scalar_quantities();
-            consumed -= &conversion.consumed.filter(is_charged).scalar_quantities();
-            if consumed.is_empty() {
-                continue;
-            }
-            consumed += &self.consumed(&role);
-            if !quota.limits.allow(&consumed) {
-                return Err(AuthorizationError::OverLimit {
-                    role,
-                    consumed: consumed.to_string(),
-                    limits: quota.limits.to_string(),
-                });
-            }
-        }
-        Ok(())
     }
 
     /// Returns true if the operator is authorized for `request`.

@@ -120,6 +120,9 @@ pub enum OperatorError {
     /// The allocator offered the resources before it learned of the operation.
     #[error("the resources were offered in the meantime; try again: {0}")]
     AlreadyOffered(String),
+    /// In a managed cluster, a reservation would exceed a quota limit.
+    #[error("{0}")]
+    OverLimit(String),
     /// The agent failed to apply the operation.
     #[error("agent {agent} failed to apply the operation: {why}")]
     Failed {

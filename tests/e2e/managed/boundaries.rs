@@ -75,3 +75,20 @@ fn metrics_name_nothing_that_the_lists_hide() {
         assert_eq!((names(&admin.token), names(&bob.token)), ([true; 2], [false; 2]), "{path}");
     }
 }
+
+#[test]
+fn reservations_that_race_do_not_exceed_a_quota() {
+    let cluster = Cluster::start();
+    let (admin, mia) = (cluster.admin(), cluster.member());
+    admin.ok(&["admin", "quota", "set", mesos_testkit::TEAM, "--limit", "mem:100", "--yes"]);
+    let (_, agents) = cluster.request(cluster.port, "GET", "/slaves", Some(&admin.token), "");
+    let agent = serde_json::from_str::<Value>(&agents).unwrap()["slaves"][0]["id"].take();
+    let mem = json!({ "name": "mem", "type": "SCALAR", "scalar": { "value": 60 },
+                      "reservations": [{ "type": "DYNAMIC", "role": mesos_testkit::TEAM, "principal": "mia" }] });
+    let call = json!({ "type": "RESERVE_RESOURCES", "reserve_resources": { "agent_id": { "value": agent }, "resources": [mem] } });
+    let reserve = || cluster.request(cluster.port, "POST", "/api/v1", Some(&mia.token), &call.to_string()).0;
+    let mut statuses =
+        std::thread::scope(|scope| [(); 4].map(|()| scope.spawn(reserve)).map(|it| it.join().unwrap()));
+    statuses.sort();
+    assert_eq!(statuses, [202, 403, 403, 403]);
+}

@@ -2,8 +2,9 @@
 
 use expect_test::expect;
 use mesos_allocator::Options;
+use mesos_api::resources::Conversion;
 
-use crate::common::{check, check_with};
+use crate::common::{AllocatorFixture, check, check_with, resources};
 
 /// As in Mesos: offers are made even if the headroom took all cpus.
 fn scraps() -> Options {
@@ -210,4 +211,20 @@ fn only_missing_cpus_or_mem_prevent_an_offer() {
             d <- a cpus:4; mem:64
         "#]],
     );
+}
+
+#[test]
+fn a_reservation_has_to_fit_beside_the_offers_of_its_role() {
+    let mut fixture = AllocatorFixture::new(Options::default(), 0);
+    fixture.run(
+        "quota q l=cpus:3 | framework f role=q/x | agent a cpus:2;mem:64 | cycle | agent b cpus:8;mem:64",
+    );
+    let fits = |fixture: &AllocatorFixture, cpus: u32| {
+        let (consumed, converted) =
+            (resources(&format!("cpus:{cpus}")), resources(&format!("cpus(q):{cpus}")));
+        fixture.allocator.check_limits(&Conversion { consumed, converted }).is_ok()
+    };
+    assert_eq!([1, 2].map(|cpus| fits(&fixture, cpus)), [true, false]);
+    fixture.run("recover f a");
+    assert_eq!([3, 4].map(|cpus| fits(&fixture, cpus)), [true, false]);
 }

@@ -32,9 +32,6 @@ impl Master {
         if let Err(why) = check_own_principal(&permissions, &change) {
             return Response::text(StatusCode::BAD_REQUEST, why.to_string()).into();
         }
-        if let Err(why) = self.cluster.check_member_limits(&permissions, &change) {
-            return Response::text(StatusCode::FORBIDDEN, why.to_string()).into();
-        }
         let answer = self.operate(change, ctx).map(move |done| match done {
             // 202 as in Apache Mesos, where the agent has not checkpointed the operation at this point.
             Ok(()) if converts => Response::new(StatusCode::ACCEPTED),
@@ -75,6 +72,7 @@ pub(super) fn status_of(error: &OperatorError) -> StatusCode {
         | OperatorError::AlreadyOffered(_)
         | OperatorError::Failed { .. }
         | OperatorError::ReactivatedLater(_) => StatusCode::CONFLICT,
+        OperatorError::OverLimit(_) => StatusCode::FORBIDDEN,
         OperatorError::Unconfirmed(_) => StatusCode::ACCEPTED,
         _ => StatusCode::BAD_REQUEST,
     }

@@ -156,13 +156,17 @@ impl Cluster {
                 Ok(())
             }
             // The conflicting offers arrived before this reply, so they can be rescinded now.
-            Err(_) if change.tries > 1 => {
+            Err(why) if change.tries > 1 => {
+                if let AllocatorError::OverLimit { role, .. } = why {
+                    self.rescind_offers_to(&role);
+                }
                 let again = self.convert_unused(OperatorConversion { tries: change.tries - 1, ..change });
                 if again.is_ok() {
                     return;
                 }
                 again
             }
+            Err(why @ AllocatorError::OverLimit { .. }) => Err(OperatorError::OverLimit(why.to_string())),
             Err(why) => Err(OperatorError::AlreadyOffered(why.to_string())),
         };
         if let Some(request_id) = request_id {
@@ -194,6 +198,14 @@ impl Cluster {
         adapt_resources(&mut resources, agent);
         let pid = agent.pid.clone();
         self.send(&pid, AgentMessage::Checkpoint(CheckpointResourcesMessage { resources }));
+    }
+
+    /// Rescinds the offers that count towards the quota of the top-level `role`.
+    fn rescind_offers_to(&mut self, role: &str) {
+        let offers = self.offers.iter().filter(|(_, offer)| mesos_api::roles::top_level(&offer.role) == role);
+        for id in Vec::from_iter(offers.map(|(id, _)| id.clone())) {
+            self.rescind_offer_for(&id, Some(Filters { refuse_seconds: Some(WITHHELD_SECONDS) }));
+        }
     }
 
     fn rescind_offers_with(&mut self, agent_id: &AgentId, resources: &Resources) {
