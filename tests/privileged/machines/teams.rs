@@ -228,3 +228,29 @@ fn services_reach_what_their_networks_allow() {
     };
     assert_eq!([on_host(&member), on_host(&other)], [Some(0), Some(1)]);
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn a_task_cannot_answer_on_the_port_of_another_team() {
+    let flags = ["--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31000]"];
+    let cluster = Cluster::builder().network().agent_flags(&flags).start();
+    cluster.add_team("ops");
+    let (member, thief) = (cluster.member(), cluster.add_person("bob", "ops", "member"));
+    let serve = "while :; do busybox httpd -f -p 31000 -h /etc; sleep 0.1; done";
+    let answers = || {
+        member.run(&["execute", "--command=timeout 3 busybox wget -qO- http://127.0.0.1:31000/passwd"]).code
+            == Some(0)
+    };
+    let steal = |name: &str| thief.ok(&["submit", "--detach", "--name", name, "--", serve]);
+    steal("thief");
+    until("the thief has the free port", answers);
+
+    member.ok(&["run", "web", "--", serve]);
+    assert!(!answers());
+    thief.ok(&["stop", "thief"]);
+    until("its owner has the port", answers);
+
+    member.ok(&["rm", "web", "--yes"]);
+    steal("again");
+    until("the port is free again", answers);
+}

@@ -30,7 +30,7 @@ use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
 use mesos_api::team_ids::TeamIds;
 use mesos_api::v1::network_info::{IpAddress, Protocol};
-use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, ResourceStatistics};
+use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, Resource, ResourceStatistics};
 use mesos_checkpoint::Write;
 use mesos_discovery::{Backend, NAMES_LABEL};
 use mesos_process_tree::Stat;
@@ -39,6 +39,7 @@ use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::bridge::port_owners::PortOwners;
 pub(crate) use self::bridge::services::rootless::RootlessStacks;
 use self::bridge::services::{KernelBackend, Membership, ServiceNetwork};
 pub use self::bridge::{AddressPool, InvalidPool, agent_port, is_on_bridge};
@@ -47,7 +48,7 @@ use self::plugins::{CniCommand, Network, Plugins};
 use super::dns;
 use super::dns::DefaultDns;
 use crate::plan::{
-    ContainerConfig, IsolationFeature, Isolator, IsolatorError, Mount, Namespace, Preparation,
+    ContainerConfig, IsolationFeature, Isolator, IsolatorError, Mount, Namespace, Preparation, ResourceLimits,
 };
 
 /// The CNI settings from the agent's flags.
@@ -96,6 +97,7 @@ pub(crate) struct Cni {
     plugins: Plugins,
     containers: Mutex<BTreeMap<ContainerId, Vec<Attachment>>>,
     bridge: Bridge,
+    port_owners: PortOwners,
     services: Arc<ServiceNetwork>,
     /// The network namespaces without a bind mount. If the agent is killed, each disappears with its container.
     namespaces: Mutex<BTreeMap<ContainerId, File>>,
@@ -142,6 +144,7 @@ impl Cni {
         let bridge = Bridge::new(&settings);
         Cni {
             services: Arc::new(ServiceNetwork::new(&settings)),
+            port_owners: PortOwners::new(&settings),
             settings,
             plugins,
             containers: Mutex::default(),
@@ -324,7 +327,7 @@ pub fn clean_up(settings: &Settings) {
     let bridged = directories(settings).filter(|(_, directory)| !has_plugins(&checkpointed(directory)));
     let detached = bridged.map(|(id, directory)| detach(&plugins, &id, &directory));
     let removed = Bridge::new(settings).recover(Vec::new()).map_err(io::Error::other);
-    for error in detached.chain([removed]).filter_map(Result::err) {
+    for error in detached.chain([removed, PortOwners::new(settings).recover(&[])]).filter_map(Result::err) {
         tracing::warn!(%error, "cannot remove the network `{}`", bridge::NAME);
     }
 }
@@ -371,6 +374,7 @@ impl Isolator for Cni {
         }
         let wanted: Vec<&NetworkInfo> = named.iter().collect();
         if wanted.is_empty() {
+            self.port_owners.add(config).map_err(failed("guard the ports of the container"))?;
             if let Some(member) = &member {
                 return self.with_names_only(config, member).map_err(failed("write hosts"));
             }
@@ -454,6 +458,15 @@ impl Isolator for Cni {
         })
     }
 
+    fn update(
+        &self,
+        id: &ContainerId,
+        resources: &[Resource],
+        _: ResourceLimits,
+    ) -> Result<(), IsolatorError> {
+        self.port_owners.update(id, resources).map_err(failed("guard the ports of the container"))
+    }
+
     fn service_backend(&self) -> Option<Box<dyn Backend>> {
         Some(Box::new(KernelBackend(self.services.clone())))
     }
@@ -513,6 +526,9 @@ impl Isolator for Cni {
         if let Err(error) = self.bridge.recover(endpoints) {
             tracing::warn!(%error, "cannot recover the network `{}`", bridge::NAME);
         }
+        if let Err(error) = self.port_owners.recover(running) {
+            tracing::warn!(%error, "cannot recover the rules that guard the ports of tasks");
+        }
         if let Err(error) = self.bridge.remove_abandoned() {
             tracing::warn!(%error, "cannot remove the network of an agent that was killed");
         }
@@ -528,6 +544,8 @@ impl Isolator for Cni {
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
         self.containers().remove(container);
-        self.leave(container).map_err(failed("leave the networks of the container"))
+        let released =
+            self.port_owners.remove(container).map_err(failed("release the ports of the container"));
+        self.leave(container).map_err(failed("leave the networks of the container")).and(released)
     }
 }
