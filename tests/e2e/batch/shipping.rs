@@ -488,3 +488,32 @@ fn a_job_does_not_start_with_one_of_two_versions_if_the_other_was_fetched() {
         mesos wait last >&2; mesos logs last"#);
     assert_eq!(output, "successor\n");
 }
+
+#[test]
+fn a_stage_starts_with_the_outputs_of_all_fetched_stages_or_is_refused() {
+    let output = run(r#"echo data > .gitignore
+        a() { mesos submit --name=a --output=data -- 'mkdir -p data; echo 1 > data/x; echo 2 > data/y' >&2; }
+        b() { mesos submit --name=b --after=a --output=sum -- 'cat data/* > sum' >&2; }
+        c() { mesos submit --name=c --after=b --ship=always -- 'cat data/* | wc -l' 2> ../why || grep -o "$1" ../why; }
+        a; b; c
+        mv data/y ..; c 'data/y`, an output of `a`, is no longer here'
+        mv ../y data; c
+        a; c '`b` are older than `a`'
+        b; c"#);
+    assert_eq!(output, "2\ndata/y`, an output of `a`, is no longer here\n2\n`b` are older than `a`\n2\n");
+}
+
+#[test]
+fn stages_can_run_in_a_loop() {
+    let output =
+        run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=log -- "echo $1 >> log" >&2; }
+        stage a; stage b a; stage c b; stage a c; stage b a; stage c b; echo $(cat log)"#);
+    assert_eq!(output, "a b c a b c\n");
+}
+
+#[test]
+fn a_command_with_other_variables_does_not_follow_the_earlier_job() {
+    let output = run("RATE=1 mesos submit -d --hold --name=a -- printenv RATE >&2
+        RATE=2 mesos submit --hold --name=a -- printenv RATE 2>&1 | grep -o 'mesos wait 1'");
+    assert_eq!(output, "mesos wait 1\n");
+}

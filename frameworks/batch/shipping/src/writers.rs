@@ -15,7 +15,8 @@ use crate::{EntryKind, ShipError};
 pub struct Writer {
     /// The ID of its job.
     pub job: u64,
-    index: u32,
+    /// Its array index, or 1.
+    pub index: u32,
     node: u32,
 }
 

@@ -3,7 +3,7 @@
 //! A file that has changed since the submission is one of them only if a fetch of the job or of a dependency has put it there. So
 //! each fetch notes the files that it has copied into place in `NAME.results/.delivered`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -19,8 +19,31 @@ const DELIVERED: &str = ".delivered";
 #[derive(Serialize, Deserialize)]
 struct Line {
     path: String,
-    changed_at: ChangeTime,
+    /// `None` for a deletion.
+    changed_at: Option<ChangeTime>,
     writer: Writer,
+}
+
+/// Skips a partial line, which a crash leaves.
+fn read(results: &Path) -> anyhow::Result<Vec<Line>> {
+    let Some(file) = open_if_present(&results.join(DELIVERED))? else { return Ok(Vec::new()) };
+    let lines = BufReader::new(file).split(b'\n').collect::<io::Result<Vec<_>>>()?;
+    Ok(lines.iter().filter_map(|text| serde_json::from_slice(text).ok()).collect())
+}
+
+/// Returns the files that the latest job of each task has copied into place, and has not deleted since.
+pub(super) fn delivered_paths(results: &Path) -> anyhow::Result<BTreeSet<String>> {
+    let lines = read(results)?;
+    let latest_jobs = BTreeMap::from_iter(lines.iter().map(|it| (it.writer.index, it.writer.job)));
+    let mut paths = BTreeSet::new();
+    for Line { path, changed_at, writer } in lines {
+        if changed_at.is_none() {
+            paths.remove(&path);
+        } else if latest_jobs.get(&writer.index) == Some(&writer.job) {
+            paths.insert(path);
+        }
+    }
+    Ok(paths)
 }
 
 /// Where the version of an output in the submitter's directory is from.
@@ -45,16 +68,10 @@ impl Deliveries {
         Deliveries { root: root.to_owned(), shipped_at, writers: BTreeMap::new() }
     }
 
-    /// Reads what the fetches of a job have noted in its results directory. Skips a partial line, which a crash leaves.
+    /// Reads what the fetches of a job have noted in its results directory.
     pub(super) fn load(&mut self, job: JobId, results: &Path) -> anyhow::Result<()> {
-        let Some(file) = open_if_present(&self.root.join(results).join(DELIVERED))? else { return Ok(()) };
-        for text in BufReader::new(file).split(b'\n') {
-            if let Ok(Line { path, changed_at, writer }) = serde_json::from_slice(&text?)
-                && writer.job == job
-            {
-                self.writers.insert((path, changed_at), writer);
-            }
-        }
+        let lines = read(&self.root.join(results))?.into_iter().filter(|it| it.writer.job == job);
+        self.writers.extend(lines.filter_map(|it| Some(((it.path, it.changed_at?), it.writer))));
         Ok(())
     }
 
@@ -90,8 +107,9 @@ impl Deliveries {
     fn append(&mut self, writer: Writer, paths: &[PathBuf], to: &Path) -> io::Result<()> {
         let mut text = Vec::new();
         for path in paths {
-            let Some((path, changed_at)) = self.version(path) else { continue };
-            self.writers.insert((path.clone(), changed_at), writer);
+            let version = self.version(path);
+            let (path, changed_at) = (path.to_string_lossy().into_owned(), version.as_ref().map(|it| it.1));
+            self.writers.extend(version.map(|it| (it, writer)));
             text.push(b'\n');
             serde_json::to_writer(&mut text, &Line { path, changed_at, writer })?;
         }

@@ -7,6 +7,7 @@ mod interrupt;
 mod output;
 mod results;
 mod shipping;
+mod stages;
 mod sweep;
 
 use std::path::Path;
@@ -35,6 +36,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     submission.spec.name = name(&flags, &inputs)?;
     let queue = QueueSession::patient(&flags.cluster.client()?);
     if flags.dry_run {
+        stages::check(&submission.spec.name, &flags.after)?;
         complete(&queue, &flags, &mut submission)?;
         let checked = queue.submit(Submission { dry_run: true, ..submission.clone() })?;
         checked.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -52,10 +54,15 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let earlier = resume(&queue, &mut results, &inputs, &request, flags.detach)?;
     let is_single = submission.spec.array.is_none() && results.journal.succeeded.last() <= Some(1);
     // A journal that `mesos wait` has recreated does not say which command has succeeded.
-    if earlier.is_none() && (is_single || results.journal.inputs().is_none()) {
+    let starts_over = earlier.is_none() && (is_single || results.journal.inputs().is_none());
+    let rest = if starts_over { indices.clone() } else { indices.difference(&results.journal.succeeded) };
+    if earlier.is_none() && !rest.is_empty() {
+        stages::check(&submission.spec.name, &flags.after)
+            .inspect_err(|_| clean_up(&queue, &directory, is_new))?;
+    }
+    if starts_over {
         results.clear()?;
     }
-    let rest = indices.difference(&results.journal.succeeded);
     let all = array_tasks(indices.len());
     if rest != indices && earlier.is_none() {
         refuse_stale_results(&queue, &flags, &directory)?;
@@ -110,13 +117,15 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     Follower::new(&queue, &view.job, Some(&mut results)).attend().map(ExitCode::from)
 }
 
-/// Covers all that the user has asked for. What a job inherits from the shell differs between two logins, and is left out.
+/// Covers all that the user has asked for. That includes the environment, which may have the job's parameters.
 fn digest(flags: &SubmitFlags, submission: &Submission, inputs: &Inputs) -> String {
-    let (env, rlimits, submit_host) = Default::default();
-    let program = Program { env, rlimits, submit_host, umask: None, ..submission.program.clone() };
+    let (rlimits, submit_host) = Default::default();
+    let mut program = Program { rlimits, submit_host, umask: None, ..submission.program.clone() };
+    // The shell itself changes these. See bash(1).
+    program.env.retain(|name, _| !["_", "OLDPWD", "SHLVL"].contains(&name.as_str()));
     let choices = (&flags.after, flags.tenancy.role_of_job(), format!("{:?}", flags.shipping));
     results::sha256(
-        serde_json::json!([submission.spec, program, submission.user, inputs, choices])
+        serde_json::json!([submission.spec, program, submission.user, inputs, Script::of(inputs), choices])
             .to_string()
             .as_bytes(),
     )
@@ -225,7 +234,8 @@ fn resume(
     if is_active {
         let directory = results.directory.display();
         bail!(CommandError::Conflict(format!(
-            "job {id} still uses `{directory}`; choose another --name, or run `mesos stop {id}`"
+            "job {id} still uses `{directory}`, and may have other flags, variables or code. Follow it with `mesos wait {id}`, cancel it with \
+             `mesos stop {id}`, or choose another --name"
         )));
     }
     Follower::new(queue, &view.job, Some(results)).collect()?;
@@ -279,7 +289,13 @@ fn submit(
     let receipt = unanswered.unwrap_or_else(|| Receipt { script, ..Receipt::new() });
     // The unanswered submission may have created the job, with the directory of that time.
     let shipped_at = if receipt.request == request { receipt.shipped_at } else { shipped_at };
-    let receipt = Receipt { request, shipped_at, outputs: flags.shipping.outputs.clone(), ..receipt };
+    let receipt = Receipt {
+        request,
+        shipped_at,
+        outputs: flags.shipping.outputs.clone(),
+        after: flags.after.clone(),
+        ..receipt
+    };
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
     if !flags.detach {

@@ -113,6 +113,9 @@ pub(super) struct Receipt {
     /// The paths of `--output`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) outputs: Vec<String>,
+    /// The words of `--after`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) after: Vec<String>,
     /// The script as it was for the oldest of the results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) script: Option<Script>,

@@ -15,6 +15,7 @@ use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::deliveries::Deliveries;
 use crate::commands::submit::results::{ChangeTime, Receipt, local_directory, results_directory};
+use crate::commands::submit::stages::{self, Stage};
 use crate::error::CommandError;
 
 /// The most files in [`InheritedShipment::rivals`], which the queue stores with the job.
@@ -83,11 +84,10 @@ impl Inherited {
             inherited.outputs.extend(shipment.outputs.iter().cloned());
         }
         // A job whose results are all here is no dependency in `spec`, and the queue may have forgotten it.
-        for results in names.iter().map(|name| results_directory(name)) {
-            let Some(receipt) = Receipt::read(&results)? else { continue };
+        for Stage { name, receipt, .. } in stages::lineage(names)? {
             inherited.outputs.extend(receipt.outputs);
             if let Some(id) = receipt.id.filter(|id| !lineages.contains_key(id)) {
-                fetched.load(id, &results)?;
+                fetched.load(id, &results_directory(&name))?;
             }
         }
         let mut n_rivals = 0;

@@ -1,0 +1,88 @@
+//! The stages of a pipeline, as their results directories record them.
+//!
+//! The queue forgets jobs, and the masters discard the files of a job once they are fetched. From then on, a later stage gets those outputs
+//! from the submitter's directory. So `--after` is refused unless the directory is as the stages before it have left it.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+
+use anyhow::bail;
+use mesos_batch_shipping::Outputs;
+
+use super::deliveries::delivered_paths;
+use super::results::{Receipt, results_directory};
+use crate::error::CommandError;
+
+/// A job that was submitted from this directory.
+pub(super) struct Stage {
+    pub(super) name: String,
+    pub(super) receipt: Receipt,
+    /// The outputs of the stages between this one and the new job, which may have deleted its files.
+    later_outputs: Vec<String>,
+}
+
+/// Returns the stages that the words of `--after` name, and all stages before those.
+pub(super) fn lineage(words: &[String]) -> anyhow::Result<Vec<Stage>> {
+    let (mut stages, mut seen) = (Vec::<Stage>::new(), BTreeSet::new());
+    let mut pending = VecDeque::from_iter(words.iter().cloned());
+    while let Some(name) = pending.pop_front() {
+        let is_new = seen.insert(name.clone());
+        let Some(receipt) = Receipt::read(&results_directory(&name))?.filter(|_| is_new) else { continue };
+        pending.extend(receipt.after.iter().cloned());
+        stages.push(Stage { name, receipt, later_outputs: Vec::new() });
+    }
+    stages.sort_by_key(|it| std::cmp::Reverse(it.receipt.submitted_at));
+    let mut outputs = Vec::new();
+    for stage in &mut stages {
+        stage.later_outputs.clone_from(&outputs);
+        outputs.extend(stage.receipt.outputs.iter().cloned());
+    }
+    Ok(stages)
+}
+
+/// Fails if the job `name` with these words of `--after` would start with outdated or missing outputs.
+pub(super) fn check(name: &str, words: &[String]) -> anyhow::Result<()> {
+    let stages = lineage(words)?;
+    for stage in stages.iter().filter(|it| it.name != name) {
+        if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete()?) {
+            bail!(CommandError::Conflict(why));
+        }
+    }
+    Ok(())
+}
+
+impl Stage {
+    fn why_stale(&self, all: &[Stage]) -> anyhow::Result<Option<String>> {
+        let Stage { name, receipt, .. } = self;
+        let inputs = all.iter().filter(|it| receipt.after.contains(&it.name));
+        for newer in inputs.filter(|it| it.receipt.submitted_at > receipt.submitted_at) {
+            // Stages may run in a loop, and then one is always older than its input.
+            if !lineage(&newer.receipt.after)?.iter().any(|it| it.name == *name) {
+                return Ok(Some(format!(
+                    "the results of `{name}` are older than `{}`, which it depends on; remove {name}.results, and submit it again",
+                    newer.name
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    fn why_incomplete(&self) -> anyhow::Result<Option<String>> {
+        let (Stage { name, receipt, .. }, replaced) = (self, Outputs::new(self.later_outputs.clone()));
+        if let Some(why) = &receipt.incomplete {
+            return Ok(Some(format!(
+                "the outputs of `{name}` are not in place: {why}. Submit it again, or omit --after to use the directory as it is"
+            )));
+        }
+        let results = results_directory(name);
+        let is_missing =
+            |path: &&String| Path::new(path).symlink_metadata().is_err() && !replaced.covers(Path::new(path));
+        let delivered = if receipt.is_collected { delivered_paths(&results)? } else { BTreeSet::new() };
+        Ok(delivered.iter().find(is_missing).map(|path| {
+            format!(
+                "`{path}`, an output of `{name}`, is no longer here. Copy it back from {}, or omit --after to use the directory as it is",
+                results.display()
+            )
+        }))
+    }
+}
