@@ -25,7 +25,7 @@ impl ManagedService {
     /// Returns the specs that are the target or still run, newest first.
     pub(crate) fn live_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         let running = self.instances.values().filter(|it| !it.is_waiting()).map(|it| it.version);
-        let versions: BTreeSet<_> = running.chain([self.target]).collect();
+        let versions: BTreeSet<_> = running.chain([self.status.target]).collect();
         versions.into_iter().rev().filter_map(|version| self.versions.get(&version)).map(|it| &**it)
     }
 
@@ -46,11 +46,12 @@ impl Services {
 
     /// Returns the subnet that contains all assigned addresses.
     pub(crate) fn subnet(&self) -> Subnet {
-        self.addressed().find_map(|(_, it)| it.virtual_ip).map_or(self.settings.subnet, |it| it.subnet)
+        self.addressed().find_map(|(_, it)| it.status.virtual_ip).map_or(self.settings.subnet, |it| it.subnet)
     }
 
     pub(super) fn used_addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
-        let members = self.addressed().filter_map(|(_, it)| Some((it.virtual_ip?.address, &it.instances)));
+        let members =
+            self.addressed().filter_map(|(_, it)| Some((it.status.virtual_ip?.address, &it.instances)));
         members.flat_map(|(own, instances)| instances.values().filter_map(|it| it.overlay_ip).chain([own]))
     }
 
@@ -60,7 +61,9 @@ impl Services {
         let changed: BTreeSet<_> = owners.chain(&self.dirty.services).cloned().collect();
         self.changed.extend(changed.iter().cloned());
         let services = self.dirty.services.iter().filter(|id| {
-            self.all.get(*id).is_some_and(|it| it.virtual_ip.is_none() && is_in_stack(it.latest_spec()))
+            self.all
+                .get(*id)
+                .is_some_and(|it| it.status.virtual_ip.is_none() && is_in_stack(it.latest_spec()))
         });
         let instances = self.dirty.instances.iter().filter_map(|id| {
             let (owner, instance) = self.instance(id)?;
@@ -83,7 +86,7 @@ impl Services {
             (self.last_address, self.dirty.last_address) = (Some(address), true);
             match instance {
                 Some(id) => _ = managed.instances.entry(id).and_modify(|it| it.overlay_ip = Some(address)),
-                None => managed.virtual_ip = Some(VirtualIp { address, subnet }),
+                None => managed.status.virtual_ip = Some(VirtualIp { address, subnet }),
             }
         }
     }
@@ -101,7 +104,7 @@ impl Services {
             right.is_some_and(|it| std::mem::replace(address, it) != it)
         };
         for (id, managed) in &mut self.all {
-            if managed.virtual_ip.as_mut().is_some_and(|it| correct(id.as_str(), &mut it.address)) {
+            if managed.status.virtual_ip.as_mut().is_some_and(|it| correct(id.as_str(), &mut it.address)) {
                 self.dirty.services.insert(id.clone());
             }
             for (id, instance) in &mut managed.instances {
@@ -169,7 +172,7 @@ impl Services {
                 }
             }
             if is_in_stack(service) {
-                let old = self.all.get(id).filter(|it| it.virtual_ip.is_some());
+                let old = self.all.get(id).filter(|it| it.status.virtual_ip.is_some());
                 n_needed += (1 + service.instances)
                     .saturating_sub(old.map_or(0, |it| 1 + it.latest_spec().instances));
             }

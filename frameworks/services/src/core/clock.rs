@@ -24,7 +24,7 @@ impl Services {
                     delay.until = Timestamp::default();
                 }
             }
-            managed.rollout.progress.iter_mut().for_each(|it| step.apply(&mut it.at));
+            managed.status.rollout.progress.iter_mut().for_each(|it| step.apply(&mut it.at));
             managed.queue.since.iter_mut().for_each(|since| step.apply(since));
             for instance in managed.instances.values_mut() {
                 instance.stop_at.iter_mut().chain(&mut instance.ready_since).for_each(|at| step.apply(at));

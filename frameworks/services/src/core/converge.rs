@@ -49,17 +49,17 @@ impl Instance {
 impl ManagedService {
     /// Counts the instances by their template. Drains and maintenance are ignored: no revision waits for them.
     pub(crate) fn counts(&self) -> Counts {
-        self.count(&|it| self.classify(it, it.template_id != self.template_id))
+        self.count(&|it| self.classify(it, it.template_id != self.status.template_id))
     }
 
     /// Returns whether exactly the target number of instances is up to date and stable. A scheduled run does not count.
     pub(crate) fn is_settled(&self) -> bool {
-        if self.schedule.is_some() {
+        if self.status.schedule.is_some() {
             return self.has_active_run() || self.instances.is_empty();
         }
         let counts = self.counts();
-        let has_exact_count = counts.are_done(self.wanted) && counts.new == self.wanted;
-        let has_yet_to_complete = self.is_once() && self.wanted > 0;
+        let has_exact_count = counts.are_done(self.status.wanted) && counts.new == self.status.wanted;
+        let has_yet_to_complete = self.is_once() && self.status.wanted > 0;
         has_exact_count && !has_yet_to_complete && !self.has_given_up()
     }
 
@@ -67,7 +67,7 @@ impl ManagedService {
     pub(super) fn launchable_versions(&self, now: Timestamp) -> impl Iterator<Item = Timestamp> + use<> {
         let restores = self.to_restore > 0 && self.restore_delay.until <= now;
         let launches = self.to_launch > self.to_restore && self.delay.until <= now;
-        self.last_healthy().filter(|_| restores).into_iter().chain(launches.then_some(self.target))
+        self.last_healthy().filter(|_| restores).into_iter().chain(launches.then_some(self.status.target))
     }
 
     /// Returns the version that fills gaps during an upgrade. It must fit the offers and volumes of the new version.
@@ -119,7 +119,7 @@ impl ManagedService {
 
     /// The capacity that remains once the planned stops are complete.
     fn n_staying(&self) -> usize {
-        self.n_instances(|it| it.is_staying() && it.is_running() && it.is_proven(self.template_id))
+        self.n_instances(|it| it.is_staying() && it.is_running() && it.is_proven(self.status.template_id))
     }
 
     fn limits(&self, wanted: usize) -> Limits {
@@ -130,7 +130,7 @@ impl ManagedService {
 
     /// The runs of a migration must not overlap, nor by default the runs of a schedule.
     fn strategy(&self) -> Capacity {
-        match self.is_once() || (self.schedule.is_some() && self.target_spec().needs_lease()) {
+        match self.is_once() || (self.status.schedule.is_some() && self.target_spec().needs_lease()) {
             true => Capacity::STOP_FIRST,
             false => self.target_spec().capacity(),
         }
@@ -180,32 +180,34 @@ impl ManagedService {
 
     /// Replaces the outdated instances. Capacity that is lost meanwhile is restored with the last healthy version.
     fn upgrade(&self) -> Actions {
-        let limits = self.limits(self.wanted);
+        let limits = self.limits(self.status.wanted);
         let template_id =
             self.restorable_version().and_then(|version| self.template_ids.get(&version).copied());
-        let class_of =
-            |it: &Instance| match self.classify(it, it.template_id != self.template_id || it.is_evicted) {
-                Some(Class::OldUnhealthy) if Some(it.template_id) == template_id && it.is_staying() => {
-                    Some(Class::Restoring)
-                }
-                class => class,
-            };
+        let class_of = |it: &Instance| match self
+            .classify(it, it.template_id != self.status.template_id || it.is_evicted)
+        {
+            Some(Class::OldUnhealthy) if Some(it.template_id) == template_id && it.is_staying() => {
+                Some(Class::Restoring)
+            }
+            class => class,
+        };
         let counts = self.count(&class_of);
         let lost = template_id
-            .map_or(0, |_| self.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
+            .map_or(0, |_| self.status.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
         let room = if self.target_spec().template.has_persistent_volumes() {
             // An old version must not get data that the new version has written.
             self.n_instances(|it| {
-                it.is_waiting() && it.spare_since.is_none() && it.template_id != self.template_id
+                it.is_waiting() && it.spare_since.is_none() && it.template_id != self.status.template_id
             })
         } else if limits.has_volumes {
-            self.wanted.saturating_sub(counts.all())
+            self.status.wanted.saturating_sub(counts.all())
         } else {
             limits.room(counts) + self.n_instances(|it| it.is_evicted && it.is_active())
         };
         // If the upgrade also scales up, the old version cannot reach `keep`, but its instances must still be able to move.
-        let may_leave =
-            template_id.is_some() && self.capacity < limits.keep && self.n_staying() >= self.capacity.max(1);
+        let may_leave = template_id.is_some()
+            && self.status.capacity < limits.keep
+            && self.n_staying() >= self.status.capacity.max(1);
         let mut actions = self.step(limits, lost.saturating_sub(counts.restoring).min(room), &class_of);
         let unneeded = counts.restoring.saturating_sub(lost);
         actions.stop.extend(self.select(unneeded, |it| class_of(it) == Some(Class::Restoring)));
@@ -217,20 +219,22 @@ impl ManagedService {
         if self.is_being_deleted {
             return Actions::default();
         }
-        let is_current = |it: &Instance| it.template_id == self.template_id;
+        let is_current = |it: &Instance| it.template_id == self.status.template_id;
         let n_restores = |old: &Actions| self.restorable_version().map_or(0, |_| old.launch);
         match self.hold() {
             Some(Hold::Canaries(n)) => {
                 let healthy = self.last_healthy().and_then(|version| self.versions.get(&version));
                 // The service may have been scaled up since it was last healthy.
-                let n_kept = self.placed_instances().filter(|it| !is_current(it)).count().min(self.wanted);
-                let n_old = healthy.map_or(self.wanted, |it| it.instances).max(n_kept);
+                let n_kept =
+                    self.placed_instances().filter(|it| !is_current(it)).count().min(self.status.wanted);
+                let n_old = healthy.map_or(self.status.wanted, |it| it.instances).max(n_kept);
                 let (old, new) = (self.maintain(n_old, |it| !is_current(it)), self.maintain(n, is_current));
                 Actions { restore: n_restores(&old), stop: [old.stop, new.stop].concat(), launch: new.launch }
             }
             Some(Hold::Halted(Halt::Frozen)) => {
                 let serves = |it: &Instance| !is_current(it) && it.is_staying() && it.is_running();
-                let surplus = self.select(self.n_instances(serves).saturating_sub(self.wanted), serves);
+                let surplus =
+                    self.select(self.n_instances(serves).saturating_sub(self.status.wanted), serves);
                 let mut actions = self.upgrade();
                 actions.stop.retain(|id| !self.instances.get(id).is_some_and(serves));
                 actions.stop.extend(surplus);
@@ -246,15 +250,16 @@ impl ManagedService {
                 };
                 // If there are too many instances, as after canaries, those of the unfinished version stop first.
                 let serves = |it: &Instance| !has_failed(it) && it.is_staying() && it.is_healthy();
-                let n_surplus = self.n_instances(serves).saturating_sub(self.wanted);
+                let n_surplus = self.n_instances(serves).saturating_sub(self.status.wanted);
                 let surplus =
                     self.select(n_surplus, |it| serves(it) && is_current(it) && it.volumes.is_empty());
-                let kept = self.maintain(self.wanted, |it| !has_failed(it) && !surplus.contains(&it.id));
+                let kept =
+                    self.maintain(self.status.wanted, |it| !has_failed(it) && !surplus.contains(&it.id));
                 let failed = self.select(usize::MAX, has_failed);
                 Actions { restore: n_restores(&kept), stop: [kept.stop, failed, surplus].concat(), launch: 0 }
             }
             None if self.fallback_version().is_none() && self.instances.values().all(is_current) => {
-                self.maintain(self.wanted, |_| true)
+                self.maintain(self.status.wanted, |_| true)
             }
             None => self.upgrade(),
         }
@@ -268,8 +273,9 @@ impl ManagedService {
 
     /// Returns for how many seconds the service has been waiting for nothing but a suitable offer.
     fn secs_without_room(&self, now: Timestamp) -> u64 {
-        let is_changing =
-            |it: &Instance| it.is_being_killed() || (it.is_active() && !it.is_proven(self.template_id));
+        let is_changing = |it: &Instance| {
+            it.is_being_killed() || (it.is_active() && !it.is_proven(self.status.template_id))
+        };
         let Some(since) = self.queue.since else { return 0 };
         if self.to_launch == 0 || self.instances.values().any(is_changing) {
             return 0;
@@ -280,13 +286,16 @@ impl ManagedService {
     /// Selects one outdated instance whose fixed host port is all that the new version lacks. The capacity drops by
     /// at most this one instance.
     fn port_blocker(&self) -> Option<String> {
-        if self.hold().is_some() || self.to_restore > 0 || self.n_staying() < self.limits(self.wanted).keep {
+        if self.hold().is_some()
+            || self.to_restore > 0
+            || self.n_staying() < self.limits(self.status.wanted).keep
+        {
             return None;
         }
         let fixed: Vec<_> =
             self.target_spec().template.network.ports.iter().filter_map(|port| port.host_port()).collect();
         let blocks = |it: &Instance| {
-            it.template_id != self.template_id
+            it.template_id != self.status.template_id
                 && it.task.iter().flat_map(|task| &task.ports).any(|port| fixed.contains(port))
                 && self
                     .queue
@@ -368,13 +377,14 @@ impl Services {
             it.is_stable && it.is_running() && !is_leaving
         });
         if !is_upgrading {
-            managed.capacity = n_stable;
+            managed.status.capacity = n_stable;
             return;
         }
         // A place that the upgrade has taken is not the old version's again, even after a scale-up.
-        let capacity = managed.capacity.max(n_stable).min(managed.limits(managed.wanted).restorable());
-        if managed.capacity != capacity {
-            managed.capacity = capacity;
+        let capacity =
+            managed.status.capacity.max(n_stable).min(managed.limits(managed.status.wanted).restorable());
+        if managed.status.capacity != capacity {
+            managed.status.capacity = capacity;
             self.dirty.services.insert(id.clone());
         }
     }
@@ -387,7 +397,7 @@ impl Services {
             && let Some(instance) = managed.port_blocker()
         {
             // The old version must not take the port back.
-            managed.capacity = managed.n_staying().saturating_sub(1);
+            managed.status.capacity = managed.n_staying().saturating_sub(1);
             self.dirty.services.insert(id.clone());
             return vec![instance];
         }
@@ -408,7 +418,7 @@ impl Services {
     fn schedule_wakeup(&mut self, id: &PathId, now: Timestamp) {
         let Some(managed) = self.all.get(id) else { return };
         let needs_replacement =
-            |it: &Instance| it.is_active() && (it.is_evicted || it.template_id != managed.template_id);
+            |it: &Instance| it.is_active() && (it.is_evicted || it.template_id != managed.status.template_id);
         let may_give_way = managed.to_launch > 0 && managed.instances.values().any(needs_replacement);
         let times = [managed.next_transition(), may_give_way.then(|| now.after_secs(1))];
         self.wakeups.extend(times.into_iter().flatten().min().map(|at| (id.clone(), at)));

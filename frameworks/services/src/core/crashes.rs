@@ -57,7 +57,7 @@ impl ManagedService {
         now: Timestamp,
     ) {
         let Some(instance) =
-            self.instances.get(instance_of(task_id)).filter(|it| it.template_id == self.template_id)
+            self.instances.get(instance_of(task_id)).filter(|it| it.template_id == self.status.template_id)
         else {
             return;
         };
@@ -65,7 +65,7 @@ impl ManagedService {
         let series = self
             .crashes
             .as_ref()
-            .filter(|it| it.template_id == self.template_id && uptime_secs < SERIES_SECS);
+            .filter(|it| it.template_id == self.status.template_id && uptime_secs < SERIES_SECS);
         let check = instance.task.as_ref().and_then(|task| task.failing_checks.values().next_back());
         // Instances that crash together count once.
         let n_new = u32::from(series.is_none_or(|it| instance.staged_at >= it.at));
@@ -77,14 +77,14 @@ impl ManagedService {
             kind,
             at: series.map(|it| it.at).filter(|at| instance.staged_at < *at).unwrap_or(now),
             uptime_secs,
-            template_id: self.template_id,
+            template_id: self.status.template_id,
             has_recovered: false,
         });
     }
 
     /// The crashes of the current spec, unless the service has recovered.
     pub(super) fn ongoing_crashes(&self) -> Option<&Crashes> {
-        self.crashes.as_ref().filter(|it| !it.has_recovered && it.template_id == self.template_id)
+        self.crashes.as_ref().filter(|it| !it.has_recovered && it.template_id == self.status.template_id)
     }
 
     /// Marks the service as recovered once all wanted instances are healthy and have stayed up.
@@ -93,12 +93,13 @@ impl ManagedService {
         let needed = STABLE_SECS
             + if crashes.is_loop() && crashes.kind != CrashKind::Unhealthy { crashes.uptime_secs } else { 0 };
         // A change that fails must still be able to name the crash.
-        let is_changing = self.rollout.progress.is_some();
+        let is_changing = self.status.rollout.progress.is_some();
         let current = self
             .instances
             .values()
-            .filter(|it| it.template_id == self.template_id && (it.is_stable || !is_changing));
+            .filter(|it| it.template_id == self.status.template_id && (it.is_stable || !is_changing));
         crashes.has_recovered =
-            current.filter(|it| it.is_healthy() && uptime_secs(it, now) >= needed).count() >= self.wanted;
+            current.filter(|it| it.is_healthy() && uptime_secs(it, now) >= needed).count()
+                >= self.status.wanted;
     }
 }

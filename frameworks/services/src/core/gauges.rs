@@ -17,7 +17,7 @@ impl Services {
             let up = || managed.instances.values().filter(|it| self.is_up(it));
             let requests = || managed.placed_instances().map(|it| &managed.spec_of(it).template.resources);
             let values = [
-                ("instances_wanted", managed.wanted as f64),
+                ("instances_wanted", managed.status.wanted as f64),
                 ("instances_running", up().count() as f64),
                 ("instances_healthy", up().filter(|it| it.is_healthy()).count() as f64),
                 ("failures", managed.n_failures as f64),

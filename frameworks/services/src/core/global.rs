@@ -47,7 +47,8 @@ impl ManagedService {
         self.coverage.0.retain(|agent, it| it.n_silent_ticks < SILENT_TICKS_MAX && !is_vacating(agent));
         let eligible = self.coverage.0.iter().filter(|(_, it)| !it.is_excluded).map(|(agent, _)| agent);
         // New constraints remove no instance until they have proven to match some agent.
-        let is_proven = self.placed_instances().any(|it| it.template_id == self.template_id && it.is_stable);
+        let is_proven =
+            self.placed_instances().any(|it| it.template_id == self.status.template_id && it.is_stable);
         let kept = self.placed_instances().filter(|it| match it.phase {
             Phase::Unreachable(_) => true,
             _ => !is_proven && it.is_active() && !it.is_evicted,
@@ -61,7 +62,7 @@ impl ManagedService {
         let mut here = self.instances.values().filter(|it| it.agent_id == agent);
         let suffices = |it: &Instance| {
             it.template_id == template_id
-                || (template_id != self.template_id && it.is_proven(self.template_id))
+                || (template_id != self.status.template_id && it.is_proven(self.status.template_id))
         };
         here.any(|it| (suffices(it) && !it.is_being_killed()) || !it.volumes.is_empty())
     }

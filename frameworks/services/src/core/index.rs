@@ -48,7 +48,7 @@ impl Index {
         }
         let has_address =
             |it: &ServiceSpec| it.template.network.stack || !it.template.network.published_ports().is_empty();
-        if managed.virtual_ip.is_some() || managed.versions.values().any(|it| has_address(it)) {
+        if managed.status.virtual_ip.is_some() || managed.versions.values().any(|it| has_address(it)) {
             self.addressed.insert(id.clone());
         }
     }

@@ -52,6 +52,9 @@ pub(crate) struct Instance {
     /// Whether the volumes are destroyed when the instance terminates.
     #[serde(default)]
     pub(crate) is_wiped: bool,
+    /// Whether the agent with its volumes was marked gone. It waits until they return, or are abandoned.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_lost: bool,
     /// When a scale-down made the instance a spare. Its volumes are kept, and reused only on scale-up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) spare_since: Option<Timestamp>,

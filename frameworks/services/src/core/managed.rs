@@ -26,15 +26,6 @@ pub(crate) struct ManagedService {
     /// The latest spec as the client wrote it, if its image has added to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unpinned: Option<Arc<ServiceSpec>>,
-    /// Whether the service has moved to any of its specs. Until then it wants no instances.
-    pub(super) is_started: bool,
-    /// The version that instances currently converge to. It lags behind the latest until the service may move.
-    pub(crate) target: Timestamp,
-    /// The current target instance count.
-    pub(crate) wanted: usize,
-    /// The template that instances must have; all others are replaced. It is identified by the version
-    /// that introduced it, or by the version of a restart.
-    pub(crate) template_id: Timestamp,
     /// The template of each version.
     pub(super) template_ids: BTreeMap<Timestamp, Timestamp>,
     /// The first version, which may no longer be kept.
@@ -44,23 +35,7 @@ pub(crate) struct ManagedService {
     /// Set when the service is deleted, while its instances are being killed.
     #[serde(default)]
     pub(crate) is_being_deleted: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) data_loss: Option<DataLoss>,
-    #[serde(default)]
-    pub(super) rollout: Rollout,
-    /// The number of stable instances. It does not drop when instances die during an upgrade, so that they are restored.
-    #[serde(default)]
-    pub(super) capacity: usize,
-    /// Assigned when the service joins a stack.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) virtual_ip: Option<super::addresses::VirtualIp>,
-    /// The instance count that the target version asks for, if `wanted` is derived from it: see `restart`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) requested: Option<usize>,
-    #[serde(default, skip_serializing_if = "Exits::is_empty")]
-    pub(super) exits: Exits,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) schedule: Option<ScheduleStatus>,
+    pub(crate) status: Status,
     #[serde(skip)]
     pub(super) coverage: Coverage,
     #[serde(skip)]
@@ -90,6 +65,38 @@ pub(crate) struct ManagedService {
     pub(super) restore_delay: LaunchBackoff,
     #[serde(skip)]
     pub(crate) queue: OfferStats,
+}
+
+/// How far a service has got with its specs. Clients change the specs, and the scheduler changes this.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Status {
+    /// Whether the service has moved to any of its specs. Until then it wants no instances.
+    pub(super) is_started: bool,
+    /// The version that instances currently converge to. It lags behind the latest until the service may move.
+    pub(crate) target: Timestamp,
+    /// The current target instance count.
+    pub(crate) wanted: usize,
+    /// The template that instances must have; all others are replaced. It is identified by the version
+    /// that introduced it, or by the version of a restart.
+    pub(crate) template_id: Timestamp,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data_loss: Option<DataLoss>,
+    #[serde(default)]
+    pub(super) rollout: Rollout,
+    /// The number of stable instances. It does not drop when instances die during an upgrade, so that they are restored.
+    #[serde(default)]
+    pub(super) capacity: usize,
+    /// Assigned when the service joins a stack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) virtual_ip: Option<super::addresses::VirtualIp>,
+    /// The instance count that the target version asks for, if `wanted` is derived from it: see `restart`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) requested: Option<usize>,
+    #[serde(default, skip_serializing_if = "Exits::is_empty")]
+    pub(super) exits: Exits,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) schedule: Option<ScheduleStatus>,
 }
 
 /// The launch backoff after failures.
@@ -134,23 +141,13 @@ impl ManagedService {
             stack,
             versions: [(version, spec.effective(id))].into(),
             unpinned: None,
-            is_started: false,
-            target: version,
-            wanted: 0,
-            template_id: spec.template_id,
             template_ids: [(version, spec.template_id)].into(),
             created: version,
             changed_at: version,
             is_being_deleted: false,
-            data_loss: None,
-            virtual_ip: None,
-            requested: None,
-            exits: Exits::default(),
-            schedule: None,
             coverage: Coverage::default(),
             search: None,
             drained_agents: BTreeSet::new(),
-            rollout: Rollout::default(),
             instances: BTreeMap::new(),
             delay: LaunchBackoff::default(),
             last_failure: None,
@@ -159,13 +156,13 @@ impl ManagedService {
             to_launch: 0,
             to_restore: 0,
             restore_delay: LaunchBackoff::default(),
-            capacity: 0,
             queue: OfferStats::default(),
+            status: Status { target: version, template_id: spec.template_id, ..Status::default() },
         }
     }
 
     pub(crate) fn latest(&self) -> Timestamp {
-        self.versions.last_key_value().map_or(self.target, |(version, _)| *version)
+        self.versions.last_key_value().map_or(self.status.target, |(version, _)| *version)
     }
 
     /// Returns the latest spec, as the client wrote it.
@@ -180,7 +177,7 @@ impl ManagedService {
 
     /// Returns the spec that instances currently converge to.
     pub(crate) fn target_spec(&self) -> &Arc<ServiceSpec> {
-        self.versions.get(&self.target).unwrap_or_else(|| self.latest_spec())
+        self.versions.get(&self.status.target).unwrap_or_else(|| self.latest_spec())
     }
 
     /// Returns the spec that `instance` was launched with.
@@ -195,7 +192,7 @@ impl ManagedService {
 
     /// Returns the template of the latest version.
     pub(crate) fn latest_template_id(&self) -> Timestamp {
-        self.template_ids.get(&self.latest()).copied().unwrap_or(self.template_id)
+        self.template_ids.get(&self.latest()).copied().unwrap_or(self.status.template_id)
     }
 
     /// Sets the latest spec, and forgets the versions that are no longer in use.
@@ -204,7 +201,8 @@ impl ManagedService {
         self.versions.insert(version, spec.effective(id));
         self.unpinned = spec.image.as_ref().map(|_| spec.written.clone());
         let launched = self.instances.values().map(|it| it.version);
-        let used: BTreeSet<_> = launched.chain([version, self.target]).chain(self.last_healthy()).collect();
+        let used: BTreeSet<_> =
+            launched.chain([version, self.status.target]).chain(self.last_healthy()).collect();
         self.versions.retain(|version, _| used.contains(version));
         self.template_ids.retain(|version, _| used.contains(version));
     }
@@ -221,7 +219,7 @@ impl ManagedService {
         let [initial_ms, max_ms] =
             [backoff.initial_seconds, backoff.max_seconds].map(|it| it.saturating_mul(1000));
         let is_outdated =
-            self.instances.get(instance_id).is_some_and(|it| it.template_id != self.template_id);
+            self.instances.get(instance_id).is_some_and(|it| it.template_id != self.status.template_id);
         let has_policy = self.target_spec().update.rollout.is_some();
         let delay = if is_outdated { &mut self.restore_delay } else { &mut self.delay };
         // If each of 20 instances counted, the third attempt and the rollback would take minutes.

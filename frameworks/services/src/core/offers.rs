@@ -70,13 +70,14 @@ pub(super) fn fit(
     now: Timestamp,
     uuid: &mut impl FnMut() -> Uuid,
 ) -> Result<(Instance, InstanceResources), Mismatch> {
-    let is_restore = version != managed.target;
+    let is_restore = version != managed.status.target;
     let (service, template_id) = managed.launched_as(version);
     if !is_for_role(offer, &service) {
         return Err(Mismatch::UnfulfilledRole);
     }
     let (agent, is_global) = (offer.agent_id.as_str(), managed.is_global());
-    if is_global && !is_restore && (managed.exits.includes(agent) || managed.coverage.excludes(agent)) {
+    if is_global && !is_restore && (managed.status.exits.includes(agent) || managed.coverage.excludes(agent))
+    {
         return Err(Mismatch::UnfulfilledConstraint);
     }
     let mut waiting = Vec::new();
@@ -87,7 +88,7 @@ pub(super) fn fit(
     }
     let n_waiting = waiting.len();
     if is_restore && matches!(managed.hold(), None | Some(Hold::Halted(Halt::Frozen))) {
-        waiting.retain(|it| it.template_id != managed.template_id);
+        waiting.retain(|it| it.template_id != managed.status.template_id);
     }
     // A failing version must not spread to the volumes of other instances.
     waiting.sort_by_key(|it| it.template_id != template_id);

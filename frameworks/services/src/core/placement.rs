@@ -111,8 +111,8 @@ impl ManagedService {
     /// Returns the spec and the template of the instances that start with `version`.
     pub(super) fn launched_as(&self, version: Timestamp) -> (Arc<ServiceSpec>, Timestamp) {
         let service = self.versions.get(&version).unwrap_or_else(|| self.target_spec());
-        let template_id = self.template_ids.get(&version).copied().filter(|_| version != self.target);
-        (service.clone(), template_id.unwrap_or(self.template_id))
+        let template_id = self.template_ids.get(&version).copied().filter(|_| version != self.status.target);
+        (service.clone(), template_id.unwrap_or(self.status.template_id))
     }
 
     /// Returns whether a launch may wait for a better agent. An instance with volumes has no choice.
@@ -262,7 +262,7 @@ impl Services {
         // Quotas matter only to a service that has a choice of agents.
         let has_choice = managed.may_wait() && !managed.is_global();
         let quotas = if has_choice { self.agents.quotas } else { Quotas::Absent };
-        let (is_restore, sequence) = (version != managed.target, managed.next_sequence());
+        let (is_restore, sequence) = (version != managed.status.target, managed.next_sequence());
         let mut n_missing =
             if is_restore { managed.to_restore } else { managed.to_launch - managed.to_restore };
         let (mut tried, mut has_launched, mut needs_offers) = (BTreeSet::new(), false, false);

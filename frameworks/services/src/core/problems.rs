@@ -94,7 +94,7 @@ impl Diagnosis<'_> {
     fn problem(&self, condition: Condition, summary: &str, cause: &str) -> WorkloadProblem {
         let (service, id) = (self.managed.target_spec(), self.id.to_string());
         let separator = if cause.is_empty() { "" } else { "; " };
-        let detail = format!("{} of {} up{separator}{cause}", self.n_up, self.managed.wanted);
+        let detail = format!("{} of {} up{separator}{cause}", self.n_up, self.managed.status.wanted);
         let user = service.template.process.user.clone();
         WorkloadProblem {
             user,
@@ -115,13 +115,13 @@ impl Diagnosis<'_> {
     }
 
     fn skipped_runs(&self) -> Option<WorkloadProblem> {
-        let n = self.managed.schedule.as_ref().map(|it| it.n_skipped).filter(|n| *n > 0)?;
+        let n = self.managed.status.schedule.as_ref().map(|it| it.n_skipped).filter(|n| *n > 0)?;
         Some(self.problem(Condition::Degraded, "overruns its schedule", &format!("runs skipped so far: {n}")))
     }
 
     fn crashes(&self) -> Option<WorkloadProblem> {
-        if let Some(fault) = &self.managed.exits.fault {
-            let summary = if self.managed.schedule.is_some() {
+        if let Some(fault) = &self.managed.status.exits.fault {
+            let summary = if self.managed.status.schedule.is_some() {
                 "failed in its last run"
             } else {
                 "has exited, and is not restarted"
@@ -188,16 +188,16 @@ impl Diagnosis<'_> {
     /// Reports volumes whose agent is gone, was drained, or was replaced by an agent that lacks them. Waiting does not help.
     fn unavailable_volumes(&self) -> Option<WorkloadProblem> {
         let managed = self.managed;
-        let loss = self.services.named_volumes.describe_loss(self.id, managed.target_spec());
-        if let Some(cause) = loss.filter(|_| managed.wanted > 0) {
+        let loss = self.services.describe_loss(self.id, managed.target_spec());
+        if let Some(cause) = loss.filter(|_| managed.status.wanted > 0) {
             return Some(self.problem(Condition::Waiting, "is waiting for its volumes", &cause));
         }
         let is_down = |it: &Instance| !it.is_active() || it.is_evicted;
         let named = self.services.named_volumes.of(self.id, managed.target_spec());
-        let needs_named = managed.wanted > 0 && managed.instances.values().all(is_down);
+        let needs_named = managed.status.wanted > 0 && managed.instances.values().all(is_down);
         let named = named.into_iter().filter(|_| needs_named).map(|it| (&it.agent_id, &it.host));
         let resident = managed.instances.values().filter(|it| {
-            managed.wanted > 0 && !it.volumes.is_empty() && it.spare_since.is_none() && is_down(it)
+            managed.status.wanted > 0 && !it.volumes.is_empty() && it.spare_since.is_none() && is_down(it)
         });
         named.chain(resident.map(|it| (&it.agent_id, &it.host))).find_map(|(agent, host)| {
             if self.services.agents.is_replaced(agent, host) {
@@ -210,7 +210,7 @@ impl Diagnosis<'_> {
             // An offer shows that the agent was reactivated.
             (managed.drained_agents.contains(agent) && !managed.queue.rejected.contains_key(agent)).then(|| {
                 let cause = format!("its volumes are on {host}, so it waits until that agent is reactivated");
-                let summary = if self.n_up < managed.wanted { "is stopped by a drain" } else { "is being stopped by a drain" };
+                let summary = if self.n_up < managed.status.wanted { "is stopped by a drain" } else { "is being stopped by a drain" };
                 self.problem(Condition::Waiting, summary, &cause)
             })
         })
@@ -372,11 +372,11 @@ impl Diagnosis<'_> {
     }
 
     fn deployment(&self) -> Option<WorkloadProblem> {
-        let is_down = self.n_up == 0 && self.managed.wanted > 0 && !self.managed.is_being_deleted;
+        let is_down = self.n_up == 0 && self.managed.status.wanted > 0 && !self.managed.is_being_deleted;
         (self.managed.is_being_deleted || !self.managed.has_moved() || !self.managed.is_settled()).then(
             || WorkloadProblem {
                 grace_secs: if is_down { LAUNCH_GRACE_SECS } else { DEPLOYMENT_GRACE_SECS },
-                progress: self.managed.target.0 + self.managed.counts().new as u64,
+                progress: self.managed.status.target.0 + self.managed.counts().new as u64,
                 ..self.problem(
                     Condition::DeploymentStuck,
                     "has not finished its deployment",
@@ -387,7 +387,7 @@ impl Diagnosis<'_> {
     }
 
     fn degraded(&self) -> Option<WorkloadProblem> {
-        (self.n_up < self.managed.wanted).then(|| WorkloadProblem {
+        (self.n_up < self.managed.status.wanted).then(|| WorkloadProblem {
             grace_secs: LAUNCH_GRACE_SECS,
             ..self.problem(Condition::Degraded, "has too few instances", &self.pending_step())
         })
@@ -411,6 +411,7 @@ impl Diagnosis<'_> {
     fn data_loss(&self) -> Option<WorkloadProblem> {
         let loss = self
             .managed
+            .status
             .data_loss
             .as_ref()
             .filter(|it| self.now.0.abs_diff(it.at.0) / 1000 < DATA_LOSS_SECS)?;

@@ -51,7 +51,7 @@ impl ManagedService {
 
     fn min_healthy_secs(&self) -> f64 {
         let is_first = self.last_healthy().is_none()
-            && self.instances.values().all(|it| it.template_id == self.template_id && !it.is_evicted);
+            && self.instances.values().all(|it| it.template_id == self.status.template_id && !it.is_evicted);
         match (self.target_spec().update.rollout, is_first) {
             (Some(policy), _) => policy.min_healthy_seconds,
             (None, false) => UNSUPERVISED_MIN_HEALTHY_SECS,
@@ -86,7 +86,7 @@ impl Services {
     /// Updates which instances of a service are stable and published.
     pub(super) fn update_publication(&mut self, id: &PathId, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let (min_healthy, template_id) = (managed.min_healthy_secs(), managed.template_id);
+        let (min_healthy, template_id) = (managed.min_healthy_secs(), managed.status.template_id);
         let readiness: Vec<_> = managed.instances.values().map(|it| managed.is_ready(it)).collect();
         let (mut has_reachable, mut has_proven) = (false, false);
         for (instance, &is_ready) in managed.instances.values_mut().zip(&readiness) {

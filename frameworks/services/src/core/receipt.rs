@@ -81,7 +81,7 @@ impl Services {
                 image: self.stack_of(id).and_then(|it| it.spec_at(id, instance.version)?.image.clone()),
                 ports: instance.task.iter().flat_map(|it| &it.ports).copied().collect(),
                 overlay_ip: instance.overlay_ip,
-                virtual_ip: self.all.get(id).and_then(|it| it.virtual_ip).map(|it| it.address),
+                virtual_ip: self.all.get(id).and_then(|it| it.status.virtual_ip).map(|it| it.address),
             };
             let labels = &mut task.labels.get_or_insert_default().labels;
             labels.retain(|it| it.key != LABEL);

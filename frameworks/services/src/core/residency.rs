@@ -1,5 +1,5 @@
 //! Ties instances with persistent volumes to their data instead of an agent ID: follows the volumes to a new
-//! agent ID, and replaces an instance whose agent is gone.
+//! agent ID, and notes an instance whose agent is gone. `named_volumes::lost` has the rules for that.
 
 use mesos_api::v1::{Offer, TaskState};
 use serde::{Deserialize, Serialize};
@@ -58,6 +58,10 @@ impl Services {
                 (task.state, task.since) = (Some(TaskState::TaskGone), now);
             }
             instance.phase = Phase::Waiting;
+            if std::mem::take(&mut instance.is_lost) {
+                managed.status.data_loss = None;
+                self.dirty.services.insert(id.clone());
+            }
             self.dirty.instances.insert(instance_id.to_owned());
             self.drive(&id, now);
         }
@@ -106,16 +110,28 @@ impl Services {
         instances.map(|it| (it.task_id(), &*it.agent_id))
     }
 
-    /// Removes a stopped instance whose agent an operator has marked gone, so that a new instance replaces it.
-    /// The volumes are not destroyed: if the machine does return, the operator can still recover the data.
-    pub(super) fn abandon_volumes(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
+    /// Records that an operator has marked the agent of a stopped instance gone.
+    pub(super) fn lose_volumes(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let Some(instance) = managed.instances.remove(instance_id) else { return };
-        tracing::warn!(service = %id, host = instance.host, "the data of an instance is lost: its agent was marked gone");
-        managed.data_loss = Some(DataLoss { host: instance.host, at: now, version: managed.latest() });
-        self.owners.remove(instance_id);
-        self.dirty.instances.insert(instance.id);
+        let Some(instance) = managed.instances.get_mut(instance_id).filter(|it| !it.is_lost) else { return };
+        instance.is_lost = true;
+        let host = instance.host.clone();
+        tracing::warn!(service = %id, host, "the data of an instance is lost: its agent was marked gone");
+        managed.status.data_loss = Some(DataLoss { host, at: now, version: managed.latest() });
+        self.dirty.instances.insert(instance_id.to_owned());
         self.dirty.services.insert(id.clone());
-        self.drive(id, now);
+        // Nothing replaces the instance of a global service, so nothing starts empty.
+        if managed.target_spec().mode.is_global() {
+            self.abandon_instance(instance_id, now);
+        }
+    }
+
+    /// Removes a lost instance, so that a new one replaces it. The volumes are not destroyed: if the machine does return, the operator
+    /// can still recover the data.
+    pub(super) fn abandon_instance(&mut self, instance_id: &str, now: Timestamp) {
+        let Some(id) = self.owners.remove(instance_id) else { return };
+        self.all.get_mut(&id).and_then(|it| it.instances.remove(instance_id));
+        self.dirty.instances.insert(instance_id.to_owned());
+        self.drive(&id, now);
     }
 }

@@ -49,35 +49,35 @@ impl Exits {
 impl ManagedService {
     /// Returns whether all instances have exited with status 0.
     pub(crate) fn has_completed(&self) -> bool {
-        self.wanted == 0 && !self.exits.completed.is_empty() && !self.has_given_up()
+        self.status.wanted == 0 && !self.status.exits.completed.is_empty() && !self.has_given_up()
     }
 
     /// Returns whether an instance has failed, and is not restarted until the next change.
     pub(crate) fn has_given_up(&self) -> bool {
-        !self.exits.failed.is_empty()
+        !self.status.exits.failed.is_empty()
     }
 
     /// Returns whether [`has_given_up`](Self::has_given_up) stops an upgrade. The old instances then keep their places.
     pub(super) fn has_given_up_upgrade(&self) -> bool {
         self.has_given_up()
             && (self.fallback_version().is_some()
-                || self.placed_instances().any(|it| it.template_id != self.template_id))
+                || self.placed_instances().any(|it| it.template_id != self.status.template_id))
     }
 
     /// Takes `wanted` as the number of instances that the spec asks for. Failed instances get another try, unless they are the
     /// result of a one-off service or of a scheduled run.
     pub(super) fn begin_lifecycle(&mut self, is_new_template: bool) {
         let is_derived = self.is_global() || self.target_spec().template.restart.condition != Restart::Always;
-        self.requested = is_derived.then_some(self.wanted);
-        if !is_new_template && (self.is_once() || self.schedule.is_some()) {
+        self.status.requested = is_derived.then_some(self.status.wanted);
+        if !is_new_template && (self.is_once() || self.status.schedule.is_some()) {
             return;
         }
-        let mut completed = std::mem::take(&mut self.exits).completed;
-        if !self.is_global() || self.wanted == 0 {
-            completed.truncate(self.wanted);
+        let mut completed = std::mem::take(&mut self.status.exits).completed;
+        if !self.is_global() || self.status.wanted == 0 {
+            completed.truncate(self.status.wanted);
         }
         if !is_new_template {
-            self.exits.completed = completed;
+            self.status.exits.completed = completed;
         }
     }
 }
@@ -87,11 +87,11 @@ impl Services {
     pub(super) fn update_wanted(&mut self, id: &PathId) -> bool {
         self.global.remove(id);
         let Some(managed) = self.all.get_mut(id) else { return false };
-        let Some(requested) = managed.requested else { return false };
+        let Some(requested) = managed.status.requested else { return false };
         let agents = (managed.is_global() && requested > 0)
             .then(|| managed.update_coverage(|agent| self.vacating_agents.contains_key(agent)));
-        let failed = if managed.has_given_up_upgrade() { &[][..] } else { &managed.exits.failed[..] };
-        let exited = managed.exits.completed.iter().chain(failed);
+        let failed = if managed.has_given_up_upgrade() { &[][..] } else { &managed.status.exits.failed[..] };
+        let exited = managed.status.exits.completed.iter().chain(failed);
         let wanted = match agents {
             Some(mut agents) => {
                 self.global.insert(id.clone());
@@ -102,8 +102,8 @@ impl Services {
             }
             None => requested.saturating_sub(exited.count()),
         };
-        let has_changed = managed.wanted != wanted;
-        managed.wanted = wanted;
+        let has_changed = managed.status.wanted != wanted;
+        managed.status.wanted = wanted;
         has_changed
     }
 
@@ -120,11 +120,14 @@ impl Services {
             && status.reason() != task_status::Reason::ContainerLaunchFailed
             && !is_lost_with_agent(status);
         let counts = has_exited || service.has_one_attempt() && !instance.is_wiped;
-        if policy.condition == Restart::Always || !counts || instance.template_id != managed.template_id {
+        if policy.condition == Restart::Always
+            || !counts
+            || instance.template_id != managed.status.template_id
+        {
             return false;
         }
-        let n_instances = (managed.wanted + managed.exits.len()) as u64;
-        let exits = &mut managed.exits;
+        let n_instances = (managed.status.wanted + managed.status.exits.len()) as u64;
+        let exits = &mut managed.status.exits;
         let is_finished = status.state() == TaskState::TaskFinished;
         let has_completed = is_finished && !service.is_server();
         match (policy.condition, policy.max_restarts) {
@@ -144,7 +147,7 @@ impl Services {
                 });
             }
         }
-        if let Some(schedule) = &mut managed.schedule {
+        if let Some(schedule) = &mut managed.status.schedule {
             schedule.task_id = Some(status.task_id.to_string());
         }
         self.dirty.services.insert(id.clone());

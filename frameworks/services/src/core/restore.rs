@@ -280,17 +280,20 @@ impl Services {
             .filter(|it| is_current(it, inventory))
             .map(|it| it.template_id)
             .collect();
-        if managed.fallback_version().is_some() && template_ids.iter().all(|it| *it == managed.template_id) {
-            managed.rollout.healthy = None;
+        if managed.fallback_version().is_some()
+            && template_ids.iter().all(|it| *it == managed.status.template_id)
+        {
+            managed.status.rollout.healthy = None;
         }
         if template_ids.is_empty()
             && (managed.latest_spec().may_change_data() || managed.target_spec().may_change_data())
         {
             self.stacks.entry(managed.stack.clone()).and_modify(|it| it.note_changed_data(id));
             self.dirty.stacks.insert(managed.stack.clone());
-            if managed.template_id != managed.latest_template_id() {
-                (managed.is_started, managed.wanted, managed.requested) = (false, 0, None);
-                managed.schedule.iter_mut().for_each(|it| it.next_run_at = None);
+            if managed.status.template_id != managed.latest_template_id() {
+                (managed.status.is_started, managed.status.wanted, managed.status.requested) =
+                    (false, 0, None);
+                managed.status.schedule.iter_mut().for_each(|it| it.next_run_at = None);
             }
         }
         self.dirty.services.insert(id.clone());
@@ -492,7 +495,7 @@ fn describe(
     inventory: &Inventory<'_>,
 ) -> Vec<Difference> {
     let (wanted, version) = (turnover.wanted, managed.latest());
-    let hold = managed.hold().filter(|_| managed.latest_template_id() == managed.template_id);
+    let hold = managed.hold().filter(|_| managed.latest_template_id() == managed.status.template_id);
     let as_defined = match (hold, managed.last_healthy()) {
         (Some(Hold::Canaries(_)), Some(old)) => {
             format!("as defined at {old}, with its unpromoted canaries as defined at {version}")
@@ -500,13 +503,13 @@ fn describe(
         (Some(Hold::Halted(_)), Some(old)) => format!("as defined at {old}, because its upgrade is paused"),
         _ => format!("as defined at {version}"),
     };
-    let replacement = match managed.target {
-        target if managed.is_started && target != version => format!(
+    let replacement = match managed.status.target {
+        target if managed.status.is_started && target != version => format!(
             "runs {id} as defined at {target}, and as defined at {version} only once the images and its dependencies are ready"
         ),
         _ => format!("restarts with, or rolls back to, {id} {as_defined}"),
     };
-    let end = match managed.schedule {
+    let end = match managed.status.schedule {
         Some(_) => "its run is not in the backup".to_owned(),
         None => format!("{id} is scaled to {wanted}"),
     };
@@ -541,7 +544,7 @@ fn describe(
             detail += "; it runs once more even if it has completed since the backup";
         }
         differences.push(Consequence::Start.of(object, detail));
-    } else if let Some(due) = managed.schedule.as_ref().and_then(|it| it.next_run_at)
+    } else if let Some(due) = managed.status.schedule.as_ref().and_then(|it| it.next_run_at)
         && due <= inventory.now
         && wanted == 0
     {

@@ -56,17 +56,17 @@ pub(super) struct Progress {
 impl ManagedService {
     /// Returns whether the instances converge to the latest spec.
     pub(crate) fn has_moved(&self) -> bool {
-        self.is_started && self.target == self.latest()
+        self.status.is_started && self.status.target == self.latest()
     }
 
     /// Returns whether the latest spec has been ready, or has completed. Later crashes do not change that.
     pub(crate) fn is_done(&self) -> bool {
-        self.rollout.done == Some(self.latest())
+        self.status.rollout.done == Some(self.latest())
     }
 
     /// Returns whether an upgrade is pending or unfinished.
     pub(super) fn is_upgrading(&self) -> bool {
-        self.template_id != self.latest_template_id() || self.has_two_versions()
+        self.status.template_id != self.latest_template_id() || self.has_two_versions()
     }
 
     fn has_two_versions(&self) -> bool {
@@ -74,16 +74,16 @@ impl ManagedService {
     }
 
     pub(crate) fn last_healthy(&self) -> Option<Timestamp> {
-        self.rollout.healthy
+        self.status.rollout.healthy
     }
 
     /// Returns the last healthy version, unless the instances already converge to its template.
     pub(super) fn fallback_version(&self) -> Option<Timestamp> {
-        self.last_healthy().filter(|version| self.template_ids.get(version) != Some(&self.template_id))
+        self.last_healthy().filter(|version| self.template_ids.get(version) != Some(&self.status.template_id))
     }
 
     pub(crate) fn hold(&self) -> Option<Hold> {
-        match (self.rollout.halt, self.n_canaries()) {
+        match (self.status.rollout.halt, self.n_canaries()) {
             (Some(Halt::Paused), _) if self.fallback_version().is_some() => Some(Hold::Halted(Halt::Paused)),
             (_, Some(n)) => Some(Hold::Canaries(n)),
             (Some(_), None) if self.has_two_versions() => Some(Hold::Halted(Halt::Frozen)),
@@ -92,7 +92,7 @@ impl ManagedService {
     }
 
     pub(super) fn is_halted(&self) -> bool {
-        self.rollout.halt.is_some() && self.has_two_versions()
+        self.status.rollout.halt.is_some() && self.has_two_versions()
     }
 
     /// Applies the state of the revision, and promotes canaries that need no person. Returns whether anything changed.
@@ -103,15 +103,15 @@ impl ManagedService {
         if promotes {
             self.promote();
         }
-        let has_changed = promotes || self.rollout.halt != halt;
-        self.rollout.halt = halt;
+        let has_changed = promotes || self.status.rollout.halt != halt;
+        self.status.rollout.halt = halt;
         has_changed
     }
 
     /// Returns the number of canaries, until they are promoted.
     pub(super) fn n_canaries(&self) -> Option<usize> {
-        self.fallback_version().filter(|_| self.rollout.awaits_promotion)?;
-        Some(self.target_spec().update.rollout?.canaries.min(self.wanted)).filter(|n| *n > 0)
+        self.fallback_version().filter(|_| self.status.rollout.awaits_promotion)?;
+        Some(self.target_spec().update.rollout?.canaries.min(self.status.wanted)).filter(|n| *n > 0)
     }
 
     pub(super) fn has_stable_canaries(&self) -> bool {
@@ -119,52 +119,54 @@ impl ManagedService {
     }
 
     pub(super) fn promote(&mut self) {
-        (self.rollout.awaits_promotion, self.rollout.progress, self.crashes) = (false, None, None);
+        (self.status.rollout.awaits_promotion, self.status.rollout.progress, self.crashes) =
+            (false, None, None);
     }
 
     pub(super) fn outdated_instances(&self) -> impl Iterator<Item = &Instance> {
-        self.instances.values().filter(|it| it.template_id != self.template_id && !it.is_waiting())
+        self.instances.values().filter(|it| it.template_id != self.status.template_id && !it.is_waiting())
     }
 
     fn current_instances(&self) -> impl Iterator<Item = &Instance> {
-        self.instances.values().filter(|it| it.template_id == self.template_id && it.is_active())
+        self.instances.values().filter(|it| it.template_id == self.status.template_id && it.is_active())
     }
 
     /// Returns the number of up-to-date instances that the upgrade needs for now.
     pub(super) fn rollout_target(&self) -> usize {
-        self.n_canaries().unwrap_or(self.wanted)
+        self.n_canaries().unwrap_or(self.status.wanted)
     }
 
     /// Forgets the failure of the previous spec.
     pub(super) fn retry(&mut self) {
-        if self.rollout.failure.take().is_some() {
+        if self.status.rollout.failure.take().is_some() {
             (self.crashes, self.delay) = (None, LaunchBackoff::default());
         }
-        self.rollout.progress = None;
+        self.status.rollout.progress = None;
     }
 
     /// Prepares the replacement of all instances. Call this before the latest version becomes the target.
     fn begin_upgrade(&mut self, is_rollback: bool) {
         let new = self.latest_spec().clone();
-        if self.counts().new > 0 && (self.rollout.healthy.is_none() || self.is_settled()) {
+        if self.counts().new > 0 && (self.status.rollout.healthy.is_none() || self.is_settled()) {
             // The version may not have been ready as a whole.
-            self.rollout.healthy = Some(self.target);
+            self.status.rollout.healthy = Some(self.status.target);
         }
         // No earlier version may run in the place of a one-off service or of a scheduled run.
         if [&new, self.target_spec()].iter().any(|it| !it.mode.is_continuous()) {
-            self.rollout.healthy = None;
+            self.status.rollout.healthy = None;
         }
         let healthy = self.last_healthy().and_then(|it| self.versions.get(&it));
         let is_restart = healthy.is_some_and(|it| it.has_same_template(&self.versions[&self.latest()]));
-        self.rollout.awaits_promotion = !is_rollback && !is_restart && self.wanted > 0;
-        (self.template_id, self.crashes, self.delay) =
+        self.status.rollout.awaits_promotion = !is_rollback && !is_restart && self.status.wanted > 0;
+        (self.status.template_id, self.crashes, self.delay) =
             (self.latest_template_id(), None, LaunchBackoff::default());
     }
 
     /// Records that the latest spec is ready, or has completed.
     pub(super) fn finish_rollout(&mut self) {
-        let healthy = (self.wanted > 0 && self.schedule.is_none()).then_some(self.target);
-        self.rollout = Rollout { healthy, done: Some(self.target), ..Rollout::default() };
+        let healthy =
+            (self.status.wanted > 0 && self.status.schedule.is_none()).then_some(self.status.target);
+        self.status.rollout = Rollout { healthy, done: Some(self.status.target), ..Rollout::default() };
     }
 
     fn n_crashes(&self) -> u32 {
@@ -173,7 +175,7 @@ impl ManagedService {
 
     pub(super) fn excuse_crashes(&mut self) {
         let n_crashes = self.n_crashes();
-        self.rollout.progress.iter_mut().for_each(|it| it.n_crashes = n_crashes);
+        self.status.rollout.progress.iter_mut().for_each(|it| it.n_crashes = n_crashes);
     }
 
     /// Restarts the deadline if the upgrade has advanced, or waits for something that is not the new version's fault.
@@ -186,7 +188,7 @@ impl ManagedService {
         let awaits_kill = are_all_stable && self.outdated_instances().any(Instance::is_being_killed);
         let is_not_at_fault = is_pulling || awaits_kill || reached.n_stable >= self.rollout_target();
         let is_excused = is_excused || (self.has_moved() && is_not_at_fault);
-        let progress = self.rollout.progress.get_or_insert(reached);
+        let progress = self.status.rollout.progress.get_or_insert(reached);
         progress.n_crashes = progress.n_crashes.min(reached.n_crashes);
         if reached.n_stable > progress.n_stable {
             *progress = reached;
@@ -202,10 +204,11 @@ impl ManagedService {
         counts_crashes: bool,
         now: Timestamp,
     ) -> Option<FailureReason> {
-        if self.has_moved() && self.has_given_up() && self.schedule.is_none() {
+        if self.has_moved() && self.has_given_up() && self.status.schedule.is_none() {
             return Some(FailureReason::Exited);
         }
-        let (policy, progress) = (self.versions[&self.latest()].update.rollout?, self.rollout.progress?);
+        let (policy, progress) =
+            (self.versions[&self.latest()].update.rollout?, self.status.rollout.progress?);
         let is_overdue = now.secs_since(progress.at) as f64 >= policy.deadline_seconds;
         if !self.has_moved() {
             need.filter(|_| is_overdue).map(|it| FailureReason::Dependency(it.to_string()))
@@ -230,7 +233,7 @@ impl ManagedService {
     /// Returns the latest crash of the current template, or else a failing check.
     pub(super) fn fault(&self) -> Option<Fault> {
         if self.has_given_up() {
-            return self.exits.fault.clone();
+            return self.status.exits.fault.clone();
         }
         if let Some(it) = self.ongoing_crashes() {
             return Some(Fault {
@@ -270,28 +273,29 @@ impl Services {
         now: Timestamp,
     ) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let old = std::mem::replace(&mut managed.is_started, true).then(|| managed.target_spec().clone());
+        let old =
+            std::mem::replace(&mut managed.status.is_started, true).then(|| managed.target_spec().clone());
         self.dirty.services.insert(id.clone());
-        managed.rollout.progress = None;
+        managed.status.rollout.progress = None;
         if managed.continue_run(now) {
             self.dirty.instances.extend(managed.instances.keys().cloned());
             return;
         }
         managed.finish_run(now);
         let (is_new_template, wanted_before) =
-            (managed.template_id != managed.latest_template_id(), managed.wanted);
+            (managed.status.template_id != managed.latest_template_id(), managed.status.wanted);
         if is_new_template {
             managed.begin_upgrade(is_rollback);
         }
-        managed.target = managed.latest();
+        managed.status.target = managed.latest();
         let new = managed.target_spec().clone();
-        managed.wanted = new.instances;
+        managed.status.wanted = new.instances;
         managed.begin_schedule(now);
         managed.begin_lifecycle(is_new_template);
         if !result.is_empty() && (is_new_template || old.is_none()) {
-            managed.exits = Exits::completed_on(result);
+            managed.status.exits = Exits::completed_on(result);
         }
-        let n_more = managed.wanted.saturating_sub(wanted_before);
+        let n_more = managed.status.wanted.saturating_sub(wanted_before);
         self.recall_spares(id, n_more);
         self.emit_check_events(id, old.as_deref(), Some(&new), now);
     }
@@ -304,8 +308,12 @@ impl Services {
         let deletion = last.map(|(spec, until)| Deletion { id: id.clone(), spec, since, until, created });
         self.transitions.extend(deletion.map(|it| Transition::Deleted(Box::new(it))));
         managed.finish_run(now);
-        (managed.is_being_deleted, managed.wanted, managed.requested, managed.schedule) =
-            (true, 0, None, None);
+        (
+            managed.is_being_deleted,
+            managed.status.wanted,
+            managed.status.requested,
+            managed.status.schedule,
+        ) = (true, 0, None, None);
         let (old, stack) = (managed.target_spec().clone(), managed.stack.clone());
         self.dirty.services.insert(id.clone());
         self.emit_check_events(id, Some(&old), None, now);
@@ -315,7 +323,7 @@ impl Services {
 
     /// Restarts all deadlines. Call this while no instance can start because there is no master.
     pub(crate) fn postpone_deadlines(&mut self, now: Timestamp) {
-        self.all.values_mut().filter_map(|it| it.rollout.progress.as_mut()).for_each(|it| it.at = now);
+        self.all.values_mut().filter_map(|it| it.status.rollout.progress.as_mut()).for_each(|it| it.at = now);
         self.pulls.values_mut().for_each(|it| it.since = now);
     }
 }

@@ -29,7 +29,7 @@ pub(crate) enum RunError {
 impl ManagedService {
     /// Returns whether a run of a scheduled service has instances that have not exited.
     pub(super) fn has_active_run(&self) -> bool {
-        self.schedule.is_some() && self.wanted > 0
+        self.status.schedule.is_some() && self.status.wanted > 0
     }
 
     /// Enforces the latest version, if the active run can continue under it. Returns whether it can.
@@ -38,8 +38,8 @@ impl ManagedService {
         if !self.has_active_run() || new.instances == 0 || new.mode.schedule().is_none() {
             return false;
         }
-        (self.target, self.template_id) = (self.latest(), self.latest_template_id());
-        self.instances.values_mut().for_each(|instance| instance.template_id = self.template_id);
+        (self.status.target, self.status.template_id) = (self.latest(), self.latest_template_id());
+        self.instances.values_mut().for_each(|instance| instance.template_id = self.status.template_id);
         self.change_schedule(now);
         true
     }
@@ -47,22 +47,26 @@ impl ManagedService {
     /// Leaves a scheduled service without instances until its next run.
     pub(super) fn begin_schedule(&mut self, now: Timestamp) {
         self.change_schedule(now);
-        if self.schedule.is_some() {
-            self.wanted = 0;
+        if self.status.schedule.is_some() {
+            self.status.wanted = 0;
         }
     }
 
     /// Follows the target version. A run that is already due stays due.
     fn change_schedule(&mut self, now: Timestamp) {
-        let due = self.schedule.as_ref().and_then(|it| it.next_run_at).filter(|at| *at <= now);
+        let due = self.status.schedule.as_ref().and_then(|it| it.next_run_at).filter(|at| *at <= now);
         self.plan_next_run(now);
-        self.schedule.iter_mut().flat_map(|it| &mut it.next_run_at).for_each(|at| *at = due.unwrap_or(*at));
+        self.status
+            .schedule
+            .iter_mut()
+            .flat_map(|it| &mut it.next_run_at)
+            .for_each(|at| *at = due.unwrap_or(*at));
     }
 
     fn plan_next_run(&mut self, now: Timestamp) {
-        let (service, old) = (self.target_spec().clone(), self.schedule.take());
+        let (service, old) = (self.target_spec().clone(), self.status.schedule.take());
         let schedule = service.mode.schedule().filter(|_| !self.is_being_deleted);
-        self.schedule = schedule.map(|schedule| ScheduleStatus {
+        self.status.schedule = schedule.map(|schedule| ScheduleStatus {
             cron: schedule.cron.clone(),
             next_run_at: schedule
                 .recurrence()
@@ -77,7 +81,7 @@ impl ManagedService {
     /// Records the result of the latest run, unless it is recorded. A run that is still active counts as failed.
     pub(super) fn finish_run(&mut self, now: Timestamp) -> bool {
         let has_failed = self.has_given_up() || self.has_active_run();
-        let Some(status) = self.schedule.as_mut().filter(|it| it.is_active) else { return false };
+        let Some(status) = self.status.schedule.as_mut().filter(|it| it.is_active) else { return false };
         status.n_skipped = 0;
         *if has_failed { &mut status.n_failures } else { &mut status.n_successes } += 1;
         status.is_active = false;
@@ -92,14 +96,14 @@ impl Services {
     pub(super) fn run_schedules(&mut self, now: Timestamp) {
         let mut due = Vec::new();
         for (id, managed) in &mut self.all {
-            let Some(status) = &managed.schedule else { continue };
+            let Some(status) = &managed.status.schedule else { continue };
             let is_due = status.next_run_at.is_some_and(|at| at <= now);
             let needs_plan = is_due || status.planned_at > now.after_secs(STEP_BACK_SECS);
             if needs_plan {
                 managed.plan_next_run(now);
             }
             let is_skipped = is_due && managed.has_active_run();
-            managed.schedule.iter_mut().for_each(|it| it.n_skipped += u64::from(is_skipped));
+            managed.status.schedule.iter_mut().for_each(|it| it.n_skipped += u64::from(is_skipped));
             if (!managed.has_active_run() && managed.finish_run(now)) || needs_plan {
                 self.dirty.services.insert(id.clone());
             }
@@ -114,10 +118,11 @@ impl Services {
 
     /// Starts a run now. Its predecessor must have ended.
     pub(crate) fn start_run(&mut self, id: &PathId, now: Timestamp) -> Result<(), RunError> {
-        let is_scheduled =
-            |it: &&mut ManagedService| it.schedule.is_some() || it.latest_spec().mode.schedule().is_some();
+        let is_scheduled = |it: &&mut ManagedService| {
+            it.status.schedule.is_some() || it.latest_spec().mode.schedule().is_some()
+        };
         let managed = self.all.get_mut(id).filter(is_scheduled).ok_or(RunError::NotScheduled)?;
-        if managed.schedule.is_none() {
+        if managed.status.schedule.is_none() {
             return Err(RunError::NotDeployed);
         } else if managed.target_spec().instances == 0 {
             return Err(RunError::Suspended);
@@ -126,8 +131,8 @@ impl Services {
             return Err(RunError::Active);
         }
         managed.finish_run(now);
-        managed.schedule.iter_mut().for_each(|it| it.is_active = true);
-        managed.wanted = managed.target_spec().instances;
+        managed.status.schedule.iter_mut().for_each(|it| it.is_active = true);
+        managed.status.wanted = managed.target_spec().instances;
         managed.crashes = None;
         managed.begin_lifecycle(true);
         self.dirty.services.insert(id.clone());

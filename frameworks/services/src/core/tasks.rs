@@ -35,7 +35,7 @@ impl Services {
             && status.agent_id.as_ref().is_some_and(|agent| agent.as_str() == instance.agent_id)
         {
             let (id, instance_id) = (id.clone(), instance.id.clone());
-            self.abandon_volumes(&id, &instance_id, now);
+            self.lose_volumes(&id, &instance_id, now);
         }
     }
 
@@ -287,7 +287,7 @@ impl Services {
     ) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let is_last_attempt =
-            managed.target_spec().has_one_attempt() && managed.instances.len() <= managed.wanted;
+            managed.target_spec().has_one_attempt() && managed.instances.len() <= managed.status.wanted;
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
         instance.is_wiped |= !instance.has_run() && has_never_started(status);

@@ -141,7 +141,7 @@ impl Services {
     pub(super) fn mark_spares(&mut self, id: &PathId, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let mut members: Vec<_> = managed.instances.values_mut().filter(|it| is_member(it)).collect();
-        let n_too_many = members.len().saturating_sub(managed.wanted);
+        let n_too_many = members.len().saturating_sub(managed.status.wanted);
         members.retain(|it| n_too_many > 0 && (it.is_being_killed() || it.is_waiting()));
         members.sort_by_key(|it| match it.phase {
             Phase::Killing(killed_at) => (Reverse(Some(killed_at)), None),
@@ -158,7 +158,7 @@ impl Services {
     pub(super) fn recall_spares(&mut self, id: &PathId, n: usize) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let n_members = managed.instances.values().filter(|it| is_member(it)).count();
-        let n = n.min(managed.wanted.saturating_sub(n_members));
+        let n = n.min(managed.status.wanted.saturating_sub(n_members));
         let spares = managed.instances.values_mut().filter(|it| it.spare_since.is_some() && !it.is_wiped);
         let mut spares: Vec<_> = spares.collect();
         spares.sort_by_key(|it| Reverse((it.spare_since, last_change(it))));

@@ -171,13 +171,15 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
     table::Service {
         team: managed.latest_spec().team(id).map(str::to_owned),
         routes: managed.target_spec().ingress_routes(id).ok().flatten().map(|it| it.routes),
-        stack: managed.virtual_ip.filter(|_| networks.iter().any(|it| it.stack)).map(|it| StackMember {
-            stack: id.parent().to_string(),
-            names: [name].into_iter().chain(aliases).map(str::to_owned).collect(),
-            virtual_ip: it.address,
-            networks: memberships,
-            // Not for the instances of a spec that a member has written.
-            is_ingress: networks.iter().all(|it| it.ingress),
+        stack: managed.status.virtual_ip.filter(|_| networks.iter().any(|it| it.stack)).map(|it| {
+            StackMember {
+                stack: id.parent().to_string(),
+                names: [name].into_iter().chain(aliases).map(str::to_owned).collect(),
+                virtual_ip: it.address,
+                networks: memberships,
+                // Not for the instances of a spec that a member has written.
+                is_ingress: networks.iter().all(|it| it.ingress),
+            }
         }),
         extra_hosts: networks.iter().rev().flat_map(|it| it.extra_hosts.clone()).collect(),
         ports: ports

@@ -11,8 +11,9 @@ use super::Ancestry;
 use crate::state::{Batch, FrameworkOwner, PendingRestore, Refused, Registry, RegistryOperation};
 
 /// The version of all that the masters store, including the schedulers' entries. Logs, backups and new members all begin with a
-/// snapshot, so that is where it is checked. Increase it when a build could misread what the previous build wrote.
-const FORMAT_VERSION: u32 = 1;
+/// snapshot, so that is where it is checked. Increase it when a build could misread what the previous build wrote. The test
+/// `a_backup_of_this_format_version_is_read` notices that.
+const FORMAT_VERSION: u32 = 2;
 
 /// Why a snapshot or a log entry cannot be applied to the state machine.
 #[derive(Debug, thiserror::Error)]

@@ -92,7 +92,7 @@ enum VolumesCommand {
     },
     /// Make a stack's services mount this volume, instead of another with the same name. They must be stopped.
     Attach(VolumeArgs),
-    /// Start a service on empty volumes, after the machine with its named volumes was declared gone. The one-off services that depend on them,
+    /// Start a service on empty volumes, after the machine with its volumes was declared gone. The one-off services that depend on them,
     /// such as migrations, run again.
     Abandon {
         /// A service that waits for a lost volume, such as shop/db.

@@ -57,7 +57,7 @@ impl Services {
         if self.named_volumes.lost.get(&path).is_some_and(|it| it.id == id) {
             self.named_volumes.lost.remove(&path);
             for (service, managed) in self.all.iter_mut().filter(|(id, it)| it.mounts(id, &path)) {
-                managed.data_loss = None;
+                managed.status.data_loss = None;
                 self.dirty.services.insert(service.clone());
             }
         }
@@ -165,7 +165,7 @@ impl Services {
             "the data of a named volume is lost: its agent was marked gone"
         );
         for (service, managed) in self.all.iter_mut().filter(|(id, it)| it.mounts(id, &path)) {
-            managed.data_loss =
+            managed.status.data_loss =
                 Some(DataLoss { host: volume.host.clone(), at: now, version: managed.latest() });
             self.dirty.services.insert(service.clone());
         }

@@ -1,13 +1,14 @@
 //! Volumes whose agent was marked gone.
 //!
-//! 1. The name of a lost volume gets no empty one. Its services wait until it returns, is imported, or is abandoned.
+//! 1. The name of a lost volume gets no empty one. Its services wait until it returns, is imported, or is abandoned. An instance with
+//!    volumes of its own is not replaced until then.
 //! 2. Only its owner abandons it. Outside teams that is the admin, who has done so by marking the agent gone.
 //! 3. The one-off services that mount it, or need a service that does, then run again, because their results were in it.
 
 use std::collections::BTreeSet;
 
 use super::{NamedVolume, NamedVolumes, mounted};
-use crate::core::{Request, Services, Timestamp};
+use crate::core::{Instance, Request, Services, Timestamp};
 use crate::spec::{Invalid, PathId, ServiceSpec};
 use crate::stacks::Cause;
 
@@ -22,18 +23,30 @@ impl NamedVolumes {
     fn awaited_by(&self, id: &PathId, service: &ServiceSpec) -> Vec<String> {
         mounted(id, service).into_iter().filter(|path| self.awaited_at(path).is_some()).collect()
     }
-
-    /// Says which lost volume the service `id` waits for, and how to go on.
-    pub(in crate::core) fn describe_loss(&self, id: &PathId, service: &ServiceSpec) -> Option<String> {
-        let path = self.awaited_by(id, service).into_iter().next()?;
-        let host = &self.awaited_at(&path)?.host;
-        Some(format!(
-            "the volume {path} was lost with {host}. Restore it with `mesos volumes import {path}`, or start on an empty one with `mesos volumes abandon {id}`"
-        ))
-    }
 }
 
 impl Services {
+    fn lost_instances(&self, id: &PathId) -> impl Iterator<Item = &Instance> {
+        self.all
+            .get(id)
+            .into_iter()
+            .flat_map(|it| it.instances.values())
+            .filter(|it| it.is_lost && it.spare_since.is_none())
+    }
+
+    /// Says which lost volume the service `id` waits for, and how to go on.
+    pub(in crate::core) fn describe_loss(&self, id: &PathId, service: &ServiceSpec) -> Option<String> {
+        let abandon = format!("an empty one with `mesos volumes abandon {id}`");
+        let Some(path) = self.named_volumes.awaited_by(id, service).into_iter().next() else {
+            let host = &self.lost_instances(id).next()?.host;
+            return Some(format!("the volume of an instance was lost with {host}. Replace it by {abandon}"));
+        };
+        let host = &self.named_volumes.awaited_at(&path)?.host;
+        Some(format!(
+            "the volume {path} was lost with {host}. Restore it with `mesos volumes import {path}`, or start on {abandon}"
+        ))
+    }
+
     /// Refuses a change that could only wait for a lost volume. A new service waits, because only a service can abandon one.
     pub(in crate::core) fn check_lost_volumes(&self, request: &Request) -> Result<(), Invalid> {
         if !matches!(request.cause, Cause::Deploy | Cause::Update | Cause::Restart)
@@ -45,7 +58,7 @@ impl Services {
             if let Some(service) = service
                 && service.instances > 0
                 && self.has_service(id)
-                && let Some(why) = self.named_volumes.describe_loss(id, service)
+                && let Some(why) = self.describe_loss(id, service)
             {
                 return Err(Invalid::value("/template/volumes", why));
             }
@@ -60,6 +73,7 @@ impl Services {
         for service in [managed.target_spec(), &spec.effective(id)] {
             request.abandoned.extend(self.named_volumes.awaited_by(id, service));
         }
+        request.abandoned.extend(self.lost_instances(id).map(|it| it.id.clone()));
         if request.abandoned.is_empty() {
             return None;
         }
@@ -73,14 +87,16 @@ impl Services {
         Some(request)
     }
 
-    /// Returns the services in the stack of `id` that mount one of the volumes at `paths`, or need such a service, directly or not.
+    /// Returns the services in the stack of `id` that have one of the volumes or instances in `paths`, or need such a service, directly or not.
     fn users_of(&self, id: &PathId, paths: &BTreeSet<String>) -> BTreeSet<&PathId> {
         let mut users = BTreeSet::new();
         let Some(stack) = self.stack_of(id) else { return users };
         loop {
             let n_before = users.len();
             for (id, spec) in stack.specs_of(stack.latest()) {
-                let mounts = self.all.get(id).is_some_and(|it| paths.iter().any(|path| it.mounts(id, path)));
+                let mounts = self.all.get(id).is_some_and(|it| {
+                    paths.iter().any(|path| it.mounts(id, path) || it.instances.contains_key(path))
+                });
                 if mounts || spec.written.needs.keys().any(|need| users.contains(need)) {
                     users.insert(id);
                 }
@@ -93,16 +109,18 @@ impl Services {
 
     /// Rule 2: abandons the lost volumes that services outside teams wait for. `has_team` takes a role.
     pub(crate) fn abandon_outside_teams(&mut self, has_team: impl Fn(&str) -> bool, now: Timestamp) {
-        if self.named_volumes.lost.values().all(|it| it.is_abandoned) {
-            return;
-        }
         for id in Vec::from_iter(self.queued.iter().cloned()) {
             let Some(service) = self.all.get(&id).map(|it| it.target_spec()) else { continue };
-            // A copy or a one-off command must not succeed on an empty volume.
-            if service.role().is_some_and(&has_team) || service.is_volume_holder() || service.mode.is_once() {
+            if service.role().is_some_and(&has_team) {
                 continue;
             }
-            let Some(mut request) = self.abandon_request(&id) else { continue };
+            // A copy or a one-off command must not succeed on an empty volume.
+            let may_start_empty = !service.is_volume_holder() && !service.mode.is_once();
+            let request = self.abandon_request(&id).filter(|_| may_start_empty);
+            for instance in Vec::from_iter(self.lost_instances(&id).map(|it| it.id.clone())) {
+                self.abandon_instance(&instance, now);
+            }
+            let Some(mut request) = request else { continue };
             // A restart would acknowledge the loss, which nobody may have seen yet.
             request.services.remove(&id);
             if let Err(error) = self.update(&request, &format!("abandon-{}", now.0), now) {

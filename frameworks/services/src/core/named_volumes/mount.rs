@@ -168,6 +168,7 @@ impl Services {
             .values()
             .filter(|it| it.task.as_ref().is_some_and(|task| !task.has_terminated()));
         managed
+            .status
             .wanted
             .saturating_sub(alive.filter(|it| managed.spec_of(it).template.has_named_volumes()).count())
     }

@@ -28,7 +28,10 @@ impl Services {
     ) -> Result<Timestamp, ChangeError> {
         let edits = self.plan(request)?;
         request.beside.iter().for_each(|it| self.lend_template(it));
-        request.abandoned.iter().for_each(|path| self.abandon_named_volume(path));
+        for name in &request.abandoned {
+            self.abandon_named_volume(name);
+            self.abandon_instance(name, now);
+        }
         let version = self.store(request, edits, id, now);
         self.reconcile(now);
         Ok(version)
@@ -178,7 +181,7 @@ impl Services {
         self.all.get(id).inspect(|managed| self.index.remove(id, managed));
         let managed = self.all.entry(id.clone()).or_insert_with(new);
         if std::mem::take(&mut managed.is_being_deleted) {
-            (managed.is_started, managed.rollout) = (false, Rollout::default());
+            (managed.status.is_started, managed.status.rollout) = (false, Rollout::default());
             // A deleted service's data must not be mounted into different volumes of its successor.
             if !managed
                 .latest_spec()

@@ -25,13 +25,14 @@ impl Services {
 
     /// Returns whether the instances of the latest spec meet `condition`.
     fn meets(&self, managed: &ManagedService, condition: Condition) -> bool {
-        if !managed.is_started || managed.template_id != managed.latest_template_id() {
+        if !managed.status.is_started || managed.status.template_id != managed.latest_template_id() {
             return false;
-        } else if managed.schedule.is_some() {
+        } else if managed.status.schedule.is_some() {
             return true;
         }
-        let up =
-            managed.placed_instances().filter(|it| it.template_id == managed.template_id && self.is_up(it));
+        let up = managed
+            .placed_instances()
+            .filter(|it| it.template_id == managed.status.template_id && self.is_up(it));
         let n = match condition {
             Condition::Started => up.count(),
             Condition::Healthy | Condition::HealthyIfPresent => {
@@ -40,7 +41,7 @@ impl Services {
             Condition::Completed => 0,
         };
         // One instance is enough for a service that is past its upgrade.
-        let needed = if managed.is_done() { managed.wanted.min(1) } else { managed.wanted };
+        let needed = if managed.is_done() { managed.status.wanted.min(1) } else { managed.status.wanted };
         n >= needed && !managed.has_given_up()
     }
 

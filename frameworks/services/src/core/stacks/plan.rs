@@ -190,8 +190,8 @@ impl Services {
     /// blocked.
     pub(crate) fn current_spec(&self, id: &PathId) -> Option<&Spec> {
         let (managed, latest) = self.all.get(id).zip(self.spec(id))?;
-        let is_behind = managed.is_started && managed.template_id != latest.template_id;
-        self.stack_of(id)?.spec_at(id, managed.target).filter(|_| is_behind).or(Some(latest))
+        let is_behind = managed.status.is_started && managed.status.template_id != latest.template_id;
+        self.stack_of(id)?.spec_at(id, managed.status.target).filter(|_| is_behind).or(Some(latest))
     }
 
     fn stack_for(&self, id: &PathId, request: &Request) -> PathId {
@@ -212,7 +212,9 @@ impl Services {
     ) -> BTreeMap<PathId, Edit> {
         let specs = self.stacks.get(stack).into_iter().flat_map(|it| it.specs_of(it.latest()));
         let is_behind = |id, latest: &Spec| {
-            self.all.get(id).is_some_and(|it| !it.is_started || it.template_id != latest.template_id)
+            self.all
+                .get(id)
+                .is_some_and(|it| !it.status.is_started || it.status.template_id != latest.template_id)
         };
         let pending = specs.filter(|(id, spec)| !edits.contains_key(*id) && is_behind(*id, spec));
         pending
@@ -251,7 +253,7 @@ impl Services {
             (new.written.mode.is_once() && new.written.instances > 0).then(|| self.predict_run(id, &new));
         let base = match action {
             Action::Scale => self.spec(id),
-            Action::Unchanged if self.all.get(id).is_some_and(|it| !it.is_started) => None,
+            Action::Unchanged if self.all.get(id).is_some_and(|it| !it.status.is_started) => None,
             _ => self.current_spec(id),
         };
         let effect = base.map_or(Action::Create, |it| compare(it, &new, request));
@@ -326,17 +328,17 @@ impl ManagedService {
         spec: &Spec,
         tasks: impl Iterator<Item = (&'a str, Option<&'a Instance>)>,
     ) -> Turnover {
-        let hold = self.hold().filter(|_| spec.template_id == self.template_id);
+        let hold = self.hold().filter(|_| spec.template_id == self.status.template_id);
         let is_current =
             |it: &Instance| !it.is_being_killed() && (hold.is_some() || it.template_id == spec.template_id);
         let (current, outdated): (Vec<_>, Vec<_>) = tasks.partition(|(_, it)| it.is_some_and(is_current));
         let instances = spec.written.instances;
-        let wanted = match self.requested.filter(|_| instances == self.target_spec().instances) {
+        let wanted = match self.status.requested.filter(|_| instances == self.target_spec().instances) {
             Some(1..) if self.is_global() && spec.written.mode.is_global() => {
-                self.wanted.max(current.len() + outdated.len())
+                self.status.wanted.max(current.len() + outdated.len())
             }
             // A completed service runs again only with a new template.
-            Some(_) if spec.template_id == self.template_id => self.wanted,
+            Some(_) if spec.template_id == self.status.template_id => self.status.wanted,
             _ => instances,
         };
         let wanted = wanted + if let Some(Hold::Canaries(n)) = hold { n } else { 0 };
@@ -348,8 +350,8 @@ impl ManagedService {
     /// Returns whether the service has failed in a way that applying its spec again undoes. The result of a one-off service
     /// or of a scheduled run stands.
     fn may_retry(&self) -> bool {
-        let has_result = self.is_once() || self.schedule.is_some();
-        match self.rollout.failure.as_ref().map(|it| &it.reason) {
+        let has_result = self.is_once() || self.status.schedule.is_some();
+        match self.status.rollout.failure.as_ref().map(|it| &it.reason) {
             Some(FailureReason::Exited) | None => self.has_given_up() && !has_result,
             Some(_) => true,
         }

@@ -231,8 +231,11 @@ impl Services {
             return;
         };
         let (mut spec, version) = (Spec { image: Some(image), ..spec.clone() }, managed.latest());
-        let current =
-            stack.versions(id).rev().map(|(_, it)| it).find(|it| it.template_id == managed.template_id);
+        let current = stack
+            .versions(id)
+            .rev()
+            .map(|(_, it)| it)
+            .find(|it| it.template_id == managed.status.template_id);
         spec.template_id = stack.known_template_id(id, &spec, current).unwrap_or(version);
         let stack_id = managed.stack.clone();
         // The plan was made without this image, so nobody has agreed to that.

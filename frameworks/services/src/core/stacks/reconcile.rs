@@ -67,15 +67,16 @@ impl Services {
         let scaled: Vec<_> =
             changes.filter(|(_, it)| **it == Action::Scale).map(|(id, _)| id.clone()).collect();
         for service in scaled {
-            let is_behind =
-                |it: &&mut ManagedService| it.is_started && it.template_id != it.latest_template_id();
+            let is_behind = |it: &&mut ManagedService| {
+                it.status.is_started && it.status.template_id != it.latest_template_id()
+            };
             let Some(managed) = self.all.get_mut(&service).filter(is_behind) else { continue };
-            let (before, wanted) = (managed.wanted, managed.latest_spec().instances);
-            if managed.schedule.is_none()
+            let (before, wanted) = (managed.status.wanted, managed.latest_spec().instances);
+            if managed.status.schedule.is_none()
                 && !managed.is_once()
-                && managed.requested.unwrap_or(before) != wanted
+                && managed.status.requested.unwrap_or(before) != wanted
             {
-                managed.wanted = wanted;
+                managed.status.wanted = wanted;
                 managed.begin_lifecycle(false);
                 self.recall_spares(&service, wanted.saturating_sub(before));
                 self.dirty.services.insert(service.clone());
@@ -106,14 +107,16 @@ impl Services {
     /// Returns whether a failure keeps a service from moving to a new template. A new service has nothing to lose.
     pub(super) fn is_blocked(&self, stack: &Stack, managed: &ManagedService) -> bool {
         self.halt_of(stack).is_some()
-            && managed.is_started
-            && managed.template_id != managed.latest_template_id()
+            && managed.status.is_started
+            && managed.status.template_id != managed.latest_template_id()
     }
 
     /// Returns the dependency that keeps a service from moving to a new template.
     pub(super) fn waits_for(&self, stack: &Stack, id: &PathId) -> Option<&PathId> {
-        let managed =
-            self.all.get(id).filter(|it| !it.is_started || it.template_id != it.latest_template_id())?;
+        let managed = self
+            .all
+            .get(id)
+            .filter(|it| !it.status.is_started || it.status.template_id != it.latest_template_id())?;
         // A rollback must not wait for a dependency that is down, or the failed spec would keep running.
         let must_be_up =
             managed.latest_spec().update.rollout.is_some() && !stack.latest().cause.is_rollback();
@@ -137,7 +140,7 @@ impl Services {
         let revision = stack.latest();
 
         let rolling = pending().filter(|(_, it)| it.has_moved() && it.counts().new < it.rollout_target());
-        let last_progress = rolling.filter_map(|(_, it)| it.rollout.progress).map(|it| it.at).max();
+        let last_progress = rolling.filter_map(|(_, it)| it.status.rollout.progress).map(|it| it.at).max();
         let is_alone = revision.changes.values().filter(|it| **it != Action::Remove).count() <= 1;
         let counts_crashes = can_roll_back
             || is_alone
@@ -147,13 +150,13 @@ impl Services {
             Some((service.clone(), reason))
         };
         let failures: Vec<_> =
-            pending().filter(|(_, it)| it.rollout.failure.is_none()).filter_map(failure).collect();
+            pending().filter(|(_, it)| it.status.rollout.failure.is_none()).filter_map(failure).collect();
         let pending: Vec<_> = pending().map(|(service, _)| service.clone()).collect();
         let (is_deploying, is_good) =
             (revision.state == RevisionState::Deploying, revision.state == RevisionState::Good);
         failures.into_iter().for_each(|(service, reason)| self.fail_service(&service, reason));
 
-        let failure = pending.iter().find_map(|it| self.all.get(it)?.rollout.failure.clone());
+        let failure = pending.iter().find_map(|it| self.all.get(it)?.status.rollout.failure.clone());
         match failure {
             _ if is_good => {}
             _ if pending.is_empty() => self.end_revision(id, RevisionState::Good),
@@ -231,7 +234,7 @@ impl Services {
     /// Returns the spec for a one-off command beside the service `id`: the one that it runs, or else waits with. `None` until
     /// its image is resolved, because the image may add volumes.
     pub(crate) fn spec_to_lend(&self, id: &PathId) -> Option<Arc<ServiceSpec>> {
-        match self.all.get(id).filter(|it| it.is_started) {
+        match self.all.get(id).filter(|it| it.status.is_started) {
             Some(managed) => Some(managed.target_spec().clone()),
             None => self.spec(id).filter(|it| it.is_resolved()).map(|it| it.effective(id)),
         }
@@ -244,7 +247,7 @@ impl Services {
         if stack
             .last_good()
             .and_then(|it| stack.spec_in(it, id))
-            .is_none_or(|it| it.template_id != managed.template_id)
+            .is_none_or(|it| it.template_id != managed.status.template_id)
         {
             stack.note_changed_data(id);
             self.dirty.stacks.insert(managed.stack.clone());
@@ -255,7 +258,7 @@ impl Services {
         let Some(managed) = self.all.get_mut(id) else { return };
         tracing::warn!(service = %id, %reason, "a service has failed to deploy");
         let fault = if managed.has_moved() { managed.suspect() } else { None };
-        managed.rollout.failure = Some(Failure { service: id.to_string(), reason, fault });
+        managed.status.rollout.failure = Some(Failure { service: id.to_string(), reason, fault });
         self.dirty.services.insert(id.clone());
     }
 

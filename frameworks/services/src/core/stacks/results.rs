@@ -20,15 +20,17 @@ pub(crate) enum OneOff {
 
 impl Services {
     pub(super) fn predict_run(&self, id: &PathId, spec: &Spec) -> OneOff {
-        let current = self.all.get(id).filter(|it| it.is_started && !it.is_being_deleted);
+        let current = self.all.get(id).filter(|it| it.status.is_started && !it.is_being_deleted);
         let has_same_tag =
             self.current_spec(id).is_some_and(|it| it.written.has_same_template(&spec.written));
         let (n_ended, has_failed) = match current {
-            Some(managed) if managed.template_id == spec.template_id => {
-                (managed.exits.len(), managed.has_given_up())
+            Some(managed) if managed.status.template_id == spec.template_id => {
+                (managed.status.exits.len(), managed.has_given_up())
             }
             Some(managed)
-                if has_same_tag && !spec.is_resolved() && managed.exits.len() >= spec.written.instances =>
+                if has_same_tag
+                    && !spec.is_resolved()
+                    && managed.status.exits.len() >= spec.written.instances =>
             {
                 return OneOff::DependsOnDigest;
             }
@@ -47,9 +49,9 @@ impl Services {
         let Some(specs) = self.stacks.get_mut(&managed.stack).and_then(|it| it.specs.get_mut(id)) else {
             return;
         };
-        if let Some(spec) = specs.get_mut(&managed.target) {
-            spec.result = managed.exits.completed_agents().to_vec();
-            self.dirty.specs.insert((managed.stack.clone(), id.clone(), managed.target));
+        if let Some(spec) = specs.get_mut(&managed.status.target) {
+            spec.result = managed.status.exits.completed_agents().to_vec();
+            self.dirty.specs.insert((managed.stack.clone(), id.clone(), managed.status.target));
         }
     }
 }

@@ -19,7 +19,7 @@ impl Services {
             return Phase::Leaving;
         } else if managed.is_done() {
             return self.phase_when_done(managed);
-        } else if let Some(failure) = &managed.rollout.failure {
+        } else if let Some(failure) = &managed.status.rollout.failure {
             return Phase::Failed(failure.reason.clone());
         }
         match &revision.state {
@@ -35,11 +35,11 @@ impl Services {
     fn phase_when_done(&self, managed: &ManagedService) -> Phase {
         let n_staying =
             managed.instances.values().filter(|it| self.is_up(it) && !it.is_being_killed()).count();
-        match &managed.schedule {
+        match &managed.status.schedule {
             Some(schedule) => Phase::Scheduled(schedule.clone()),
             None if managed.has_given_up() => Phase::Failed(FailureReason::Exited),
             None if managed.has_completed() => Phase::Completed,
-            None if n_staying < managed.wanted || self.has_only_unhealthy(managed) => Phase::Degraded,
+            None if n_staying < managed.status.wanted || self.has_only_unhealthy(managed) => Phase::Degraded,
             None => Phase::Ready,
         }
     }
@@ -65,7 +65,10 @@ impl Services {
     pub(crate) fn service_status(&self, id: &PathId) -> Option<ServiceStatus> {
         let managed = self.all.get(id)?;
         let current = || {
-            managed.instances.values().filter(|it| it.template_id == managed.template_id && it.is_active())
+            managed
+                .instances
+                .values()
+                .filter(|it| it.template_id == managed.status.template_id && it.is_active())
         };
         // In a stack, the host port behind a loopback-only port is closed.
         let network = &managed.target_spec().template.network;

@@ -198,7 +198,7 @@ fn only_the_volume_of_a_gone_agent_can_be_abandoned() {
         }
         assert_eq!(hosts(&world), expected);
     }
-    assert_eq!(world.services.all[&id("/shop/db")].data_loss.as_ref().unwrap().host, "a");
+    assert_eq!(world.services.all[&id("/shop/db")].status.data_loss.as_ref().unwrap().host, "a");
 }
 
 #[test]
@@ -277,11 +277,11 @@ fn a_volume_whose_agent_returns_after_it_was_gone_is_attached_again() {
         ..TaskStatus::default()
     };
     world.services.status(&status, world.now);
-    assert!(world.services.all[&id("/shop/db")].data_loss.is_some());
+    assert!(world.services.all[&id("/shop/db")].status.data_loss.is_some());
     world.agents = others.into_iter().chain([("a2".to_owned(), resources)]).collect();
     world.settle();
     assert_eq!((hosts(&world), volume_ids(&world)), (vec!["a2"], before));
-    assert!(world.services.all[&id("/shop/db")].data_loss.is_none());
+    assert!(world.services.all[&id("/shop/db")].status.data_loss.is_none());
 }
 
 #[test]

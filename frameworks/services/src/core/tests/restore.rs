@@ -99,7 +99,7 @@ fn addresses_stay_with_the_tasks_whatever_the_order_of_deploys() {
     let addresses = |world: &ServicesFixture, name: &str| {
         let managed = &world.services.all[&id(name)];
         (
-            managed.virtual_ip,
+            managed.status.virtual_ip,
             Vec::from_iter(managed.instances.values().map(|it| (it.task_id(), it.overlay_ip))),
         )
     };
@@ -248,6 +248,7 @@ fn an_app_that_left_a_gone_agent_after_the_backup_stays_on_its_new_volume() {
     let (backup, task) = (world.stored.clone(), world.tasks.keys().next().unwrap().clone());
     world.unreachable_agents = ["gone".to_owned()].into();
     world.send_status(&task, TaskState::TaskGoneByOperator);
+    world.services.abandon_outside_teams(|_| false, world.now);
     world.settle();
     let resources = world.agents.clone();
     world.stored = backup;

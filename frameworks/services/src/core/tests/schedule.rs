@@ -39,7 +39,7 @@ fn a_scheduled_app_runs_once_when_due_across_failovers_and_failures() {
         assert!(world.tasks.is_empty());
         assert_eq!(world.services.problems(world.now).len(), n_problems);
     }
-    let status = world.services.all[&id("/backup")].schedule.as_ref().unwrap();
+    let status = world.services.all[&id("/backup")].status.schedule.as_ref().unwrap();
     assert_eq!((status.n_successes, status.n_failures), (1, 1));
 }
 
@@ -55,7 +55,7 @@ fn stack(job: &str, server: Option<&str>, depends: bool) -> Value {
 }
 
 fn results(world: &ServicesFixture) -> (u64, u64) {
-    let status = world.services.all[&id("/s/job")].schedule.as_ref().unwrap();
+    let status = world.services.all[&id("/s/job")].status.schedule.as_ref().unwrap();
     (status.n_successes, status.n_failures)
 }
 

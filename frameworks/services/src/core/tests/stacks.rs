@@ -397,7 +397,7 @@ fn no_scaling_brings_back_the_old_version_on_changed_data() {
             world.run(60);
             assert_eq!(world.stack().rollback_target().map(|it| it.number), Some(1));
         }
-        assert_eq!((world.n_launches("old"), world.services.all[&id("/s/db")].wanted), (1, 1));
+        assert_eq!((world.n_launches("old"), world.services.all[&id("/s/db")].status.wanted), (1, 1));
     }
 }
 
@@ -474,6 +474,23 @@ fn a_lost_volume_stops_deploys_until_it_is_abandoned_and_then_the_migration_runs
     world.run(60);
     assert_eq!(Vec::from_iter(world.launched.iter().map(command_of)), ["db", "finish", "db", "finish"]);
     assert_eq!((world.outcome_of(&stack), world.services.problems(world.now)), (Outcome::Good, vec![]));
+}
+
+#[test]
+fn the_migration_runs_again_when_the_volume_of_an_instance_is_abandoned() {
+    let mut db = database("db", 1);
+    db["id"] = "/s/db".into();
+    let stack = [db, service("init", "finish", &["db"])];
+    let mut world = ServicesFixture::new(&["a"]);
+    let empty = world.agents.clone();
+    assert_eq!(world.outcome_of(&stack), Outcome::Good);
+    world.agents = empty;
+    let (task_id, state) = (world.task_ids()[0].clone(), TaskState::TaskGoneByOperator);
+    world.send_status(&task_id, state);
+    world.run(60);
+    world.services.abandon_outside_teams(|_| false, world.now);
+    world.run(60);
+    assert_eq!(Vec::from_iter(world.launched.iter().map(command_of)), ["db", "finish", "db", "finish"]);
 }
 
 #[test]

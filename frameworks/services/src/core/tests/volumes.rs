@@ -210,18 +210,37 @@ fn the_volume_of_a_deleted_app_is_destroyed_under_a_new_agent_id() {
 }
 
 #[test]
-fn an_instance_on_a_gone_agent_is_replaced_but_its_volume_is_not_destroyed() {
-    for state in [TaskState::TaskRunning, TaskState::TaskUnreachable, TaskState::TaskKilled] {
+fn an_instance_on_a_gone_agent_is_replaced_once_it_is_abandoned_but_its_volume_is_not_destroyed() {
+    for (state, has_team) in
+        [(TaskState::TaskRunning, true), (TaskState::TaskUnreachable, true), (TaskState::TaskKilled, false)]
+    {
         let (mut world, task) = database_on_a();
         world.send_status(&task, state);
         assert_eq!(world.services.resident_tasks(|_| true).collect::<Vec<_>>(), [(task.clone(), "a")]);
         send_agent_a_is_gone(&mut world, &task);
-        rename_a_to_c(&mut world);
+        let agents = std::mem::replace(&mut world.agents, ServicesFixture::new(&["b"]).agents);
+        world.tasks.clear();
         world.restart();
+        world.settle();
+        assert!(running_instances(&world).is_empty());
+        assert!(
+            world
+                .services
+                .problems(world.now)
+                .iter()
+                .any(|it| it.detail.contains("mesos volumes abandon /db"))
+        );
+        if has_team {
+            world.request(world.services.abandon_request(&id("/db")).unwrap()).unwrap();
+        } else {
+            world.services.abandon_outside_teams(|_| false, world.now);
+        }
+        world.agents = agents;
+        rename_a_to_c(&mut world);
         world.settle();
         assert!(world.services.instance(&task).is_none());
         assert_eq!((running_instances(&world).len(), n_volumes(&world)), (1, 2));
-        assert_eq!(world.services.all[&id("/db")].data_loss.as_ref().unwrap().host, "a");
+        assert_eq!(world.services.all[&id("/db")].status.data_loss.as_ref().unwrap().host, "a");
     }
 }
 
@@ -231,9 +250,11 @@ fn scaling_does_not_acknowledge_a_data_loss() {
     world.update(json!([database("a", 0)])).unwrap();
     world.settle();
     send_agent_a_is_gone(&mut world, &task);
-    rename_a_to_c(&mut world);
+    world.agents = ServicesFixture::new(&["b"]).agents;
     for (cmd, is_reported) in [("a", true), ("b", false)] {
         world.update(json!([database(cmd, 1)])).unwrap();
+        world.settle();
+        world.services.abandon_outside_teams(|_| false, world.now);
         world.settle();
         let problems = world.services.problems(world.now);
         assert_eq!(problems.iter().any(|it| it.condition == Condition::DataLost), is_reported);

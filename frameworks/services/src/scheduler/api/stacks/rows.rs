@@ -106,7 +106,9 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
         "failed"
     } else if blocked_by.is_some() {
         "blocked"
-    } else if managed.wanted == 0 && managed.schedule.as_ref().is_some_and(|it| it.next_run_at.is_some()) {
+    } else if managed.status.wanted == 0
+        && managed.status.schedule.as_ref().is_some_and(|it| it.next_run_at.is_some())
+    {
         "scheduled"
     } else if managed.has_completed() {
         "finished"
@@ -122,7 +124,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
         "disconnected"
     } else if managed.instances.values().any(|it| matches!(it.phase, Phase::Unreachable(_))) {
         "unreachable"
-    } else if running().count() < managed.wanted {
+    } else if running().count() < managed.status.wanted {
         "starting"
     } else if is_alive(false) > 0 {
         "unhealthy"
@@ -134,7 +136,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
         state: state.to_owned(),
         stack: managed.stack.to_string(),
         pull_progress: services.pull_progress(id),
-        instances: if managed.is_global() { managed.wanted } else { service.instances },
+        instances: if managed.is_global() { managed.status.wanted } else { service.instances },
         running: running().count(),
         healthy: (!service.template.health_checks.is_empty()).then(|| is_alive(true)),
         disconnected_agents,
@@ -146,7 +148,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
         blocked_by,
         secrets: service.secrets().map(str::to_owned).collect(),
         runs_once: service.mode.is_once(),
-        schedule: managed.schedule.clone(),
+        schedule: managed.status.schedule.clone(),
         since: managed.changed_at.0 as f64 / 1000.0,
     }
 }
@@ -173,7 +175,7 @@ fn instance_row(
         agent_id: instance.agent_id.clone(),
         ports: if is_stopped { Vec::new() } else { task.ports.clone() },
         since: (!is_stopped).then(|| task.started_at.unwrap_or(instance.staged_at)),
-        is_current: instance.template_id == managed.template_id,
+        is_current: instance.template_id == managed.status.template_id,
     })
 }
 
