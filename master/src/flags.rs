@@ -248,6 +248,10 @@ pub struct Flags {
     #[arg(skip)]
     #[serde(flatten)]
     pub others: BTreeMap<String, String>,
+    /// Whether this master has belonged to a cluster. With an empty registry, it then waits to be added, and creates no new cluster.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub has_joined: bool,
     /// Custom hooks that the master calls.
     #[arg(skip)]
     #[serde(skip)]

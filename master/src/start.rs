@@ -227,6 +227,7 @@ pub fn prepare_with(
     let directory = security.managed.as_ref().map(|it| it.directory.clone()).unwrap_or_default();
     let registrar =
         Registrar::new(storage, initial_group, *flags.registry_fetch_timeout, *flags.registry_store_timeout)
+            .may_bootstrap(!flags.has_joined)
             .publish_directory(directory);
     let guard = security.clone().guard();
     let may_read = flags::may_read(&security);

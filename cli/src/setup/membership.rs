@@ -27,8 +27,8 @@ pub(super) fn write(file: &Path, masters: &[HostPort]) -> anyhow::Result<()> {
     super::remove(&Masters::learned_file(file))
 }
 
-/// Adds the other learned members to the `listed` masters of the master with these keys and this port. With an empty disk, the
-/// first master would otherwise take itself for the only one, and found a new cluster.
+/// Adds the other learned members to the `listed` masters of the master with these keys and this port. With an empty disk, a
+/// master lets only those that it knows add it.
 pub(crate) fn add_learned(listed: &mut Vec<HostPort>, keys: &NodeKeys, port: u16) {
     let mut others = Masters::learned(&keys.dir().with_file_name("masters"));
     let is_own = |it: &HostPort| it.port() == port && is_local(it);

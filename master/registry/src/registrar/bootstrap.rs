@@ -40,6 +40,11 @@ enum BootstrapBlocked {
         "master {at} was started with --masters={theirs}, this one with --masters={ours}; start all with the same list"
     )]
     MasterListsDiffer { at: String, theirs: String, ours: String },
+    #[error(
+        "its registry is empty, although it has belonged to a cluster. If that has a quorum, list its masters in /etc/mesos/masters, \
+         and run `mesos admin masters add {own}`. Otherwise restore a backup; see docs/failover.md#restore"
+    )]
+    RegistryLost { own: String },
     #[error("it waits for {founder} to bootstrap the group")]
     WaitingForFirstMaster { founder: String },
     #[error("it was a member of another Raft group; remove its directory")]
@@ -166,7 +171,9 @@ impl Registrar {
     pub(super) fn send_hello(&mut self, master: &HostPort, at: &Upid, ctx: &mut Context<Self>) {
         let Some(nonce) = self.known_masters.nonce(master) else { return };
         let (group, own, masters) = (self.discovery.new_group, self.own_address(ctx), self.listed_masters());
-        let is_founder = self.member().is_some_and(Member::is_unused) && masters.first() == Some(&own);
+        let is_founder = self.may_bootstrap
+            && self.member().is_some_and(Member::is_unused)
+            && masters.first() == Some(&own);
         let purpose = if is_founder { Purpose::Found } else { Purpose::Ask };
         ctx.send(at, Hello { nonce, own, purpose, group, masters });
     }
@@ -221,7 +228,7 @@ impl Registrar {
                     first.to_string() == hello.own && self.known_masters.is_at(first, from)
                 });
                 let is_free = !self.discovery.group_exists || self.discovery.promised == Some(hello.group);
-                is_free && is_first && hello.masters == self.listed_masters()
+                self.may_bootstrap && is_free && is_first && hello.masters == self.listed_masters()
             }
             Purpose::Ask => false,
         }
@@ -300,6 +307,9 @@ impl Registrar {
                 }
                 None => BootstrapBlocked::NotMember { group, own: own.clone(), at: at.to_string() },
             });
+        }
+        if !self.may_bootstrap {
+            return Err(BootstrapBlocked::RegistryLost { own });
         }
         if let Some((at, answer)) = answers.iter().find(|(_, answer)| answer.masters != masters) {
             return Err(BootstrapBlocked::MasterListsDiffer {

@@ -119,6 +119,7 @@ type Listener = Box<dyn Fn(Result<Leadership, RegistryFailure>) + Send>;
 pub struct Registrar {
     storage: Storage,
     initial_group: InitialGroup,
+    may_bootstrap: bool,
     snapshot_after: usize,
     fetch_timeout: Duration,
     store_timeout: Duration,
@@ -169,6 +170,7 @@ impl Registrar {
         Registrar {
             storage,
             initial_group,
+            may_bootstrap: true,
             snapshot_after: SNAPSHOT_AFTER,
             fetch_timeout,
             store_timeout,
@@ -200,6 +202,11 @@ impl Registrar {
     /// Sets the minimum log size for a snapshot, in bytes. The default is 1 MiB.
     pub fn snapshot_after(self, bytes: usize) -> Self {
         Registrar { snapshot_after: bytes, ..self }
+    }
+
+    /// Sets whether an unused storage may start a new group, as it does by default. Otherwise it waits to be added to one.
+    pub fn may_bootstrap(self, may_bootstrap: bool) -> Self {
+        Registrar { may_bootstrap, ..self }
     }
 
     /// Publishes each committed version of the directory to `directory`, before its operation is confirmed.

@@ -21,9 +21,10 @@ impl Registrar {
         self.discovery.new_group = group;
         let (storage, own) = (self.storage.clone(), self.own_address(ctx));
         let is_alone = self.initial_group.masters().iter().all(|master| master.to_string() == own);
+        let bootstraps = is_alone && self.may_bootstrap;
         let opened = ctx.blocking(move || {
             let (mut disk, mut stored) = storage.open(id)?;
-            if is_alone && stored.is_unused() {
+            if bootstraps && stored.is_unused() {
                 let id = stored.snapshot.member_id;
                 let members = Members { group, by_id: [(id, own)].into() };
                 stored = bootstrap_group(&members, id, &mut *disk)?;
