@@ -121,8 +121,12 @@ pub(crate) const LOGIN: Endpoint =
 pub(crate) const ACCOUNTS: Endpoint =
     at("/accounts", WRITE, ANY, "The accounts; POST /accounts/NAME adds one, DELETE removes it.")
         .max_body(16 << 10);
-pub(crate) const TOKENS: Endpoint =
-    at("/tokens", WRITE, ANY, "The tokens of accounts; DELETE /tokens/ID revokes one.");
+pub(crate) const TOKENS: Endpoint = at(
+    "/tokens",
+    WRITE,
+    ANY,
+    "The tokens of accounts; DELETE /tokens/ID revokes one, and returns the IDs of those that end with it.",
+);
 pub(crate) const TEAMS: Endpoint =
     at("/teams", WRITE, ANY, "The client's teams; POST /teams/NAME changes one.").max_body(8 << 10);
 pub(crate) const DEFAULT_TEAM: Endpoint =
@@ -142,6 +146,13 @@ pub(crate) const JOIN_TOKENS: Endpoint =
     at("/nodes/tokens", WRITE, GET_POST, "The join tokens; POST creates one.").max_body(16 << 10);
 pub(crate) const REVOKE_JOIN_TOKEN: Endpoint =
     at("/nodes/revoke", WRITE, POST, "Revokes a join token: ?id=ID.");
+pub(crate) const MERGE_COPY: Endpoint = at(
+    "/nodes/directory",
+    WRITE,
+    POST,
+    "Applies the revocations in a master's `directory` file to a restored cluster.",
+)
+.max_body(16 << 20);
 pub(crate) const ROTATION: Endpoint = at(
     "/nodes/rotation",
     WRITE,

@@ -235,8 +235,9 @@ fn find(mut rows: Vec<NodeRow>, word: &str) -> Result<Vec<NodeRow>, CommandError
     });
     let is_agent = |row: &NodeRow| NodeRole::of(&row.name) == Some(NodeRole::Agent);
     rows.sort_by_key(is_agent);
-    let is_one_machine = matches!(&rows[..], [master, agent] if !is_agent(master) && is_agent(agent) && master.address == agent.address);
-    if rows.len() > 1 && !is_one_machine {
+    // A machine has two daemons, and may have had others before. Their keys are valid too.
+    let is_one_machine = rows.iter().all(|row| row.address == rows[0].address);
+    if !is_one_machine || has_live_twins(&rows) {
         let names: Vec<_> =
             rows.iter().map(|row| format!("{} at {} ({})", row.name, row.address, row.state)).collect();
         return Err(CommandError::Usage(format!(
@@ -248,6 +249,16 @@ fn find(mut rows: Vec<NodeRow>, word: &str) -> Result<Vec<NodeRow>, CommandError
         return Err(CommandError::NotFound(format!("no node `{word}`; `mesos admin nodes` lists them")));
     }
     Ok(rows)
+}
+
+/// Returns whether two nodes of one role run side by side, so that the host does not tell which one is meant.
+fn has_live_twins(rows: &[NodeRow]) -> bool {
+    let count = |role| {
+        rows.iter()
+            .filter(|it| NodeRole::of(&it.name) == Some(role) && it.state != NodeState::Replaced)
+            .count()
+    };
+    count(NodeRole::Master) > 1 || count(NodeRole::Agent) > 1
 }
 
 fn post(client: &Client, path: &str) -> anyhow::Result<()> {

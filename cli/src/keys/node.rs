@@ -26,7 +26,6 @@ use mesos_auth::keyring::{AgentKeys, ClusterKeys, DaemonKeys, KeyStore, Keyring}
 use mesos_cli::trust::{client_of_masters, node_tls};
 use mesos_client::HttpClient;
 use nix::ifaddrs::getifaddrs;
-use prost::Message as _;
 use rcgen::KeyPair;
 
 use crate::output::now;
@@ -109,6 +108,7 @@ impl NodeKeys {
         flags: &mut mesos_master::Flags,
         lifetime: Option<Duration>,
     ) -> anyhow::Result<Tls> {
+        flags.has_joined = self.has_joined();
         let security = &mut flags.security;
         security.http.managed = Some(self.identity(NodeRole::Master, lifetime)?);
         security.authenticate_agents = true;
@@ -163,22 +163,24 @@ impl NodeKeys {
     fn directory(&self, file: &str) -> anyhow::Result<Directory> {
         let path = self.0.join(file);
         let bytes = fs::read(&path).with_context(|| format!("could not read `{}`", path.display()))?;
-        Directory::decode(&*bytes).with_context(|| format!("`{}` is damaged; delete it", path.display()))
+        Directory::decode_copy(&bytes).with_context(|| {
+            format!("could not use `{}`. It only protects a restore, so you can delete it", path.display())
+        })
     }
 
     /// Writes only a change, because the disk may be full.
-    pub(super) fn store_directory(&self, directory: &Directory) -> anyhow::Result<()> {
-        let copy = directory.without_secrets();
+    fn store_directory(&self, directory: &Directory) -> anyhow::Result<()> {
         if let Ok(stored) = self.directory("directory") {
-            if stored == copy {
+            // After a restart, a master first sees an older version, until it learns what is committed.
+            if stored.restored_as == directory.restored_as && stored.version >= directory.version {
                 return Ok(());
             }
             // Only the old copy knows what was revoked after a newer backup, which may be restored next.
-            if stored.restored_as != copy.restored_as {
-                self.write(&format!("directory.{}", stored.version), stored.encode_to_vec())?;
+            if stored.restored_as != directory.restored_as {
+                self.write(&format!("directory.{}", stored.version), stored.encode_copy())?;
             }
         }
-        self.write("directory", copy.encode_to_vec())
+        self.write("directory", directory.encode_copy())
     }
 
     /// Generates the node's private key, unless it exists.
@@ -267,6 +269,10 @@ impl NodeKeys {
 impl KeyStore for NodeKeys {
     fn store(&mut self, files: &KeyFiles) -> std::io::Result<()> {
         self.store_cluster_keys(files).map_err(std::io::Error::other)
+    }
+
+    fn store_copy(&mut self, directory: &Directory) -> std::io::Result<()> {
+        self.store_directory(directory).map_err(|error| std::io::Error::other(format!("{error:#}")))
     }
 
     fn load(&self) -> std::io::Result<Option<ClusterKeys>> {

@@ -1,5 +1,5 @@
 //! Keeps the keys of the masters equal: a master asks its peers for their CA, and fetches the keys of a newer one. It also
-//! stores a copy of the directory with them.
+//! stores a copy of the directory with them, and sends the leader the copies that a restore has missed.
 
 use std::io::Write;
 use std::time::Duration;
@@ -25,8 +25,20 @@ pub(super) fn start(
 ) -> anyhow::Result<()> {
     let mut trusted = keyring.get();
     let mut http = client_of(trusted.authority.anchor())?;
-    let (own_dir, own_directory) = (dir.clone(), directory.clone());
+    let mut stored_version = 0;
     let mut poll = move || -> anyhow::Result<()> {
+        let version = directory.committed().version;
+        if version != stored_version {
+            match keyring.store_copy(&directory) {
+                Ok(()) => stored_version = version,
+                Err(error) => tracing::warn!(%error, "could not store the copy of the directory; retrying"),
+            }
+        }
+        if let Err(error) = send_copies(&dir, &directory, &peers) {
+            tracing::warn!(
+                "could not tell the leader what was revoked before the restore; retrying: {error:#}"
+            );
+        }
         let keys = keyring.get();
         if keys.generation() != trusted.generation() {
             (http, trusted) = (client_of(keys.authority.anchor())?, keys.clone());
@@ -55,24 +67,24 @@ pub(super) fn start(
         Ok(())
     };
     std::thread::Builder::new().name("keys".to_owned()).spawn(move || {
-        // The directory has this version until the registry is open.
-        let mut stored_version = 0;
         loop {
-            let current = own_directory.get();
-            if current.version != stored_version && !current.is_restored {
-                match own_dir.store_directory(&current) {
-                    Ok(()) => stored_version = current.version,
-                    Err(error) => {
-                        tracing::warn!("could not store the copy of the directory; retrying: {error:#}")
-                    }
-                }
-            }
             if let Err(error) = poll() {
                 tracing::warn!("could not take over the new keys of the cluster; retrying: {error:#}");
             }
             std::thread::sleep(POLL_INTERVAL);
         }
     })?;
+    Ok(())
+}
+
+/// Does nothing while no peer leads.
+fn send_copies(dir: &NodeKeys, directory: &SharedDirectory, peers: &[HostPort]) -> anyhow::Result<()> {
+    for copy in directory.unmerged_copies() {
+        let (http, body) = (dir.client()?, copy.encode_copy());
+        let mut answers =
+            peers.iter().filter_map(|it| http.send(it, "POST", "/master/nodes/directory", &body).ok());
+        answers.find(|it| ![307, 503].contains(&it.status)).map(|it| it.into_ok_body()).transpose()?;
+    }
     Ok(())
 }
 

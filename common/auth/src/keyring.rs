@@ -20,6 +20,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::authority::{Anchor, Authority, CertificateError};
 use crate::directory::nodes::KeyFiles;
+use crate::directory::{Directory, SharedDirectory};
 use crate::token::Key;
 
 const KEY_BYTES: usize = 32;
@@ -140,6 +141,15 @@ pub trait KeyStore: Send + 'static {
     fn load(&self) -> io::Result<Option<ClusterKeys>> {
         Ok(None)
     }
+
+    /// Replaces the [copy](crate::directory::restore) of the directory, and fsyncs it.
+    ///
+    /// # Errors
+    ///
+    /// Any I/O error.
+    fn store_copy(&mut self, _directory: &Directory) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl<F: FnMut(&KeyFiles) -> io::Result<()> + Send + 'static> KeyStore for F {
@@ -188,6 +198,19 @@ impl Keyring {
             *self.current.write() = (Arc::new(keys), false);
         }
         Ok(())
+    }
+
+    /// Stores a copy of the committed directory with the keys. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Any I/O error.
+    pub fn store_copy(&self, directory: &SharedDirectory) -> io::Result<()> {
+        // Read under the lock, so that no thread replaces a newer copy.
+        let mut store = self.store.lock();
+        let committed = directory.committed();
+        // Until its first patch, a restored directory lacks the revocations of the old copy.
+        if committed.version == 0 || committed.is_restored { Ok(()) } else { store.store_copy(&committed) }
     }
 
     /// Checks that a restart would come back with the current keys. Blocks.

@@ -104,9 +104,9 @@ impl Identity {
         {
             return refusal(AccountError::NoToken).into();
         }
-        let revoked = self.edit_accounts(token_id(&call.request), ctx, move |directory| {
-            directory.revoke_token(&id);
-            Ok(Response::ok())
+        let caller = token_id(&call.request);
+        let revoked = self.edit_accounts(caller.clone(), ctx, move |directory| {
+            Ok(json(&directory.revoke_stolen_token(&id, caller.as_deref())))
         });
         revoked.into()
     }
@@ -206,8 +206,9 @@ impl Identity {
             ));
         }
         let NewToken { lifetime_secs } = call.body(r#"{"lifetime_secs":3600}"#)?;
-        let record =
+        let mut record =
             TokenRecord::new(name, TokenKind::Api, ctx.wall_time().as_secs_f64() as u64, lifetime_secs);
+        record.issuer = caller.clone().filter(|_| call.permissions.name() == Some(name));
         Ok(self.edit_accounts(caller, ctx, move |directory| Ok(json(&directory.issue_token(record)?))).into())
     }
 

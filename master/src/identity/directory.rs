@@ -2,7 +2,8 @@
 
 use libprocess::http::{Response, StatusCode};
 use libprocess::{Context, Future, Process, Promise};
-use mesos_auth::directory::{Directory, SharedDirectory};
+use mesos_auth::Managed;
+use mesos_auth::directory::Directory;
 use mesos_registry::RegistryOperation;
 
 use super::Identity;
@@ -45,14 +46,24 @@ impl<E: std::error::Error> EditError<E> {
 /// The only writer of the directory.
 pub(super) struct Writer {
     master: LocalMaster,
-    directory: SharedDirectory,
+    managed: Managed,
 }
 
 impl Process for Writer {}
 
 impl Writer {
-    pub(super) fn new(master: LocalMaster, directory: SharedDirectory) -> Writer {
-        Writer { master, directory }
+    pub(super) fn new(master: LocalMaster, managed: Managed) -> Writer {
+        Writer { master, managed }
+    }
+
+    /// A revocation that was confirmed must outlast the loss of the registry. A full disk must not prevent one.
+    fn store_copy(&self, ctx: &mut Context<Self>) -> Future<()> {
+        let managed = self.managed.clone();
+        ctx.blocking(move || {
+            if let Some(Err(error)) = managed.keyring().map(|it| it.store_copy(&managed.directory)) {
+                tracing::warn!(%error, "could not store the copy of the directory");
+            }
+        })
     }
 
     fn edit<T: Send + 'static, E: Send + 'static>(
@@ -64,8 +75,8 @@ impl Writer {
         // Only a leader is sure to have the latest directory, which matters for an edit that changes nothing.
         ctx.and_then(self.master.snapshot(), |this, cluster, ctx| {
             let Ok(cluster) = cluster else { return Future::ready(Err(EditError::Unavailable)) };
-            let old = this.directory.committed();
-            let mut new = Directory::clone(&this.directory.get());
+            let old = this.managed.directory.committed();
+            let mut new = Directory::clone(&this.managed.directory.get());
             // No edit sees a directory that lacks what a restore has lost.
             new.skip_reported_ids(cluster.allocated_ids);
             let allocated = new.allocated_ids();
@@ -85,9 +96,12 @@ impl Writer {
             let operation = RegistryOperation::PatchDirectory(Box::new(patch)).into();
             let applied =
                 this.master.registrar(move |registrar, ctx| registrar.apply(operation, ctx)).flatten();
-            ctx.map(applied, |_, applied, _| match applied {
-                Ok(Ok(())) => Ok(value),
-                _ => Err(EditError::Unavailable),
+            ctx.and_then(applied, |this, applied, ctx| match applied {
+                Ok(Ok(())) => {
+                    let stored = this.store_copy(ctx);
+                    ctx.map(stored, |_, (), _| Ok(value))
+                }
+                _ => Future::ready(Err(EditError::Unavailable)),
             })
         })
     }

@@ -59,13 +59,14 @@ impl Process for Identity {
         ctx.serve(endpoints::LEAVE, master.on_leader(Self::leave));
         ctx.serve(endpoints::JOIN_TOKENS, master.on_leader(Self::join_tokens));
         ctx.serve(endpoints::REVOKE_JOIN_TOKEN, master.on_leader(Self::revoke_join_token));
+        ctx.serve(endpoints::MERGE_COPY, master.on_leader(Self::merge_copy));
         ctx.serve(endpoints::ROTATION, master.on_leader(Self::rotation));
         ctx.serve(endpoints::CERTIFICATE, master.on_leader(Self::issue_certificate));
         ctx.serve(endpoints::AUTHORITY, Self::authority);
         ctx.serve(endpoints::KEYS, Self::send_keys);
 
         if let Some(managed) = &self.security.managed {
-            let writer = Writer::new(master.clone(), managed.directory.clone());
+            let writer = Writer::new(master.clone(), managed.clone());
             self.writer = ctx.spawn_child("directory", writer).ok();
             self.keep_up(ctx);
         }

@@ -204,6 +204,25 @@ impl Identity {
         })
     }
 
+    /// `POST /nodes/directory`, whose body is a master's copy of the directory.
+    pub(super) fn merge_copy(&mut self, call: LeaderRequest, ctx: &mut Context<Self>) -> Answer {
+        let body = call.request.body.clone();
+        self.for_node_admin(&call, ctx, |_, _, ctx| {
+            let copy = ctx.blocking(move || Directory::decode_copy(&body));
+            let response = ctx.and_then(copy, |this, copy, ctx| match copy {
+                Ok(copy) => this.edit_nodes(Response::ok(), ctx, move |directory| {
+                    directory.merge_copy(&copy);
+                    Ok(())
+                }),
+                Err(why) => Future::ready(Response::text(
+                    StatusCode::BAD_REQUEST,
+                    format!("the body is no `directory` file: {why}"),
+                )),
+            });
+            response.into()
+        })
+    }
+
     /// Calls `handle` if the cluster is managed, and the client is a cluster admin.
     pub(super) fn for_node_admin(
         &mut self,

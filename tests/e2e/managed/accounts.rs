@@ -118,6 +118,14 @@ fn a_person_signs_in_with_what_accounts_add_prints() {
     assert_eq!(api.status(&session), 401);
     alice("login --password-file old", 4);
     alice("login --password-file new", 0);
+    assert_eq!(api.status(&bearer(&token)), 200, "signing out revokes nothing else");
+
+    let issued = alice("admin accounts token", 0);
+    let stolen = fs::read_to_string(home.path().join("mesos/login-alice/token")).unwrap();
+    assert!(
+        cluster.admin().ok(&["admin", "accounts", "revoke", stolen.trim()]).contains("which it had issued")
+    );
+    assert_eq!([&issued, &token].map(|it| api.status(&bearer(it))), [401, 200]);
 }
 
 #[test]

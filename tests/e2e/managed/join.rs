@@ -10,7 +10,6 @@ use mesos_auth::directory::Directory;
 use mesos_auth::directory::nodes::{NodeRole, NodeRow, NodeState};
 use mesos_auth::directory::teams::TeamRow;
 use mesos_testkit::{Cluster, SOON, capture, eventually, eventually_is, free_port};
-use prost::Message as _;
 use rcgen::{CertificateParams, KeyPair};
 
 fn read(dir: &Path, file: &str) -> String {
@@ -294,16 +293,16 @@ fn a_removal_is_backed_up_and_outlasts_the_restore_of_an_older_backup() {
     admin.ok(&["admin", "masters", "backup", &backup]);
     admin.ok(&["admin", "accounts", "remove", "mia", "--yes"]);
     admin.ok(&["admin", "nodes", "remove", &name, "--yes"]);
+    assert!(
+        copy_in(&cluster.master_keys()).is_node_revoked(&name),
+        "it is with the keys before it is confirmed"
+    );
     let has_removal = |file: fs::DirEntry| {
         let backup = mesos_master::Backup::decode(&fs::read(file.path()).unwrap_or_default());
         backup.is_ok_and(|it| it.directory().nodes.get(&name).is_some_and(|node| node.revoked))
     };
     eventually(SOON, "it is backed up", || {
         fs::read_dir(dir.join("backups")).unwrap().flatten().any(has_removal)
-    });
-    eventually(SOON, "it is with the keys", || {
-        let copy = Directory::decode(&*fs::read(cluster.master_keys().join("directory")).unwrap_or_default());
-        copy.is_ok_and(|it| it.is_node_revoked(&name))
     });
 
     restore(&cluster, &backup);
@@ -313,6 +312,59 @@ fn a_removal_is_backed_up_and_outlasts_the_restore_of_an_older_backup() {
     let refused = admin.run(&["admin", "nodes", "start", &dir_flag(&stolen)]);
     assert!(refused.stderr.contains("was removed from the cluster"), "{refused:?}");
     assert_eq!(cluster.request(cluster.port, "GET", "/teams", Some(&mia.token), "").0, 401);
+}
+
+fn copy_in(keys: &Path) -> Directory {
+    Directory::decode_copy(&fs::read(keys.join("directory")).unwrap()).unwrap()
+}
+
+#[test]
+fn a_master_that_returns_after_a_restore_brings_what_only_it_knows() {
+    let cluster = Cluster::start();
+    let (admin, mia, port) = (cluster.admin(), cluster.member(), free_port());
+    let backup = cluster.dir.path().join("backup").display().to_string();
+    admin.ok(&["admin", "masters", "backup", &backup]);
+    let token = admin.ok(&["admin", "nodes", "token", "--role=master"]);
+    let joined = cluster.join(
+        "m2",
+        &[&token, "--master", &format!("--port={port}"), &format!("--services_port={}", free_port())],
+    );
+    assert_eq!(joined.code, Some(0), "{joined:?}");
+    admin.ok(&["admin", "teams", "add", "late"]);
+    admin.ok(&["admin", "accounts", "remove", "mia", "--yes"]);
+    let (m2, keys) = (cluster.machine_dir("m2"), cluster.machine_dir("m2").join("master-keys"));
+    eventually(SOON, "the standby has stored it", || copy_in(&keys).removed_accounts.contains_key("mia"));
+    let late = copy_in(&keys).teams["late"].clone();
+    for machine in [&m2, cluster.dir.path()] {
+        admin.ok(&["admin", "nodes", "stop", &dir_flag(machine)]);
+    }
+    fs::remove_dir_all(m2.join("master/registry")).unwrap();
+    fs::remove_file(cluster.master_keys().join("directory")).unwrap();
+
+    restore(&cluster, &backup);
+    let status = || cluster.request(cluster.port, "GET", "/teams", Some(&mia.token), "").0;
+    eventually_is(SOON, "the first master knows of no removal", 200, status);
+    admin.ok(&["admin", "nodes", "start", &dir_flag(&m2)]);
+    admin.ok(&["admin", "masters", "add", &format!("127.0.0.1:{port}")]);
+    eventually_is(SOON, "the second does", 401, status);
+    assert!(admin.ok(&["admin", "nodes"]).contains(&certificate(&keys).name));
+    admin.ok(&["admin", "teams", "add", "late"]);
+    assert_eq!(copy_in(&cluster.master_keys()).teams["late"], late);
+}
+
+#[test]
+fn a_master_that_has_lost_its_registry_creates_no_new_cluster() {
+    let cluster = Cluster::start();
+    let (admin, dir) = (cluster.admin(), cluster.dir.path());
+    admin.ok(&["admin", "nodes", "stop", &dir_flag(dir)]);
+    fs::remove_dir_all(dir.join("master/registry")).unwrap();
+    admin.run(&["admin", "nodes", "start", &dir_flag(dir)]);
+    eventually(SOON, "it says why it waits", || {
+        fs::read_to_string(dir.join("log/master/mesos-master.log"))
+            .unwrap_or_default()
+            .contains("its registry is empty")
+    });
+    assert_eq!(cluster.request(cluster.port, "GET", "/master/state", Some(&admin.token), "").0, 503);
 }
 
 /// Returns the state and the version of each node, in the order in which they have joined.
@@ -332,6 +384,8 @@ fn nodes_tells_a_replaced_machine_from_its_successor() {
     eventually_is(SOON, "it is down", vec![(Up, true), (Up, true), (Down, false)], || nodes(&cluster));
     assert_eq!(cluster.join("new", &[&token, "--hostname=a2"]).code, Some(0));
     assert_eq!(nodes(&cluster)[2..], [(Replaced, false), (Up, true)]);
+    admin.ok(&["admin", "nodes", "remove", "a2", "--yes"]);
+    assert_eq!(nodes(&cluster)[2..], [(NodeState::Revoked, false); 2]);
 }
 
 #[test]

@@ -108,6 +108,8 @@ enum AccountsCommand {
     /// List tokens and login sessions, without their secrets. `account:NAME` selects those of one account.
     Tokens(ListFlags),
     /// Revoke a token or a login session, and disconnect its clients.
+    ///
+    /// The tokens that it has issued for its own account end too, except for the one that runs this command.
     Revoke {
         /// The ID from `mesos admin accounts tokens`, or the token itself.
         id: String,
@@ -158,7 +160,10 @@ pub(crate) fn run(AccountsFlags { command, list }: AccountsFlags) -> anyhow::Res
             flags.confirm(&plan, true)?;
             client.request("DELETE", &path_of(&name), &())?;
             outln!("removed the account {name}");
-            super::teams::mention_workloads(&format!("the jobs, one-off commands and frameworks of {name}"));
+            super::teams::mention_workloads(
+                &client,
+                &format!("the jobs, one-off commands and frameworks of {name}"),
+            );
         }
         AccountsCommand::Password { name, password_file, current_password_file, cluster } => {
             let client = cluster.client()?;
@@ -193,8 +198,11 @@ pub(crate) fn run(AccountsFlags { command, list }: AccountsFlags) -> anyhow::Res
             let account =
                 token.ok_or_else(|| CommandError::NotFound(AccountError::NoToken.to_string()))?.account;
             flags.confirm(&format!("would revoke the token {id} of {account}"), false)?;
-            client.request("DELETE", &format!("/tokens/{id}"), &())?;
+            let issued = client.request("DELETE", &format!("/tokens/{id}"), &())?;
             outln!("revoked the token {id} of {account}");
+            for id in serde_json::from_str::<Vec<String>>(&issued)? {
+                outln!("revoked the token {id}, which it had issued");
+            }
         }
         AccountsCommand::Fingerprint(cluster) => outln!("{}", ca_fingerprint(&cluster.client()?)?),
     }

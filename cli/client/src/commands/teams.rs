@@ -109,11 +109,22 @@ enum TeamsCommand {
     },
 }
 
+/// Selects the agents that may run tasks, but get no orders.
+const ABSENT: &str = "state:disconnected,unreachable,recovering";
+
 /// Tells an admin who has taken away an account's access which work ends with it, and which stays.
-pub(super) fn mention_workloads(ending: &str) {
+pub(super) fn mention_workloads(client: &Client, ending: &str) {
     eprintln!(
         "note: {ending} are being stopped. Services belong to the team, and keep running with its current secrets"
     );
+    // The change is made, and may have ended the access of this very client.
+    let absent = client.rows::<serde_json::Value>("agents", ABSENT).unwrap_or_default();
+    if !absent.is_empty() {
+        let agents = crate::output::counted(absent.len() as f64, "agent");
+        eprintln!(
+            "warning: on {agents} that the master cannot reach, they run until it can. To end them now, power off the machines of `mesos agents {ABSENT}`"
+        );
+    }
 }
 
 pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
@@ -142,14 +153,21 @@ pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
             let change = TeamChange::SetMember { account: account.clone(), level };
             apply(&team, &change, &flags, &format!("will have {account} as {level}"))?;
             outln!("Team {team} has {account} as {level}.");
+            if level == Level::Viewer {
+                mention_workloads(
+                    &flags.client()?,
+                    &format!("any jobs, one-off commands and frameworks of {account} in this team"),
+                );
+            }
         }
         TeamsCommand::RemoveMember { team, account, flags } => {
             let change = TeamChange::RemoveMember { account: account.clone() };
             apply(&team, &change, &flags, &format!("will lose {account}"))?;
             outln!("Removed {account} from team {team}.");
-            mention_workloads(&format!(
-                "the jobs, one-off commands and frameworks of {account} in this team"
-            ));
+            mention_workloads(
+                &flags.client()?,
+                &format!("the jobs, one-off commands and frameworks of {account} in this team"),
+            );
         }
         TeamsCommand::Allow { team, privilege, flags } => {
             let change = TeamChange::Allow { privilege: privilege.clone() };

@@ -85,6 +85,9 @@ pub struct TokenRecord {
     /// The SHA-256 hash of the token, in hex.
     #[prost(string, tag = "7")]
     pub hash: String,
+    /// The ID of the token of the same account that has asked for this one. See [`Directory::revoke_stolen_token`].
+    #[prost(string, optional, tag = "8")]
+    pub issuer: Option<String>,
 }
 
 impl TokenRecord {
@@ -400,6 +403,20 @@ impl Directory {
     /// Removes a token and the web sessions that signed in with it. Idempotent.
     pub fn revoke_token(&mut self, id: &str) {
         self.tokens.retain(|own, token| own != id && token.parent.as_deref() != Some(id));
+    }
+
+    /// Revokes a token on behalf of the token `caller`, and with it those that it has issued, because a thief may have used it for that.
+    /// Returns the IDs of those. The caller stays, so a token can replace its issuer, and signing out revokes nothing else.
+    pub fn revoke_stolen_token(&mut self, id: &str, caller: Option<&str>) -> Vec<String> {
+        self.revoke_token(id);
+        let issued = self.tokens.iter().filter(|(own, it)| {
+            it.issuer.as_deref() == Some(id) && caller != Some(id) && caller != Some(own.as_str())
+        });
+        let mut revoked = Vec::from_iter(issued.map(|(own, _)| own.clone()));
+        for child in revoked.clone() {
+            revoked.extend(self.revoke_stolen_token(&child, caller));
+        }
+        revoked
     }
 
     /// Updates [`AccountRecord::demotions`] after an edit of `old`.

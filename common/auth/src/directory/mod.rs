@@ -7,7 +7,7 @@
 
 pub mod accounts;
 pub mod nodes;
-mod restore;
+pub mod restore;
 pub mod secrets;
 pub mod teams;
 
@@ -56,7 +56,7 @@ pub struct Directory {
     /// The number of UIDs that were ever allocated to teams and members, for the same reason.
     #[prost(uint32, tag = "12")]
     pub n_uids_allocated: u32,
-    /// Whether it comes from a backup, and has had no patch since. See [`SharedDirectory::with_copies`].
+    /// Whether it comes from a backup, and has had no patch since.
     #[prost(bool, tag = "13")]
     pub is_restored: bool,
     /// The version of the backup that it was last restored from, or 0.
@@ -65,6 +65,9 @@ pub struct Directory {
     /// The first version after that restore, or 0.
     #[prost(uint64, tag = "15")]
     pub restored_as: u64,
+    /// `None` if it was never restored.
+    #[prost(message, optional, boxed, tag = "16")]
+    pub restore: Option<Box<restore::Restore>>,
 }
 
 /// The difference between two consecutive versions of the directory.
@@ -125,6 +128,7 @@ impl Directory {
         let n_uids = new.n_uids_allocated;
         put.n_uids_allocated = if n_uids > self.n_uids_allocated { n_uids } else { 0 };
         put.version = if new.version > self.version { new.version } else { 0 };
+        put.restore = new.restore.clone().filter(|_| new.restore != self.restore);
         let empty = Directory::default();
         (put != empty || remove != empty || self.is_restored).then_some(Patch {
             base: self.version,
@@ -148,6 +152,7 @@ impl Directory {
             is_restored,
             restored_from,
             restored_as,
+            restore,
             key_generation,
             approved_generation,
             n_teams_added,
@@ -164,6 +169,7 @@ impl Directory {
         if std::mem::take(is_restored) {
             (*restored_from, *restored_as) = (*base, *version);
         }
+        *restore = put.restore.clone().or(restore.take());
         *key_generation = put.key_generation.max(*key_generation);
         *approved_generation = put.approved_generation.max(*approved_generation);
         *n_teams_added = put.n_teams_added.max(*n_teams_added);
@@ -210,9 +216,9 @@ struct Latest {
 }
 
 impl SharedDirectory {
-    /// `copies` are what this master has stored with its keys: the last version, and the last one before each restore. If the registry
-    /// was restored from an older backup, they tell which access was revoked in between.
-    pub fn with_copies(copies: Vec<Directory>) -> SharedDirectory {
+    /// `copies` are what this master has stored with its keys: the last version, and the last one before each [`restore`].
+    pub fn with_copies(mut copies: Vec<Directory>) -> SharedDirectory {
+        copies.sort_by_key(|it| std::cmp::Reverse(it.version));
         SharedDirectory(Arc::new(RwLock::new(Latest { copies, ..Latest::default() })))
     }
 
@@ -221,9 +227,15 @@ impl SharedDirectory {
         self.0.read().effective.clone()
     }
 
-    /// Returns the version in the registry. It differs from [`get`](Self::get) only between a loss of the registry and the next patch.
+    /// Returns the version in the registry. It differs from [`get`](Self::get) until the leader has merged this master's copies.
     pub fn committed(&self) -> Arc<Directory> {
         self.0.read().committed.clone()
+    }
+
+    /// Returns this master's copies if they know more than the registry, and else nothing.
+    pub fn unmerged_copies(&self) -> Vec<Directory> {
+        let latest = self.0.read();
+        if Arc::ptr_eq(&latest.effective, &latest.committed) { Vec::new() } else { latest.copies.clone() }
     }
 
     /// Publishes a committed version.
@@ -232,15 +244,11 @@ impl SharedDirectory {
         if Arc::ptr_eq(&latest.committed, &committed) {
             return;
         }
-        let newest = latest.copies.iter().max_by_key(|it| it.version);
-        latest.effective = match newest {
-            _ if committed.is_restored => Arc::new(committed.restricted_to(&latest.copies)),
-            // The registry may also have been lost, and created again with the same keys.
-            Some(copy) if committed.version > 0 && committed.lacks_removals_of(copy) => {
-                Arc::new(committed.with_removals_of(copy))
-            }
-            _ => committed.clone(),
-        };
+        let mut merged = Directory::clone(&committed);
+        // The version is 0 until the registry is open.
+        latest.copies.iter().filter(|_| committed.version > 0).for_each(|copy| merged.merge_copy(copy));
+        let is_stored = merged == *committed && !committed.is_restored;
+        latest.effective = if is_stored { committed.clone() } else { Arc::new(merged) };
         latest.committed = committed;
     }
 }

@@ -1,49 +1,147 @@
 //! Keeps a restore from granting access that was revoked after its backup.
 //!
-//! Each master stores a copy of the directory with its keys, which a restore needs anyway. A restored directory grants only what
-//! both the backup and that copy grant. It gains nothing from the copy, because the restore may be meant to undo an intrusion.
+//! 1. Each master stores a *copy* of the directory with its keys, which a restore needs anyway.
+//! 2. A restored directory remembers what its backup has granted.
+//! 3. A grant of the backup is revoked as soon as any master has a later copy that lacks it, also if that master returns long after
+//!    the restore. Whatever was granted since the restore stays, except for the tokens that a revoked password or token may have got.
+//! 4. No copy grants anything, because the restore may be meant to undo an intrusion. It only adds what an admin needs to repair the
+//!    cluster: the masters to remove, and the IDs that own the files of lost teams.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost::Message;
 
 use super::Directory;
-use super::teams::Team;
+use super::nodes::NodeRole;
+use super::teams::{Level, Team};
+
+/// The first line of an encoded copy, with the version of its format.
+const COPY_HEADER: &str = "mesos directory 1";
+
+/// What a directory remembers of its last restore.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Restore {
+    /// The backup's accounts, tokens and teams, without what copies have revoked.
+    #[prost(message, required, tag = "1")]
+    backup: Directory,
+    /// The IDs of the teams that were added after the backup. A team has no users here once it has got them back.
+    #[prost(btree_map = "string, message", tag = "2")]
+    lost_teams: BTreeMap<String, Team>,
+}
+
+/// Why a copy cannot be read.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum InvalidCopy {
+    #[error("it does not start with `{COPY_HEADER}`, so it is damaged or from another release")]
+    Format,
+    #[error("it is damaged")]
+    Damaged,
+}
+
+/// One piece of access. An account is identified by its name and version, and a team by its name and number, because names can be reused.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Grant {
+    Account(String, u64),
+    Password { account: String, hash: String },
+    Token(String),
+    JoinToken(String),
+    InTeam(String, u32, TeamGrant),
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum TeamGrant {
+    /// An account has this level or a higher one.
+    Level(String, Level),
+    Privilege(String),
+    User(String),
+}
 
 impl Directory {
-    /// Returns the copy that a master stores with its keys. It lacks the secrets, which those keys would decrypt.
-    pub fn without_secrets(&self) -> Directory {
-        Directory { secrets: Default::default(), ..self.clone() }
+    /// Encodes the copy that a master stores with its keys. It lacks the secrets, which those keys would decrypt.
+    pub fn encode_copy(&self) -> String {
+        let copy = Directory { secrets: BTreeMap::new(), restore: None, ..self.clone() };
+        format!("{COPY_HEADER}\n{}\n", STANDARD.encode(copy.encode_to_vec()))
     }
 
-    /// Returns this directory without the access that `copies` have revoked. It continues after their versions and IDs.
-    pub(super) fn restricted_to(&self, copies: &[Directory]) -> Directory {
-        let mut new = self.clone();
-        for copy in copies {
-            new = new.with_removals_of(copy);
-            new.version = new.version.max(copy.version);
-            new.n_teams_added = new.n_teams_added.max(copy.n_teams_added);
-            new.n_uids_allocated = new.n_uids_allocated.max(copy.n_uids_allocated);
-            for (name, last_version) in &copy.removed_accounts {
-                // An account with a higher version has reused the name.
-                if self.accounts.get(name).is_none_or(|it| it.version <= *last_version) {
-                    new.delete_account(name);
-                }
+    /// Reverses [`encode_copy`](Self::encode_copy).
+    ///
+    /// # Errors
+    ///
+    /// See [`InvalidCopy`].
+    pub fn decode_copy(text: &[u8]) -> Result<Directory, InvalidCopy> {
+        let body = text.strip_prefix(COPY_HEADER.as_bytes()).and_then(|it| it.strip_prefix(b"\n"));
+        let body = body.ok_or(InvalidCopy::Format)?.strip_suffix(b"\n").ok_or(InvalidCopy::Damaged)?;
+        let bytes = STANDARD.decode(body).map_err(|_| InvalidCopy::Damaged)?;
+        Directory::decode(&*bytes).map_err(|_| InvalidCopy::Damaged)
+    }
+
+    /// Marks this directory as read from a backup.
+    pub fn begin_restore(&mut self) {
+        let mut lost_teams = self.restore.take().map(|it| it.lost_teams).unwrap_or_default();
+        lost_teams.retain(|_, team| !team.users.is_empty());
+        let backup = Directory { secrets: BTreeMap::new(), nodes: BTreeMap::new(), ..self.clone() };
+        self.restore = Some(Box::new(Restore { backup, lost_teams }));
+        self.is_restored = true;
+        self.skip_ids_after_restore();
+    }
+
+    /// Applies what `copy` knows of a history that this directory has lost. Idempotent.
+    pub fn merge_copy(&mut self, copy: &Directory) {
+        let has_other_history = self.is_restored || copy.restored_as != self.restored_as;
+        // With the same history, a newer copy means that the registry was lost, and `mesos init` has run with the same keys.
+        if has_other_history || copy.version > self.version {
+            self.merge_nodes(copy);
+        }
+        let Some(mut restore) = self.restore.take_if(|_| has_other_history) else { return };
+        self.version = self.version.max(copy.version);
+        self.n_teams_added = self.n_teams_added.max(copy.n_teams_added);
+        self.n_uids_allocated = self.n_uids_allocated.max(copy.n_uids_allocated);
+
+        let current = self.grants();
+        for grant in restore.backup.grants_revoked_by(copy) {
+            if current.contains(&grant) {
+                let account = restore.backup.account_of_credential(&grant);
+                self.tokens
+                    .retain(|id, it| Some(&it.account) != account || restore.backup.tokens.contains_key(id));
+                self.revoke(&grant);
             }
-            if copy.descends_from(self) {
-                new.intersect(copy);
+            restore.backup.revoke(&grant);
+        }
+        for name in copy.removed_accounts.keys() {
+            let is_known =
+                |it: &Directory| it.accounts.contains_key(name) || it.removed_accounts.contains_key(name);
+            if !is_known(self) && !is_known(&restore.backup) {
+                self.delete_account(name);
             }
         }
-        new
+        if copy.descends_from(&restore.backup) {
+            for (name, team) in &copy.teams {
+                if !restore.backup.teams.contains_key(name) && !self.teams.contains_key(name) {
+                    restore.lost_teams.entry(name.clone()).or_insert_with(|| team.ids());
+                }
+            }
+        }
+        self.restore = Some(restore);
     }
 
-    /// Returns whether `copy` is newer, and has removed a node that this directory would admit.
-    pub(super) fn lacks_removals_of(&self, copy: &Directory) -> bool {
-        copy.version > self.version
-            && copy.nodes.iter().any(|(name, node)| node.revoked && !self.is_node_revoked(name))
+    /// Returns the number and the users that the team `name` had before a restore lost it. Only once, because a team must not get the files
+    /// of one that was removed.
+    pub(super) fn take_lost_team(&mut self, name: &str) -> Option<Team> {
+        let lost = self.restore.as_mut()?.lost_teams.get_mut(name)?;
+        Some(std::mem::take(lost)).filter(|it| !it.users.is_empty())
     }
 
-    pub(super) fn with_removals_of(&self, copy: &Directory) -> Directory {
-        let mut new = self.clone();
-        let revoked = copy.nodes.iter().filter(|(_, node)| node.revoked);
-        new.nodes.extend(revoked.map(|(name, node)| (name.clone(), node.clone())));
-        new
+    /// A master's key is valid until its record is revoked, so each one has to be listed.
+    fn merge_nodes(&mut self, copy: &Directory) {
+        for (name, node) in &copy.nodes {
+            let is_unlisted = NodeRole::of(name) == Some(NodeRole::Master) && !self.nodes.contains_key(name);
+            if is_unlisted || (node.revoked && !self.is_node_revoked(name)) {
+                self.nodes.insert(name.clone(), node.clone());
+            }
+        }
     }
 
     /// Returns whether this directory has had all records of `backup`, so that it lacks only those that were revoked. It has not if
@@ -53,43 +151,90 @@ impl Directory {
         (has_same_history && self.version > backup.version) || self.restored_from >= backup.version
     }
 
-    /// Withdraws the access that `later` lacks.
-    fn intersect(&mut self, later: &Directory) {
-        let mut replaced = Vec::new();
-        for (name, account) in &mut self.accounts {
-            let Some(current) = later.accounts.get(name).filter(|it| it.version == account.version) else {
-                replaced.push(name.clone());
-                continue;
-            };
-            if account.password_hash != current.password_hash {
-                account.password_hash = None;
-            }
+    fn grants_revoked_by(&self, copy: &Directory) -> Vec<Grant> {
+        if copy.descends_from(self) {
+            return self.grants().difference(&copy.grants()).cloned().collect();
         }
-        replaced.iter().for_each(|name| self.delete_account(name));
-        self.tokens.retain(|id, _| later.tokens.contains_key(id));
-        self.join_tokens.retain(|id, _| later.join_tokens.contains_key(id));
-        for (name, team) in &mut self.teams {
-            match later.teams.get(name).filter(|it| it.number == team.number) {
-                Some(current) => team.intersect(current),
-                // The team stays without members, because the backup has its services and secrets.
-                None => team.intersect(&Team::default()),
+        // An account with a higher version has reused the name.
+        let was_removed =
+            |name, version| copy.removed_accounts.get(name).is_some_and(|last| version <= *last);
+        let removed = self.accounts.iter().filter(|(name, it)| was_removed(*name, it.version));
+        removed.map(|(name, it)| Grant::Account(name.clone(), it.version)).collect()
+    }
+
+    fn grants(&self) -> BTreeSet<Grant> {
+        let mut grants = BTreeSet::new();
+        for (name, account) in &self.accounts {
+            grants.insert(Grant::Account(name.clone(), account.version));
+            grants.extend(
+                account.password_hash.clone().map(|hash| Grant::Password { account: name.clone(), hash }),
+            );
+        }
+        grants.extend(self.tokens.keys().cloned().map(Grant::Token));
+        grants.extend(self.join_tokens.keys().cloned().map(Grant::JoinToken));
+        for (name, team) in &self.teams {
+            grants.extend(team.grants().into_iter().map(|it| Grant::InTeam(name.clone(), team.number, it)));
+        }
+        grants
+    }
+
+    fn account_of_credential<'a>(&'a self, grant: &'a Grant) -> Option<&'a String> {
+        match grant {
+            Grant::Password { account, .. } => Some(account),
+            Grant::Token(id) => self.tokens.get(id).map(|it| &it.account),
+            _ => None,
+        }
+    }
+
+    fn revoke(&mut self, grant: &Grant) {
+        match grant {
+            Grant::Account(name, _) => self.delete_account(name),
+            Grant::Password { account, .. } => {
+                self.accounts.get_mut(account).into_iter().for_each(|it| it.password_hash = None)
+            }
+            Grant::Token(id) => self.revoke_token(id),
+            Grant::JoinToken(id) => _ = self.join_tokens.remove(id),
+            // A removed team stays without members, because the backup has its services and secrets.
+            Grant::InTeam(team, _, grant) => {
+                self.teams.get_mut(team).into_iter().for_each(|it| it.revoke(grant))
             }
         }
     }
 }
 
 impl Team {
-    fn intersect(&mut self, later: &Team) {
-        for (account, level) in self.members.clone() {
-            match later.members.get(&account) {
-                Some(current) => _ = self.members.insert(account, level.min(*current)),
-                None => _ = self.remove_member(&account),
-            }
+    /// Returns the team with nothing but the IDs that own its files.
+    fn ids(&self) -> Team {
+        Team {
+            number: self.number,
+            users: self.users.iter().take(1).cloned().collect(),
+            member_uids: self.member_uids.keys().map(|uid| (uid.clone(), String::new())).collect(),
+            ..Team::default()
         }
-        self.privileges.retain(|it| later.privileges.contains(it));
+    }
+
+    fn grants(&self) -> Vec<TeamGrant> {
+        let mut grants = Vec::from_iter(self.privileges.iter().cloned().map(TeamGrant::Privilege));
         // The first user is the team's own, and no grant.
-        let own = self.users.first().cloned();
-        self.users.retain(|it| Some(it) == own.as_ref() || later.users.contains(it));
+        grants.extend(self.users.iter().skip(1).cloned().map(TeamGrant::User));
+        for account in self.members.keys() {
+            let levels = [Level::Viewer, Level::Member, Level::Admin].into_iter();
+            let held = levels.filter(|it| Some(*it) <= self.get_members(account));
+            grants.extend(held.map(|level| TeamGrant::Level(account.clone(), level)));
+        }
+        grants
+    }
+
+    fn revoke(&mut self, grant: &TeamGrant) {
+        match grant {
+            TeamGrant::Level(account, Level::Viewer) => _ = self.remove_member(account),
+            TeamGrant::Level(account, level) => {
+                let below = i32::from(*level) - 1;
+                self.members.get_mut(account).into_iter().for_each(|it| *it = below.min(*it));
+            }
+            TeamGrant::Privilege(privilege) => self.privileges.retain(|it| it != privilege),
+            TeamGrant::User(user) => self.users.retain(|it| it != user),
+        }
     }
 }
 
@@ -100,7 +245,7 @@ mod tests {
     use super::super::SharedDirectory;
     use super::super::accounts::{AccountRecord, TokenKind, TokenRecord};
     use super::super::nodes::NodeRecord;
-    use super::super::teams::{Level, TeamChange};
+    use super::super::teams::TeamChange;
     use super::*;
 
     fn edit(directory: &mut Directory, change: impl FnOnce(&mut Directory)) {
@@ -115,6 +260,24 @@ mod tests {
         directory.add_token(name, TokenRecord::new(name, TokenKind::Api, 0, 60)).unwrap();
     }
 
+    fn restored(mut backup: Directory) -> Directory {
+        backup.begin_restore();
+        backup
+    }
+
+    fn merged(directory: &Directory, copies: &[&Directory]) -> Directory {
+        let mut new = directory.clone();
+        copies.iter().for_each(|copy| new.merge_copy(copy));
+        new
+    }
+
+    /// Returns `directory` as the leader stores it after it has seen `copies`.
+    fn stored(directory: &Directory, copies: &[&Directory]) -> Directory {
+        let mut new = directory.clone();
+        new.apply(&directory.diff(&merged(directory, copies)).unwrap()).unwrap();
+        new
+    }
+
     /// Returns a restored backup, and the directory as it was later.
     fn history() -> (Directory, Directory) {
         let mut directory = Directory::default();
@@ -125,7 +288,7 @@ mod tests {
                 add(it, name);
             }
         });
-        let backup = Directory { is_restored: true, ..directory.clone() };
+        let backup = restored(directory.clone());
         edit(&mut directory, |it| {
             it.remove_account("removed").unwrap();
             it.remove_account("reused").unwrap();
@@ -135,6 +298,8 @@ mod tests {
             it.revoke_token("robbed");
             it.set_password("robbed", "new".to_owned(), None).unwrap();
             it.nodes.insert("agent:stolen".to_owned(), NodeRecord { revoked: true, ..NodeRecord::default() });
+            it.nodes.insert("master:late".to_owned(), NodeRecord::default());
+            it.change_team("late", &TeamChange::Add { users: Vec::new() }).unwrap();
             for change in [
                 TeamChange::RemoveMember { account: "left".to_owned() },
                 TeamChange::SetMember { account: "demoted".to_owned(), level: Level::Viewer },
@@ -147,38 +312,84 @@ mod tests {
         (backup, directory)
     }
 
-    #[test]
-    fn a_restored_directory_grants_only_what_the_backup_and_the_copy_both_grant() {
-        let (backup, later) = history();
-        let shared = SharedDirectory::with_copies(vec![later.without_secrets()]);
-        shared.set(Arc::new(backup.clone()));
-        let restored = shared.get();
+    #[track_caller]
+    fn assert_revocations(restored: &Directory) {
         assert!(restored.accounts.keys().eq(["demoted", "left", "robbed", "stays"]));
         assert!(restored.tokens.keys().eq(["demoted", "left", "stays"]));
         assert_eq!(["stays", "robbed"].map(|it| restored.password_hash(it)), [Some("old"), None]);
         let levels = ["stays", "demoted", "left"].map(|it| restored.level(it, "eng"));
         assert_eq!(levels, [Some(Level::Member), Some(Level::Viewer), None]);
         assert!(restored.teams["eng"].privileges.is_empty() && restored.is_node_revoked("agent:stolen"));
-        assert_eq!(restored.n_uids_allocated, later.n_uids_allocated);
+        assert!(restored.masters().map(|(name, _)| name).eq(["master:late"]));
+    }
 
-        // Once that is stored, the copy has no say: it would revoke whatever is added later.
-        let mut stored = backup.clone();
-        stored.apply(&shared.committed().diff(&restored).unwrap()).unwrap();
+    #[test]
+    fn a_restored_directory_grants_only_what_the_backup_and_the_copy_both_grant() {
+        let (backup, later) = history();
+        let shared = SharedDirectory::with_copies(vec![later.clone()]);
+        shared.set(Arc::new(backup.clone()));
+        assert_revocations(&shared.get());
+
+        let mut stored = stored(&backup, &[&later]);
         assert_eq!((stored.version, stored.is_restored), (later.version + 1, false));
-        assert_eq!(stored.diff(&restored), None);
-        edit(&mut stored, |it| add(it, "new"));
-        shared.set(Arc::new(stored));
-        assert!(shared.get().accounts.contains_key("new"));
+        assert_revocations(&stored);
+        edit(&mut stored, |it| {
+            add(it, "new");
+            it.change_team(
+                "eng",
+                &TeamChange::SetMember { account: "left".to_owned(), level: Level::Member },
+            )
+            .unwrap();
+        });
+        shared.set(Arc::new(stored.clone()));
+        assert_eq!(*shared.get(), stored, "a copy revokes each grant only once");
+        assert!(shared.unmerged_copies().is_empty());
+    }
+
+    #[test]
+    fn the_copy_of_a_master_that_returns_later_revokes_only_what_the_backup_has_granted() {
+        let (backup, later) = history();
+        let mut leader = stored(&backup, &[]);
+        edit(&mut leader, |it| {
+            add(it, "new");
+            it.add_token("of the thief", TokenRecord::new("robbed", TokenKind::Api, 0, 60)).unwrap();
+        });
+        let standby = SharedDirectory::with_copies(vec![later]);
+        standby.set(Arc::new(leader.clone()));
+        let mut leader = stored(&leader, &Vec::from_iter(&standby.unmerged_copies()));
+        standby.set(Arc::new(leader.clone()));
+        assert!(standby.unmerged_copies().is_empty());
+        assert!(leader.tokens.contains_key("new") && leader.level("new", "eng").is_some());
+        leader.delete_account("new");
+        assert_revocations(&leader);
+    }
+
+    #[test]
+    fn a_lost_team_gets_its_ids_back_once() {
+        let (backup, later) = history();
+        let mut directory = stored(&backup, &[&later]);
+        assert!(!directory.teams.contains_key("late"));
+        let mut add_and_remove = || {
+            edit(&mut directory, |it| {
+                it.change_team("late", &TeamChange::Add { users: Vec::new() }).unwrap()
+            });
+            let team = directory.teams["late"].clone();
+            edit(&mut directory, |it| it.change_team("late", &TeamChange::Remove).unwrap());
+            directory.merge_copy(&later);
+            team
+        };
+        let (first, second) = (add_and_remove(), add_and_remove());
+        assert_eq!(first, later.teams["late"]);
+        assert!(second.number != first.number && second.users != first.users);
     }
 
     #[test]
     fn a_revocation_outlasts_the_restore_of_a_wrong_backup() {
         let (wrong, mut later) = history();
-        let right = Directory { is_restored: true, ..later.clone() };
+        let right = restored(later.clone());
         edit(&mut later, |it| it.revoke_token("stays"));
-        let mut after_wrong = wrong.clone();
-        after_wrong.apply(&wrong.diff(&wrong.restricted_to(&[later.clone()])).unwrap()).unwrap();
-        let restored = right.restricted_to(&[after_wrong, later]);
+        let after_wrong = stored(&wrong, &[&later]);
+        let restored = merged(&right, &[&after_wrong, &later]);
         assert!(!restored.tokens.contains_key("stays") && restored.tokens.contains_key("intruder"));
     }
 
@@ -192,15 +403,24 @@ mod tests {
     #[test]
     fn a_copy_revokes_nothing_that_it_has_never_had() {
         let (old_backup, new_backup) = history();
-        let new_backup = Directory { is_restored: true, ..new_backup };
+        let new_backup = restored(new_backup);
         let mut after_wrong_restore = old_backup.clone();
         for name in ["a", "b", "c"] {
             edit(&mut after_wrong_restore, |it| add(it, name));
         }
         for copy in [old_backup, after_wrong_restore] {
-            let restored = new_backup.restricted_to(&[copy]);
+            let restored = merged(&new_backup, &[&copy]);
             assert_eq!((&restored.accounts, &restored.tokens), (&new_backup.accounts, &new_backup.tokens));
             assert_eq!(restored.teams, new_backup.teams);
         }
+    }
+
+    #[test]
+    fn a_copy_that_is_truncated_or_of_another_format_is_refused() {
+        let directory = history().1;
+        let text = directory.encode_copy();
+        assert_eq!(Directory::decode_copy(text.as_bytes()), Ok(directory));
+        assert!((0..text.len()).all(|n| Directory::decode_copy(&text.as_bytes()[..n]).is_err()));
+        assert_eq!(Directory::decode_copy(text.replacen('1', "2", 1).as_bytes()), Err(InvalidCopy::Format));
     }
 }

@@ -50,9 +50,7 @@ impl Registry {
         self.replace_versions(version);
         // A directory that was never changed belongs to a cluster without teams, and is not stored.
         if self.directory.version > 0 {
-            let directory = Arc::make_mut(&mut self.directory);
-            directory.skip_ids_after_restore();
-            directory.is_restored = true;
+            Arc::make_mut(&mut self.directory).begin_restore();
         }
         let agents = self.admitted.keys().cloned().collect();
         self.set_pending_restore(Some(PendingRestore { taken_at_ms, agents, cancelled_drains }));

@@ -133,12 +133,22 @@ impl Directory {
                     self.check_user(name, user)?;
                     insert(&mut team.users, user.clone());
                 }
-                if users.is_empty() {
+                check_limit(self.n_teams_added as usize + 1, TeamIds::RANGES as usize, "teams ever added")?;
+                match self.take_lost_team(name) {
+                    Some(lost) => {
+                        (team.number, team.member_uids) = (lost.number, lost.member_uids);
+                        team.users.extend(
+                            lost.users.into_iter().filter(|it| users.is_empty() && is_allocated_uid(it)),
+                        );
+                    }
+                    None => {
+                        team.number = self.n_teams_added;
+                        self.n_teams_added += 1;
+                    }
+                }
+                if team.users.is_empty() {
                     team.users.push(self.allocate_uid());
                 }
-                check_limit(self.n_teams_added as usize + 1, TeamIds::RANGES as usize, "teams ever added")?;
-                team.number = self.n_teams_added;
-                self.n_teams_added += 1;
             }
             TeamChange::Remove => {
                 if self.secrets.keys().any(|key| key.split('/').next() == Some(name)) {
@@ -185,7 +195,7 @@ impl Directory {
 
     /// Skips the UIDs and [`TeamIds`] that may have been allocated since this directory was backed up, because they still own
     /// files on agents that may not report them in time. Skips at most half of those that are left, so that a restore never uses them up.
-    pub fn skip_ids_after_restore(&mut self) {
+    pub(in crate::directory) fn skip_ids_after_restore(&mut self) {
         self.n_teams_added += TEAMS_SKIPPED.min(TeamIds::RANGES.saturating_sub(self.n_teams_added) / 2);
         self.n_uids_allocated += UIDS_SKIPPED.min(UIDS_MAX.saturating_sub(self.n_uids_allocated) / 2);
     }
