@@ -258,6 +258,7 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("GET", "/master/nodes/tokens", 409),
         ("GET", "/master/nodes/rotation", 409),
         ("GET", "/master/nodes", 409),
+        ("POST", "/master/nodes/directory", 409),
         ("POST", "/master/nodes/remove", 409),
         ("POST", "/master/nodes/revoke", 409),
         ("POST", "/master/masters/add", 400),

@@ -223,6 +223,11 @@ fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
     let output = it.run(&["agents", "gone", "a1", "--yes"]);
     assert!(output.contains("persistent volumes is lost: db#data#"), "{output}");
     assert!(it.agent.wait(SOON).success());
+    // Until then, the instance would follow its volume to the new agent.
+    eventually(SOON, "the volume is abandoned", || {
+        let why = it.run(&["why", "service:/db"]);
+        why.contains("lost its data") && !why.contains("volumes abandon")
+    });
     it.boot(2, 512);
     eventually(SOON, "the app has a new instance", || database_task(it.port)["host"] == "a2");
     wait_for_database(it.port, it.dir.path(), 1);

@@ -247,7 +247,7 @@ fn a_backup_of_this_format_version_is_read() {
     for (command, expected) in [
         (&["show", "/shop/db"][..], "sleep 2000"),
         (&["show", "service:mail"], "@yearly"),
-        (&["show", "job:sweep"], "/bin/true"),
+        (&["show", "job:2"], "/bin/true"),
     ] {
         let output = run(port, &dir, command, 0);
         assert!(output.contains(expected), "{command:?}: {output}");
