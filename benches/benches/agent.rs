@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench agent`: per-task overhead on one agent, and agent recovery time.
+//! `cargo bench --workspace --bench agent`: per-task overhead on one agent, and agent recovery time.
 //! Needs the release binary: run `cargo build --release` first.
 //!
 //! The master and the agent run as separate processes. Calls use the v1 scheduler API with JSON.

@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench allocator [-- FILTER]`: runs the workloads of Apache Mesos's
+//! `cargo bench --workspace --bench allocator [-- FILTER]`: runs the workloads of Apache Mesos's
 //! allocator benchmarks. A filter is a substring of a workload's name.
 //!
 //! The benchmark calls the state machine directly, on one thread. Decoding messages and sending offers are

@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench containers`: isolation overhead, compared with other container
+//! `cargo bench --workspace --bench containers`: isolation overhead, compared with other container
 //! runtimes. Needs root and the release binary: run `cargo build --release` first.
 //!
 //! The agent runs with `--isolation=auto`. To select parts, append their names: `-- host bridge statistics`.

@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench failover [-- registry | storm | process | group | takeover]`: master
+//! `cargo bench --workspace --bench failover [-- registry | storm | process | group | takeover]`: master
 //! failover time in a large cluster. Needs the release binary: run `cargo build --release` first.
 //!
 //! - `registry`: three in-process registrars with real connections and one disk; every write is fsynced.

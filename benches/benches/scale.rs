@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench scale [-- AGENTS… | connections]`: masters with 50,000 agents (or
+//! `cargo bench --workspace --bench scale [-- AGENTS… | connections]`: masters with 50,000 agents (or
 //! `AGENTS`) and ten tasks per agent. Needs the release binary: run `cargo build --release` first.
 //!
 //! Three masters run as separate processes. This process emulates the agents, with ten CPUs each, and runs

@@ -1,6 +1,6 @@
 //! Shared benchmark helpers: workload sizing, timing, and printing results against their bounds.
 //!
-//! `cargo bench -p mesos-benches --bench NAME` measures, and takes minutes. `cargo test --workspace --bench
+//! `cargo bench --workspace --bench NAME` measures, and takes minutes. `cargo test --workspace --bench
 //! '*'` runs every benchmark as a smoke test: a hundredth of the size, with all checks but no results.
 
 pub mod agents;

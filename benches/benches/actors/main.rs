@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench actors`: compares libprocess with actix, ractor and kameo.
+//! `cargo bench --workspace --bench actors`: compares libprocess with actix, ractor and kameo.
 //!
 //! Each library implements the same ping-pong actor, a player, in its own file. All mailboxes are unbounded.
 //!

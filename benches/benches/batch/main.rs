@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench batch [-- jobs | array | backlog | utilization]`: the batch queue. Needs the release binary: run
+//! `cargo bench --workspace --bench batch [-- jobs | array | backlog | utilization]`: the batch queue. Needs the release binary: run
 //! `cargo build --release` first.
 //!
 //! - `jobs`: `srun true`, and 1,000 separate jobs. The same commands run on Slurm, which needs root and Debian's `slurmctld`,

@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench peers [-- SYSTEM… METRIC…]`: Mesos beside Nomad, Docker Swarm, Slurm, HyperQueue and the
+//! `cargo bench --workspace --bench peers [-- SYSTEM… METRIC…]`: Mesos beside Nomad, Docker Swarm, Slurm, HyperQueue and the
 //! floor, on one machine. Needs root and the release binary: run `cargo build --release` first. A run without arguments takes about
 //! five minutes, and rewrites `docs/pictures/peers.svg`.
 //!

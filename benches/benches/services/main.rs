@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench services [-- start | address]`: the services
+//! `cargo bench --workspace --bench services [-- start | address]`: the services
 //! scheduler. Needs the release binary: run `cargo build --release` first.
 //!
 //! - `start`: scales an app from 0 to 1,000 `sleep` instances on 20 real agents, then kills the leader of

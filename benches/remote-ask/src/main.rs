@@ -1,4 +1,4 @@
-//! Compares a remote `ask` in libprocess, ractor_cluster and kameo. `cargo bench -p mesos-benches --bench actors` runs it.
+//! Compares a remote `ask` in libprocess, ractor_cluster and kameo. `cargo bench --workspace --bench actors` runs it.
 //!
 //! A client asks a server in another process to increment a number, over unencrypted TCP on the loopback interface. Each library
 //! has its default number of threads, and the client runs on those threads. Every reply is checked.
