@@ -241,16 +241,18 @@ fn a_task_cannot_answer_on_the_port_of_another_team() {
         member.run(&["execute", "--command=timeout 3 busybox wget -qO- http://127.0.0.1:31000/passwd"]).code
             == Some(0)
     };
-    let steal = |name: &str| thief.ok(&["submit", "--detach", "--name", name, "--", serve]);
-    steal("thief");
+    let steal = || {
+        thief.ok(&["slurm", "sbatch", "--parsable", "--chdir=/tmp", "--output=/dev/null", "--wrap", serve])
+    };
+    let job = steal();
     until("the thief has the free port", answers);
 
     member.ok(&["run", "web", "--", serve]);
     assert!(!answers());
-    thief.ok(&["stop", "thief"]);
+    thief.ok(&["stop", job.trim()]);
     until("its owner has the port", answers);
 
     member.ok(&["rm", "web", "--yes"]);
-    steal("again");
+    steal();
     until("the port is free again", answers);
 }
