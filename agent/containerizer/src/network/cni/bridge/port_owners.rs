@@ -24,7 +24,7 @@ use crate::plan::ContainerConfig;
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Owner {
     ports: Vec<(u64, u64)>,
-    /// Also those of its nested containers.
+    /// Includes the UIDs of nested containers.
     uids: BTreeSet<(u64, u64)>,
 }
 
@@ -42,7 +42,7 @@ pub(in crate::network::cni) struct PortOwners {
 #[derive(Default)]
 struct State {
     owners: Owners,
-    /// The rules that the kernel has. They differ from those of `owners` after a failure, until the next change.
+    /// The last ruleset that `nft` accepted. After a failure it lags behind `owners`, until the next change.
     applied: String,
 }
 
@@ -97,7 +97,7 @@ impl PortOwners {
         self.apply(&mut state)
     }
 
-    /// Takes over the rules of an earlier agent process, and removes those of the containers that have ended.
+    /// Reloads the owners after an agent restart, and drops the rules of terminated containers.
     pub(in crate::network::cni) fn recover(&self, running: &[ContainerId]) -> io::Result<()> {
         let Ok(stored) = fs::read(&self.file) else { return Ok(()) };
         // The file is not fsynced, because a power loss ends the containers too.
