@@ -333,7 +333,9 @@ fn a_master_that_returns_after_a_restore_brings_what_only_it_knows() {
     admin.ok(&["admin", "teams", "add", "late"]);
     admin.ok(&["admin", "accounts", "remove", "mia", "--yes"]);
     let (m2, keys) = (cluster.machine_dir("m2"), cluster.machine_dir("m2").join("master-keys"));
-    eventually(SOON, "the standby has stored it", || copy_in(&keys).removed_accounts.contains_key("mia"));
+    eventually(SOON, "the standby has stored it", || {
+        keys.join("directory").exists() && copy_in(&keys).removed_accounts.contains_key("mia")
+    });
     let late = copy_in(&keys).teams["late"].clone();
     for machine in [&m2, cluster.dir.path()] {
         admin.ok(&["admin", "nodes", "stop", &dir_flag(machine)]);
