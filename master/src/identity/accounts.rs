@@ -185,7 +185,7 @@ impl Identity {
                 if verified.is_some() && verified.as_deref() != directory.password_hash(&name) {
                     return Err(AccountError::WrongCredentials);
                 }
-                directory.set_password(&name, new, caller.as_deref()).map(|()| Response::ok())
+                Ok(json(&directory.set_password(&name, new, caller.as_deref())?))
             })
         }))
     }

@@ -111,7 +111,10 @@ fn a_person_signs_in_with_what_accounts_add_prints() {
 
     let cookie = api.cookie(json!({ "principal": "alice", "secret": password }));
     assert_eq!(api.status(&cookie), 200);
-    alice("admin accounts password --current-password-file old --password-file new", 0);
+    let changed = alice("admin accounts password --current-password-file old --password-file new", 0);
+    assert!(changed.contains("revoked the token"), "{changed}");
+    assert_eq!(api.status(&bearer(&token)), 401);
+    let token = alice("admin accounts token", 0);
     let session = bearer(fs::read_to_string(home.path().join("mesos/login-alice/token")).unwrap().trim());
     assert_eq!((api.status(&cookie), api.status(&session)), (401, 200));
     alice("logout", 0);

@@ -80,6 +80,8 @@ enum AccountsCommand {
         flags: ChangeFlags,
     },
     /// Change a password, and sign the account out of its other sessions.
+    ///
+    /// The tokens that it has issued for itself with the old password end too, because a thief may have got one.
     Password {
         /// Defaults to your own account.
         name: Option<String>,
@@ -253,8 +255,12 @@ fn set_password(
     if file.is_none() && password != prompt::password("Repeat the new password", "--password-file", None)? {
         bail!(CommandError::Usage("the passwords differ; nothing was changed".to_owned()));
     }
-    client.request("POST", &(path_of(name) + "/password"), &NewPassword { password, current })?;
+    let revoked =
+        client.request("POST", &(path_of(name) + "/password"), &NewPassword { password, current })?;
     outln!("changed the password of {name}, and signed out its other sessions");
+    for id in client.parse::<Vec<String>>(&revoked)? {
+        outln!("revoked the token {id}, which was issued with the old password");
+    }
     Ok(())
 }
 

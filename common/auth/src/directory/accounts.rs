@@ -88,6 +88,9 @@ pub struct TokenRecord {
     /// The ID of the token of the same account that has asked for this one. See [`Directory::revoke_stolen_token`].
     #[prost(string, optional, tag = "8")]
     pub issuer: Option<String>,
+    /// Whether its issuer [ends with the password](Self::ends_with_password). The issuer's own record may be gone.
+    #[prost(bool, tag = "9")]
+    pub is_from_password: bool,
 }
 
 impl TokenRecord {
@@ -95,6 +98,11 @@ impl TokenRecord {
     pub fn new(account: &str, kind: TokenKind, now: u64, lifetime_secs: u64) -> TokenRecord {
         let (account, expires_at) = (account.to_owned(), now.saturating_add(lifetime_secs));
         TokenRecord { account, kind: kind.into(), created_at: now, expires_at, ..TokenRecord::default() }
+    }
+
+    /// Returns whether a new password revokes the token. That holds for sessions, and for all that their holders could get.
+    pub fn ends_with_password(&self) -> bool {
+        self.kind() != TokenKind::Api || self.is_from_password
     }
 
     /// Returns whether the token is refused at the wall time `now`. Its record is [deleted](mesos_api::expiry) later.
@@ -359,16 +367,26 @@ impl Directory {
         self.accounts.get(name)?.password_hash.as_deref()
     }
 
-    /// Replaces an account's password, and revokes its sessions except for the token with the ID `keep`.
+    /// Replaces an account's password, and revokes the tokens that [end with it](TokenRecord::ends_with_password), except for the
+    /// one with the ID `keep`. Returns the IDs of those that were no sessions.
     ///
     /// # Errors
     ///
     /// `NoAccount`.
-    pub fn set_password(&mut self, name: &str, hash: String, keep: Option<&str>) -> Result<(), AccountError> {
+    pub fn set_password(
+        &mut self,
+        name: &str,
+        hash: String,
+        keep: Option<&str>,
+    ) -> Result<Vec<String>, AccountError> {
         self.account_mut(name)?.password_hash = Some(hash);
-        self.tokens
-            .retain(|id, it| it.account != name || it.kind() == TokenKind::Api || keep == Some(id.as_str()));
-        Ok(())
+        let mut revoked = Vec::new();
+        self.tokens.retain(|id, it| {
+            let ends = it.account == name && it.ends_with_password() && keep != Some(id.as_str());
+            revoked.extend((ends && it.kind() == TokenKind::Api).then(|| id.clone()));
+            !ends
+        });
+        Ok(revoked)
     }
 
     /// Adds a token, and returns its record as stored. At the account's limit, it replaces the oldest session, or an
@@ -387,6 +405,8 @@ impl Directory {
             let parent = self.tokens.get(parent).filter(|parent| parent.kind() != TokenKind::Web);
             token.expires_at = token.expires_at.min(parent.ok_or(AccountError::WrongCredentials)?.expires_at);
         }
+        let issuer = token.issuer.as_ref().and_then(|id| self.tokens.get(id));
+        token.is_from_password = issuer.is_some_and(TokenRecord::ends_with_password);
         let alike = self.tokens.iter().filter(|(_, it)| it.account == token.account && it.kind == token.kind);
         if alike.clone().count() >= TOKENS_MAX {
             let replaceable =
@@ -522,6 +542,20 @@ mod tests {
         directory.set_password("alice", "$argon2".to_owned(), Some("own")).unwrap();
         assert_eq!(directory.tokens.keys().collect::<Vec<_>>(), ["ci", "own"]);
         assert!(!format!("{directory:?}").contains("argon2"));
+    }
+
+    #[test]
+    fn a_new_password_revokes_what_an_ended_session_has_issued() {
+        let mut directory = directory();
+        directory.add_token("ci", token(TokenKind::Api)).unwrap();
+        directory.add_token("stolen", token(TokenKind::Login)).unwrap();
+        for (id, issuer) in [("first", "stolen"), ("second", "first"), ("next-ci", "ci")] {
+            let record = TokenRecord { issuer: Some(issuer.to_owned()), ..token(TokenKind::Api) };
+            directory.add_token(id, record).unwrap();
+        }
+        directory.revoke_token("stolen");
+        assert_eq!(directory.set_password("alice", "$argon2".to_owned(), None).unwrap(), ["first", "second"]);
+        assert_eq!(directory.tokens.keys().collect::<Vec<_>>(), ["ci", "next-ci"]);
     }
 
     #[test]
