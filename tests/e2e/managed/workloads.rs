@@ -131,6 +131,12 @@ fn a_member_cannot_reach_beyond_the_team() {
         ("POST", APPS, web("healthChecks", json!([{"protocol": "HTTP", "port": 5051}])), 422),
         ("POST", APPS, web("extensions", publishes(25)), 422),
         ("POST", APPS, web("extensions", publishes(cluster.port)), 422),
+        (
+            "POST",
+            APPS,
+            with(web("portDefinitions", json!([{"protocol": "udp"}])), "extensions", publishes(8053)),
+            422,
+        ),
         ("POST", APPS, mounting_app.clone(), 403),
         ("DELETE", GROUPS, Value::Null, 403),
         ("PUT", GROUPS, json!({"scaleBy": 0}), 403),
