@@ -14,7 +14,7 @@ use mesos_host::{Consequence, Difference, Inventory};
 use super::slot::{Slot, SlotId};
 use super::{Queue, parse_worker_id};
 
-/// More IDs than a queue is expected to assign between two backups. Job IDs still fit 31 bits after 200 restores.
+/// More IDs than a queue is expected to assign between two backups. Job IDs still fit 31 bits after 100 restores.
 const SKIPPED_IDS: u64 = 10_000_000;
 /// Longer than a living orphan stays silent.
 const FENCE_MIN_SECS: u64 = 15;
@@ -24,7 +24,7 @@ impl Queue {
     /// store the changed entries before that.
     pub fn compare(&mut self, inventory: &Inventory<'_>) -> Vec<Difference> {
         let all = inventory.tasks.values().chain(&inventory.terminated);
-        self.prepare_restore(all.filter_map(|task| parse_worker_id(task.task_id.as_str())));
+        self.prepare_restore(all.filter_map(|task| parse_worker_id(task.task_id.as_str())), inventory.now);
         let mut differences = Vec::new();
         for (id, task) in &inventory.tasks {
             let detail = match self.workers.get(*id).and_then(|(id, _)| self.slots.get(id)) {
@@ -48,7 +48,7 @@ impl Queue {
     }
 
     /// `seen` has the workers that the agents run or remember.
-    pub(super) fn prepare_restore(&mut self, seen: impl Iterator<Item = (JobId, SlotId)>) {
+    pub(super) fn prepare_restore(&mut self, seen: impl Iterator<Item = (JobId, SlotId)>, now: Timestamp) {
         let (newer_jobs, newer_slots): (BTreeSet<_>, Vec<_>) =
             seen.filter(|(_, slot)| *slot > self.counters.slot).unzip();
         for (id, slot) in &mut self.slots {
@@ -57,10 +57,11 @@ impl Queue {
                 self.dirty.slots.insert(*id);
             }
         }
-        let counters = &mut self.counters;
+        // An earlier restore of this backup has skipped IDs too. The clock leaves one ID for each second since then.
+        let (counters, n_skipped) = (&mut self.counters, SKIPPED_IDS + now.0 / 1000 % SKIPPED_IDS);
         counters.fenced_job = counters.job;
-        counters.job = newer_jobs.into_iter().fold(counters.job, u64::max) + SKIPPED_IDS;
-        counters.slot = newer_slots.into_iter().fold(counters.slot, u64::max) + SKIPPED_IDS;
+        counters.job = newer_jobs.into_iter().fold(counters.job, u64::max) + n_skipped;
+        counters.slot = newer_slots.into_iter().fold(counters.slot, u64::max) + n_skipped;
     }
 
     /// Returns when a job may start, if an orphan may still be running it.

@@ -162,7 +162,7 @@ impl Cluster {
         self.store = backup;
         self.fail_over();
         let reachable = self.workers.iter().filter(|(_, it)| !self.partitioned.contains(&it.node().agent_id));
-        self.queue.prepare_restore(reachable.filter_map(|(task, _)| parse_worker_id(task)));
+        self.queue.prepare_restore(reachable.filter_map(|(task, _)| parse_worker_id(task)), self.now);
         self.queue.start(self.now);
     }
 

@@ -83,6 +83,19 @@ fn a_restored_queue_repeats_no_id_and_waits_for_an_unreachable_orphan() {
 }
 
 #[test]
+fn a_second_restore_of_one_backup_repeats_no_id() {
+    let mut cluster = Cluster::new(0);
+    let backup = cluster.store.clone();
+    let [first, second] = [(); 2].map(|()| {
+        cluster.restore(backup.clone());
+        let id = cluster.submit(with(job(1, 0), |spec| spec.is_held = true));
+        cluster.run(5);
+        id
+    });
+    assert!(second > first, "{first} {second}");
+}
+
+#[test]
 fn a_worker_that_is_silent_beyond_the_time_limit_is_killed() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(with(job(600_000, 0), |spec| spec.time_limit_secs = Some(60)));
