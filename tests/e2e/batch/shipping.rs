@@ -28,6 +28,14 @@ fn only_declared_outputs_leave_the_results_directory() {
 }
 
 #[test]
+fn failed_jobs_destroy_no_version_of_an_output() {
+    let output = run("echo good > model
+        for n in 1 2; do mesos submit --name=a --output=model -- 'echo bad >> model; false' || true; done
+        cat a.results/before.job-*/model; echo; cat a.results/1.job-*/model; echo; cat model");
+    assert_eq!(output, "good\n\ngood\nbad\n\ngood\nbad\nbad\n");
+}
+
+#[test]
 fn a_job_does_not_run_in_another_directory_of_the_same_path() {
     let output = run("echo original > input; top=$(dirname $PWD)
         gate=$(mesos submit -d --name=gate --chdir=$top -- sh -c 'until [ -e open ]; do sleep 0.05; done')

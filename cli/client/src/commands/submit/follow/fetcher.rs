@@ -120,6 +120,7 @@ impl Destination {
             if is_superseded { Output::of_attempt(path, archive.restarts + 1) } else { path.to_owned() }
         };
         let (writer, mut delivered, mut kept) = (Writer::of(self.job, archive), Vec::new(), Vec::new());
+        let mut backed_up = Ok(());
         let place = |path: &Path, kind: EntryKind| {
             let is_file = kind == EntryKind::File;
             let mut targets = Vec::new();
@@ -138,6 +139,10 @@ impl Destination {
                     }
                     if source == Source::Other {
                         kept.push((path.to_owned(), kind, targets[0].clone()));
+                    } else if source == Source::Submission
+                        && let Err(error) = self.deliveries.back_up(self.job, path, &self.results)
+                    {
+                        backed_up = Err(error);
                     } else if self.writers.add(root.join(path), kind, writer, &[]) {
                         targets.push(path.to_owned());
                         delivered.push(path.to_owned());
@@ -162,7 +167,7 @@ impl Destination {
                 }
             }
         }
-        downloaded.and(self.deliveries.add(writer, &delivered, &self.results))?;
+        downloaded.and(self.deliveries.add(writer, &delivered, &self.results)).and(backed_up)?;
         self.collision = self.writers.check(&root).err().or(self.collision.take());
         Ok(())
     }
