@@ -236,7 +236,7 @@ fn a_task_cannot_answer_on_the_port_of_another_team() {
     let cluster = Cluster::builder().network().agent_flags(&flags).start();
     cluster.add_team("ops");
     let (member, thief) = (cluster.member(), cluster.add_person("bob", "ops", "member"));
-    let serve = "while :; do busybox httpd -f -p 31000 -h /etc; sleep 0.1; done";
+    let serve = "while :; do busybox httpd -f -p 127.0.0.1:31000 -h /etc; sleep 0.1; done";
     let answers = || {
         member.run(&["execute", "--command=timeout 3 busybox wget -qO- http://127.0.0.1:31000/passwd"]).code
             == Some(0)
@@ -249,8 +249,18 @@ fn a_task_cannot_answer_on_the_port_of_another_team() {
 
     member.ok(&["run", "web", "--", serve]);
     assert!(!answers());
+    cluster.machines[0].sh("nft flush ruleset");
+    until("the rules are back", || !answers());
     thief.ok(&["stop", job.trim()]);
     until("its owner has the port", answers);
+
+    // A SYN from the port would reach a waiting client. The owner listens on another address, so the thief can bind it.
+    let connect = "import socket; s = socket.socket(); s.settimeout(3); s.bind(('127.0.0.2', 31000))
+try: s.connect(('127.0.0.1', 5050))
+except OSError as error: print(type(error).__name__)";
+    let env = format!("--env=CODE={connect}");
+    let printed = thief.ok(&["execute", &env, "--command=/usr/bin/python3 -Sc \"$CODE\""]);
+    assert!(printed.contains("TimeoutError"), "{printed}");
 
     member.ok(&["rm", "web", "--yes"]);
     steal();

@@ -8,7 +8,8 @@ use std::path::Path;
 
 use nix::unistd::geteuid;
 
-use super::firewall::{nft, require_nftables};
+use super::firewall::require_nftables;
+use super::guards;
 
 /// Installs the rule for the agent that uses `work_dir`, or replaces it. Does nothing without root, because tasks then
 /// run as the agent's own user. Blocks.
@@ -17,8 +18,7 @@ pub fn reserve(work_dir: &Path, port: u16) {
     let chain = format!(
         "chain output {{\ntype filter hook output priority -350\ntcp sport {port} meta skuid != 0 drop\n}}"
     );
-    let script = format!("add {table}\ndelete {table}\n{table} {{\n{chain}\n}}\n");
-    if let Err(error) = require_nftables().and_then(|()| nft(&script)) {
+    if let Err(error) = require_nftables().and_then(|()| guards::install(&table, &chain)) {
         tracing::warn!(%error, "cannot keep tasks off port {port} while this agent is down; see docs/security.md");
     }
 }
@@ -26,8 +26,8 @@ pub fn reserve(work_dir: &Path, port: u16) {
 /// Removes the rule, once no executor is left. Blocks.
 pub fn release(work_dir: &Path) {
     if let Some(table) = table(work_dir) {
-        // Fails if there is no rule.
-        let _ = nft(&format!("delete {table}\n"));
+        // Fails without nftables.
+        let _ = guards::remove(&table);
     }
 }
 

@@ -11,6 +11,7 @@
 pub mod agent_port;
 pub(super) mod conntrack;
 mod firewall;
+mod guards;
 pub(super) mod port_owners;
 mod ports;
 pub(super) mod services;

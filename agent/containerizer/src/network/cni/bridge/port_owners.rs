@@ -1,7 +1,7 @@
 //! Keeps a task on the host's network from answering on the port of another team's task.
 //!
 //! Any process can bind a free port, also one that the agent has just allocated. It would then pass the health check of the port's task,
-//! and get its clients. So while a task of a team has a port, nftables lets only root and the task's own UIDs accept connections on it.
+//! and get its clients. So while a task of a team has a port, nftables lets only root and the task's own UIDs have connections on it.
 //! The rules outlive the agent, as the tasks do.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,8 @@ use mesos_checkpoint::Write;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::firewall::{nft, require_nftables};
+use super::firewall::require_nftables;
+use super::guards;
 use crate::host::users::look_up;
 use crate::network::cni::{Settings, lock};
 use crate::plan::ContainerConfig;
@@ -122,29 +123,35 @@ impl PortOwners {
     }
 
     fn apply(&self, state: &mut State) -> io::Result<()> {
-        let (table, rules) = (&self.table, self.render(&state.owners));
+        let rules = Self::render(&state.owners);
         if rules != state.applied {
-            nft(&format!("add {table}\ndelete {table}\n{rules}")).map_err(io::Error::other)?;
+            let applied = if rules.is_empty() {
+                guards::remove(&self.table)
+            } else {
+                guards::install(&self.table, &rules)
+            };
+            applied.map_err(io::Error::other)?;
             state.applied = rules;
         }
         Ok(())
     }
 
-    /// Returns the table, or nothing if no port has an owner. See nft(8).
-    fn render(&self, owners: &Owners) -> String {
+    /// Returns the chains, or nothing if no port has an owner. See nft(8).
+    fn render(owners: &Owners) -> String {
         let owners = Vec::from_iter(owners.values().filter(|it| !it.ports.is_empty()));
         if owners.is_empty() {
             return String::new();
         }
         let all = set(owners.iter().flat_map(|it| &it.ports));
-        let mut script = format!("{} {{\nchain output {{\ntype filter hook output priority 0\n", self.table);
-        script += &format!("tcp flags & (syn | ack) == syn | ack tcp sport {all} goto answers\n");
+        let mut script = "chain output {\ntype filter hook output priority 0\n".to_owned();
+        // Not only SYN-ACKs: a SYN reaches a waiting client too, as a simultaneous open (RFC 9293, section 3.5).
+        script += &format!("tcp flags & syn == syn tcp sport {all} goto answers\n");
         script += &format!("udp sport {all} ct direction reply goto answers\n}}\nchain answers {{\n");
         for Owner { ports, uids } in owners {
             script += &format!("th sport {} meta skuid {} accept\n", set(ports), set(uids));
         }
         // A SYN cookie has no socket, and so is dropped too. A thief could provoke one by filling its own backlog.
-        script + "drop\n}\n}\n"
+        script + "drop\n}"
     }
 }
 
