@@ -181,11 +181,11 @@ impl Identity {
             current.map(|current| self.password_check(&call.managed, client, name.clone(), current, ctx));
         let work = move || Ok((verify.map(|verify| verify()).transpose()?, hash(&password)?));
         Ok(self.with_password_work(client, ctx, work, move |this, (verified, new), ctx| {
-            this.edit_accounts(caller.clone(), ctx, move |directory| {
+            this.edit_accounts(caller, ctx, move |directory| {
                 if verified.is_some() && verified.as_deref() != directory.password_hash(&name) {
                     return Err(AccountError::WrongCredentials);
                 }
-                Ok(json(&directory.set_password(&name, new, caller.as_deref())?))
+                Ok(json(&directory.set_password(&name, new)?))
             })
         }))
     }

@@ -111,12 +111,13 @@ fn a_person_signs_in_with_what_accounts_add_prints() {
 
     let cookie = api.cookie(json!({ "principal": "alice", "secret": password }));
     assert_eq!(api.status(&cookie), 200);
+    let session = || bearer(fs::read_to_string(home.path().join("mesos/login-alice/token")).unwrap().trim());
+    let copied = session();
     let changed = alice("admin accounts password --current-password-file old --password-file new", 0);
     assert!(changed.contains("revoked the token"), "{changed}");
-    assert_eq!(api.status(&bearer(&token)), 401);
-    let token = alice("admin accounts token", 0);
-    let session = bearer(fs::read_to_string(home.path().join("mesos/login-alice/token")).unwrap().trim());
-    assert_eq!((api.status(&cookie), api.status(&session)), (401, 200));
+    assert_eq!([cookie, copied, bearer(&token)].map(|it| api.status(&it)), [401; 3]);
+    alice("login --password-file new", 0);
+    let (token, session) = (alice("admin accounts token", 0), session());
     alice("logout", 0);
     assert_eq!(api.status(&session), 401);
     alice("login --password-file old", 4);

@@ -79,7 +79,7 @@ enum AccountsCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Change a password, and sign the account out of its other sessions.
+    /// Change a password, and sign the account out everywhere.
     ///
     /// The tokens that it has issued for itself with the old password end too, because a thief may have got one.
     Password {
@@ -257,7 +257,7 @@ fn set_password(
     }
     let revoked =
         client.request("POST", &(path_of(name) + "/password"), &NewPassword { password, current })?;
-    outln!("changed the password of {name}, and signed out its other sessions");
+    outln!("changed the password of {name}, and ended its sessions; `mesos login` starts a new one");
     for id in client.parse::<Vec<String>>(&revoked)? {
         outln!("revoked the token {id}, which was issued with the old password");
     }

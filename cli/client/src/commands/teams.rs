@@ -115,7 +115,7 @@ const ABSENT: &str = "state:disconnected,unreachable,recovering";
 /// Tells an admin who has taken away an account's access which work ends with it, and which stays.
 pub(super) fn mention_workloads(client: &Client, ending: &str) {
     eprintln!(
-        "note: {ending} are being stopped. Services belong to the team, and keep running with its current secrets"
+        "note: {ending} are being stopped, on each machine once the master reaches it. Services belong to the team, and keep running with its current secrets"
     );
     // The change is made, and may have ended the access of this very client.
     let absent = client.rows::<serde_json::Value>("agents", ABSENT).unwrap_or_default();

@@ -367,22 +367,17 @@ impl Directory {
         self.accounts.get(name)?.password_hash.as_deref()
     }
 
-    /// Replaces an account's password, and revokes the tokens that [end with it](TokenRecord::ends_with_password), except for the
-    /// one with the ID `keep`. Returns the IDs of those that were no sessions.
+    /// Replaces an account's password, and revokes the tokens that [end with it](TokenRecord::ends_with_password). That includes the
+    /// caller's session, of which a thief may have a copy. Returns the IDs of those that were no sessions.
     ///
     /// # Errors
     ///
     /// `NoAccount`.
-    pub fn set_password(
-        &mut self,
-        name: &str,
-        hash: String,
-        keep: Option<&str>,
-    ) -> Result<Vec<String>, AccountError> {
+    pub fn set_password(&mut self, name: &str, hash: String) -> Result<Vec<String>, AccountError> {
         self.account_mut(name)?.password_hash = Some(hash);
         let mut revoked = Vec::new();
         self.tokens.retain(|id, it| {
-            let ends = it.account == name && it.ends_with_password() && keep != Some(id.as_str());
+            let ends = it.account == name && it.ends_with_password();
             revoked.extend((ends && it.kind() == TokenKind::Api).then(|| id.clone()));
             !ends
         });
@@ -529,18 +524,13 @@ mod tests {
     }
 
     #[test]
-    fn a_new_password_revokes_the_other_sessions() {
+    fn a_new_password_revokes_all_sessions() {
         let mut directory = directory();
-        for (id, kind) in [
-            ("ci", TokenKind::Api),
-            ("own", TokenKind::Login),
-            ("x", TokenKind::Login),
-            ("y", TokenKind::Web),
-        ] {
+        for (id, kind) in [("ci", TokenKind::Api), ("x", TokenKind::Login), ("y", TokenKind::Web)] {
             directory.add_token(id, token(kind)).unwrap();
         }
-        directory.set_password("alice", "$argon2".to_owned(), Some("own")).unwrap();
-        assert_eq!(directory.tokens.keys().collect::<Vec<_>>(), ["ci", "own"]);
+        directory.set_password("alice", "$argon2".to_owned()).unwrap();
+        assert_eq!(directory.tokens.keys().collect::<Vec<_>>(), ["ci"]);
         assert!(!format!("{directory:?}").contains("argon2"));
     }
 
@@ -554,7 +544,7 @@ mod tests {
             directory.add_token(id, record).unwrap();
         }
         directory.revoke_token("stolen");
-        assert_eq!(directory.set_password("alice", "$argon2".to_owned(), None).unwrap(), ["first", "second"]);
+        assert_eq!(directory.set_password("alice", "$argon2".to_owned()).unwrap(), ["first", "second"]);
         assert_eq!(directory.tokens.keys().collect::<Vec<_>>(), ["ci", "next-ci"]);
     }
 

@@ -296,7 +296,7 @@ mod tests {
             add(it, "reused");
             add(it, "intruder");
             it.revoke_token("robbed");
-            it.set_password("robbed", "new".to_owned(), None).unwrap();
+            it.set_password("robbed", "new".to_owned()).unwrap();
             it.nodes.insert("agent:stolen".to_owned(), NodeRecord { revoked: true, ..NodeRecord::default() });
             it.nodes.insert("master:late".to_owned(), NodeRecord::default());
             it.change_team("late", &TeamChange::Add { users: Vec::new() }).unwrap();
