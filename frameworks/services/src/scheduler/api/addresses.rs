@@ -4,10 +4,11 @@ use libprocess::http::Response;
 use mesos_discovery::{Protocol, PublishedPort};
 
 use super::{ApiResult, Call, ok};
-use crate::spec::{Invalid, Network, ServiceSpec};
+use crate::spec::{Invalid, ServiceSpec};
 
 /// The only privileged ports that a tenant may publish. Other machines trust that root runs the rest.
 const WEB_PORTS: [u16; 2] = [80, 443];
+const PUBLISHED: &str = "/template/network/ports/*/published";
 
 impl Call<'_, '_> {
     /// Lists the visible services that have a stable address.
@@ -28,7 +29,7 @@ impl Call<'_, '_> {
         Ok(response.header("Cache-Control", "no-cache"))
     }
 
-    /// Keeps a tenant from taking the port of a daemon, even while that daemon is down, and from getting the datagrams of another team's clients.
+    /// Keeps a tenant from taking the port of a daemon, even while that daemon is down, and from exposing its datagrams.
     pub(super) fn check_published_ports(
         &self,
         new: &ServiceSpec,
@@ -37,32 +38,32 @@ impl Call<'_, '_> {
         let api_port =
             self.scheduler.framework.webui_url().rsplit_once(':').and_then(|(_, it)| it.parse().ok());
         let master_port = self.scheduler.leader.as_ref().and_then(|it| u16::try_from(it.port).ok());
-        let refusal = |network: &Network, it: PublishedPort| {
-            if it.port < 1024 && !WEB_PORTS.contains(&it.port)
-                || [api_port, master_port].contains(&Some(it.port))
-            {
-                return Some(format!(
+        let granted = old.map(|it| it.template.network.published_ports()).unwrap_or_default();
+        for (it, _) in new.template.network.published_ports() {
+            let is_reserved = it.port < 1024 && !WEB_PORTS.contains(&it.port)
+                || [api_port, master_port].contains(&Some(it.port));
+            if is_reserved && !granted.iter().any(|(old, _)| *old == it) {
+                let why = format!(
                     "only an admin may publish port {it}; use 80, 443, or a port above 1023 that the masters do not use"
-                ));
+                );
+                return Err(Invalid::value(PUBLISHED, why));
             }
-            // nftables sees who sends from a host port, but not who receives on it.
-            (network.is_host() && it.protocol == Protocol::Udp).then(|| {
-                format!(
-                    "other teams could read the datagrams of port {it} on the host network; use `--network=bridge`, or `network_mode: bridge`"
-                )
-            })
-        };
-        let refusals = |spec: &ServiceSpec| {
-            let network = &spec.template.network;
-            Vec::from_iter(
-                network.published_ports().into_iter().filter_map(|(it, _)| Some((it, refusal(network, it)?))),
-            )
-        };
-        // An admin has deployed those.
-        let granted = old.map(refusals).unwrap_or_default();
-        match refusals(new).into_iter().find(|it| !granted.contains(it)) {
-            Some((_, why)) => Err(Invalid::value("/template/network/ports/*/published", why)),
-            None => Ok(()),
         }
+        let granted = old.map(exposed_udp_ports).unwrap_or_default();
+        if let Some(it) = exposed_udp_ports(new).iter().find(|it| !granted.contains(it)) {
+            let why = format!(
+                "other teams could read the datagrams of port {it} on the host network; use `--network=bridge` or `network_mode: bridge`, and listen on the target port instead of $PORT0"
+            );
+            return Err(Invalid::value(PUBLISHED, why));
+        }
+        Ok(())
     }
+}
+
+/// Returns the published ports whose datagrams any process of the machine could get. nftables sees who sends from a host port, but
+/// not who receives on it.
+fn exposed_udp_ports(spec: &ServiceSpec) -> Vec<PublishedPort> {
+    let network = &spec.template.network;
+    let published = network.published_ports().into_iter().map(|(it, _)| it);
+    published.filter(|it| network.is_host() && it.protocol == Protocol::Udp).collect()
 }
