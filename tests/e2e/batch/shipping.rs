@@ -31,8 +31,8 @@ fn only_declared_outputs_leave_the_results_directory() {
 fn failed_jobs_destroy_no_version_of_an_output() {
     let output = run("echo good > model
         for n in 1 2; do mesos submit --name=a --output=model -- 'echo bad >> model; false' || true; done
-        cat a.results/before.job-*/model; echo; cat a.results/1.job-*/model; echo; cat model");
-    assert_eq!(output, "good\n\ngood\nbad\n\ngood\nbad\nbad\n");
+        for it in a.results/before.job-*/model model; do echo $(cat $it); done");
+    assert_eq!(output, "good\ngood bad\ngood bad bad\n");
 }
 
 #[test]
@@ -509,6 +509,15 @@ fn a_stage_starts_with_the_outputs_of_all_fetched_stages_or_is_refused() {
         a; c '`b` are older than `a`'
         b; c"#);
     assert_eq!(output, "2\ndata/y`, an output of `a`, is no longer here\n2\n`b` are older than `a`\n2\n");
+}
+
+#[test]
+fn a_stale_stage_is_also_refused_by_its_id_and_without_its_results() {
+    let output = run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=$1 -- "date > $1" 2>&1; }
+        stage a >&2; stage b 1 >&2; stage a >&2
+        stage c 2 | grep -o 'older than `a`'
+        rm -r b.results; stage c b | grep -o 'job 2 were removed'"#);
+    assert_eq!(output, "older than `a`\njob 2 were removed\n");
 }
 
 #[test]

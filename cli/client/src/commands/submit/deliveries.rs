@@ -2,13 +2,11 @@
 //!
 //! A file that has changed since the submission is one of them only if a fetch of the job or of a dependency has put it there. So
 //! each fetch notes the files that it has copied into place in `NAME.results/.delivered`.
-//!
-//! A fetch destroys no file's only copy. `NAME.results` has the versions that it has delivered, and gets a backup of any other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{DirBuilder, File};
 use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
 use mesos_batch_api::JobId;
@@ -64,24 +62,17 @@ pub(super) struct Deliveries {
     root: PathBuf,
     shipped_at: ChangeTime,
     writers: BTreeMap<(String, ChangeTime), Writer>,
-    /// Also has the versions from earlier jobs of the same results directories.
-    delivered: BTreeSet<(String, ChangeTime)>,
 }
 
 impl Deliveries {
     pub(super) fn new(root: &Path, shipped_at: ChangeTime) -> Deliveries {
-        Deliveries { root: root.to_owned(), shipped_at, writers: BTreeMap::new(), delivered: BTreeSet::new() }
+        Deliveries { root: root.to_owned(), shipped_at, writers: BTreeMap::new() }
     }
 
     /// Reads what the fetches of a job have noted in its results directory.
     pub(super) fn load(&mut self, job: JobId, results: &Path) -> anyhow::Result<()> {
-        for Line { path, changed_at, writer } in read(&self.root.join(results))? {
-            let Some(changed_at) = changed_at else { continue };
-            if writer.job == job {
-                self.writers.insert((path.clone(), changed_at), writer);
-            }
-            self.delivered.insert((path, changed_at));
-        }
+        let lines = read(&self.root.join(results))?.into_iter().filter(|it| it.writer.job == job);
+        self.writers.extend(lines.filter_map(|it| Some(((it.path, it.changed_at?), it.writer))));
         Ok(())
     }
 
@@ -94,25 +85,45 @@ impl Deliveries {
         }
     }
 
-    /// Copies the regular file at `path` to `NAME.results/before.job-ID`, unless a fetch has delivered it.
+    /// Copies the file or symlink at `path` to `NAME.results/before.job-ID`, before the job replaces or deletes it.
     pub(super) fn back_up(&self, job: JobId, path: &Path, results: &Path) -> Result<(), ShipError> {
-        let (from, to) =
-            (self.root.join(path), self.root.join(results).join(format!("before.job-{job}")).join(path));
         // The job may have sent a symlink that leads to other local files.
-        let is_file = from.is_file() && !path.ancestors().any(|it| self.root.join(it).is_symlink());
-        if !is_file || self.version(path).is_some_and(|it| self.delivered.contains(&it)) {
+        if self.version(path).is_none() || self.is_below_symlink(path) {
             return Ok(());
         }
-        // Not link(2), which would change the file's ctime, so that it looked edited after an interrupted fetch.
-        let copy = || {
-            // The file may be in a private directory.
-            to.parent().map_or(Ok(()), |it| DirBuilder::new().recursive(true).mode(0o700).create(it))?;
-            // An interrupted fetch may have left a read-only copy.
-            _ = fs::remove_file(&to);
-            fs::copy(&from, &to)?;
-            to.ancestors().take_while(|it| *it != self.root).try_for_each(|it| File::open(it)?.sync_all())
-        };
-        copy().map_err(|cause| ShipError::File { action: "back up", path: path.to_owned(), cause })
+        let backup = results.join(format!("before.job-{job}")).join(path);
+        self.copy(path, &backup).map_err(|cause| ShipError::File {
+            action: "back up",
+            path: path.to_owned(),
+            cause,
+        })
+    }
+
+    /// A hard link would change the file's ctime, so that it looked edited after an interrupted fetch.
+    fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if self.is_below_symlink(to) {
+            return Err(io::Error::other(format!("{} is below a symlink", to.display())));
+        }
+        let (from, mut to) = (self.root.join(from), self.root.join(to));
+        let parent = to.parent().unwrap_or(&self.root).to_owned();
+        // The file may be in a private directory.
+        DirBuilder::new().recursive(true).mode(0o700).create(&parent)?;
+        // A job of another cluster may have had this ID.
+        while to.symlink_metadata().is_ok() {
+            to.as_mut_os_string().push("~");
+        }
+        if from.is_symlink() {
+            symlink(from.read_link()?, to)?;
+        } else if from.is_file() {
+            let copy = tempfile::NamedTempFile::new_in(&parent)?;
+            std::fs::copy(from, &copy)?;
+            copy.persist(to)?.sync_all()?;
+        }
+        parent.ancestors().take_while(|it| *it != self.root).try_for_each(|it| File::open(it)?.sync_all())
+    }
+
+    fn is_below_symlink(&self, path: &Path) -> bool {
+        path.ancestors().skip(1).any(|it| self.root.join(it).is_symlink())
     }
 
     /// Returns the files that a fetch has delivered after `time` and that have not changed since, with their jobs.

@@ -113,7 +113,7 @@ pub(super) struct Receipt {
     /// The paths of `--output`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) outputs: Vec<String>,
-    /// The words of `--after`.
+    /// The names of the stages of `--after`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) after: Vec<String>,
     /// The script as it was for the oldest of the results.

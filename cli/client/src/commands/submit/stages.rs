@@ -7,10 +7,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 
 use anyhow::bail;
-use mesos_batch_shipping::Outputs;
+use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
+use mesos_batch_shipping::{Outputs, Remote};
 
 use super::deliveries::delivered_paths;
-use super::results::{Receipt, results_directory};
+use super::results::{Journal, Receipt, local_directory, results_directory};
+use crate::commands::jobs::session::QueueSession;
 use crate::error::CommandError;
 
 /// A job that was submitted from this directory.
@@ -21,7 +23,7 @@ pub(super) struct Stage {
     later_outputs: Vec<String>,
 }
 
-/// Returns the stages that the words of `--after` name, and all stages before those.
+/// Returns the stages with these names, and all stages before those.
 pub(super) fn lineage(words: &[String]) -> anyhow::Result<Vec<Stage>> {
     let (mut stages, mut seen) = (Vec::<Stage>::new(), BTreeSet::new());
     let mut pending = VecDeque::from_iter(words.iter().cloned());
@@ -40,9 +42,37 @@ pub(super) fn lineage(words: &[String]) -> anyhow::Result<Vec<Stage>> {
     Ok(stages)
 }
 
+/// Returns the stages that the words of `--after` stand for. A word may also be a job's ID, or the name of a job from elsewhere.
+///
+/// Fails for a job whose outputs were fetched here and are no longer recorded, because nothing could tell whether they are current.
+pub(super) fn names(queue: &QueueSession, words: &[String]) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for word in words {
+        if Journal::read(&results_directory(word))?.indices().is_some() {
+            names.push(word.clone());
+            continue;
+        }
+        let job = queue.view(queue.resolve(word)?)?.job;
+        if local_directory(&job).is_some_and(|it| it.is_relative()) {
+            names.push(job.spec.name);
+        } else if let Some(shipment) =
+            job.spec.shipment.as_ref().filter(|it| it.id != 0 && !it.outputs.is_empty())
+            && Path::new(&job.directory) == std::env::current_dir()?
+            && let remote = Remote::new(queue, shipment.id)
+            && (remote.has(DISCARDED)? || !remote.has(INPUT)?)
+        {
+            bail!(CommandError::Conflict(format!(
+                "the results of job {} were removed, or replaced by a later job. Submit `{}` again, or omit --after to use the directory as it is",
+                job.id, job.spec.name
+            )));
+        }
+    }
+    Ok(names)
+}
+
 /// Fails if the job `name` with these words of `--after` would start with outdated or missing outputs.
-pub(super) fn check(name: &str, words: &[String]) -> anyhow::Result<()> {
-    let stages = lineage(words)?;
+pub(super) fn check(queue: &QueueSession, name: &str, words: &[String]) -> anyhow::Result<()> {
+    let stages = lineage(&names(queue, words)?)?;
     for stage in stages.iter().filter(|it| it.name != name) {
         if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete()?) {
             bail!(CommandError::Conflict(why));
