@@ -21,3 +21,4 @@ pub mod terminal;
 pub(crate) mod unlinked;
 pub mod user_namespace;
 pub(crate) mod users;
+pub(crate) mod xattrs;

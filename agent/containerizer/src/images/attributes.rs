@@ -7,14 +7,11 @@ use std::path::Path;
 
 use mesos_api::team_ids::TeamIds;
 use nix::unistd::geteuid;
-use rustix::buffer::spare_capacity;
-use rustix::fs::{
-    AtFlags, CWD, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lremovexattr, lsetxattr, utimensat,
-};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags, lremovexattr, lsetxattr, utimensat};
 use rustix::io::Errno;
 
-/// The kernel's limit for a value and for the list of names, in bytes. See xattr(7).
-const XATTR_MAX: usize = 64 << 10;
+use crate::host::xattrs;
+
 const ACL_USER: u8 = 2;
 const ACL_GROUP: u8 = 8;
 
@@ -30,12 +27,7 @@ pub(super) struct Attributes {
 
 impl Attributes {
     pub(super) fn read(path: &Path, metadata: &Metadata) -> io::Result<Attributes> {
-        let mut xattrs = Vec::new();
-        for name in xattr_names(path)? {
-            let mut value = Vec::with_capacity(XATTR_MAX);
-            lgetxattr(path, &name[..], spare_capacity(&mut value))?;
-            xattrs.push((name, value));
-        }
+        let xattrs = xattrs::read(path)?;
         let (uid, gid, mode) = (metadata.uid(), metadata.gid(), metadata.mode());
         Ok(Attributes { uid, gid, mode, mtime: mtime_of(metadata), xattrs })
     }
@@ -63,10 +55,10 @@ impl Attributes {
             mode |= if kind.is_dir() { 0o700 } else { 0o400 };
         }
         // These are from an earlier entry, or from the parent's default ACL.
-        for name in xattr_names(path)? {
+        for name in xattrs::names(path)? {
             lremovexattr(path, &name[..])?;
         }
-        for (name, value) in self.xattrs.iter().filter(|(name, _)| is_allowed(name)) {
+        for (name, value) in self.xattrs.iter().filter(|(name, _)| xattrs::is_portable(name)) {
             match lsetxattr(path, &name[..], value, XattrFlags::empty()) {
                 // Like Docker, skip what the filesystem, the file type or the agent's privileges rule out.
                 Err(Errno::NOTSUP | Errno::PERM) => {}
@@ -78,22 +70,6 @@ impl Attributes {
         }
         set_mtime(path, self.mtime)
     }
-}
-
-/// Returns whether an image may set an extended attribute. The others control overlayfs or the host's security modules.
-fn is_allowed(name: &[u8]) -> bool {
-    name == b"security.capability"
-        || name.starts_with(b"system.posix_acl_")
-        || name.starts_with(b"user.") && !name.starts_with(b"user.overlay.")
-}
-
-fn xattr_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
-    let mut list = Vec::with_capacity(XATTR_MAX);
-    match llistxattr(path, spare_capacity(&mut list)) {
-        Ok(_) | Err(Errno::NOTSUP) => {}
-        Err(error) => return Err(error.into()),
-    }
-    Ok(list.split(|byte| *byte == 0).filter(|name| is_allowed(name)).map(<[u8]>::to_vec).collect())
 }
 
 pub(super) fn mtime_of(metadata: &Metadata) -> Timespec {

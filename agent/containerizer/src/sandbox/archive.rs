@@ -11,12 +11,22 @@ use std::path::{Component, Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use mesos_api::built_in::volume::{DIRECTORY, EXPORT, HOLD, IMPORT};
 use mesos_api::error::with_causes;
 use mesos_api::try_eprintln;
 use nix::unistd::geteuid;
-use tar::{Archive, Builder, EntryType, Header};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
+use rustix::fs::{XattrFlags, lsetxattr};
+use tar::{Archive, Builder, Entry, EntryType, Header};
 
+use crate::host::xattrs;
+
+/// Precedes the name of an extended attribute in a PAX header, whose value is in base64. See tar(5) of libarchive. The tar crate cannot
+/// read GNU tar's binary values.
+const XATTR_PREFIX: &str = "LIBARCHIVE.xattr.";
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_');
 const CHANGED: &str = "it has changed while it was read; stop its service first";
 /// Seconds that a holder waits for its copy, whose other end may have to pull an image.
 const SECS_BEFORE_COPY: u32 = 300;
@@ -85,6 +95,7 @@ fn append(
     header.set_metadata(&metadata);
     header.set_mode(metadata.mode() & 0o7777);
     if metadata.is_dir() {
+        append_xattrs(archive, &path)?;
         archive.append_data(&mut header, name, io::empty())?;
         return fs::read_dir(&path)?.map(|entry| Ok(name.join(entry?.file_name()))).collect();
     }
@@ -99,6 +110,7 @@ fn append(
     } else {
         linked.extend((metadata.nlink() > 1).then(|| (metadata.ino(), name.to_owned())));
         let file = File::open(&path)?;
+        append_xattrs(archive, &path)?;
         archive.append_data(&mut header, name, Endless(&file, CHANGED).take(metadata.len()))?;
         let after = file.metadata()?;
         if (after.len(), after.modified()?) != (metadata.len(), metadata.modified()?) {
@@ -106,6 +118,35 @@ fn append(
         }
     }
     Ok(Vec::new())
+}
+
+/// Appends the extended attributes and ACLs of the next entry. Its mode alone may permit more than its ACL.
+fn append_xattrs(archive: &mut Builder<impl Write>, path: &Path) -> io::Result<()> {
+    let encode = |(name, value): (Vec<u8>, Vec<u8>)| {
+        (format!("{XATTR_PREFIX}{}", percent_encode(&name, ESCAPED)), STANDARD_NO_PAD.encode(value))
+    };
+    let records = Vec::from_iter(xattrs::read(path)?.into_iter().map(encode));
+    archive.append_pax_extensions(records.iter().map(|(key, value)| (key.as_str(), value.as_bytes())))
+}
+
+/// Gives the unpacked file of `entry` its extended attributes.
+fn set_xattrs(entry: &mut Entry<impl Read>, volume: &Path) -> io::Result<()> {
+    let path = entry.path()?.into_owned();
+    for record in entry.pax_extensions()?.into_iter().flatten().flatten() {
+        let Some(name) = record.key_bytes().strip_prefix(XATTR_PREFIX.as_bytes()) else { continue };
+        let name = Vec::from_iter(percent_decode(name));
+        if xattrs::is_portable(&name) {
+            let value = STANDARD_NO_PAD.decode(record.value_bytes()).map_err(io::Error::other)?;
+            lsetxattr(volume.join(&path), &name[..], &value, XattrFlags::empty()).map_err(|error| {
+                io::Error::other(format!(
+                    "cannot set `{}` of `{}`: {error}",
+                    name.escape_ascii(),
+                    path.display()
+                ))
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// A reader whose end is an error with this message.
@@ -164,15 +205,20 @@ fn unpack(mut input: impl Read, to: &Path) -> io::Result<Option<Header>> {
         } else if !path.components().all(|it| matches!(it, Component::Normal(_))) {
             return Err(io::Error::other(format!("`{}` is not a path within the volume", path.display())));
         } else if path.as_os_str().is_empty() {
-            root = Some(entry.header().clone());
+            root = Some(entry);
         } else if entry.header().entry_type().is_dir() {
             // Last, because a directory may be read-only.
             directories.push(entry);
         } else {
             entry.unpack_in(to)?;
+            set_xattrs(&mut entry, to)?;
         }
     }
-    directories.into_iter().rev().try_for_each(|mut it| it.unpack_in(to).map(drop))?;
+    for mut directory in directories.into_iter().rev() {
+        directory.unpack_in(to)?;
+        set_xattrs(&mut directory, to)?;
+    }
+    let root = root.map(|mut it| set_xattrs(&mut it, to).map(|()| it.header().clone())).transpose()?;
     // Otherwise a second archive in the stream would be dropped silently.
     let mut block = [0; 512];
     while let length @ 1.. = input.read(&mut block)? {
@@ -195,6 +241,28 @@ mod tests {
         let mut archive = Vec::new();
         export(from.path(), &mut archive).unwrap();
         import(to.path(), &archive[..]).unwrap();
+    }
+
+    #[test]
+    fn a_copy_has_the_acls_of_its_source() {
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::create_dir(from.path().join("d")).unwrap();
+        fs::write(from.path().join("d/f"), "").unwrap();
+        // `u::rwx,u:10:r,g::-,m::r,o::-`, in the format of `linux/posix_acl_xattr.h`. The 10 is a newline.
+        let entry = |(tag, mode, id): (u8, u8, u32)| [[tag, 0, mode, 0], id.to_le_bytes()].concat();
+        let entries = [(1, 7, !0), (2, 4, 10), (4, 0, !0), (16, 4, !0), (32, 0, !0)].map(entry);
+        let acl = [vec![2, 0, 0, 0], entries.concat()].concat();
+        let names = [".", "d", "d/f"];
+        for name in names {
+            lsetxattr(from.path().join(name), "system.posix_acl_access", &acl, XattrFlags::empty()).unwrap();
+        }
+        let mut archive = Vec::new();
+        export(from.path(), &mut archive).unwrap();
+        import(to.path(), &archive[..]).unwrap();
+        for name in names {
+            let expected = [(b"system.posix_acl_access".to_vec(), acl.clone())];
+            assert_eq!(xattrs::read(&to.path().join(name)).unwrap(), expected, "{name}");
+        }
     }
 
     #[test]
