@@ -305,8 +305,14 @@ impl Services {
                 .since
                 .is_some_and(|it| now.secs_since(it.max(managed.delay.until)) >= PROBE_AFTER_SECS);
             for volume in self.named_volumes.of(id, managed.target_spec()) {
-                let tasks = volume.orphans.iter().chain(is_due.then_some(&volume.id));
-                probes.extend(tasks.map(|task| (task.clone(), volume.agent_id.as_str())));
+                probes.extend(volume.orphans.iter().map(|task| (task.clone(), volume.agent_id.as_str())));
+            }
+            let own = mounted(id, managed.target_spec());
+            if is_due && !own.is_empty() {
+                // The volumes of its peers pin it to their agent too.
+                let (connected, _) = self.connected(&id.parent(), Some(id), &own);
+                let volumes = connected.iter().filter_map(|path| self.named_volumes.attached.get(path));
+                probes.extend(volumes.map(|it| (it.id.clone(), it.agent_id.as_str())));
             }
         }
         probes

@@ -202,6 +202,21 @@ fn only_the_volume_of_a_gone_agent_can_be_abandoned() {
 }
 
 #[test]
+fn a_waiting_service_asks_about_all_volumes_that_pin_it() {
+    let mut world = ServicesFixture::new(&["a"]);
+    let mut db = app("db", "1", &["x", "y"]);
+    deploy(&mut world, json!([db]));
+    db["instances"] = 0.into();
+    deploy(&mut world, json!([db]));
+    let mut expected = volume_ids(&world);
+    expected.sort();
+    world.agents.remove("a");
+    deploy(&mut world, json!([app("restore", "1", &["x"])]));
+    let probes = world.services.named_volume_probes(world.now.after_secs(60));
+    assert_eq!(Vec::from_iter(probes.into_iter().map(|(id, _)| id)), expected);
+}
+
+#[test]
 fn an_anonymous_volume_is_not_shared_by_scaling() {
     let mut world = ServicesFixture::new(&["a"]);
     let mut db = app("db", "1", &["x"]);
