@@ -36,6 +36,14 @@ fn failed_jobs_destroy_no_version_of_an_output() {
 }
 
 #[test]
+fn a_file_replaces_a_directory_in_an_output() {
+    let output = run("mkdir -p out/d/e; echo old > out/d/e/f
+        mesos submit --name=a --output=out -- 'rm -r out/d; echo new > out/d' >&2
+        cat out/d a.results/before.job-1/out/d/e/f");
+    assert_eq!(output, "new\nold\n");
+}
+
+#[test]
 fn a_job_does_not_run_in_another_directory_of_the_same_path() {
     let output = run("echo original > input; top=$(dirname $PWD)
         gate=$(mesos submit -d --name=gate --chdir=$top -- sh -c 'until [ -e open ]; do sleep 0.05; done')
@@ -514,10 +522,11 @@ fn a_stage_starts_with_the_outputs_of_all_fetched_stages_or_is_refused() {
 #[test]
 fn a_stale_stage_is_also_refused_by_its_id_and_without_its_results() {
     let output = run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=$1 -- "date > $1" 2>&1; }
-        stage a >&2; stage b 1 >&2; stage a >&2
-        stage c 2 | grep -o 'older than `a`'
-        rm -r b.results; stage c b | grep -o 'job 2 were removed'"#);
-    assert_eq!(output, "older than `a`\njob 2 were removed\n");
+        stage a >&2; stage b 1 >&2; stage c b >&2; stage a >&2
+        stage d 2 | grep -o 'older than `a`'
+        rm -r b.results; stage d b | grep -o 'job 2 were removed'
+        stage d c | grep -o '`c` depends on, were removed'"#);
+    assert_eq!(output, "older than `a`\njob 2 were removed\n`c` depends on, were removed\n");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Unpacks an archive that may be hostile: a job's results are written on the submitter's machine.
 //!
-//! An entry replaces or deletes the file or the symlink at its path, and nothing else. No symlink is followed.
+//! An entry replaces or deletes the file, the symlink or the empty directory at its path, and nothing else. No symlink is followed.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Read};
@@ -123,6 +123,12 @@ impl Unpacker<'_> {
         let mut staged = tempfile::Builder::new();
         staged.prefix(&self.staging_name).rand_bytes(0);
         if_present(fs::remove_file(parent.join(&self.staging_name)))?;
+        // The archive has deleted the entries of a directory that a file replaces. If others remain, this fails.
+        if matches!(kind, Kind::File { .. } | Kind::Symlink(_))
+            && existing.as_ref().is_some_and(|it| it.is_dir())
+        {
+            fs::remove_dir(&target)?;
+        }
         match *kind {
             Kind::Deletion => match existing {
                 Some(file) if !file.is_dir() => fs::remove_file(target),

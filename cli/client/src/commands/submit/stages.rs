@@ -74,6 +74,13 @@ pub(super) fn names(queue: &QueueSession, words: &[String]) -> anyhow::Result<Ve
 pub(super) fn check(queue: &QueueSession, name: &str, words: &[String]) -> anyhow::Result<()> {
     let stages = lineage(&names(queue, words)?)?;
     for stage in stages.iter().filter(|it| it.name != name) {
+        let is_known = |input: &&String| *input == name || stages.iter().any(|it| it.name == **input);
+        if let Some(input) = stage.receipt.after.iter().find(|it| !is_known(it)) {
+            bail!(CommandError::Conflict(format!(
+                "the results of `{input}`, which `{0}` depends on, were removed. Submit `{input}` and `{0}` again, or omit --after to use the directory as it is",
+                stage.name
+            )));
+        }
         if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete()?) {
             bail!(CommandError::Conflict(why));
         }
