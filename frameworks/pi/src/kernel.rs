@@ -53,6 +53,7 @@ impl Kernel {
 
     /// All kernels for this machine, slowest first.
     pub fn supported() -> Vec<Kernel> {
+        #[cfg_attr(not(target_arch = "x86_64"), expect(unused_mut))]
         let mut kernels = vec![Kernel(InstructionSet::Baseline)];
         #[cfg(target_arch = "x86_64")]
         {
