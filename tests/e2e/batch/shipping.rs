@@ -520,6 +520,17 @@ fn a_stage_starts_with_the_outputs_of_all_fetched_stages_or_is_refused() {
 }
 
 #[test]
+fn a_stage_is_refused_if_an_output_before_it_has_other_contents() {
+    let output = run(r#"mesos submit --name=a --output=x -- 'echo a > x' >&2
+        after_a() { mesos submit --after=a --ship=always "$@" 2> ../why || grep -o 'has changed' ../why; }
+        touch x; after_a --name=b -- cat x
+        echo edit > x; after_a --name=b -- cat x
+        cp a.results/1/x x; for n in 1 2; do after_a --name=c --output=x -- 'echo c >> x; echo $(cat x)'; done
+        after_a --name=b -- cat x"#);
+    assert_eq!(output, "a\nhas changed\na c\na c c\nhas changed\n");
+}
+
+#[test]
 fn a_stale_stage_is_also_refused_by_its_id_and_without_its_results() {
     let output = run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=$1 -- "date > $1" 2>&1; }
         stage a >&2; stage b 1 >&2; stage c b >&2; stage a >&2

@@ -61,7 +61,7 @@ fn an_array_outlives_its_terminal_and_the_same_command_continues_it() {
     shell.expect(line, 0, "200 succeeded, 0 failed");
     assert_eq!(shell.read("a.results/7.out"), "seven\n");
     assert_eq!(["ran", "a.results/results.jsonl"].map(|it| shell.read(it).lines().count()), [200, 201]);
-    shell.expect(line, 0, "had succeeded before; remove a.results");
+    shell.expect(line, 0, "had succeeded before; move a.results elsewhere");
     shell.expect("submit --name=a -- other", 1, "choose another --name");
 
     let flaky = "submit --name=b --after=a --array=1-3 -- [ -e fixed ] || exit $(({} - 1))";

@@ -3,14 +3,14 @@
 //! A file that has changed since the submission is one of them only if a fetch of the job or of a dependency has put it there. So
 //! each fetch notes the files that it has copied into place in `NAME.results/.delivered`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
 use mesos_batch_api::JobId;
-use mesos_batch_shipping::{ShipError, Writer};
+use mesos_batch_shipping::{ShipError, Writer, digest};
 use serde::{Deserialize, Serialize};
 
 use super::results::{ChangeTime, open_if_present};
@@ -22,7 +22,24 @@ struct Line {
     path: String,
     /// `None` for a deletion.
     changed_at: Option<ChangeTime>,
+    /// The SHA-256 hash of the contents.
+    digest: Option<[u8; 32]>,
     writer: Writer,
+}
+
+/// A file that a fetch has copied into place.
+pub(super) struct Delivered(Line);
+
+impl Delivered {
+    pub(super) fn path(&self) -> &Path {
+        Path::new(&self.0.path)
+    }
+
+    /// Returns whether the file has other contents now. It is read only if its ctime has changed.
+    pub(super) fn has_changed(&self) -> bool {
+        let changed_at = self.path().symlink_metadata().ok().map(|it| ChangeTime::of(&it));
+        changed_at != self.0.changed_at && digest(self.path()) != self.0.digest
+    }
 }
 
 /// Skips a partial line, which a crash leaves.
@@ -33,18 +50,18 @@ fn read(results: &Path) -> anyhow::Result<Vec<Line>> {
 }
 
 /// Returns the files that the latest job of each task has copied into place, and has not deleted since.
-pub(super) fn delivered_paths(results: &Path) -> anyhow::Result<BTreeSet<String>> {
+pub(super) fn delivered_files(results: &Path) -> anyhow::Result<Vec<Delivered>> {
     let lines = read(results)?;
     let latest_jobs = BTreeMap::from_iter(lines.iter().map(|it| (it.writer.index, it.writer.job)));
-    let mut paths = BTreeSet::new();
-    for Line { path, changed_at, writer } in lines {
-        if changed_at.is_none() {
-            paths.remove(&path);
-        } else if latest_jobs.get(&writer.index) == Some(&writer.job) {
-            paths.insert(path);
+    let mut files = BTreeMap::new();
+    for line in lines {
+        if line.changed_at.is_none() {
+            files.remove(&line.path);
+        } else if latest_jobs.get(&line.writer.index) == Some(&line.writer.job) {
+            files.insert(line.path.clone(), Delivered(line));
         }
     }
-    Ok(paths)
+    Ok(files.into_values().collect())
 }
 
 /// Where the version of an output in the submitter's directory is from.
@@ -149,11 +166,11 @@ impl Deliveries {
     fn append(&mut self, writer: Writer, paths: &[PathBuf], to: &Path) -> io::Result<()> {
         let mut text = Vec::new();
         for path in paths {
-            let version = self.version(path);
+            let (version, digest) = (self.version(path), digest(&self.root.join(path)));
             let (path, changed_at) = (path.to_string_lossy().into_owned(), version.as_ref().map(|it| it.1));
             self.writers.extend(version.map(|it| (it, writer)));
             text.push(b'\n');
-            serde_json::to_writer(&mut text, &Line { path, changed_at, writer })?;
+            serde_json::to_writer(&mut text, &Line { path, changed_at, digest, writer })?;
         }
         File::options().append(true).create(true).open(to)?.write_all(&text)
     }

@@ -36,7 +36,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     submission.spec.name = name(&flags, &inputs)?;
     let queue = QueueSession::patient(&flags.cluster.client()?);
     if flags.dry_run {
-        stages::check(&queue, &submission.spec.name, &flags.after)?;
+        stages::check(&queue, &submission.spec.name, &flags)?;
         complete(&queue, &flags, &mut submission)?;
         let checked = queue.submit(Submission { dry_run: true, ..submission.clone() })?;
         checked.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -57,7 +57,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let starts_over = earlier.is_none() && (is_single || results.journal.inputs().is_none());
     let rest = if starts_over { indices.clone() } else { indices.difference(&results.journal.succeeded) };
     if earlier.is_none() && !rest.is_empty() {
-        stages::check(&queue, &submission.spec.name, &flags.after)
+        stages::check(&queue, &submission.spec.name, &flags)
             .inspect_err(|_| clean_up(&queue, &directory, is_new))?;
     }
     if starts_over {
@@ -78,7 +78,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     }
     if rest.is_empty() && earlier.is_none() {
         let text = format!(
-            "{all} had succeeded before; remove {} to run them with the current code and environment",
+            "{all} had succeeded before; move {} elsewhere to run them with the current code and environment",
             directory.display()
         );
         if flags.detach {
@@ -145,7 +145,7 @@ fn refuse_stale_results(queue: &QueueSession, flags: &SubmitFlags, directory: &P
         if view.is_some_and(|it| it.job.submitted_at > receipt.submitted_at) {
             let directory = directory.display();
             bail!(CommandError::Conflict(format!(
-                "the results in {directory} are older than job {word}; remove {directory} to run all tasks again"
+                "the results in {directory} are older than job {word}; move {directory} elsewhere to run all tasks again"
             )));
         }
     }

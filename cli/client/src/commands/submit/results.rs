@@ -290,7 +290,9 @@ impl Results {
         {
             let directory = self.directory.display();
             let lines = if old.to_string() == inputs.to_string() { ", with other lines" } else { "" };
-            bail!("`{directory}` has the results of `{old}`{lines}; choose another --name, or remove it");
+            bail!(
+                "`{directory}` has the results of `{old}`{lines}; choose another --name, or move it elsewhere"
+            );
         }
         if self.journal.inputs().is_none() && Receipt::read(&self.directory)?.is_none() {
             let directory = self.directory.display();

@@ -10,7 +10,8 @@ use anyhow::bail;
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
 use mesos_batch_shipping::{Outputs, Remote};
 
-use super::deliveries::delivered_paths;
+use super::deliveries::delivered_files;
+use super::flags::SubmitFlags;
 use super::results::{Journal, Receipt, local_directory, results_directory};
 use crate::commands::jobs::session::QueueSession;
 use crate::error::CommandError;
@@ -70,9 +71,10 @@ pub(super) fn names(queue: &QueueSession, words: &[String]) -> anyhow::Result<Ve
     Ok(names)
 }
 
-/// Fails if the job `name` with these words of `--after` would start with outdated or missing outputs.
-pub(super) fn check(queue: &QueueSession, name: &str, words: &[String]) -> anyhow::Result<()> {
-    let stages = lineage(&names(queue, words)?)?;
+/// Fails if the job `name` would start with other files than the stages of its `--after` have written.
+pub(super) fn check(queue: &QueueSession, name: &str, flags: &SubmitFlags) -> anyhow::Result<()> {
+    let stages = lineage(&names(queue, &flags.after)?)?;
+    let own_outputs = Outputs::new(flags.shipping.outputs.clone());
     for stage in stages.iter().filter(|it| it.name != name) {
         let is_known = |input: &&String| *input == name || stages.iter().any(|it| it.name == **input);
         if let Some(input) = stage.receipt.after.iter().find(|it| !is_known(it)) {
@@ -81,7 +83,7 @@ pub(super) fn check(queue: &QueueSession, name: &str, words: &[String]) -> anyho
                 stage.name
             )));
         }
-        if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete()?) {
+        if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete(&own_outputs)?) {
             bail!(CommandError::Conflict(why));
         }
     }
@@ -96,7 +98,7 @@ impl Stage {
             // Stages may run in a loop, and then one is always older than its input.
             if !lineage(&newer.receipt.after)?.iter().any(|it| it.name == *name) {
                 return Ok(Some(format!(
-                    "the results of `{name}` are older than `{}`, which it depends on; remove {name}.results, and submit it again",
+                    "the results of `{name}` are older than `{}`, which it depends on; move {name}.results elsewhere, and submit it again",
                     newer.name
                 )));
             }
@@ -104,7 +106,8 @@ impl Stage {
         Ok(None)
     }
 
-    fn why_incomplete(&self) -> anyhow::Result<Option<String>> {
+    /// `own_outputs` are those of the new job, which may continue from what its earlier runs have left.
+    fn why_incomplete(&self, own_outputs: &Outputs) -> anyhow::Result<Option<String>> {
         let (Stage { name, receipt, .. }, replaced) = (self, Outputs::new(self.later_outputs.clone()));
         if let Some(why) = &receipt.incomplete {
             return Ok(Some(format!(
@@ -112,14 +115,18 @@ impl Stage {
             )));
         }
         let results = results_directory(name);
-        let is_missing =
-            |path: &&String| Path::new(path).symlink_metadata().is_err() && !replaced.covers(Path::new(path));
-        let delivered = if receipt.is_collected { delivered_paths(&results)? } else { BTreeSet::new() };
-        Ok(delivered.iter().find(is_missing).map(|path| {
-            format!(
-                "`{path}`, an output of `{name}`, is no longer here. Copy it back from {}, or omit --after to use the directory as it is",
+        let delivered = if receipt.is_collected { delivered_files(&results)? } else { Vec::new() };
+        Ok(delivered.iter().filter(|it| !replaced.covers(it.path())).find_map(|file| {
+            let what = match file.path().symlink_metadata() {
+                Err(_) => "is no longer here",
+                Ok(_) if !own_outputs.covers(file.path()) && file.has_changed() => "has changed, by an edit or by another job",
+                Ok(_) => return None,
+            };
+            Some(format!(
+                "`{}`, an output of `{name}`, {what}. Copy it back from {}, or omit --after to use the directory as it is",
+                file.path().display(),
                 results.display()
-            )
+            ))
         }))
     }
 }
