@@ -87,7 +87,8 @@ pub struct Access {
     /// The IDs of the agents whose jobs have submitted it, directly or not. It ends if one of those machines is removed.
     #[serde(skip_serializing_if = "is_default")]
     pub agents: BTreeSet<String>,
-    /// The version of the cluster's directory at its submission. A later account of its owner's name is another account.
+    /// The version of the cluster's directory when it, or the first job that led to it, was submitted. A later account of its owner's name is
+    /// another account.
     #[serde(skip_serializing_if = "is_default")]
     pub directory_version: u64,
     /// Whether it runs as a personal user, without an image. It can then do what that user's login shell can.

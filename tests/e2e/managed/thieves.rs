@@ -23,7 +23,7 @@ use mesos_batch_shipping::protocol::{Data, Operation, Request};
 use mesos_client::HttpClient;
 use mesos_testkit::{
     Cluster, Person, SOON, binary, capture, eventually, eventually_is, eventually_some, free_port, mesos,
-    shared_dir,
+    output_of, shared_dir,
 };
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -114,6 +114,22 @@ fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
     eventually_is(SOON, "what the thief has left is cancelled", "CANCELLED".to_owned(), || {
         state_of(&cluster, &planted)
     });
+}
+
+#[test]
+fn a_job_token_ends_with_the_password_of_its_account() {
+    let (cluster, dir) = (Cluster::start(), shared_dir());
+    let (admin, alice) = (cluster.admin(), alice(&cluster));
+    let job = output_of(alice.command().args(["submit", "--detach", "--", "sleep", "600"]).current_dir(&dir));
+    let token = fs::read_to_string(sandbox_on(cluster.dir.path()).join(".token.mesos-private")).unwrap();
+    let query = || cluster.request(cluster.port, "POST", "/jobs/nested/query", Some(&token), "{}").0;
+    assert_eq!(query(), 200);
+
+    let file = dir.path().join("password");
+    fs::write(&file, "correct horse battery").unwrap();
+    output_of(admin.command().args(["admin", "accounts", "password", "alice", "--password-file"]).arg(file));
+    assert_eq!(query(), 403);
+    eventually_is(SOON, "the job runs", "RUNNING".to_owned(), || state_of(&cluster, job.trim()));
 }
 
 #[test]

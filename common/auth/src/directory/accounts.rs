@@ -40,6 +40,9 @@ pub struct AccountRecord {
     /// Whether the account may read all metrics of masters and agents.
     #[prost(bool, tag = "6")]
     pub monitor: bool,
+    /// The version of the directory that has last replaced or revoked the password. The tokens of older jobs are not valid.
+    #[prost(uint64, tag = "7")]
+    pub password_version: u64,
 }
 
 impl std::fmt::Debug for AccountRecord {
@@ -374,7 +377,7 @@ impl Directory {
     ///
     /// `NoAccount`.
     pub fn set_password(&mut self, name: &str, hash: String) -> Result<Vec<String>, AccountError> {
-        self.account_mut(name)?.password_hash = Some(hash);
+        self.replace_password(name, Some(hash))?;
         let mut revoked = Vec::new();
         self.tokens.retain(|id, it| {
             let ends = it.account == name && it.ends_with_password();
@@ -382,6 +385,13 @@ impl Directory {
             !ends
         });
         Ok(revoked)
+    }
+
+    pub(super) fn replace_password(&mut self, name: &str, hash: Option<String>) -> Result<(), AccountError> {
+        let version = self.version + 1;
+        let account = self.account_mut(name)?;
+        (account.password_hash, account.password_version) = (hash, version);
+        Ok(())
     }
 
     /// Adds a token, and returns its record as stored. At the account's limit, it replaces the oldest session, or an

@@ -189,9 +189,7 @@ impl Directory {
     fn revoke(&mut self, grant: &Grant) {
         match grant {
             Grant::Account(name, _) => self.delete_account(name),
-            Grant::Password { account, .. } => {
-                self.accounts.get_mut(account).into_iter().for_each(|it| it.password_hash = None)
-            }
+            Grant::Password { account, .. } => _ = self.replace_password(account, None),
             Grant::Token(id) => self.revoke_token(id),
             Grant::JoinToken(id) => _ = self.join_tokens.remove(id),
             // A removed team stays without members, because the backup has its services and secrets.

@@ -51,7 +51,9 @@ impl Identity {
             if access.agents.iter().any(|it| directory.is_agent_revoked(it)) {
                 return Err(ApiError::Token);
             }
-            access.directory_version = directory.version;
+            // A job's token ends with the token that has submitted it.
+            access.directory_version =
+                self.job_token().map_or(directory.version, |it| it.access.directory_version);
         }
         submission.spec.access = access;
         let is_expected = submission.user.is_some()

@@ -25,7 +25,9 @@ pub(crate) enum ApiError {
     UnknownField(String),
     #[error("invalid request: expected the parameters `from` and `to`, in days since 1970")]
     Days,
-    #[error("the job token is not valid; it ends with its attempt, its machine and its account")]
+    #[error(
+        "the job token is not valid; it ends with its attempt, its machine, its account and that account's password"
+    )]
     Token,
     #[error("the job's worker has not reported to the new leader yet; try again")]
     WorkerUnknown,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesos_auth::admission::{NOBODY, Needs};
+use mesos_auth::directory::Directory;
 use mesos_auth::directory::teams::Level;
 use mesos_auth::{Action, Permissions};
 use mesos_batch_api::protocol::AttemptId;
@@ -107,15 +108,19 @@ impl Identity {
         Identity::of_client(permissions, Socket::default(), None)
     }
 
-    /// Returns the identity of an attempt's token, unless its machine or its job is revoked.
+    /// Returns the identity of an attempt's token, unless its machine or its job is revoked, or its account has a new password.
     pub(crate) fn of_attempt(
         attempt: &AttemptId,
         live: &LiveAttempt<'_>,
         any: &Permissions,
     ) -> Option<Identity> {
         let LiveAttempt { job, agent_id, .. } = *live;
-        if why_revoked(job, any).is_some() || any.directory().is_some_and(|it| it.is_agent_revoked(agent_id))
-        {
+        let has_ended = |directory: &Directory| {
+            let account = job.owner.principal.as_ref().and_then(|it| directory.accounts.get(it));
+            directory.is_agent_revoked(agent_id)
+                || account.is_some_and(|it| it.password_version > job.spec.access.directory_version)
+        };
+        if why_revoked(job, any).is_some() || any.directory().is_some_and(|it| has_ended(&it)) {
             return None;
         }
         let (role, access) = (job.spec.role.clone(), job.spec.access.clone());
