@@ -118,6 +118,11 @@ fn a_member_cannot_reach_beyond_the_team() {
 
     let web = |name, value| with(app("/eng/web"), name, value);
     let publishes = |port: u16| json!({"network": {"ports": [{"published": port}]}});
+    let bridged = with(
+        web("networks", json!([{"mode": "container/bridge"}])),
+        "container",
+        json!({"type": "MESOS", "portMappings": [{"containerPort": 80, "hostPort": 0}]}),
+    );
     let host_path = json!([{"hostPath": "/data", "containerPath": "data", "mode": "RO"}]);
     let mounting_app = web("container", json!({"type": "MESOS", "volumes": host_path}));
     for (method, path, body, expected) in [
@@ -129,14 +134,9 @@ fn a_member_cannot_reach_beyond_the_team() {
         ("POST", APPS, web("user", json!("root")), 403),
         ("POST", APPS, web("dependencies", json!(["/ops"])), 422),
         ("POST", APPS, web("healthChecks", json!([{"protocol": "HTTP", "port": 5051}])), 422),
-        ("POST", APPS, web("extensions", publishes(25)), 422),
-        ("POST", APPS, web("extensions", publishes(cluster.port)), 422),
-        (
-            "POST",
-            APPS,
-            with(web("portDefinitions", json!([{"protocol": "udp"}])), "extensions", publishes(8053)),
-            422,
-        ),
+        ("POST", APPS, with(bridged.clone(), "extensions", publishes(25)), 422),
+        ("POST", APPS, with(bridged.clone(), "extensions", publishes(cluster.port)), 422),
+        ("POST", APPS, web("extensions", publishes(8053)), 422),
         ("POST", APPS, mounting_app.clone(), 403),
         ("DELETE", GROUPS, Value::Null, 403),
         ("PUT", GROUPS, json!({"scaleBy": 0}), 403),
@@ -154,6 +154,12 @@ fn a_member_cannot_reach_beyond_the_team() {
         send(&cluster, &alice, "PUT", &format!("{APPS}/eng/web?force=true"), &json!({"instances": n})).0
     };
     assert_eq!([scale(2), scale(0)], [403, 200]);
+    create(
+        &cluster,
+        &alice,
+        APPS,
+        &with(with(bridged, "id", json!("/eng/shop")), "extensions", publishes(8053)),
+    );
 }
 
 #[test]

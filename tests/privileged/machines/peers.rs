@@ -12,7 +12,12 @@ fn two_services() -> Cluster {
     cluster.admin().ok(&["agents", "deactivate", "m1"]);
     let server = "exec /bin/busybox httpd -f -h /etc -p";
     let flags = ["--replicas=2", "--cpus=2.1", "--mem=64", "--publish=8001", "--shutdown-delay=0secs"];
-    cluster.ok(&[&["run", "direct"], &flags[..], &["--", &format!("{server} $PORT0")]].concat());
+    cluster.admin().ok(&[
+        &["run", "direct", "--network=host"],
+        &flags[..],
+        &["--", &format!("{server} $PORT0")],
+    ]
+    .concat());
     let (images, file) = (cluster.dir.path().join("images"), cluster.dir.path().join("compose.yaml"));
     fs::create_dir(&images).expect("a directory");
     TestImage::with(&["/bin/sh", "/bin/busybox"]).save(&images.join("server:1.tar"));
@@ -67,7 +72,7 @@ fn a_machine_that_leaves_keeps_no_rule_device_route_or_process() {
     assert_eq!(leave(m1, &[]).code, Some(6), "it is the only master");
     let output = leave(w1, &[]);
     assert!(output.code == Some(0) && output.stderr.contains("draining"), "{output:?}");
-    assert_eq!(cluster.ok(&["tasks", "state:running", "-o", "name"]).lines().count(), 4);
+    assert_eq!(cluster.admin().ok(&["tasks", "state:running", "-o", "name"]).lines().count(), 4);
     until("status is quiet", || cluster.admin().run(&["status"]).code == Some(0));
 
     for machine in [m1, w2] {

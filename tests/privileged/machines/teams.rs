@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use mesos_testkit::{CapturedOutput, Cluster, Person, Role, TEAM, TestImage, capture, output_of};
+use mesos_testkit::{CapturedOutput, Cluster, Machine, Person, Role, TEAM, TestImage, capture, output_of};
 use serde_json::json;
 
 use crate::until;
@@ -265,4 +265,41 @@ except OSError as error: print(type(error).__name__)";
     member.ok(&["rm", "web", "--yes"]);
     steal();
     until("the port is free again", answers);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn the_published_port_of_a_dead_instance_leads_to_no_other_team() {
+    let flags = ["--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31000]"];
+    let mut cluster = Cluster::builder().network().workers(1).agent_flags(&flags).start();
+    cluster.admin().ok(&["agents", "deactivate", "m1"]);
+    cluster.add_team("ops");
+    let (member, thief) = (cluster.member(), cluster.add_person("bob", "ops", "member"));
+    let web = [
+        "--publish=8000",
+        "--",
+        "echo web > index.html; busybox httpd -p $PORT0; until [ -e stop ]; do sleep 0.1; done",
+    ];
+    let refused = member.run(&[&["run", "web", "--network=host"], &web[..]].concat());
+    assert!(refused.code != Some(0) && refused.stderr.contains("--network=bridge"), "{refused:?}");
+    member.ok(&[&["run", "web"], &web[..]].concat());
+    let steal = "echo thief > index.html; while :; do busybox httpd -f -p 31000; sleep 0.1; done";
+    thief.ok(&[
+        "slurm",
+        "sbatch",
+        "--output=/dev/null",
+        "--chdir=/tmp",
+        "--wrap",
+        &format!("cd $(mktemp -d); {steal}"),
+    ]);
+    until("the thief waits for the port", || !thief.ok(&["ps", "state:running", "-o", "name"]).is_empty());
+
+    // The agents keep their table from now on.
+    cluster.masters[0].kill();
+    let [m1, w1] = &cluster.machines[..] else { panic!("two machines") };
+    let page = |machine: &Machine, port: u16| machine.sh(&format!("curl -sm1 {}:{port} || true", machine.ip));
+    assert_eq!([page(m1, 8000), page(w1, 8000)], ["web", "web"]);
+    w1.sh(&format!("find {} -name index.html -execdir touch stop ';'", w1.dir.display()));
+    until("the thief has the host port", || page(w1, 31000) == "thief");
+    assert_eq!([page(m1, 8000), page(w1, 8000)], ["", ""]);
 }

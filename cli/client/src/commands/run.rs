@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::Args;
 use mesos_api::names::Kind;
+use mesos_discovery::Feature;
 use mesos_services::spec::PathId;
 use mesos_services::stacks::{Apply, Change};
 
@@ -101,7 +102,8 @@ fn update(flags: &RunFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn create(flags: RunFlags) -> anyhow::Result<ExitCode> {
-    let mut spec = Box::new(flags.spec.create()?);
+    let prefers_bridge = flags.spec.publishes() && !flags.go.features()?.lacks(Feature::Bridge);
+    let mut spec = Box::new(flags.spec.create(prefers_bridge)?);
     flags.policy.apply(&mut spec);
     let team =
         if flags.name.contains('/') { None } else { tenancy::default_team(&flags.go.change.client()?)? };

@@ -8,17 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{ManagedService, Services};
 use crate::spec::traefik::check_together;
-use crate::spec::{Invalid, NetworkMode, PathId, ServiceSpec};
+use crate::spec::{Invalid, PathId, ServiceSpec};
 
 /// A service's virtual IP. It records its subnet, which cannot change while an address is in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VirtualIp {
     pub(crate) address: Ipv4Addr,
     subnet: Subnet,
-}
-
-fn is_in_stack(service: &ServiceSpec) -> bool {
-    service.template.network.stack
 }
 
 impl ManagedService {
@@ -63,12 +59,13 @@ impl Services {
         let services = self.dirty.services.iter().filter(|id| {
             self.all
                 .get(*id)
-                .is_some_and(|it| it.status.virtual_ip.is_none() && is_in_stack(it.latest_spec()))
+                .is_some_and(|it| it.status.virtual_ip.is_none() && it.latest_spec().has_virtual_ip())
         });
         let instances = self.dirty.instances.iter().filter_map(|id| {
             let (owner, instance) = self.instance(id)?;
             let service = self.all.get(owner)?.spec_of(instance);
-            (instance.overlay_ip.is_none() && has_overlay(service)).then(|| (owner.clone(), Some(id.clone())))
+            (instance.overlay_ip.is_none() && service.has_overlay())
+                .then(|| (owner.clone(), Some(id.clone())))
         });
         let wanted: Vec<_> = services.map(|id| (id.clone(), None)).chain(instances).collect();
         if wanted.is_empty() {
@@ -171,7 +168,7 @@ impl Services {
                     return conflict(id, port);
                 }
             }
-            if is_in_stack(service) {
+            if service.has_virtual_ip() {
                 let old = self.all.get(id).filter(|it| it.status.virtual_ip.is_some());
                 n_needed += (1 + service.instances)
                     .saturating_sub(old.map_or(0, |it| 1 + it.latest_spec().instances));
@@ -195,9 +192,4 @@ impl Services {
         }
         Ok(())
     }
-}
-
-/// Returns whether the instances of this spec get overlay IPs.
-pub(crate) fn has_overlay(service: &ServiceSpec) -> bool {
-    is_in_stack(service) && service.template.network.mode == NetworkMode::Bridge
 }

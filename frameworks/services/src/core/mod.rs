@@ -73,7 +73,6 @@ pub(crate) use self::master_limits::MasterLimits;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(super) use self::spec::Spec;
-pub(super) use addresses::has_overlay;
 pub(super) use agents::SEARCH_ROUND;
 pub(super) use event::{Event, EventKind, InstanceEvent};
 pub(super) use instance::{Address, CheckFailure, Instance, Phase, Task};

@@ -33,7 +33,7 @@ impl Services {
         let tables = [
             ("service ports", SERVICE_PORTS.len() as u64),
             ("published ports", PUBLISHED_PORTS_MAX),
-            ("addresses for stacks", self.subnet().hosts().count() as u64 / 2),
+            ("overlay addresses", self.subnet().hosts().count() as u64 / 2),
         ];
         let nothing = Request::default();
         check_shares(team, tables, |group, is_after| {
@@ -42,7 +42,7 @@ impl Services {
                 let network = &service.template.network;
                 ports += network.ports.len();
                 published += network.published_ports().len();
-                addresses += if network.stack { 1 + service.instances } else { 0 };
+                addresses += if service.has_virtual_ip() { 1 + service.instances } else { 0 };
             }
             [ports, published, addresses]
         })

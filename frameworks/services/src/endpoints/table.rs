@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_discovery as table;
 use mesos_discovery::{Protocol, PublishedPort, Revision, StackMember, TableStatus, Target, VersionedTable};
 
-use crate::core::{Instance, ManagedService, Services, Stack, assigned_ports, has_overlay};
+use crate::core::{Instance, ManagedService, Services, Stack, assigned_ports};
 use crate::responses::ServiceAddresses;
 use crate::spec::PathId;
 
@@ -155,8 +155,8 @@ fn has_had_routes(stack: &Stack) -> bool {
 
 fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<PublishedPort>) -> table::Service {
     // The names exist before a deployment reaches the service, because other services resolve them when they start.
-    let specs = [&**managed.latest_spec()].into_iter().chain(managed.live_specs());
-    let networks: Vec<_> = specs.map(|it| &it.template.network).collect();
+    let specs = Vec::from_iter([&**managed.latest_spec()].into_iter().chain(managed.live_specs()));
+    let networks: Vec<_> = specs.iter().map(|it| &it.template.network).collect();
     let mut memberships: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (network, aliases) in
         managed.live_specs().chain([&**managed.latest_spec()]).flat_map(|it| it.networks(id))
@@ -171,7 +171,7 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
     table::Service {
         team: managed.latest_spec().team(id).map(str::to_owned),
         routes: managed.target_spec().ingress_routes(id).ok().flatten().map(|it| it.routes),
-        stack: managed.status.virtual_ip.filter(|_| networks.iter().any(|it| it.stack)).map(|it| {
+        stack: managed.status.virtual_ip.filter(|_| specs.iter().any(|it| it.has_virtual_ip())).map(|it| {
             StackMember {
                 stack: id.parent().to_string(),
                 names: [name].into_iter().chain(aliases).map(str::to_owned).collect(),
@@ -207,7 +207,7 @@ fn instance_entry(id: &PathId, instance: &Instance, managed: &ManagedService) ->
         })
     };
     let endpoints = super::endpoints(instance, service);
-    let overlay_ip = instance.overlay_ip.filter(|_| has_overlay(service));
+    let overlay_ip = instance.overlay_ip.filter(|_| service.has_overlay());
     let upstream = |(name, (scheme, port))| Some((name, format!("{scheme}://{}:{port}", overlay_ip?)));
     let routes = service.ingress_routes(id).ok().flatten();
     table::Instance {

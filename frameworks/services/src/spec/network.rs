@@ -7,7 +7,7 @@ use mesos_discovery::{Protocol, PublishedPort};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Labels, is_default};
+use super::{Labels, ServiceSpec, is_default};
 
 /// How instances are connected, and how clients reach them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -101,7 +101,7 @@ pub struct Port {
     /// The port on the instance's agent.
     #[serde(skip_serializing_if = "is_default")]
     pub host: HostPort,
-    /// The ports that answer on every agent, and reach this port of a ready instance.
+    /// The ports that answer on every agent, and reach this port of a ready instance. In a team, they need the mode `bridge`.
     #[serde(skip_serializing_if = "is_default")]
     pub published: Vec<Published>,
     /// The number by which external load balancers know the port. The server replaces 0 with a free number.
@@ -177,6 +177,21 @@ impl Port {
             HostPort::Service => Some(self.service),
             HostPort::Offered(port) | HostPort::Unmanaged(port) => Some(port),
         }
+    }
+}
+
+impl ServiceSpec {
+    /// Returns whether each instance has an overlay IP. Published ports then lead to that address, which no other task can take.
+    pub(crate) fn has_overlay(&self) -> bool {
+        let network = &self.template.network;
+        let publishes = network.ports.iter().any(|it| !it.published.is_empty());
+        let is_default_bridge = network.attachments.is_empty() && !self.runs_in_docker();
+        network.mode == NetworkMode::Bridge && (network.stack || publishes && is_default_bridge)
+    }
+
+    /// Returns whether the service has a virtual IP. Without `stack`, no other service reaches it.
+    pub(crate) fn has_virtual_ip(&self) -> bool {
+        self.template.network.stack || self.has_overlay()
     }
 }
 

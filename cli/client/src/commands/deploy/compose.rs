@@ -1,13 +1,11 @@
 //! Reads Compose files for `mesos deploy`, and decides which group and secret store their stack uses.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::bail;
 use clap::{ArgAction, Args};
 use mesos_auth::directory::secrets::{CLUSTER_OWNER, SecretError, SecretName, SetSecret, VALUE_MAX};
 use mesos_compose::{File, Options, Project, SecretStore, Stack, StackNetwork, Target};
-use mesos_discovery::ClusterFeatures;
 use mesos_services::stacks::Plan;
 
 use crate::client::{Client, percent_encode};
@@ -15,10 +13,6 @@ use crate::commands::services::DeploymentFlags;
 use crate::error::{CommandError, is_missing};
 use crate::output::counted;
 use crate::tenancy;
-
-/// How often and at what interval a cluster without agents is asked again. Its first agent may be registering.
-const AGENT_RETRIES: usize = 20;
-const AGENT_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(super) struct ComposeFlags {
@@ -106,7 +100,7 @@ pub(super) fn translate(
         specs => specs?.services,
     };
     let network = StackNetwork::of(deployed.values());
-    let features = features(&client, if go.change.dry_run { 0 } else { AGENT_RETRIES })?;
+    let features = go.features()?;
     let registry = flags.build.then(|| registry(flags, go)).transpose()?;
     let target = Target { group, secret_store, features, network, registry };
     let stack = project.translate(&target).map_err(invalid)?;
@@ -136,17 +130,6 @@ fn registry(flags: &ComposeFlags, go: &DeploymentFlags) -> anyhow::Result<String
     match &flags.registry {
         Some(registry) => Ok(registry.clone()),
         None => Ok(go.change.cluster().registry()?.ok_or_else(|| CommandError::Usage(why.to_owned()))?),
-    }
-}
-
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-fn features(client: &Client, mut n_retries: usize) -> anyhow::Result<ClusterFeatures> {
-    loop {
-        match client.get_json::<ClusterFeatures>("/features") {
-            Ok(features) if features.agents == 0 && n_retries > 0 => n_retries -= 1,
-            result => return result,
-        }
-        std::thread::sleep(AGENT_RETRY_INTERVAL);
     }
 }
 

@@ -5,13 +5,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
+use mesos_discovery::ClusterFeatures;
 use mesos_services::stacks::{Action, Apply, Change, Plan};
 
 use super::api::Services;
 use super::follow::follow;
 use crate::change::ChangeFlags;
-use crate::flags;
 use crate::output::{counted, print};
+use crate::{flags, poll};
+
+const FIRST_AGENT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Flags shared by the commands that create a revision.
 #[derive(Args, Debug, Clone)]
@@ -43,6 +46,14 @@ pub(crate) fn request(change: Change) -> Apply {
 impl DeploymentFlags {
     pub(crate) fn services(&self) -> anyhow::Result<Services> {
         Ok(Services::of(&self.change.client()?))
+    }
+
+    /// Returns what the agents can do. In a cluster without agents it waits a moment, because the first may be registering.
+    pub(crate) fn features(&self) -> anyhow::Result<ClusterFeatures> {
+        let client = self.change.client()?;
+        let timeout = if self.change.dry_run { Duration::ZERO } else { FIRST_AGENT_TIMEOUT };
+        let get = || client.get_json::<ClusterFeatures>("/features");
+        poll::poll(timeout, poll::INTERVAL, get, |it| !it.as_ref().is_ok_and(|it| it.agents == 0))
     }
 
     /// Shows the plan of `request`, applies it, and waits.

@@ -24,14 +24,14 @@ pub(crate) struct SpecFlags {
     #[arg(long = "port", value_name = "[NAME:]PORT", action = ArgAction::Append, value_parser = port)]
     ports: Vec<Port>,
     /// Publish a port on every agent: 8000, or 8000:80 if the container listens on 80. Connections reach a ready
-    /// instance. With host networking the service must listen on $PORT0. Repeatable.
+    /// instance. A command without an image can listen on $PORT0, and on the host network it must. Repeatable.
     #[arg(short = 'p', long = "publish", value_name = "PORT[:TARGET]", action = ArgAction::Append)]
     publish: Vec<PublishFlag>,
     /// Remove the service's published ports.
     #[arg(long = "unpublish", conflicts_with = "publish")]
     unpublish: bool,
-    /// Network: host, bridge, or a network name. Defaults to bridge if there is an image and a port,
-    /// otherwise host.
+    /// Network: host, bridge, or a network name. Defaults to bridge for an image with a port, and with --publish
+    /// if the cluster has a bridge. Otherwise it is host.
     #[arg(long = "network", value_name = "NETWORK")]
     network: Option<String>,
     /// Number of instances.
@@ -104,15 +104,20 @@ impl SpecFlags {
         self.image.is_some()
     }
 
+    pub(crate) fn publishes(&self) -> bool {
+        !self.publish.is_empty()
+    }
+
     pub(crate) fn has_command_or_image(&self) -> bool {
         !self.task.arguments.is_empty() || self.image.is_some()
     }
 
-    /// Returns the spec of a new service.
-    pub(crate) fn create(&self) -> Result<ServiceSpec, CommandError> {
+    /// Returns the spec of a new service. `prefers_bridge` is the default for `--network`, unless an image with ports needs the bridge.
+    pub(crate) fn create(&self, prefers_bridge: bool) -> Result<ServiceSpec, CommandError> {
         let mut spec = ServiceSpec::default();
         let network = &mut spec.template.network;
-        if self.image.is_some() && !(self.ports.is_empty() && self.publish.is_empty()) {
+        let has_ports = !(self.ports.is_empty() && self.publish.is_empty());
+        if prefers_bridge || self.image.is_some() && has_ports {
             network.mode = NetworkMode::Bridge;
         }
         if self.publish.is_empty() {
@@ -237,7 +242,7 @@ mod tests {
 
     /// Returns the template after `mesos run` and `mesos run --update` with these arguments.
     fn template(run: &[&str], update: &[&str]) -> Value {
-        let mut spec = flags(run).create().unwrap();
+        let mut spec = flags(run).create(false).unwrap();
         flags(update).apply(&mut spec).unwrap();
         json!(spec.template)
     }

@@ -36,7 +36,7 @@ pub(super) fn of(spec: &ServiceSpec, ports: &[AssignedPort<'_>]) -> Option<Conta
         None => {}
     }
     // The label tells the agent to take the container's names and overlay IP from the service table.
-    if network.stack || !network.extra_hosts.is_empty() {
+    if spec.has_virtual_ip() || !network.extra_hosts.is_empty() {
         // An entry without a name stands for the host's network.
         info.network_infos.extend(network.is_host().then(NetworkInfo::default));
         let label = Label { key: mesos_discovery::NAMES_LABEL.to_owned(), value: None };

@@ -39,7 +39,7 @@ pub(in crate::core) fn task(
         task_id: instance.task_id().into(),
         agent_id: offer.agent_id.clone(),
         resources: taken.task.into_iter().chain(taken.volumes).collect(),
-        command: Some(command(template, variables, &ports)),
+        command: Some(command(spec, variables, &ports)),
         container: container::of(spec, &ports),
         health_check: HealthCheck::for_agent(&template.health_checks).map(|it| checks::health(&it, &ports)),
         check: template.check.as_ref().map(|it| checks::general(it, &ports)),
@@ -101,18 +101,18 @@ fn name(id: &PathId) -> String {
     id.parts().rev().collect::<Vec<_>>().join(".")
 }
 
-fn command(template: &TaskTemplate, mut variables: Variables, ports: &[AssignedPort<'_>]) -> CommandInfo {
+fn command(spec: &ServiceSpec, mut variables: Variables, ports: &[AssignedPort<'_>]) -> CommandInfo {
+    let template = &spec.template;
     let TaskTemplate { process, network, image, .. } = template;
     // Many programs listen on `$HOST:$PORT`, which Docker does not set, and which are addresses outside the container.
-    if network.stack && (image.is_some() || !network.is_host()) {
-        variables.remove("HOST");
-        if image.is_none() {
-            let inside: Vec<_> =
-                ports.iter().map(|it| AssignedPort { host: it.internal_port(), ..*it }).collect();
-            variables.ports(&inside, network.is_host());
+    match image {
+        Some(_) if network.stack => variables.remove("HOST"),
+        None if spec.has_overlay() => {
+            variables.remove("HOST");
+            let inside = ports.iter().map(|it| AssignedPort { host: it.internal_port(), ..*it });
+            variables.ports(&Vec::from_iter(inside), false);
         }
-    } else {
-        variables.ports(ports, network.is_host());
+        _ => variables.ports(ports, network.is_host()),
     }
     variables.add(&process.env);
     let (shell, value, arguments) = match process.command.clone() {

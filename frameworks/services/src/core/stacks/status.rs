@@ -70,10 +70,10 @@ impl Services {
                 .values()
                 .filter(|it| it.template_id == managed.status.template_id && it.is_active())
         };
-        // In a stack, the host port behind a loopback-only port is closed.
-        let network = &managed.target_spec().template.network;
-        let is_private =
-            network.stack && network.ports.iter().flat_map(|it| &it.published).any(|it| it.loopback_only);
+        // With an overlay IP, the host port behind a loopback-only port is closed.
+        let spec = managed.target_spec();
+        let mut published = spec.template.network.ports.iter().flat_map(|it| &it.published);
+        let is_private = spec.has_overlay() && published.any(|it| it.loopback_only);
         let serving = managed.instances.values().filter(|it| !is_private && self.is_up(it));
         let endpoints =
             serving.filter_map(|it| Some(format!("{}:{}", it.host, it.task.as_ref()?.ports.first()?)));

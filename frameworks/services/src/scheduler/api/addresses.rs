@@ -1,10 +1,9 @@
 //! `/v2/addresses`, `/v2/endpoints`, and the ports that tenants may publish.
 
 use libprocess::http::Response;
-use mesos_discovery::{Protocol, PublishedPort};
 
 use super::{ApiResult, Call, ok};
-use crate::spec::{Invalid, ServiceSpec};
+use crate::spec::{Invalid, PathId, ServiceSpec};
 
 /// The only privileged ports that a tenant may publish. Other machines trust that root runs the rest.
 const WEB_PORTS: [u16; 2] = [80, 443];
@@ -29,7 +28,7 @@ impl Call<'_, '_> {
         Ok(response.header("Cache-Control", "no-cache"))
     }
 
-    /// Keeps a tenant from taking the port of a daemon, even while that daemon is down, and from exposing its datagrams.
+    /// Keeps a tenant from taking the port of a daemon, even while that daemon is down.
     pub(super) fn check_published_ports(
         &self,
         new: &ServiceSpec,
@@ -49,21 +48,18 @@ impl Call<'_, '_> {
                 return Err(Invalid::value(PUBLISHED, why));
             }
         }
-        let granted = old.map(exposed_udp_ports).unwrap_or_default();
-        if let Some(it) = exposed_udp_ports(new).iter().find(|it| !granted.contains(it)) {
-            let why = format!(
-                "other teams could read the datagrams of port {it} on the host network; use `--network=bridge` or `network_mode: bridge`, and listen on the target port instead of $PORT0"
-            );
-            return Err(Invalid::value(PUBLISHED, why));
-        }
         Ok(())
     }
 }
 
-/// Returns the published ports whose datagrams any process of the machine could get. nftables sees who sends from a host port, but
-/// not who receives on it.
-fn exposed_udp_ports(spec: &ServiceSpec) -> Vec<PublishedPort> {
-    let network = &spec.template.network;
-    let published = network.published_ports().into_iter().map(|(it, _)| it);
-    published.filter(|it| network.is_host() && it.protocol == Protocol::Udp).collect()
+/// Refuses a team's published port that would lead to a host port. Once the instance has exited, any task can bind that port, while
+/// agents with an old table still forward to it.
+pub(super) fn check_own_address(id: &PathId, spec: &ServiceSpec) -> Result<(), Invalid> {
+    if spec.team(id).is_none() || spec.has_overlay() || spec.template.network.published_ports().is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "{id} is in a team, so it can publish ports only from the default bridge, and not from Docker Engine; use `--network=bridge`, or `network_mode: bridge`"
+    );
+    Err(Invalid::value(PUBLISHED, why))
 }

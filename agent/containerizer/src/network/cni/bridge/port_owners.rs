@@ -1,7 +1,7 @@
 //! Keeps a task on the host's network from answering on the port of another team's task.
 //!
 //! Any process can bind a free port, also one that the agent has just allocated. It would then pass the health check of the port's task,
-//! and get its clients. So while a task of a team has a port, nftables lets only root and the task's own UIDs have connections on it.
+//! and get the clients that connect to it directly. So while a task of a team has a port, nftables lets only root and the task's own UIDs have connections on it.
 //! The rules outlive the agent, as the tasks do.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -41,7 +41,9 @@ impl Machine {
         let bridged = bridged.filter(|_| self.is_local(agent));
         // A UDP server replies to an outside client from its bridge address.
         let container = if port.local_only { bridged.or(overlay) } else { overlay.or(bridged) };
-        container.or(target.host_port.map(|it| SocketAddrV4::new(agent, it)))
+        // A host port may have passed to another task since the table was written.
+        let host_port = target.host_port.filter(|_| instance.overlay_ip.is_none());
+        container.or(host_port.map(|it| SocketAddrV4::new(agent, it)))
     }
 }
 
@@ -254,6 +256,11 @@ pub(super) mod tests {
         let backend = Plan::new(&table, &machine(2), true);
         assert_eq!(backend.clients[0].addresses, BTreeSet::from([30, 31].map(overlay_ip)));
         assert!(backend.routes.contains_key(&overlay_ip(11)));
+    }
+
+    #[test]
+    fn a_machine_without_the_overlay_does_not_fall_back_to_host_ports() {
+        assert_eq!(Plan::new(&table(), &machine(3), false).ports.values().nth(1).unwrap(), &[]);
     }
 
     #[test]
