@@ -137,7 +137,7 @@ fn set_xattrs(entry: &mut Entry<impl Read>, volume: &Path) -> io::Result<()> {
         let name = Vec::from_iter(percent_decode(name));
         if xattrs::is_portable(&name) {
             let value = STANDARD_NO_PAD.decode(record.value_bytes()).map_err(io::Error::other)?;
-            lsetxattr(volume.join(&path), &name[..], &value, XattrFlags::empty()).map_err(|error| {
+            set_xattr(&volume.join(&path), &name, &value).map_err(|error| {
                 io::Error::other(format!(
                     "cannot set `{}` of `{}`: {error}",
                     name.escape_ascii(),
@@ -147,6 +147,20 @@ fn set_xattrs(entry: &mut Entry<impl Read>, volume: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Also works for a read-only file, on which only root could set a `user.*` attribute. See xattr(7).
+fn set_xattr(path: &Path, name: &[u8], value: &[u8]) -> io::Result<()> {
+    let set = || lsetxattr(path, name, value, XattrFlags::empty());
+    match set() {
+        Err(rustix::io::Errno::ACCESS) => {
+            let permissions = path.metadata()?.permissions();
+            fs::set_permissions(path, Permissions::from_mode(permissions.mode() | 0o200))?;
+            set()?;
+            fs::set_permissions(path, permissions)
+        }
+        result => Ok(result?),
+    }
 }
 
 /// A reader whose end is an error with this message.
@@ -263,6 +277,21 @@ mod tests {
             let expected = [(b"system.posix_acl_access".to_vec(), acl.clone())];
             assert_eq!(xattrs::read(&to.path().join(name)).unwrap(), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn a_read_only_file_keeps_its_attributes_and_its_mode() {
+        // `/tmp` may be a tmpfs, which has no `user.*` attributes before Linux 6.6.
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir_in("/var/tmp").unwrap());
+        let [original, copy] = [&from, &to].map(|it| it.path().join("f"));
+        fs::write(&original, "").unwrap();
+        fs::set_permissions(&original, Permissions::from_mode(0o444)).unwrap();
+        set_xattr(&original, b"user.a", b"1").unwrap();
+        let mut archive = Vec::new();
+        export(from.path(), &mut archive).unwrap();
+        import(to.path(), &archive[..]).unwrap();
+        assert_eq!(xattrs::read(&copy).unwrap(), [(b"user.a".to_vec(), b"1".to_vec())]);
+        assert_eq!(copy.metadata().unwrap().mode() & 0o777, 0o444);
     }
 
     #[test]
