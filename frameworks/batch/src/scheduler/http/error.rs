@@ -29,6 +29,8 @@ pub(crate) enum ApiError {
         "the job token is not valid; it ends with its attempt, its machine, its account and that account's password"
     )]
     Token,
+    #[error("your token has been revoked; sign in again")]
+    Revoked,
     #[error("the job's worker has not reported to the new leader yet; try again")]
     WorkerUnknown,
     #[error("a job cannot pass on the {0} `{name}`, which it was not given itself", name = quoted(.1))]
@@ -86,6 +88,7 @@ impl From<ApiError> for Response {
             Body(BodyError::TooLong(_) | BodyError::TooManyValues) => StatusCode::PAYLOAD_TOO_LARGE,
             Denied(denied) if denied.status() == 403 => StatusCode::FORBIDDEN,
             Token
+            | Revoked
             | Escalation(..)
             | RootToken
             | DefaultTeam(_)

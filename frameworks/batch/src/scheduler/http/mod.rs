@@ -62,6 +62,13 @@ struct Call {
     ticket: Option<u64>,
 }
 
+impl Call {
+    /// Returns the ID of the account token that has authenticated it.
+    fn token_id(&self) -> Option<&str> {
+        self.request.principal.as_ref().and_then(mesos_auth::AccountToken::id_of)
+    }
+}
+
 /// The requests that have no response yet.
 #[derive(Default)]
 pub(crate) struct Requests {

@@ -7,7 +7,6 @@ use libprocess::http::{Response, StatusCode};
 use mesos_api::Timestamp;
 use mesos_api::error::ErrorCode;
 use mesos_api::store::Size;
-use mesos_auth::AccountToken;
 use mesos_batch_api::protocol::QueueAccess;
 use mesos_batch_api::{
     Action, Attach, ClusterView, Control, JobRef, JobSpec, Policy, PolicyChange, Query, Refusal, Submission,
@@ -111,6 +110,11 @@ impl JobScheduler {
 
     fn submit(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
         call.identity.check_may_submit()?;
+        // The request may have waited since its token was verified, and the job's own token would outlive a new password.
+        let directory = call.identity.permissions.directory();
+        if call.token_id().zip(directory).is_some_and(|(id, it)| !it.tokens.contains_key(id)) {
+            return Err(ApiError::Revoked);
+        }
         let mut submission: Submission = parse_strictly(&call.request.body)?;
         let (owner, warning) = call.identity.admit(&mut submission)?;
         if submission.spec.nice < 0 && !caller.is_admin {
@@ -188,7 +192,7 @@ impl JobScheduler {
 
     fn attach(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
         let (Attach { job, key }, identity) = (parse_strictly(&call.request.body)?, &call.identity);
-        let token_id = call.request.principal.as_ref().and_then(AccountToken::id_of).map(str::to_owned);
+        let token_id = call.token_id().map(str::to_owned);
         let credential = match (identity.job_token(), identity.permissions.name()) {
             (Some(token), _) => Credential::Job(token.attempt.clone()),
             (None, Some(account)) => Credential::Account(account.to_owned(), token_id),
