@@ -36,6 +36,13 @@ fn failed_jobs_destroy_no_version_of_an_output() {
 }
 
 #[test]
+fn a_job_makes_no_directory_a_git_repository() {
+    let output = run("mesos submit --name=a --output=out -- 'mkdir out; echo ref: refs/heads/main > out/HEAD; ln -s out/HEAD .' >&2
+        find . -name 'HEAD*' | sort");
+    assert_eq!(output, "./a.results/1/HEAD.from-job\n./a.results/1/out/HEAD.from-job\n./out/HEAD.from-job\n");
+}
+
+#[test]
 fn a_file_replaces_a_directory_in_an_output() {
     let output = run("mkdir -p out/d/e; echo old > out/d/e/f
         mesos submit --name=a --output=out -- 'rm -r out/d; echo new > out/d' >&2
@@ -524,7 +531,7 @@ fn a_stage_is_refused_if_an_output_before_it_has_other_contents() {
     let output = run(r#"mesos submit --name=a --output=x -- 'echo a > x' >&2
         after_a() { mesos submit --after=a --ship=always "$@" 2> ../why || grep -o 'has changed' ../why; }
         touch x; after_a --name=b -- cat x
-        echo edit > x; after_a --name=b -- cat x
+        echo edit > x; after_a --name=d --output=x -- cat x
         cp a.results/1/x x; for n in 1 2; do after_a --name=c --output=x -- 'echo c >> x; echo $(cat x)'; done
         after_a --name=b -- cat x"#);
     assert_eq!(output, "a\nhas changed\na c\na c c\nhas changed\n");

@@ -27,7 +27,7 @@ struct Line {
     writer: Writer,
 }
 
-/// A file that a fetch has copied into place.
+/// A version of a file that a fetch has copied into place.
 pub(super) struct Delivered(Line);
 
 impl Delivered {
@@ -35,10 +35,12 @@ impl Delivered {
         Path::new(&self.0.path)
     }
 
-    /// Returns whether the file has other contents now. It is read only if its ctime has changed.
-    pub(super) fn has_changed(&self) -> bool {
+    /// Returns whether the file is this version, or one of `others`. It is read only if none of them has its ctime.
+    pub(super) fn is_in_place_or(&self, others: &[Delivered]) -> bool {
+        let versions = || others.iter().chain([self]).map(|it| &it.0);
         let changed_at = self.path().symlink_metadata().ok().map(|it| ChangeTime::of(&it));
-        changed_at != self.0.changed_at && digest(self.path()) != self.0.digest
+        versions().any(|it| it.changed_at == changed_at)
+            || digest(self.path()).is_some_and(|own| versions().any(|it| it.digest == Some(own)))
     }
 }
 
@@ -47,6 +49,19 @@ fn read(results: &Path) -> anyhow::Result<Vec<Line>> {
     let Some(file) = open_if_present(&results.join(DELIVERED))? else { return Ok(Vec::new()) };
     let lines = BufReader::new(file).split(b'\n').collect::<io::Result<Vec<_>>>()?;
     Ok(lines.iter().filter_map(|text| serde_json::from_slice(text).ok()).collect())
+}
+
+/// Returns all versions that the jobs with these results directories have copied into place, by path.
+pub(super) fn versions(
+    results: impl IntoIterator<Item = PathBuf>,
+) -> anyhow::Result<BTreeMap<PathBuf, Vec<Delivered>>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for directory in results {
+        for line in read(&directory)?.into_iter().filter(|it| it.changed_at.is_some()) {
+            all.entry(PathBuf::from(&line.path)).or_default().push(Delivered(line));
+        }
+    }
+    Ok(all)
 }
 
 /// Returns the files that the latest job of each task has copied into place, and has not deleted since.

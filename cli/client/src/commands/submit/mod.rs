@@ -36,7 +36,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     submission.spec.name = name(&flags, &inputs)?;
     let queue = QueueSession::patient(&flags.cluster.client()?);
     if flags.dry_run {
-        stages::check(&queue, &submission.spec.name, &flags)?;
+        stages::check(&queue, &submission.spec.name, &flags.after)?;
         complete(&queue, &flags, &mut submission)?;
         let checked = queue.submit(Submission { dry_run: true, ..submission.clone() })?;
         checked.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -57,7 +57,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let starts_over = earlier.is_none() && (is_single || results.journal.inputs().is_none());
     let rest = if starts_over { indices.clone() } else { indices.difference(&results.journal.succeeded) };
     if earlier.is_none() && !rest.is_empty() {
-        stages::check(&queue, &submission.spec.name, &flags)
+        stages::check(&queue, &submission.spec.name, &flags.after)
             .inspect_err(|_| clean_up(&queue, &directory, is_new))?;
     }
     if starts_over {
@@ -71,7 +71,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         && let Some(script) = Receipt::read(&directory)?.and_then(|it| it.script).filter(Script::has_changed)
     {
         eprintln!(
-            "warning: {} has changed since the first results in {}; remove that directory to run all tasks with the new version",
+            "warning: {} has changed since the first results in {}; move that directory elsewhere to run all tasks with the new version",
             script.path.display(),
             directory.display()
         );

@@ -10,8 +10,7 @@ use anyhow::bail;
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
 use mesos_batch_shipping::{Outputs, Remote};
 
-use super::deliveries::delivered_files;
-use super::flags::SubmitFlags;
+use super::deliveries::{delivered_files, versions};
 use super::results::{Journal, Receipt, local_directory, results_directory};
 use crate::commands::jobs::session::QueueSession;
 use crate::error::CommandError;
@@ -24,7 +23,7 @@ pub(super) struct Stage {
     later_outputs: Vec<String>,
 }
 
-/// Returns the stages with these names, and all stages before those.
+/// Returns the stages with these names, and all stages before those, the newest first.
 pub(super) fn lineage(words: &[String]) -> anyhow::Result<Vec<Stage>> {
     let (mut stages, mut seen) = (Vec::<Stage>::new(), BTreeSet::new());
     let mut pending = VecDeque::from_iter(words.iter().cloned());
@@ -72,9 +71,8 @@ pub(super) fn names(queue: &QueueSession, words: &[String]) -> anyhow::Result<Ve
 }
 
 /// Fails if the job `name` would start with other files than the stages of its `--after` have written.
-pub(super) fn check(queue: &QueueSession, name: &str, flags: &SubmitFlags) -> anyhow::Result<()> {
-    let stages = lineage(&names(queue, &flags.after)?)?;
-    let own_outputs = Outputs::new(flags.shipping.outputs.clone());
+pub(super) fn check(queue: &QueueSession, name: &str, words: &[String]) -> anyhow::Result<()> {
+    let stages = lineage(&names(queue, words)?)?;
     for stage in stages.iter().filter(|it| it.name != name) {
         let is_known = |input: &&String| *input == name || stages.iter().any(|it| it.name == **input);
         if let Some(input) = stage.receipt.after.iter().find(|it| !is_known(it)) {
@@ -83,7 +81,8 @@ pub(super) fn check(queue: &QueueSession, name: &str, flags: &SubmitFlags) -> an
                 stage.name
             )));
         }
-        if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete(&own_outputs)?) {
+        let later = stages.iter().take_while(|it| it.name != stage.name).map(|it| it.name.as_str());
+        if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete(later.chain([name]))?) {
             bail!(CommandError::Conflict(why));
         }
     }
@@ -106,8 +105,8 @@ impl Stage {
         Ok(None)
     }
 
-    /// `own_outputs` are those of the new job, which may continue from what its earlier runs have left.
-    fn why_incomplete(&self, own_outputs: &Outputs) -> anyhow::Result<Option<String>> {
+    /// The jobs with the names `later` may have replaced its outputs. The new job is one, because it continues from its earlier runs.
+    fn why_incomplete<'a>(&self, later: impl Iterator<Item = &'a str>) -> anyhow::Result<Option<String>> {
         let (Stage { name, receipt, .. }, replaced) = (self, Outputs::new(self.later_outputs.clone()));
         if let Some(why) = &receipt.incomplete {
             return Ok(Some(format!(
@@ -116,11 +115,14 @@ impl Stage {
         }
         let results = results_directory(name);
         let delivered = if receipt.is_collected { delivered_files(&results)? } else { Vec::new() };
-        Ok(delivered.iter().filter(|it| !replaced.covers(it.path())).find_map(|file| {
+        let later = versions(later.map(results_directory))?;
+        Ok(delivered.iter().find_map(|file| {
             let what = match file.path().symlink_metadata() {
-                Err(_) => "is no longer here",
-                Ok(_) if !own_outputs.covers(file.path()) && file.has_changed() => "has changed, by an edit or by another job",
-                Ok(_) => return None,
+                Err(_) if !replaced.covers(file.path()) => "is no longer here",
+                Ok(it) if !it.is_dir() && !file.is_in_place_or(later.get(file.path()).map_or(&[], Vec::as_slice)) => {
+                    "has changed, by an edit or by another job"
+                }
+                _ => return None,
             };
             Some(format!(
                 "`{}`, an output of `{name}`, {what}. Copy it back from {}, or omit --after to use the directory as it is",

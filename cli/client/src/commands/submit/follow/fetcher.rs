@@ -63,6 +63,14 @@ struct Unfetched {
     save: Option<ArchiveName>,
 }
 
+/// Returns another name for a file `HEAD`. With it, Git would take any directory for a repository, and run the commands in the
+/// job's `config` there. See gitrepository-layout(5).
+fn renamed_head(path: &Path, kind: EntryKind) -> Option<PathBuf> {
+    let name = path.file_name().filter(|_| kind != EntryKind::Directory)?;
+    let is_head = name == "HEAD" || cfg!(target_os = "macos") && name.eq_ignore_ascii_case("HEAD");
+    is_head.then(|| path.with_extension("from-job"))
+}
+
 /// Where the files of a job go.
 struct Destination {
     job: JobId,
@@ -122,7 +130,13 @@ impl Destination {
         let (writer, mut delivered, mut kept) = (Writer::of(self.job, archive), Vec::new(), Vec::new());
         let mut backed_up = Ok(());
         let place = |path: &Path, kind: EntryKind| {
-            let is_file = kind == EntryKind::File;
+            let renamed = renamed_head(path, kind);
+            let (path, is_file) = (renamed.as_deref().unwrap_or(path), kind == EntryKind::File);
+            if renamed.is_some() && kind != EntryKind::Deletion {
+                eprintln!(
+                    "warning: {path:?} is the job's `HEAD`, which was renamed so that Git does not run the job's hooks"
+                );
+            }
             let mut targets = Vec::new();
             // The streams are printed, so they must not lead to other local files.
             if is_file && paths[1..].iter().any(|it| it == path) {
