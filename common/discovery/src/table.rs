@@ -44,7 +44,7 @@ pub struct TeamUsers {
 pub struct Service {
     /// The team that owns it.
     pub team: Option<String>,
-    /// Set if the service belongs to a stack.
+    /// Set if the service has a virtual IP. Outside a stack, it is on no network.
     pub stack: Option<StackMember>,
     /// The HTTP routes that an ingress serves for it.
     pub routes: Option<Routes>,
@@ -173,7 +173,7 @@ pub struct Instance {
     pub agent_id: String,
     /// That agent's address.
     pub agent_ip: Option<IpAddr>,
-    /// Its cluster-wide address, if it is in a stack and on the bridge network.
+    /// Its cluster-wide address, if it is on the bridge network, and is in a stack or publishes a port.
     pub overlay_ip: Option<Ipv4Addr>,
     /// Its address in DNS: the container's on a container network, otherwise the agent's.
     pub address: Option<IpAddr>,

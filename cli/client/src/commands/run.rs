@@ -102,8 +102,7 @@ fn update(flags: &RunFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn create(flags: RunFlags) -> anyhow::Result<ExitCode> {
-    let prefers_bridge = flags.spec.publishes() && !flags.go.features()?.lacks(Feature::Bridge);
-    let mut spec = Box::new(flags.spec.create(prefers_bridge)?);
+    let mut spec = Box::new(flags.spec.create(|| Ok(!flags.go.features()?.lacks(Feature::Bridge)))?);
     flags.policy.apply(&mut spec);
     let team =
         if flags.name.contains('/') { None } else { tenancy::default_team(&flags.go.change.client()?)? };

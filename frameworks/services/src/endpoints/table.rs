@@ -142,7 +142,7 @@ impl Publication {
         Some(ServiceAddresses {
             id: id.to_string(),
             ports: entry.published.clone(),
-            stack: entry.stack.clone(),
+            stack: entry.stack.clone().filter(|it| !it.networks.is_empty()),
             is_pending: !self.is_settled(*revision) || self.waiting_for_ports.contains(id),
             failure: refusal.or(stale).or_else(|| self.status.failures.get(id.as_str()).cloned()),
         })

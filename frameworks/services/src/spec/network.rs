@@ -19,7 +19,8 @@ pub struct Network {
     /// The networks to join in the mode `named`. In the mode `bridge`, one can replace the agent's default bridge.
     #[serde(skip_serializing_if = "is_default")]
     pub attachments: Vec<Attachment>,
-    /// The ports on which an instance listens. Outside a stack's network, `$PORT0` and so on have their host ports.
+    /// The ports on which an instance listens. `$PORT0` and so on have their host ports. On a stack's network, or with a
+    /// published port on the bridge, a command without an image gets their targets instead.
     #[serde(skip_serializing_if = "is_default")]
     pub ports: Vec<Port>,
     /// Whether the service joins the network of its stack, where services reach each other by the last segment of their IDs.

@@ -20,11 +20,11 @@ pub(crate) struct SpecFlags {
     containerizer: Option<String>,
     /// Port to expose, optionally named: 80 or http:80. Repeatable. With host networking this is the service
     /// port for load balancers, and the service must listen on $PORT0, $PORT1 and so on. With container
-    /// networking the service listens on this port, and $PORT0 is the host port mapped to it.
+    /// networking the service listens on this port, and a host port is mapped to it.
     #[arg(long = "port", value_name = "[NAME:]PORT", action = ArgAction::Append, value_parser = port)]
     ports: Vec<Port>,
     /// Publish a port on every agent: 8000, or 8000:80 if the container listens on 80. Connections reach a ready
-    /// instance. A command without an image can listen on $PORT0, and on the host network it must. Repeatable.
+    /// instance. Without a target, a command without an image, or on the host network, must listen on $PORT0. Repeatable.
     #[arg(short = 'p', long = "publish", value_name = "PORT[:TARGET]", action = ArgAction::Append)]
     publish: Vec<PublishFlag>,
     /// Remove the service's published ports.
@@ -104,27 +104,29 @@ impl SpecFlags {
         self.image.is_some()
     }
 
-    pub(crate) fn publishes(&self) -> bool {
-        !self.publish.is_empty()
-    }
-
     pub(crate) fn has_command_or_image(&self) -> bool {
         !self.task.arguments.is_empty() || self.image.is_some()
     }
 
-    /// Returns the spec of a new service. `prefers_bridge` is the default for `--network`, unless an image with ports needs the bridge.
-    pub(crate) fn create(&self, prefers_bridge: bool) -> Result<ServiceSpec, CommandError> {
+    /// Returns the spec of a new service. `has_bridge` asks whether the cluster has a bridge.
+    pub(crate) fn create(
+        &self,
+        has_bridge: impl FnOnce() -> anyhow::Result<bool>,
+    ) -> anyhow::Result<ServiceSpec> {
         let mut spec = ServiceSpec::default();
         let network = &mut spec.template.network;
         let has_ports = !(self.ports.is_empty() && self.publish.is_empty());
-        if prefers_bridge || self.image.is_some() && has_ports {
+        if self.image.is_some() && has_ports
+            || self.network.is_none() && !self.publish.is_empty() && has_bridge()?
+        {
             network.mode = NetworkMode::Bridge;
         }
         if self.publish.is_empty() {
             // So that the program can listen on $PORT0.
             network.ports.push(spec::Port { name: Some("default".to_owned()), ..spec::Port::default() });
         }
-        self.apply(&mut spec).map(|()| spec)
+        self.apply(&mut spec)?;
+        Ok(spec)
     }
 
     /// Applies the given flags to a spec, leaving other fields unchanged.
@@ -142,7 +144,7 @@ impl SpecFlags {
             let probe = Probe::Http(HttpProbe { path: path.clone(), ..HttpProbe::default() });
             template.health_checks = vec![HealthCheck { probe, ..HealthCheck::default() }];
         }
-        self.connect(&mut template.network)
+        self.connect(template.image.is_some(), &mut template.network)
     }
 
     fn image(&self, old: Option<Image>) -> Option<Image> {
@@ -176,7 +178,7 @@ impl SpecFlags {
         Ok(())
     }
 
-    fn connect(&self, network: &mut Network) -> Result<(), CommandError> {
+    fn connect(&self, has_image: bool, network: &mut Network) -> Result<(), CommandError> {
         let before = network.mode;
         if let Some(name) = &self.network {
             (network.mode, network.attachments) = match name.as_str() {
@@ -219,7 +221,7 @@ impl SpecFlags {
                 ));
             }
         }
-        if keeps_published { Ok(()) } else { publish(&self.publish, network) }
+        if keeps_published { Ok(()) } else { publish(&self.publish, has_image, network) }
     }
 }
 
@@ -242,7 +244,7 @@ mod tests {
 
     /// Returns the template after `mesos run` and `mesos run --update` with these arguments.
     fn template(run: &[&str], update: &[&str]) -> Value {
-        let mut spec = flags(run).create(false).unwrap();
+        let mut spec = flags(run).create(|| Ok(true)).unwrap();
         flags(update).apply(&mut spec).unwrap();
         json!(spec.template)
     }
@@ -269,6 +271,16 @@ mod tests {
         assert_eq!(
             template(&run, &["--publish=5353:53/udp"])["network"]["ports"],
             json!([{"target": 80, "service": 0}, {"target": 53, "protocol": "udp", "service": 0, "published": [{"port": 5353}]}])
+        );
+    }
+
+    #[test]
+    fn a_published_command_is_on_the_bridge_and_keeps_listening_on_its_variable() {
+        let network = |update: &[&str]| template(&["-p8000", "--", "x"], update)["network"].clone();
+        assert_eq!(network(&["--unpublish"]), json!({"mode": "bridge", "ports": [{"service": 0}]}));
+        assert_eq!(
+            network(&["--network=host"]),
+            json!({"ports": [{"service": 0, "published": [{"port": 8000}]}]})
         );
     }
 

@@ -41,8 +41,12 @@ impl FromStr for PublishFlag {
 }
 
 /// Replaces the published ports of a service, and declares the targets that the service lacks. Without a target, the nth flag
-/// publishes the service's nth port.
-pub(super) fn publish(flags: &[PublishFlag], network: &mut Network) -> Result<(), CommandError> {
+/// publishes the service's nth port. If that is new, an image listens on the published port, and any other command on `$PORTn`.
+pub(super) fn publish(
+    flags: &[PublishFlag],
+    has_image: bool,
+    network: &mut Network,
+) -> Result<(), CommandError> {
     let (is_host, ports) = (network.mode == NetworkMode::Host, &mut network.ports);
     ports.iter_mut().for_each(|it| it.published.clear());
     for (n, &PublishFlag { loopback_only, published, target, protocol }) in flags.iter().enumerate() {
@@ -55,7 +59,7 @@ pub(super) fn publish(flags: &[PublishFlag], network: &mut Network) -> Result<()
             port.protocol == protocol && target.map_or(index == n, |it| port.target == it)
         };
         let index = ports.iter().enumerate().position(is_target).unwrap_or_else(|| {
-            let target = if is_host { 0 } else { target.unwrap_or(published) };
+            let target = target.unwrap_or(if has_image && !is_host { published } else { 0 });
             ports.push(Port { target, protocol, ..Port::default() });
             ports.len() - 1
         });

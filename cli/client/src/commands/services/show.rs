@@ -108,7 +108,6 @@ fn facts(row: &ServiceRow, stack: &StackStatus, last_failure: Option<String>) ->
         facts.extend(
             addresses
                 .stack
-                .filter(|it| !it.networks.is_empty())
                 .map(|it| ("in its stack", format!("{} at {}", it.names.join(", "), it.virtual_ip))),
         );
         facts.extend(addresses.failure.map(|it| ("address fails", it)));

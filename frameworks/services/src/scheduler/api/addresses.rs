@@ -3,6 +3,7 @@
 use libprocess::http::Response;
 
 use super::{ApiResult, Call, ok};
+use crate::access;
 use crate::spec::{Invalid, PathId, ServiceSpec};
 
 /// The only privileged ports that a tenant may publish. Other machines trust that root runs the rest.
@@ -50,16 +51,17 @@ impl Call<'_, '_> {
         }
         Ok(())
     }
-}
 
-/// Refuses a team's published port that would lead to a host port. Once the instance has exited, any task can bind that port, while
-/// agents with an old table still forward to it.
-pub(super) fn check_own_address(id: &PathId, spec: &ServiceSpec) -> Result<(), Invalid> {
-    if spec.team(id).is_none() || spec.has_overlay() || spec.template.network.published_ports().is_empty() {
-        return Ok(());
+    /// Refuses a team's published port that would lead to a host port. Once the instance has exited, any task can bind that port, while
+    /// agents with an old table still forward to it.
+    pub(super) fn check_own_address(&self, id: &PathId, spec: &ServiceSpec) -> Result<(), Invalid> {
+        let is_in_team = spec.team(id).is_some_and(|it| access::is_team(&self.permissions, it));
+        if !is_in_team || spec.has_overlay() || spec.template.network.published_ports().is_empty() {
+            return Ok(());
+        }
+        let why = format!(
+            "{id} is in a team, so it can publish ports only from the default bridge, and not from Docker Engine; use `--network=bridge`, or `network_mode: bridge`"
+        );
+        Err(Invalid::value(PUBLISHED, why))
     }
-    let why = format!(
-        "{id} is in a team, so it can publish ports only from the default bridge, and not from Docker Engine; use `--network=bridge`, or `network_mode: bridge`"
-    );
-    Err(Invalid::value(PUBLISHED, why))
 }

@@ -70,7 +70,8 @@ impl Call<'_, '_> {
         if old.is_some_and(|old| new.instances < old.instances && old.has_same_access(new)) {
             return Ok(());
         }
-        Ok(admit(&self.permissions, new, &self.planned_secrets)?)
+        admit(&self.permissions, new, &self.planned_secrets)?;
+        Ok(self.check_own_address(id, new)?)
     }
 
     /// Checks that the client may change at least something. Runs before the body is parsed.

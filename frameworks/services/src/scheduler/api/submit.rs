@@ -6,7 +6,6 @@ use mesos_api::store::Size;
 use mesos_auth::share::ShareExceeded;
 use mesos_host::Hosted as _;
 
-use super::addresses::check_own_address;
 use super::marathon::GroupEdits;
 use super::{ApiError, Call, Submitted};
 use crate::core::Request;
@@ -22,7 +21,6 @@ impl Call<'_, '_> {
             self.check_change(id)?;
             let Some(service) = service else { continue };
             self.admit(id, service)?;
-            check_own_address(id, service)?;
             self.check_users(service)?;
         }
         self.check_isolation(request)?;

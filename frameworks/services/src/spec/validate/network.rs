@@ -120,16 +120,20 @@ impl Validator<'_> {
 
     fn memberships(&mut self, network: &Network) {
         let (networks, path) = (&network.networks, format!("{PATH}/networks"));
-        let has_overlay = network.stack && network.mode == NetworkMode::Bridge;
-        self.reject_if(!has_overlay && !networks.is_empty(), &path, "need `stack`, and the mode `bridge`");
+        let is_on_stack_bridge = network.stack && network.mode == NetworkMode::Bridge;
         self.reject_if(
-            !has_overlay && network.ingress,
+            !is_on_stack_bridge && !networks.is_empty(),
+            &path,
+            "need `stack`, and the mode `bridge`",
+        );
+        self.reject_if(
+            !is_on_stack_bridge && network.ingress,
             format_args!("{PATH}/ingress"),
             "needs `stack`, and the mode `bridge`",
         );
         // Otherwise a label could have the ingress connect to any port of a machine.
         self.reject_if(
-            !has_overlay && self.spec.has_ingress_routes(),
+            !is_on_stack_bridge && self.spec.has_ingress_routes(),
             "/template/labels",
             "Traefik's routes need the mode `bridge`",
         );

@@ -68,16 +68,18 @@ pub(super) enum BridgeError {
     #[error("cannot publish host port {0}: {1}")]
     Publish(u16, io::Error),
     #[error(
-        "the range {0} for stacks overlaps a route of the interface {1}; start the masters with another --services_subnet"
+        "the range {0} for services overlaps a route of the interface {1}; start the masters with another --services_subnet"
     )]
     RangeInUse(mesos_discovery::Subnet, String),
     #[error(
-        "a stack cannot reach other machines from {0}; start the agent with the --ip of a network interface"
+        "services cannot reach other machines from {0}; start the agent with the --ip of a network interface"
     )]
     NoUnderlay(Ipv4Addr),
     #[error("stacks and published ports need IPv4; start the agent with an IPv4 address as --ip")]
     NoIpv4,
-    #[error("a stack needs the built-in network `mesos-bridge`; rename the CNI configuration with that name")]
+    #[error(
+        "stacks and published ports need the built-in network `mesos-bridge`; rename the CNI configuration with that name"
+    )]
     StackWithoutBridge,
     #[error("the agent has not received a service table that lists this task")]
     NotInTable,

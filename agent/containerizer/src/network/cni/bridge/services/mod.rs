@@ -1,10 +1,10 @@
 //! The kernel's data plane for the service table: published ports, and the names and addresses within stacks.
 //!
-//! No packet passes through the agent, so connections outlive it. A bridged instance of a stack has its overlay IP as a
-//! second address, and a VXLAN device carries packets between machines. nftables translates published ports and
+//! No packet passes through the agent, so connections outlive it. A bridged instance of a stack or of a published
+//! service has its overlay IP as a second address, and a VXLAN device carries packets between machines. nftables translates published ports and
 //! virtual IPs to instances. The agents of a cluster that share a machine also share the rules and devices.
 //!
-//! Only the service table grants an overlay IP, and a container of a stack starts only after a table that
+//! Only the service table grants an overlay IP, and its container starts only after a table that
 //! lists it has been applied.
 
 mod devices;

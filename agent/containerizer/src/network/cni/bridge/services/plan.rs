@@ -33,17 +33,15 @@ impl Machine {
         if port.local_only && !self.is_local(agent) {
             return None;
         }
-        let overlay = instance
-            .overlay_ip
-            .filter(|_| has_overlay)
-            .map(|ip| SocketAddrV4::new(ip, target.container_port));
         let bridged = target.host_port.and_then(|it| self.host_ports.get(&(port.protocol, it)).copied());
         let bridged = bridged.filter(|_| self.is_local(agent));
-        // A UDP server replies to an outside client from its bridge address.
-        let container = if port.local_only { bridged.or(overlay) } else { overlay.or(bridged) };
-        // A host port may have passed to another task since the table was written.
-        let host_port = target.host_port.filter(|_| instance.overlay_ip.is_none());
-        container.or(host_port.map(|it| SocketAddrV4::new(agent, it)))
+        match instance.overlay_ip {
+            // A UDP server replies to an outside client from its bridge address.
+            Some(_) if port.local_only && port.protocol == Protocol::Udp && bridged.is_some() => bridged,
+            // Not its host port, which may have passed to another task since the table was written.
+            Some(ip) => has_overlay.then(|| SocketAddrV4::new(ip, target.container_port)),
+            None => bridged.or(target.host_port.map(|it| SocketAddrV4::new(agent, it))),
+        }
     }
 }
 
