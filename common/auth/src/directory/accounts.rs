@@ -43,6 +43,9 @@ pub struct AccountRecord {
     /// The version of the directory that has last replaced or revoked the password. The tokens of older jobs are not valid.
     #[prost(uint64, tag = "7")]
     pub password_version: u64,
+    /// Whether the account itself has set `default_team`. A thief may have done that, so a new password undoes it.
+    #[prost(bool, tag = "8")]
+    pub has_chosen_team: bool,
 }
 
 impl std::fmt::Debug for AccountRecord {
@@ -333,7 +336,9 @@ impl Directory {
     /// `NoAccount` or `NotMember`.
     pub fn set_default_team(&mut self, account: &str, team: Option<String>) -> Result<(), AccountError> {
         team.iter().try_for_each(|team| self.check_member(account, team))?;
-        self.account_mut(account)?.default_team = team;
+        let account = self.account_mut(account)?;
+        account.has_chosen_team |= account.default_team != team;
+        account.default_team = team;
         Ok(())
     }
 
@@ -391,6 +396,10 @@ impl Directory {
         let version = self.version + 1;
         let account = self.account_mut(name)?;
         (account.password_hash, account.password_version) = (hash, version);
+        // The work of an admin without a default team would silently go outside teams.
+        if std::mem::take(&mut account.has_chosen_team) && !account.admin {
+            account.default_team = None;
+        }
         Ok(())
     }
 
@@ -567,6 +576,20 @@ mod tests {
             new.count_demotions(&directory());
             assert_eq!(new.accounts["alice"].demotions, demotions, "{level:?}");
         }
+    }
+
+    #[test]
+    fn a_new_password_undoes_the_choice_of_a_default_team() {
+        let mut directory = Directory::default();
+        let add = crate::directory::teams::TeamChange::Add { users: Vec::new() };
+        let teams = ["eng", "red"].map(|it| (it.to_owned(), Level::Member));
+        teams.iter().for_each(|(team, _)| _ = directory.change_team(team, &add).unwrap());
+        directory.add_account("bob", AccountRecord::default(), &[teams[0].clone()].into()).unwrap();
+        directory.add_account("ann", AccountRecord::default(), &teams.into()).unwrap();
+        directory.set_default_team("ann", Some("red".to_owned())).unwrap();
+        ["ann", "bob"].iter().for_each(|it| _ = directory.set_password(it, "new".to_owned()).unwrap());
+        assert!(matches!(directory.default_team("ann"), Err(AccountError::NoDefaultTeam(_))));
+        assert_eq!(directory.default_team("bob"), Ok(Some("eng")));
     }
 
     #[test]
