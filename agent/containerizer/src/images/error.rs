@@ -83,7 +83,8 @@ pub(crate) enum RegistryError {
     Write(io::Error),
     #[error("cannot read --docker_config: {0}")]
     DockerConfig(io::Error),
-    #[error("the registry's answer is not the expected JSON: {0}")]
+    // serde would quote the answer, which may be from a server that the task's team cannot reach itself.
+    #[error("the registry's answer is not the expected JSON, at line {}, column {}", .0.line(), .0.column())]
     Json(serde_json::Error),
     #[error("the registry answered {status}")]
     Status { status: StatusCode, retry_after_secs: Option<u64> },
