@@ -184,7 +184,7 @@ fn a_git_directory_is_neither_read_nor_written() {
         ls -A .bare/hooks sub
         for path in .bare/hooks sub/.git . ..; do mesos submit --output=$path -- true || echo $?; done
         ln -s missing .mesosignore; mesos submit --ship=always -- true 2>&1 | grep -c mesosignore || true");
-    assert_eq!(output, ".bare/hooks:\n\nsub:\n2\n2\n2\n2\n1\n");
+    assert_eq!(output, ".bare/hooks:\n\nsub:\n.git.from-job\n2\n2\n2\n2\n1\n");
 }
 
 #[test]
@@ -534,7 +534,16 @@ fn a_stage_is_refused_if_an_output_before_it_has_other_contents() {
         echo edit > x; after_a --name=d --output=x -- cat x
         cp a.results/1/x x; for n in 1 2; do after_a --name=c --output=x -- 'echo c >> x; echo $(cat x)'; done
         after_a --name=b -- cat x"#);
-    assert_eq!(output, "a\nhas changed\na c\na c c\nhas changed\n");
+    assert_eq!(output, "a\nhas changed\na c\nhas changed\nhas changed\n");
+}
+
+#[test]
+fn a_stage_is_not_reattached_after_its_input_was_submitted_again() {
+    let output = run(r#"a() { mesos submit --name=a --output=x -- 'date > x' >&2; }
+        b() { mesos submit --name=b --after=a "$@" -- sleep 600; }
+        a; b --detach >&2; a
+        b 2>&1 | grep -o 'job 2 still uses an older run of a'"#);
+    assert_eq!(output, "job 2 still uses an older run of a\n");
 }
 
 #[test]

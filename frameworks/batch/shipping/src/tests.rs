@@ -144,8 +144,14 @@ fn an_output_counts_even_if_it_is_ignored_or_in_a_cache() {
     let paths = |tree: Result<Tree, _>| {
         Vec::from_iter(tree.unwrap().paths().map(|it| it.display().to_string())).join(" ")
     };
-    assert_eq!(paths(Tree::outputs(root.path(), &outputs)), "sub target/out target/out/app");
-    assert_eq!(paths(Tree::copy(root.path(), &outputs)), ".gitignore sub target target/out target/out/app");
+    assert_eq!(
+        paths(Tree::outputs(root.path(), &outputs)),
+        "sub sub/.git sub/.git/config target/out target/out/app"
+    );
+    assert_eq!(
+        paths(Tree::copy(root.path(), &outputs)),
+        ".gitignore sub sub/.git sub/.git/config target target/out target/out/app"
+    );
     assert!(
         paths(Tree::input(root.path(), &outputs, Path::new(""), u64::MAX))
             .ends_with("sub target target/out target/out/app")

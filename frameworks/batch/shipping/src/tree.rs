@@ -133,27 +133,29 @@ impl Selection {
     }
 }
 
-/// Regular files, symlinks and directories, by relative path. No tree has a Git repository, or Python's bytecode.
+/// Regular files, symlinks and directories, by relative path. No tree has Python's bytecode.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tree(BTreeMap<PathBuf, Stamp>);
 
 impl Tree {
     /// Lists the input of a job: the outputs, and what else is below the absolute path `root` and is not ignored. Leaves out
-    /// credentials, and the relative path `excluded`.
+    /// credentials, Git repositories, and the relative path `excluded`.
     ///
     /// # Errors
     /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if `root` or a file of rules is unreadable.
     pub fn input(root: &Path, outputs: &Outputs, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
-        let is_excluded = |it: &Path| it == excluded || is_staging_file(it) || is_credential(&root.join(it));
+        let is_private = |it: &Path| is_credential(it) || is_git_directory(it);
+        let is_excluded = |it: &Path| it == excluded || is_staging_file(it) || is_private(&root.join(it));
         Tree::scan(root, Selection::Unignored(Rules::above(root)?), outputs, &is_excluded, limit)
     }
 
-    /// Lists what could come back from a job's copy: the outputs, and what else is not in a cache or a virtualenv.
+    /// Lists what could come back from a job's copy: the outputs, and what else is not in a cache, a virtualenv or a Git repository.
     ///
     /// # Errors
     /// `File` if `root` is unreadable.
     pub fn copy(root: &Path, outputs: &Outputs) -> Result<Tree, ShipError> {
-        Ok(Tree::scan(root, Selection::AllButCaches, outputs, &|_| false, u64::MAX)?
+        let is_excluded = |it: &Path| !outputs.covers(it) && is_git_directory(&root.join(it));
+        Ok(Tree::scan(root, Selection::AllButCaches, outputs, &is_excluded, u64::MAX)?
             .resolve_links(root, outputs))
     }
 
@@ -204,7 +206,7 @@ impl Tree {
                 if is_special || !is_wanted {
                     continue;
                 }
-                if path.ends_with(PYTHON_CACHE) || is_git_directory(&entry.path()) || is_excluded(&path) {
+                if path.ends_with(PYTHON_CACHE) || is_excluded(&path) {
                     continue;
                 }
                 let descends = file.is_dir() && !is_unreadable(&entry.path());

@@ -64,8 +64,8 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         results.clear()?;
     }
     let all = array_tasks(indices.len());
-    if rest != indices && earlier.is_none() {
-        refuse_stale_results(&queue, &flags, &directory)?;
+    if rest != indices || earlier.is_some() {
+        refuse_stale_results(&queue, &flags, &directory, earlier.as_ref())?;
     }
     if rest != indices
         && let Some(script) = Receipt::read(&directory)?.and_then(|it| it.script).filter(Script::has_changed)
@@ -131,8 +131,13 @@ fn digest(flags: &SubmitFlags, submission: &Submission, inputs: &Inputs) -> Stri
     )
 }
 
-/// Fails if a dependency is newer than the results, because the tasks that have succeeded would not run again.
-fn refuse_stale_results(queue: &QueueSession, flags: &SubmitFlags, directory: &Path) -> anyhow::Result<()> {
+/// Fails if a dependency is newer than the results, because the tasks that have succeeded or are `reattached` would not run again.
+fn refuse_stale_results(
+    queue: &QueueSession,
+    flags: &SubmitFlags,
+    directory: &Path,
+    reattached: Option<&JobView>,
+) -> anyhow::Result<()> {
     // The receipt of an unanswered submission has no time.
     let Some(receipt) = Receipt::read(directory)?.filter(|it| it.id.is_some()) else { return Ok(()) };
     for word in &flags.after {
@@ -144,9 +149,14 @@ fn refuse_stale_results(queue: &QueueSession, flags: &SubmitFlags, directory: &P
         };
         if view.is_some_and(|it| it.job.submitted_at > receipt.submitted_at) {
             let directory = directory.display();
-            bail!(CommandError::Conflict(format!(
-                "the results in {directory} are older than job {word}; move {directory} elsewhere to run all tasks again"
-            )));
+            bail!(CommandError::Conflict(match reattached.map(|it| it.job.id) {
+                Some(id) => format!(
+                    "job {id} still uses an older run of {word}; first `mesos stop {id}`, or `mesos wait {id}`"
+                ),
+                None => format!(
+                    "the results in {directory} are older than job {word}; move {directory} elsewhere to run all tasks again"
+                ),
+            }));
         }
     }
     Ok(())

@@ -82,7 +82,7 @@ pub(super) fn check(queue: &QueueSession, name: &str, words: &[String]) -> anyho
             )));
         }
         let later = stages.iter().take_while(|it| it.name != stage.name).map(|it| it.name.as_str());
-        if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete(later.chain([name]))?) {
+        if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete(later)?) {
             bail!(CommandError::Conflict(why));
         }
     }
@@ -105,7 +105,7 @@ impl Stage {
         Ok(None)
     }
 
-    /// The jobs with the names `later` may have replaced its outputs. The new job is one, because it continues from its earlier runs.
+    /// The jobs with the names `later` may have replaced its outputs.
     fn why_incomplete<'a>(&self, later: impl Iterator<Item = &'a str>) -> anyhow::Result<Option<String>> {
         let (Stage { name, receipt, .. }, replaced) = (self, Outputs::new(self.later_outputs.clone()));
         if let Some(why) = &receipt.incomplete {

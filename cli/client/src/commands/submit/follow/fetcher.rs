@@ -6,6 +6,7 @@
 //! A fetch follows no symlink.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -63,12 +64,16 @@ struct Unfetched {
     save: Option<ArchiveName>,
 }
 
-/// Returns another name for a file `HEAD`. With it, Git would take any directory for a repository, and run the commands in the
-/// job's `config` there. See gitrepository-layout(5).
-fn renamed_head(path: &Path, kind: EntryKind) -> Option<PathBuf> {
-    let name = path.file_name().filter(|_| kind != EntryKind::Directory)?;
+/// Appends `.from-job` to each `.git` in `path`, and to a file `HEAD`. With either, Git would take a directory for a repository, and
+/// run the commands in the job's `config` there. See gitrepository-layout(5).
+fn hidden_from_git(path: &Path, kind: EntryKind) -> PathBuf {
+    let rename = |part: &OsStr, is_special: bool| {
+        OsString::from_iter([part].into_iter().chain(is_special.then_some(OsStr::new(".from-job"))))
+    };
+    let path = PathBuf::from_iter(path.iter().map(|it| rename(it, it.eq_ignore_ascii_case(".git"))));
+    let name = path.file_name().unwrap_or_default();
     let is_head = name == "HEAD" || cfg!(target_os = "macos") && name.eq_ignore_ascii_case("HEAD");
-    is_head.then(|| path.with_extension("from-job"))
+    path.with_file_name(rename(name, is_head && kind != EntryKind::Directory))
 }
 
 /// Where the files of a job go.
@@ -129,19 +134,18 @@ impl Destination {
         };
         let (writer, mut delivered, mut kept) = (Writer::of(self.job, archive), Vec::new(), Vec::new());
         let mut backed_up = Ok(());
-        let place = |path: &Path, kind: EntryKind| {
-            let renamed = renamed_head(path, kind);
-            let (path, is_file) = (renamed.as_deref().unwrap_or(path), kind == EntryKind::File);
-            if renamed.is_some() && kind != EntryKind::Deletion {
+        let place = |original: &Path, kind: EntryKind| {
+            let (path, is_file) = (&*hidden_from_git(original, kind), kind == EntryKind::File);
+            if path != original && path.parent() == original.parent() && kind != EntryKind::Deletion {
                 eprintln!(
-                    "warning: {path:?} is the job's `HEAD`, which was renamed so that Git does not run the job's hooks"
+                    "warning: {original:?} arrives as {path:?}, so that Git does not run the job's hooks here"
                 );
             }
             let mut targets = Vec::new();
             // The streams are printed, so they must not lead to other local files.
             if is_file && paths[1..].iter().any(|it| it == path) {
                 targets.push(named(path));
-            } else if !path.iter().any(|it| it.eq_ignore_ascii_case(".git")) {
+            } else {
                 targets.push(named(&paths[0]).join(path));
                 if archive.kind == ArchiveKind::Save && self.may_replace(path) {
                     let source = self.deliveries.source(path);
