@@ -285,6 +285,14 @@ mod tests {
     }
 
     #[test]
+    fn a_new_target_replaces_the_old_one() {
+        assert_eq!(
+            template(&["--image=web", "-p8000:80"], &["-p8000:90"])["network"]["ports"],
+            json!([{"target": 90, "service": 0, "published": [{"port": 8000}]}])
+        );
+    }
+
+    #[test]
     fn single_argument_is_a_shell_command() {
         let template = template(&["--", "x", "y"], &["--port=80", "--", "echo $PORT0"]);
         assert_eq!(template["process"]["command"], "echo $PORT0");

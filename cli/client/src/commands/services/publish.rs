@@ -40,6 +40,13 @@ impl FromStr for PublishFlag {
     }
 }
 
+impl PublishFlag {
+    /// Returns whether this `n`th flag publishes `port`, which has that `index` in the service.
+    fn selects(&self, n: usize, index: usize, port: &Port) -> bool {
+        port.protocol == self.protocol && self.target.map_or(index == n, |it| port.target == it)
+    }
+}
+
 /// Replaces the published ports of a service, and declares the targets that the service lacks. Without a target, the nth flag
 /// publishes the service's nth port. If that is new, an image listens on the published port, and any other command on `$PORTn`.
 pub(super) fn publish(
@@ -48,20 +55,30 @@ pub(super) fn publish(
     network: &mut Network,
 ) -> Result<(), CommandError> {
     let (is_host, ports) = (network.mode == NetworkMode::Host, &mut network.ports);
+    // A new target takes the place of one that is no longer published, so that `$PORTn` and the checks follow it.
+    let is_kept =
+        |(index, port): (usize, &Port)| flags.iter().enumerate().any(|(n, it)| it.selects(n, index, port));
+    let is_spare = |it: &(usize, &Port)| !it.1.published.is_empty() && !is_kept(*it);
+    let mut spare =
+        Vec::from_iter(ports.iter().enumerate().filter(is_spare).map(|(index, it)| (index, it.protocol)));
     ports.iter_mut().for_each(|it| it.published.clear());
-    for (n, &PublishFlag { loopback_only, published, target, protocol }) in flags.iter().enumerate() {
+    for (n, flag @ &PublishFlag { loopback_only, published, target, protocol }) in flags.iter().enumerate() {
         if is_host && let Some(target) = target {
             return Err(CommandError::Usage(format!(
                 "on the host network, a service listens on $PORT{n} and not on {target}; pass --publish={published}, or --network=bridge"
             )));
         }
-        let is_target = |(index, port): (usize, &Port)| {
-            port.protocol == protocol && target.map_or(index == n, |it| port.target == it)
-        };
-        let index = ports.iter().enumerate().position(is_target).unwrap_or_else(|| {
-            let target = target.unwrap_or(if has_image && !is_host { published } else { 0 });
-            ports.push(Port { target, protocol, ..Port::default() });
-            ports.len() - 1
+        let known = ports.iter().enumerate().position(|(index, port)| flag.selects(n, index, port));
+        let index = known.unwrap_or_else(|| {
+            let index = match spare.iter().position(|(_, it)| *it == protocol) {
+                Some(at) => spare.remove(at).0,
+                None => {
+                    ports.push(Port { protocol, ..Port::default() });
+                    ports.len() - 1
+                }
+            };
+            ports[index].target = target.unwrap_or(if has_image && !is_host { published } else { 0 });
+            index
         });
         ports[index].published.push(Published { port: published, loopback_only, local_only: false });
     }

@@ -152,7 +152,7 @@ pub(super) fn advice(id: &str, phase: &Phase) -> Option<String> {
         .then(|| format!("`mesos promote {id}` continues the upgrade, `mesos rollback {id}` reverts it"))
 }
 
-/// Returns a text such as `80/tcp, 127.0.0.1:53/udp on every agent`.
+/// Returns a text such as `80/tcp, 127.0.0.1:53/udp on every reachable agent`.
 pub(super) fn published_ports(addresses: &ServiceAddresses) -> Option<String> {
     let describe = |(local_only, place)| {
         let ports = addresses.ports.iter().filter(|it| it.local_only == local_only);
@@ -162,7 +162,9 @@ pub(super) fn published_ports(addresses: &ServiceAddresses) -> Option<String> {
         (!ports.is_empty()).then(|| format!("{} on {place}", ports.join(", ")))
     };
     let groups = Vec::from_iter(
-        [(false, "every agent"), (true, "the agents of its instances")].into_iter().filter_map(describe),
+        [(false, "every reachable agent"), (true, "the agents of its instances")]
+            .into_iter()
+            .filter_map(describe),
     );
     (!groups.is_empty()).then(|| groups.join("; "))
 }
