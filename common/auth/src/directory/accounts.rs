@@ -583,7 +583,7 @@ mod tests {
         let mut directory = Directory::default();
         let add = crate::directory::teams::TeamChange::Add { users: Vec::new() };
         let teams = ["eng", "red"].map(|it| (it.to_owned(), Level::Member));
-        teams.iter().for_each(|(team, _)| _ = directory.change_team(team, &add).unwrap());
+        teams.iter().for_each(|(team, _)| directory.change_team(team, &add).unwrap());
         directory.add_account("bob", AccountRecord::default(), &[teams[0].clone()].into()).unwrap();
         directory.add_account("ann", AccountRecord::default(), &teams.into()).unwrap();
         directory.set_default_team("ann", Some("red".to_owned())).unwrap();
