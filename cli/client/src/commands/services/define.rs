@@ -25,6 +25,7 @@ pub(crate) struct SpecFlags {
     ports: Vec<Port>,
     /// Publish a port on every agent: 8000, or 8000:80 if the container listens on 80. Connections reach a ready
     /// instance. Without a target, a command without an image, or on the host network, must listen on $PORT0. Repeatable.
+    /// With --update, the flags replace all published ports, and a port without a target keeps its target.
     #[arg(short = 'p', long = "publish", value_name = "PORT[:TARGET]", action = ArgAction::Append)]
     publish: Vec<PublishFlag>,
     /// Remove the service's published ports.
@@ -201,27 +202,27 @@ impl SpecFlags {
             }
             (port.host, port.target) = (host, if is_host { 0 } else { port.target });
         }
+        let are_listed = !self.ports.is_empty() || network.ports.is_empty();
         if !self.ports.is_empty() {
-            let mut published = std::mem::take(&mut network.ports).into_iter().map(|it| it.published);
-            for Port { name, number } in self.ports.iter().cloned() {
+            let port = |Port { name, number }| {
                 let (service, target) = if is_host { (number, 0) } else { (0, number) };
-                let published = published.next().unwrap_or_default();
-                network.ports.push(spec::Port {
-                    name,
-                    service,
-                    target,
-                    host,
-                    published,
-                    ..spec::Port::default()
-                });
-            }
-            if published.any(|it| !it.is_empty()) && keeps_published {
-                return Err(CommandError::Usage(
-                    "--port would drop a published port; pass --publish or --unpublish too".to_owned(),
-                ));
+                spec::Port { name, service, target, host, ..spec::Port::default() }
+            };
+            let old = std::mem::replace(&mut network.ports, self.ports.iter().cloned().map(port).collect());
+            let number = |it: &spec::Port| if is_host { it.service } else { it.target };
+            for old in old.into_iter().filter(|it| keeps_published && !it.published.is_empty()) {
+                let is_same = |it: &spec::Port| {
+                    number(it) > 0 && (number(it), it.protocol) == (number(&old), old.protocol)
+                };
+                let Some(same) = network.ports.iter_mut().find(|it| is_same(it)) else {
+                    return Err(CommandError::Usage(
+                        "--port would drop a published port; pass --publish or --unpublish too".to_owned(),
+                    ));
+                };
+                same.published.extend(old.published);
             }
         }
-        if keeps_published { Ok(()) } else { publish(&self.publish, has_image, network) }
+        if keeps_published { Ok(()) } else { publish(&self.publish, has_image, are_listed, network) }
     }
 }
 
@@ -289,6 +290,32 @@ mod tests {
         assert_eq!(
             template(&["--image=web", "-p8000:80"], &["-p8000:90"])["network"]["ports"],
             json!([{"target": 90, "service": 0, "published": [{"port": 8000}]}])
+        );
+    }
+
+    #[test]
+    fn no_update_leads_a_published_port_to_a_target_by_its_position() {
+        let routes = |update: &[&str]| {
+            let mut spec = flags(&["--image=web", "-p9090:82", "-p8080:81"]).create(|| Ok(true)).unwrap();
+            flags(update).apply(&mut spec).ok()?;
+            let ports = spec.template.network.ports.iter();
+            Some(Vec::from_iter(
+                ports.flat_map(|port| port.published.iter().map(|it| (it.port, port.target))),
+            ))
+        };
+        assert_eq!(routes(&["-p8080"]), Some(vec![(8080, 81)]));
+        assert_eq!(routes(&["-p8080", "-p9090"]), Some(vec![(9090, 82), (8080, 81)]));
+        assert_eq!(routes(&["--port=81", "--port=82"]), Some(vec![(8080, 81), (9090, 82)]));
+        assert_eq!(routes(&["-p1:83", "-p2:83", "-p8080"]), Some(vec![(1, 83), (2, 83), (8080, 81)]));
+        assert_eq!(routes(&["--port=83", "-p7000"]), Some(vec![(7000, 83)]));
+        assert_eq!([routes(&["-p7000"]), routes(&["--port=82", "--port=83"])], [None, None]);
+    }
+
+    #[test]
+    fn the_only_port_of_a_service_needs_no_target() {
+        assert_eq!(
+            template(&["--image=web", "-p8000:80"], &["-p9000"])["network"]["ports"],
+            json!([{"target": 80, "service": 0, "published": [{"port": 9000}]}])
         );
     }
 

@@ -41,43 +41,68 @@ impl FromStr for PublishFlag {
 }
 
 impl PublishFlag {
-    /// Returns whether this `n`th flag publishes `port`, which has that `index` in the service.
-    fn selects(&self, n: usize, index: usize, port: &Port) -> bool {
-        port.protocol == self.protocol && self.target.map_or(index == n, |it| port.target == it)
+    /// Returns the index of the port that the flag names: by its target, or else as the one that is already published there.
+    fn find(&self, ports: &[Port]) -> Option<usize> {
+        let is_named = |port: &Port| match self.target {
+            Some(target) => port.target == target,
+            None => port.published.iter().any(|it| it.port == self.published),
+        };
+        ports.iter().position(|it| it.protocol == self.protocol && is_named(it))
     }
 }
 
-/// Replaces the published ports of a service, and declares the targets that the service lacks. Without a target, the nth flag
-/// publishes the service's nth port. If that is new, an image listens on the published port, and any other command on `$PORTn`.
+/// Replaces the published ports of a service, and declares the targets that the service lacks.
+///
+/// Without a target, a port that is published keeps its target. Another leads to the nth port if `are_listed`, which says that the
+/// ports come from this command line, or to the service's only port. If the nth port is new, an image listens on the published
+/// port, and any other command on `$PORTn`.
 pub(super) fn publish(
     flags: &[PublishFlag],
     has_image: bool,
+    are_listed: bool,
     network: &mut Network,
 ) -> Result<(), CommandError> {
     let (is_host, ports) = (network.mode == NetworkMode::Host, &mut network.ports);
-    // A new target takes the place of one that is no longer published, so that `$PORTn` and the checks follow it.
-    let is_kept =
-        |(index, port): (usize, &Port)| flags.iter().enumerate().any(|(n, it)| it.selects(n, index, port));
-    let is_spare = |it: &(usize, &Port)| !it.1.published.is_empty() && !is_kept(*it);
-    let mut spare =
-        Vec::from_iter(ports.iter().enumerate().filter(is_spare).map(|(index, it)| (index, it.protocol)));
-    ports.iter_mut().for_each(|it| it.published.clear());
-    for (n, flag @ &PublishFlag { loopback_only, published, target, protocol }) in flags.iter().enumerate() {
+    let needs_target = has_image && !is_host;
+    let is_only = flags.len() == 1 && matches!(&ports[..], [only] if only.target > 0 || !needs_target);
+    let mut declared = Vec::new();
+    for (n, flag @ &PublishFlag { published, target, protocol, .. }) in flags.iter().enumerate() {
         if is_host && let Some(target) = target {
             return Err(CommandError::Usage(format!(
                 "on the host network, a service listens on $PORT{n} and not on {target}; pass --publish={published}, or --network=bridge"
             )));
         }
-        let known = ports.iter().enumerate().position(|(index, port)| flag.selects(n, index, port));
-        let index = known.unwrap_or_else(|| {
-            let index = match spare.iter().position(|(_, it)| *it == protocol) {
-                Some(at) => spare.remove(at).0,
+        let is_nth = (are_listed || is_only) && ports.get(n).is_some_and(|it| it.protocol == protocol);
+        let index = flag.find(ports).or((target.is_none() && is_nth).then_some(n));
+        if index.is_none() && target.is_none() && !are_listed {
+            let advice = match is_host {
+                true => "list the service's ports with --port, in the order of --publish".to_owned(),
+                false => {
+                    format!("pass --publish={published}:TARGET, with the port that the service listens on")
+                }
+            };
+            return Err(CommandError::Usage(format!(
+                "cannot tell where port {published} should lead; {advice}"
+            )));
+        }
+        declared.push(index);
+    }
+    // A new target takes the place of one that is no longer published, so that `$PORTn` and the checks follow it.
+    let mut spare = Vec::from_iter(0..ports.len());
+    spare.retain(|index| !ports[*index].published.is_empty() && !declared.contains(&Some(*index)));
+    ports.iter_mut().for_each(|it| it.published.clear());
+    for (flag @ &PublishFlag { loopback_only, published, target, protocol }, index) in
+        flags.iter().zip(declared)
+    {
+        let index = index.or_else(|| flag.find(ports)).unwrap_or_else(|| {
+            let index = match spare.iter().position(|it| ports[*it].protocol == protocol) {
+                Some(at) => spare.remove(at),
                 None => {
                     ports.push(Port { protocol, ..Port::default() });
                     ports.len() - 1
                 }
             };
-            ports[index].target = target.unwrap_or(if has_image && !is_host { published } else { 0 });
+            ports[index].target = target.unwrap_or(if needs_target { published } else { 0 });
             index
         });
         ports[index].published.push(Published { port: published, loopback_only, local_only: false });
