@@ -190,6 +190,12 @@ impl ServiceSpec {
         network.mode == NetworkMode::Bridge && (network.stack || publishes && is_default_bridge)
     }
 
+    /// Returns whether agents close the host port of `network.ports[n]`, because it would expose a loopback-only port.
+    pub(crate) fn is_private_port(&self, n: usize) -> bool {
+        let published = self.template.network.ports.get(n).map_or(&[][..], |it| &it.published);
+        self.has_overlay() && !published.is_empty() && published.iter().all(|it| it.loopback_only)
+    }
+
     /// Returns whether the service has a virtual IP. Without `stack`, no other service reaches it.
     pub(crate) fn has_virtual_ip(&self) -> bool {
         self.template.network.stack || self.has_overlay()

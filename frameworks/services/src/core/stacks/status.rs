@@ -70,10 +70,7 @@ impl Services {
                 .values()
                 .filter(|it| it.template_id == managed.status.template_id && it.is_active())
         };
-        // With an overlay IP, the host port behind a loopback-only port is closed.
-        let spec = managed.target_spec();
-        let mut published = spec.template.network.ports.iter().flat_map(|it| &it.published);
-        let is_private = spec.has_overlay() && published.any(|it| it.loopback_only);
+        let is_private = managed.target_spec().is_private_port(0);
         let serving = managed.instances.values().filter(|it| !is_private && self.is_up(it));
         let endpoints =
             serving.filter_map(|it| Some(format!("{}:{}", it.host, it.task.as_ref()?.ports.first()?)));

@@ -120,6 +120,20 @@ fn the_host_port_behind_a_loopback_port_is_private() {
 }
 
 #[test]
+fn a_check_that_could_never_reach_its_port_is_refused() {
+    let is_valid = |protocol: &str, loopback_only: bool| {
+        let mut db = member("/shop/db", "one", 81);
+        db["extensions"]["network"]["ports"][0]["loopbackOnly"] = loopback_only.into();
+        db["healthChecks"] = json!([{"protocol": protocol, "portIndex": 0}]);
+        marathon::read(db.as_object().unwrap().clone()).is_ok()
+    };
+    assert_eq!(
+        [is_valid("TCP", true), is_valid("MESOS_TCP", true), is_valid("TCP", false)],
+        [false, true, true]
+    );
+}
+
+#[test]
 fn a_stack_that_exceeds_the_subnet_is_refused() {
     let mut world = ServicesFixture::new(&["a"]);
     world.services.settings.subnet = "10.9.0.0/24".parse().unwrap();

@@ -21,7 +21,7 @@ impl Validator<'_> {
             self.probe(&check.probe, check.interval_seconds, &path);
             if check.from_scheduler {
                 self.timeout(check.timeout_seconds, &path);
-                self.reject_if(check.probe.port().is_none(), &path, "the scheduler cannot run a command");
+                self.scheduler_port(check.probe.port(), &path);
             }
         }
         let on_agent = || checks.iter().filter(|it| !it.from_scheduler);
@@ -47,6 +47,7 @@ impl Validator<'_> {
             "must be less than the interval",
         );
         self.timeout(check.timeout_seconds, path);
+        self.scheduler_port(Some(check.http.port), path);
         let is_known = match check.http.port {
             PortRef::Index(n) => ports.get(n).is_some_and(|it| n == 0 || it.name.is_some()),
             PortRef::Number(_) => false,
@@ -55,6 +56,15 @@ impl Validator<'_> {
             !is_known,
             format_args!("{path}/http/port"),
             "must be the first port, or a port with a name",
+        );
+    }
+
+    fn scheduler_port(&mut self, port: Option<PortRef>, path: &str) {
+        self.reject_if(port.is_none(), path, "the scheduler cannot run a command");
+        self.reject_if(
+            matches!(port, Some(PortRef::Index(n)) if self.spec.is_private_port(n)),
+            path,
+            "the scheduler cannot reach a port that is published only on loopback; use a health check that the agent runs",
         );
     }
 
