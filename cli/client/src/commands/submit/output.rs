@@ -40,7 +40,11 @@ pub(crate) fn print_output(queue: &QueueSession, selected: &JobRef, follows: boo
                 reader.directory = None;
             }
             if !reader.print_local()? && row.nodes.is_empty() {
-                eprintln!("no output: job {selected} {}", describe::status(&row));
+                eprintln!(
+                    "attempt {} has no output: job {selected} {}",
+                    row.restarts + 1,
+                    describe::status(&row)
+                );
             }
             return reader.print_remote();
         }
