@@ -37,9 +37,26 @@ fn failed_jobs_destroy_no_version_of_an_output() {
 
 #[test]
 fn a_job_makes_no_directory_a_git_repository() {
-    let output = run("mesos submit --name=a --output=out -- 'mkdir out; echo ref: refs/heads/main > out/HEAD; ln -s out/HEAD .' >&2
+    let output = run("mesos submit --name=a --output=out -- 'mkdir out; echo ref: refs/heads/main > out/HEAD; ln -s out/HEAD .' >&2 || echo $?
         find . -name 'HEAD*' | sort");
-    assert_eq!(output, "./a.results/1/HEAD.from-job\n./a.results/1/out/HEAD.from-job\n./out/HEAD.from-job\n");
+    assert_eq!(output, "9\n./a.results/1/HEAD.from-job\n./a.results/1/out/HEAD.from-job\n");
+}
+
+#[test]
+fn no_stage_starts_without_a_part_of_its_input() {
+    let output = run("for part in .git .aws; do
+            mesos submit --name=a$part --output=out -- \"mkdir -p out/$part; touch out/$part/config out/data\" >&2 || echo $?
+            mesos submit --name=b --after=a$part -- true >&2 || echo $?
+        done; ls -A out");
+    assert_eq!(output, "9\n6\n9\n6\ndata\n");
+}
+
+#[test]
+fn a_sweep_does_not_succeed_without_an_output() {
+    let output = run("sweep() { mesos submit --name=s --array=$1 --output='o-{}' -- 'echo {} > o-{}' >&2; }
+        sweep 1-2; rm o-2; sweep 1-2 || echo $?; sweep 1-3 || echo $?; sweep 1,3
+        cp s.results/2/o-2 .; sweep 1-3; cat o-*");
+    assert_eq!(output, "6\n6\n1\n2\n3\n");
 }
 
 #[test]
@@ -162,9 +179,9 @@ fn a_pipeline_ends_with_its_last_version_and_never_misses_a_file() {
 #[test]
 fn a_job_neither_reads_nor_replaces_credentials_or_the_hidden_files_of_the_home_directory() {
     let output = run("mkdir -p p/.ssh; echo mine | tee .profile p/.ssh/id > /dev/null
-        HOME=$PWD mesos submit --output='*' --name=a -- 'set -e; mkdir p/.ssh; for f in .profile .zshrc p/.ssh/id p/.x; do echo job >> $f; done'
+        HOME=$PWD mesos submit --output='*' --name=a -- 'set -e; mkdir p/.ssh; for f in .profile .zshrc p/.ssh/id p/.x; do echo job >> $f; done' || echo $?
         test ! -e .zshrc; cat .profile p/.ssh/id a.results/1/.profile a.results/1/p/.ssh/id p/.x");
-    assert_eq!(output, "mine\nmine\njob\njob\njob\n");
+    assert_eq!(output, "9\nmine\nmine\njob\njob\njob\n");
 }
 
 #[test]
@@ -180,11 +197,11 @@ fn secrets_stay_behind_in_a_worktree_behind_symlinks_and_despite_nested_rules() 
 #[test]
 fn a_git_directory_is_neither_read_nor_written() {
     let output = run("mkdir -p .bare/hooks; touch .bare/HEAD; echo 'gitdir: ./.bare' > .git
-        mesos submit --output='.b*' --output=sub --name=a -- 'set -e; mkdir .bare .bare/hooks sub sub/.git; touch .bare/hooks/pre-commit'
+        mesos submit --output='.b*' --output=sub --name=a -- 'set -e; mkdir .bare .bare/hooks sub sub/.git; touch .bare/hooks/pre-commit' || echo $?
         ls -A .bare/hooks sub
         for path in .bare/hooks sub/.git . ..; do mesos submit --output=$path -- true || echo $?; done
         ln -s missing .mesosignore; mesos submit --ship=always -- true 2>&1 | grep -c mesosignore || true");
-    assert_eq!(output, ".bare/hooks:\n\nsub:\n.git.from-job\n2\n2\n2\n2\n1\n");
+    assert_eq!(output, "9\n.bare/hooks:\n\nsub:\n2\n2\n2\n2\n1\n");
 }
 
 #[test]

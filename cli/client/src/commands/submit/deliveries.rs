@@ -35,6 +35,11 @@ impl Delivered {
         Path::new(&self.0.path)
     }
 
+    /// Returns the index of the task that has written it.
+    pub(super) fn task(&self) -> u32 {
+        self.0.writer.index
+    }
+
     /// Returns whether the file is this version, or one of `others`. It is read only if none of them has its ctime.
     pub(super) fn is_in_place_or(&self, others: &[Delivered]) -> bool {
         let versions = || others.iter().chain([self]).map(|it| &it.0);

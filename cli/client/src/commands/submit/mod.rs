@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
-use mesos_batch_api::{Dependency, JobRef, JobView, Output, Program, State, Submission};
+use mesos_batch_api::{Dependency, IndexSet, JobRef, JobView, Output, Program, State, Submission};
 
 pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
@@ -67,6 +67,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     if rest != indices || earlier.is_some() {
         refuse_stale_results(&queue, &flags, &directory, earlier.as_ref())?;
     }
+    refuse_missing_outputs(&directory, &indices.difference(&rest))?;
     if rest != indices
         && let Some(script) = Receipt::read(&directory)?.and_then(|it| it.script).filter(Script::has_changed)
     {
@@ -77,6 +78,9 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         );
     }
     if rest.is_empty() && earlier.is_none() {
+        if let Some(why) = Receipt::read(&directory)?.and_then(|it| it.incomplete) {
+            bail!(CommandError::OutputIncomplete(why));
+        }
         let text = format!(
             "{all} had succeeded before; move {} elsewhere to run them with the current code and environment",
             directory.display()
@@ -158,6 +162,20 @@ fn refuse_stale_results(
                 ),
             }));
         }
+    }
+    Ok(())
+}
+
+/// Fails if an output of the `skipped` tasks has been removed since it was fetched, because they would not write it again.
+fn refuse_missing_outputs(directory: &Path, skipped: &IndexSet) -> anyhow::Result<()> {
+    let mut files = deliveries::delivered_files(directory)?.into_iter();
+    if let Some(file) = files.find(|it| skipped.contains(it.task()) && it.path().symlink_metadata().is_err())
+    {
+        let (path, task, directory) = (file.path().display(), file.task(), directory.display());
+        bail!(CommandError::Conflict(format!(
+            "`{path}`, an output of task {task}, is no longer here, and a task that has succeeded does not run again. \
+             Copy it back from {directory}/{task}, leave the task out of --array, or move {directory} elsewhere to run all tasks"
+        )));
     }
     Ok(())
 }

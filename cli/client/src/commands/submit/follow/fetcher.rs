@@ -55,6 +55,8 @@ pub(super) enum Incomplete {
     Edited { path: PathBuf, fetched: PathBuf },
     #[error("{} has changed here since the submission, by an edit or by another job, so it stays although the job has deleted it", .0.display())]
     NotDeleted(PathBuf),
+    #[error("{} was not copied into place, because no job may write credentials or a Git repository here. The job's version is {}. To pass it on, let the job rename it, or pack it with tar", path.display(), fetched.display())]
+    Protected { path: PathBuf, fetched: PathBuf },
 }
 
 /// The unfetched archives of one task on one node.
@@ -90,7 +92,8 @@ struct Destination {
     n_files: usize,
     writers: Writers,
     collision: Option<ShipError>,
-    edited: Option<Incomplete>,
+    /// Why an output is not in place.
+    withheld: Option<Incomplete>,
     deliveries: Deliveries,
 }
 
@@ -147,7 +150,11 @@ impl Destination {
                 targets.push(named(path));
             } else {
                 targets.push(named(&paths[0]).join(path));
-                if archive.kind == ArchiveKind::Save && self.may_replace(path) {
+                let is_output = archive.kind == ArchiveKind::Save && self.outputs.covers(original);
+                if is_output && (path != original || self.is_protected(path)) {
+                    let (path, fetched) = (original.to_owned(), targets[0].clone());
+                    self.withheld.get_or_insert(Incomplete::Protected { path, fetched });
+                } else if is_output {
                     let source = self.deliveries.source(path);
                     // An earlier command may have fetched the version of another task.
                     if let Source::Fetch(other) = source
@@ -176,12 +183,12 @@ impl Destination {
         if downloaded.is_ok() {
             for (path, kind, fetched) in kept {
                 if kind == EntryKind::Deletion {
-                    self.edited = Some(Incomplete::NotDeleted(path));
+                    self.withheld = Some(Incomplete::NotDeleted(path));
                 } else if digest(&root.join(&path)) == digest(&root.join(&fetched)) {
                     // An interrupted fetch has put it there, or an edit has made it the same.
                     delivered.push(path);
                 } else {
-                    self.edited = Some(Incomplete::Edited { path, fetched });
+                    self.withheld = Some(Incomplete::Edited { path, fetched });
                 }
             }
         }
@@ -190,9 +197,8 @@ impl Destination {
         Ok(())
     }
 
-    fn may_replace(&self, path: &Path) -> bool {
-        let is_protected = |path: PathBuf| is_git_directory(&path) || is_credential(&path);
-        self.outputs.covers(path) && !path.ancestors().any(|it| is_protected(self.root.join(it)))
+    fn is_protected(&self, path: &Path) -> bool {
+        path.ancestors().map(|it| self.root.join(it)).any(|it| is_git_directory(&it) || is_credential(&it))
     }
 
     fn sync(&mut self) -> anyhow::Result<()> {
@@ -271,7 +277,7 @@ impl<'a> Fetcher<'a> {
                 n_files: 0,
                 writers: Writers::default(),
                 collision: None,
-                edited: None,
+                withheld: None,
                 deliveries,
             },
             marker,
@@ -332,7 +338,7 @@ impl<'a> Fetcher<'a> {
             (!self.lost.is_empty()).then(|| Incomplete::Lost { job: self.job.id, tasks: self.lost.clone() });
         let results = self.to.results.clone();
         lost.or(self.to.collision.take().map(|cause| Incomplete::Overwritten { cause, results }))
-            .or(self.to.edited.take())
+            .or(self.to.withheld.take())
     }
 
     /// Fetches all that the job has so far, and returns the number of files. Fails if a successful task's files are lost.
