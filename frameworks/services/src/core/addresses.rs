@@ -25,12 +25,16 @@ impl ManagedService {
         versions.into_iter().rev().filter_map(|version| self.versions.get(&version)).map(|it| &**it)
     }
 
-    /// Returns the ports that must answer. An upgrade closes a port only when its last instance has stopped.
+    /// Returns the ports that must answer. An upgrade closes a port only when its last instance has stopped, and opens it beyond
+    /// loopback only then, because a port leads to the instances of all versions.
     pub(crate) fn live_ports(&self) -> Vec<PublishedPort> {
-        let mut seen = BTreeSet::new();
         let all =
-            self.live_specs().flat_map(|it| it.template.network.published_ports()).map(|(port, _)| port);
-        all.filter(|it| seen.insert((it.port, it.protocol))).collect()
+            || self.live_specs().flat_map(|it| it.template.network.published_ports()).map(|(port, _)| port);
+        let key = |it: &PublishedPort| (it.port, it.protocol);
+        let (mut seen, private) =
+            (BTreeSet::new(), BTreeSet::from_iter(all().filter(|it| it.loopback_only).map(|it| key(&it))));
+        let ports = all().filter(|it| seen.insert(key(it)));
+        ports.map(|it| PublishedPort { loopback_only: private.contains(&key(&it)), ..it }).collect()
     }
 }
 

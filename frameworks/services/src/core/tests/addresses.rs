@@ -120,6 +120,20 @@ fn the_host_port_behind_a_loopback_port_is_private() {
 }
 
 #[test]
+fn an_upgrade_exposes_no_instance_that_was_published_on_loopback() {
+    let (mut world, mut private) = (shop(), member("/shop/db", "two", 81));
+    private["extensions"]["network"]["ports"][0]["loopbackOnly"] = true.into();
+    world.update(json!([private])).unwrap();
+    world.settle();
+    let is_private =
+        |world: &ServicesFixture| world.services.all[&id("/shop/db")].live_ports()[0].loopback_only;
+    world.update(json!([member("/shop/db", "three", 81)])).unwrap();
+    assert!(is_private(&world));
+    world.settle();
+    assert!(!is_private(&world));
+}
+
+#[test]
 fn a_check_that_could_never_reach_its_port_is_refused() {
     let is_valid = |protocol: &str, loopback_only: bool| {
         let mut db = member("/shop/db", "one", 81);
