@@ -1,9 +1,11 @@
 //! Flags that define a service.
 
+use std::num::NonZeroU16;
+
 use clap::{ArgAction, Args};
 use mesos_services::spec::{
     self, Attachment, DockerOptions, HealthCheck, HostPort, HttpProbe, Image, ImageMode, Mode, Network,
-    NetworkMode, Probe, Restart, Schedule, ServiceSpec,
+    NetworkMode, PortRef, Probe, Restart, Schedule, ServiceSpec,
 };
 
 use super::publish::{PublishFlag, publish};
@@ -48,10 +50,10 @@ pub(crate) struct SpecFlags {
     /// Set a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = pair)]
     labels: Vec<(String, String)>,
-    /// HTTP health check path, e.g. /health. Upgrades wait for the check to pass, and unhealthy instances are
-    /// replaced.
-    #[arg(long = "check", value_name = "PATH")]
-    check: Option<String>,
+    /// HTTP health check: /health, or 80/health if the container listens on several ports. A command without such ports is
+    /// checked on $PORT0. Upgrades wait for the check to pass, and unhealthy instances are replaced.
+    #[arg(long = "check", value_name = "[PORT]/PATH", value_parser = check)]
+    check: Option<HttpProbe>,
     /// Run only on this schedule: minute, hour, day, month and day of week, as in crontab(5); or @hourly, @daily, @weekly,
     /// @monthly or @yearly. A run is skipped while the previous run is active. `mesos run NAME` starts one now.
     #[arg(long = "cron", value_name = "CRON")]
@@ -75,6 +77,8 @@ struct Port {
 enum FlagError {
     #[error("`{text}` is not a port; expected 80 or http:80")]
     InvalidPort { text: String, source: std::num::ParseIntError },
+    #[error("expected [PORT]/PATH, such as /health or 80/health")]
+    InvalidCheck,
     #[error("expected NAME=VALUE")]
     MissingEquals,
 }
@@ -84,6 +88,15 @@ fn port(text: &str) -> Result<Port, FlagError> {
     let number =
         number.parse().map_err(|source| FlagError::InvalidPort { text: number.to_owned(), source })?;
     Ok(Port { name: name.map(str::to_owned), number })
+}
+
+fn check(text: &str) -> Result<HttpProbe, FlagError> {
+    let (port, path) = text.split_at(text.find('/').ok_or(FlagError::InvalidCheck)?);
+    let port = match port {
+        "" => PortRef::Index(0),
+        _ => PortRef::Number(port.parse().map(NonZeroU16::get).or(Err(FlagError::InvalidCheck))?),
+    };
+    Ok(HttpProbe { port, path: path.to_owned(), tls: false })
 }
 
 fn pair(text: &str) -> Result<(String, String), FlagError> {
@@ -141,11 +154,18 @@ impl SpecFlags {
         template.process.user = self.user.clone().or(template.process.user.take());
         template.at_most_once = self.at_most_once.or(template.at_most_once);
         template.labels.extend(self.labels.iter().cloned());
-        if let Some(path) = &self.check {
-            let probe = Probe::Http(HttpProbe { path: path.clone(), ..HttpProbe::default() });
-            template.health_checks = vec![HealthCheck { probe, ..HealthCheck::default() }];
+        self.connect(template.image.is_some(), &mut template.network)?;
+        let Some(probe) = &self.check else { return Ok(()) };
+        let ports = &template.network.ports;
+        if probe.port == PortRef::Index(0) && ports.len() > 1 && ports.iter().any(|it| it.target > 0) {
+            return Err(CommandError::Usage(format!(
+                "the service has several ports; pass --check=PORT{}, with the port that it listens on",
+                probe.path
+            )));
         }
-        self.connect(template.image.is_some(), &mut template.network)
+        template.health_checks =
+            vec![HealthCheck { probe: Probe::Http(probe.clone()), ..HealthCheck::default() }];
+        Ok(())
     }
 
     fn image(&self, old: Option<Image>) -> Option<Image> {
@@ -210,16 +230,17 @@ impl SpecFlags {
             };
             let old = std::mem::replace(&mut network.ports, self.ports.iter().cloned().map(port).collect());
             let number = |it: &spec::Port| if is_host { it.service } else { it.target };
-            for old in old.into_iter().filter(|it| keeps_published && !it.published.is_empty()) {
+            for old in old.into_iter().filter(|it| !it.published.is_empty()) {
                 let is_same = |it: &spec::Port| {
                     number(it) > 0 && (number(it), it.protocol) == (number(&old), old.protocol)
                 };
-                let Some(same) = network.ports.iter_mut().find(|it| is_same(it)) else {
+                if let Some(same) = network.ports.iter_mut().find(|it| is_same(it)) {
+                    same.published.extend(old.published);
+                } else if keeps_published {
                     return Err(CommandError::Usage(
                         "--port would drop a published port; pass --publish or --unpublish too".to_owned(),
                     ));
-                };
-                same.published.extend(old.published);
+                }
             }
         }
         if keeps_published { Ok(()) } else { publish(&self.publish, has_image, are_listed, network) }
@@ -306,7 +327,9 @@ mod tests {
         assert_eq!(routes(&["-p8080"]), Some(vec![(8080, 81)]));
         assert_eq!(routes(&["-p8080", "-p9090"]), Some(vec![(9090, 82), (8080, 81)]));
         assert_eq!(routes(&["--port=81", "--port=82"]), Some(vec![(8080, 81), (9090, 82)]));
-        assert_eq!(routes(&["-p1:83", "-p2:83", "-p8080"]), Some(vec![(1, 83), (2, 83), (8080, 81)]));
+        assert_eq!(routes(&["-p1:83", "-p2:83", "-p8080"]), Some(vec![(8080, 81), (1, 83), (2, 83)]));
+        assert_eq!(routes(&["--port=81", "--port=82", "-p9090"]), Some(vec![(9090, 82)]));
+        assert_eq!(routes(&["-p8080:91", "-p9090:92"]), Some(vec![(9090, 92), (8080, 91)]));
         assert_eq!(routes(&["--port=83", "-p7000"]), Some(vec![(7000, 83)]));
         assert_eq!([routes(&["-p7000"]), routes(&["--port=82", "--port=83"])], [None, None]);
     }
@@ -317,6 +340,14 @@ mod tests {
             template(&["--image=web", "-p8000:80"], &["-p9000"])["network"]["ports"],
             json!([{"target": 80, "service": 0, "published": [{"port": 9000}]}])
         );
+    }
+
+    #[test]
+    fn a_check_names_one_of_several_ports() {
+        let run = ["--image=web", "-p8000:80", "--port=81"];
+        assert!(flags(&[&run[..], &["--check=/up"]].concat()).create(|| Ok(true)).is_err());
+        let probe = &template(&run, &["--check=80/up"])["health_checks"][0]["probe"];
+        assert_eq!(probe, &json!({"http": {"port": {"number": 80}, "path": "/up"}}));
     }
 
     #[test]

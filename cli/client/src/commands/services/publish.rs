@@ -41,13 +41,18 @@ impl FromStr for PublishFlag {
 }
 
 impl PublishFlag {
-    /// Returns the index of the port that the flag names: by its target, or else as the one that is already published there.
+    /// Returns the index of the port to which the published port leads now.
+    fn current(&self, ports: &[Port]) -> Option<usize> {
+        let is_published = |port: &Port| port.published.iter().any(|it| it.port == self.published);
+        ports.iter().position(|it| it.protocol == self.protocol && is_published(it))
+    }
+
+    /// Returns the index of the port that the flag names.
     fn find(&self, ports: &[Port]) -> Option<usize> {
-        let is_named = |port: &Port| match self.target {
-            Some(target) => port.target == target,
-            None => port.published.iter().any(|it| it.port == self.published),
-        };
-        ports.iter().position(|it| it.protocol == self.protocol && is_named(it))
+        match self.target {
+            Some(target) => ports.iter().position(|it| (it.protocol, it.target) == (self.protocol, target)),
+            None => self.current(ports),
+        }
     }
 }
 
@@ -87,21 +92,21 @@ pub(super) fn publish(
         }
         declared.push(index);
     }
-    // A new target takes the place of one that is no longer published, so that `$PORTn` and the checks follow it.
-    let mut spare = Vec::from_iter(0..ports.len());
-    spare.retain(|index| !ports[*index].published.is_empty() && !declared.contains(&Some(*index)));
+    let before = ports.clone();
     ports.iter_mut().for_each(|it| it.published.clear());
     for (flag @ &PublishFlag { loopback_only, published, target, protocol }, index) in
-        flags.iter().zip(declared)
+        flags.iter().zip(&declared)
     {
         let index = index.or_else(|| flag.find(ports)).unwrap_or_else(|| {
-            let index = match spare.iter().position(|it| ports[*it].protocol == protocol) {
-                Some(at) => spare.remove(at),
-                None => {
-                    ports.push(Port { protocol, ..Port::default() });
-                    ports.len() - 1
-                }
-            };
+            // A new target takes the place of the old one, so that `$PORTn` and the checks follow it.
+            let only =
+                (is_only && before[0].protocol == protocol && !before[0].published.is_empty()).then_some(0);
+            let is_free =
+                |it: &usize| !are_listed && ports[*it].published.is_empty() && !declared.contains(&Some(*it));
+            let index = flag.current(&before).or(only).filter(is_free).unwrap_or_else(|| {
+                ports.push(Port { protocol, ..Port::default() });
+                ports.len() - 1
+            });
             ports[index].target = target.unwrap_or(if needs_target { published } else { 0 });
             index
         });
