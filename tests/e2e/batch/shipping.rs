@@ -52,6 +52,24 @@ fn no_stage_starts_without_a_part_of_its_input() {
 }
 
 #[test]
+fn a_sweep_remembers_an_output_that_it_has_withheld() {
+    let output =
+        run("sweep() { mesos submit --name=s --array=$1 --output='o-{}' $2 -- 'echo job > o-{}' >&2; }
+        sweep 1 -d; echo mine > o-1; mesos wait s >&2 || echo $?; sweep 1-2 || echo $?
+        cp s.results/1/o-1 .; sweep 1-2; mesos submit --name=b --after=s -- cat o-1 o-2");
+    assert_eq!(output, "9\n6\njob\njob\n");
+}
+
+#[test]
+fn a_stage_continues_with_its_own_version_of_its_input() {
+    let output = run("mesos submit --name=a --output=ckpt -- 'echo a > ckpt' >&2
+        for n in 1 2 3; do
+            mesos submit --name=b --after=a --output=ckpt -- 'echo b >> ckpt; [ $(wc -l < ckpt) = 3 ]' >&2 || echo $?
+        done; echo $(cat ckpt)");
+    assert_eq!(output, "1\n6\na b b\n");
+}
+
+#[test]
 fn a_sweep_does_not_succeed_without_an_output() {
     let output = run("sweep() { mesos submit --name=s --array=$1 --output='o-{}' -- 'echo {} > o-{}' >&2; }
         sweep 1-2; rm o-2; sweep 1-2 || echo $?; sweep 1-3 || echo $?; sweep 1,3

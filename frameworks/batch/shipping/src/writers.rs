@@ -25,6 +25,11 @@ impl Writer {
     pub fn of(job: u64, archive: &ArchiveName) -> Writer {
         Writer { job, index: archive.index, node: archive.node }
     }
+
+    /// Returns whether both have the same array index and node, in whichever jobs.
+    pub fn is_same_task(self, other: Writer) -> bool {
+        (self.index, self.node) == (other.index, other.node)
+    }
 }
 
 /// Notices if two tasks have written different versions of one output, and neither has started with the other's.

@@ -9,6 +9,7 @@ mod results;
 mod shipping;
 mod stages;
 mod sweep;
+mod withheld;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -24,6 +25,7 @@ pub(crate) use self::output::{print_output, stderr_tail};
 use self::results::{ChangeTime, Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};
 pub(crate) use self::shipping::check_retry;
 pub use self::shipping::repair_shipments;
+use self::withheld::Withheld;
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::QueueSession;
 use crate::error::CommandError;
@@ -36,7 +38,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     submission.spec.name = name(&flags, &inputs)?;
     let queue = QueueSession::patient(&flags.cluster.client()?);
     if flags.dry_run {
-        stages::check(&queue, &submission.spec.name, &flags.after)?;
+        stages::check(&queue, &submission.spec, &flags.after)?;
         complete(&queue, &flags, &mut submission)?;
         let checked = queue.submit(Submission { dry_run: true, ..submission.clone() })?;
         checked.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -57,7 +59,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let starts_over = earlier.is_none() && (is_single || results.journal.inputs().is_none());
     let rest = if starts_over { indices.clone() } else { indices.difference(&results.journal.succeeded) };
     if earlier.is_none() && !rest.is_empty() {
-        stages::check(&queue, &submission.spec.name, &flags.after)
+        stages::check(&queue, &submission.spec, &flags.after)
             .inspect_err(|_| clean_up(&queue, &directory, is_new))?;
     }
     if starts_over {
@@ -166,15 +168,18 @@ fn refuse_stale_results(
     Ok(())
 }
 
-/// Fails if an output of the `skipped` tasks has been removed since it was fetched, because they would not write it again.
+/// Fails if an output of the `skipped` tasks is not in place, because they would not write it again.
 fn refuse_missing_outputs(directory: &Path, skipped: &IndexSet) -> anyhow::Result<()> {
     let mut files = deliveries::delivered_files(directory)?.into_iter();
-    if let Some(file) = files.find(|it| skipped.contains(it.task()) && it.path().symlink_metadata().is_err())
-    {
-        let (path, task, directory) = (file.path().display(), file.task(), directory.display());
+    let missing = files.find(|it| skipped.contains(it.task()) && it.path().symlink_metadata().is_err());
+    let missing = missing.map(|it| {
+        let copy = directory.join(it.task().to_string());
+        format!("`{}` is no longer here. Copy it back from {}", it.path().display(), copy.display())
+    });
+    if let Some(why) = missing.or(Withheld::read(directory)?.why(|it| skipped.contains(it.index))) {
         bail!(CommandError::Conflict(format!(
-            "`{path}`, an output of task {task}, is no longer here, and a task that has succeeded does not run again. \
-             Copy it back from {directory}/{task}, leave the task out of --array, or move {directory} elsewhere to run all tasks"
+            "{why}. A task that has succeeded does not run again; leave it out of --array, or move {} elsewhere to run all tasks",
+            directory.display()
         )));
     }
     Ok(())

@@ -15,6 +15,7 @@ use mesos_batch_api::{IndexSet, Job, JobId, JobRow, Output, Parameter, State, Sw
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::withheld::WITHHELD;
 use crate::commands::jobs::describe::{elapsed_secs, failure};
 use crate::output_file::write_durably;
 
@@ -105,7 +106,7 @@ pub(super) struct Receipt {
     pub(super) shipped_at: ChangeTime,
     /// Whether the job's end has been reported.
     pub(super) is_collected: bool,
-    /// What was wrong with the outputs of a job that has succeeded. Its files are not fetched again.
+    /// Why a job that has succeeded has lost or conflicting outputs. Its files are not fetched again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) incomplete: Option<String>,
     /// Whether the job was submitted with `--detach`.
@@ -311,6 +312,10 @@ impl Results {
     /// Forgets the outcome and output of a single job, before it runs again.
     pub(super) fn clear(&mut self) -> anyhow::Result<()> {
         self.remove_output(|index| index == 1)?;
+        match fs::remove_file(self.directory.join(WITHHELD)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
         self.journal = Journal::default();
         Ok(self.file.set_len(0)?)
     }

@@ -7,11 +7,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 
 use anyhow::bail;
+use mesos_batch_api::JobSpec;
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
 use mesos_batch_shipping::{Outputs, Remote};
 
 use super::deliveries::{delivered_files, versions};
 use super::results::{Journal, Receipt, local_directory, results_directory};
+use super::withheld::Withheld;
 use crate::commands::jobs::session::QueueSession;
 use crate::error::CommandError;
 
@@ -70,8 +72,11 @@ pub(super) fn names(queue: &QueueSession, words: &[String]) -> anyhow::Result<Ve
     Ok(names)
 }
 
-/// Fails if the job `name` would start with other files than the stages of its `--after` have written.
-pub(super) fn check(queue: &QueueSession, name: &str, words: &[String]) -> anyhow::Result<()> {
+/// Fails if the job would start with other files than the stages of its `--after` have written.
+pub(super) fn check(queue: &QueueSession, spec: &JobSpec, words: &[String]) -> anyhow::Result<()> {
+    let name = spec.name.as_str();
+    // It may start with its own versions of them, unless it would apply a finished change for a second time.
+    let continues = spec.array.is_some() || Journal::read(&results_directory(name))?.succeeded.is_empty();
     let stages = lineage(&names(queue, words)?)?;
     for stage in stages.iter().filter(|it| it.name != name) {
         let is_known = |input: &&String| *input == name || stages.iter().any(|it| it.name == **input);
@@ -82,6 +87,7 @@ pub(super) fn check(queue: &QueueSession, name: &str, words: &[String]) -> anyho
             )));
         }
         let later = stages.iter().take_while(|it| it.name != stage.name).map(|it| it.name.as_str());
+        let later = later.chain(continues.then_some(name));
         if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete(later)?) {
             bail!(CommandError::Conflict(why));
         }
@@ -114,6 +120,11 @@ impl Stage {
             )));
         }
         let results = results_directory(name);
+        if let Some(why) = Withheld::read(&results)?.why(|_| true) {
+            return Ok(Some(format!(
+                "the outputs of `{name}` are not in place: {why}. Without --after, a job uses the directory as it is"
+            )));
+        }
         let delivered = if receipt.is_collected { delivered_files(&results)? } else { Vec::new() };
         let later = versions(later.map(results_directory))?;
         Ok(delivered.iter().find_map(|file| {

@@ -29,6 +29,7 @@ use crate::commands::submit::results::{Receipt, local_directory};
 use crate::commands::submit::shipping::{
     LOST, Marker, OnDemand, Upload, ancestors, discard, progress, repair_shipments,
 };
+use crate::commands::submit::withheld::{Reason, Withheld, WithheldOutput};
 use crate::output::counted;
 
 /// A listing costs the masters time for each record, so a follower lists a large shipment less often.
@@ -51,12 +52,8 @@ pub(super) enum Incomplete {
     Lost { job: JobId, tasks: IndexSet },
     #[error("{cause}. Each version is in {}", results.display())]
     Overwritten { cause: ShipError, results: PathBuf },
-    #[error("{} has changed here since the submission, by an edit or by another job, so it was not replaced. The job's version is {}", path.display(), fetched.display())]
-    Edited { path: PathBuf, fetched: PathBuf },
-    #[error("{} has changed here since the submission, by an edit or by another job, so it stays although the job has deleted it", .0.display())]
-    NotDeleted(PathBuf),
-    #[error("{} was not copied into place, because no job may write credentials or a Git repository here. The job's version is {}. To pass it on, let the job rename it, or pack it with tar", path.display(), fetched.display())]
-    Protected { path: PathBuf, fetched: PathBuf },
+    #[error("{0}")]
+    Withheld(String),
 }
 
 /// The unfetched archives of one task on one node.
@@ -92,8 +89,7 @@ struct Destination {
     n_files: usize,
     writers: Writers,
     collision: Option<ShipError>,
-    /// Why an output is not in place.
-    withheld: Option<Incomplete>,
+    withheld: Withheld,
     deliveries: Deliveries,
 }
 
@@ -136,7 +132,7 @@ impl Destination {
             if is_superseded { Output::of_attempt(path, archive.restarts + 1) } else { path.to_owned() }
         };
         let (writer, mut delivered, mut kept) = (Writer::of(self.job, archive), Vec::new(), Vec::new());
-        let mut backed_up = Ok(());
+        let (mut backed_up, mut protected) = (Ok(()), None);
         let place = |original: &Path, kind: EntryKind| {
             let (path, is_file) = (&*hidden_from_git(original, kind), kind == EntryKind::File);
             if path != original && path.parent() == original.parent() && kind != EntryKind::Deletion {
@@ -152,8 +148,9 @@ impl Destination {
                 targets.push(named(&paths[0]).join(path));
                 let is_output = archive.kind == ArchiveKind::Save && self.outputs.covers(original);
                 if is_output && (path != original || self.is_protected(path)) {
-                    let (path, fetched) = (original.to_owned(), targets[0].clone());
-                    self.withheld.get_or_insert(Incomplete::Protected { path, fetched });
+                    protected.get_or_insert_with(|| {
+                        WithheldOutput::new(writer, original, &targets[0], Reason::Protected)
+                    });
                 } else if is_output {
                     let source = self.deliveries.source(path);
                     // An earlier command may have fetched the version of another task.
@@ -181,15 +178,18 @@ impl Destination {
         let downloaded =
             remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place);
         if downloaded.is_ok() {
+            let mut withheld = Vec::from_iter(protected);
             for (path, kind, fetched) in kept {
-                if kind == EntryKind::Deletion {
-                    self.withheld = Some(Incomplete::NotDeleted(path));
-                } else if digest(&root.join(&path)) == digest(&root.join(&fetched)) {
+                let version = digest(&root.join(&fetched)).filter(|_| kind != EntryKind::Deletion);
+                if digest(&root.join(&path)) == version {
                     // An interrupted fetch has put it there, or an edit has made it the same.
                     delivered.push(path);
                 } else {
-                    self.withheld = Some(Incomplete::Edited { path, fetched });
+                    withheld.push(WithheldOutput::new(writer, &path, &fetched, Reason::Edited(version)));
                 }
+            }
+            if archive.kind == ArchiveKind::Save {
+                self.withheld.set(writer, withheld);
             }
         }
         downloaded.and(self.deliveries.add(writer, &delivered, &self.results)).and(backed_up)?;
@@ -208,7 +208,7 @@ impl Destination {
                 .and_then(|it| it.sync_all())
                 .with_context(|| format!("cannot fsync {}", path.display()))?;
         }
-        Ok(())
+        self.withheld.write()
     }
 }
 
@@ -277,7 +277,7 @@ impl<'a> Fetcher<'a> {
                 n_files: 0,
                 writers: Writers::default(),
                 collision: None,
-                withheld: None,
+                withheld: Withheld::read(&results)?,
                 deliveries,
             },
             marker,
@@ -338,7 +338,6 @@ impl<'a> Fetcher<'a> {
             (!self.lost.is_empty()).then(|| Incomplete::Lost { job: self.job.id, tasks: self.lost.clone() });
         let results = self.to.results.clone();
         lost.or(self.to.collision.take().map(|cause| Incomplete::Overwritten { cause, results }))
-            .or(self.to.withheld.take())
     }
 
     /// Fetches all that the job has so far, and returns the number of files. Fails if a successful task's files are lost.
@@ -357,7 +356,12 @@ impl<'a> Fetcher<'a> {
             watch.cursor = progress.cursor;
             if progress.is_done || progress.results.is_empty() {
                 let missed = self.has_missed.then_some(Incomplete::Replaced { job: self.job.id });
-                return self.take_failure().or(missed).map_or(Ok(self.to.n_files), |it| Err(it.into()));
+                let withheld = self.to.withheld.why(|it| it.job == self.job.id).map(Incomplete::Withheld);
+                return self
+                    .take_failure()
+                    .or(withheld)
+                    .or(missed)
+                    .map_or(Ok(self.to.n_files), |it| Err(it.into()));
             }
         }
     }

@@ -21,6 +21,7 @@ use super::results::{Journal, Receipt, Results, local_directory, results_directo
 use super::shipping::{
     mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
 };
+use super::withheld::Withheld;
 use super::{array_tasks, interrupt, job_of};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
@@ -209,6 +210,9 @@ impl<'a> Follower<'a> {
                 None => self.incomplete = receipt.incomplete,
                 incomplete => Receipt { incomplete, ..receipt }.write(directory)?,
             }
+        }
+        if let (Some(results), None) = (&self.results, &self.incomplete) {
+            self.incomplete = Withheld::read(&results.directory)?.why(|it| it.job == self.job.id);
         }
         Ok(view)
     }
