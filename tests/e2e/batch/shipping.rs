@@ -78,6 +78,36 @@ fn a_sweep_does_not_succeed_without_an_output() {
 }
 
 #[test]
+fn no_command_succeeds_while_an_output_is_missing_or_is_from_an_unrelated_job() {
+    let output = run("sweep() { mesos submit --name=s --array=1-2 --output='o-{}' -- 'echo {} > o-{}'; }
+        both() { mesos wait s >&2 && echo -n 0 || echo -n $?; sweep >&2 && echo 0 || echo $?; }
+        sweep >&2; both
+        rm o-1; both; cp s.results/1/o-1 .; both
+        mesos submit --name=other --output=o-2 -- 'echo other > o-2'; both; cp s.results/2/o-2 .
+        mesos submit --name=next --after=s --output='o-*' -- 'rm o-1; echo next > o-2'; both");
+    assert_eq!(output, "00\n96\n00\n96\n00\n");
+}
+
+#[test]
+fn a_job_is_fetched_although_an_output_of_its_dependency_is_not_in_place() {
+    let output =
+        run("mesos submit -d --hold --name=a --output=d --output=x -- 'mkdir -p d; echo a | tee d/a > x' >&2
+        mesos submit -d --name=b --after=a --output=d -- 'cp x d/b' >&2
+        mkdir d; echo mine | tee d/a > x; mesos promote a >&2
+        mesos wait b >&2 || echo $?; cat d/b
+        cp a.results/1/d/a d; mesos wait b >&2 || echo $?; cp a.results/1/x .; mesos wait b a >&2");
+    assert_eq!(output, "9\na\n9\n");
+}
+
+#[test]
+fn the_nodes_and_tasks_of_a_job_may_each_clear_their_common_output() {
+    let output = run(r#"mkdir out; touch out/0 out/1 out/stale
+        mesos submit --name=a --nodes=2 --output=out -- srun sh -c 'rm out/*; echo a > out/$SLURM_PROCID'
+        mesos submit --name=b --array=0-1 --output=out -- 'rm out/*; echo b > out/{}' >&2; grep . out/*"#);
+    assert_eq!(output, "out/0:b\nout/1:b\n");
+}
+
+#[test]
 fn a_file_replaces_a_directory_in_an_output() {
     let output = run("mkdir -p out/d/e; echo old > out/d/e/f
         mesos submit --name=a --output=out -- 'rm -r out/d; echo new > out/d' >&2
@@ -450,18 +480,19 @@ fn the_search_path_follows_the_copy_and_a_large_directory_needs_sharing() {
 }
 
 #[test]
-fn an_output_that_is_a_symlink_has_its_content() {
+fn an_output_that_is_a_symlink_has_its_content_or_fails_the_job() {
     let output = run("echo old > best
-        mesos submit --output=best --output=ck -- 'echo new > ep3; ln -sf ep3 best; mkdir ck; touch ck/1; ln -s 1 ck/last; ln -s / ck/root'
-        cat best; ls -F ck");
-    assert_eq!(output, "new\n1\nlast@\n");
+        mesos submit --output=best --output=ck -- 'echo new > ep3; ln -sf ep3 best; mkdir ck; touch ck/1; ln -s 1 ck/last; ln -s / ck/root' 2>&1 |
+            grep -o 'the output `ck/root` is a symlink'
+        cat best; ls -F ck; mesos wait 1 >&2 || echo failed");
+    assert_eq!(output, "the output `ck/root` is a symlink\nnew\n1\nlast@\nfailed\n");
 }
 
 #[test]
 fn a_job_starts_with_the_unfetched_output_of_an_earlier_job() {
     let output = run("id=$(mesos submit -d --name=a --output=ck -- 'echo a >> ck')
         until sacct -nXj $id -o State | grep -q COMPLETED; do sleep 0.05; done
-        mesos submit --name=b --output=ck -- 'echo b >> ck'; mesos wait a >&2; cat ck");
+        mesos submit --name=b --output=ck -- 'echo b >> ck'; cat ck");
     assert_eq!(output, "a\nb\n");
 }
 

@@ -17,7 +17,8 @@ pub struct Writer {
     pub job: u64,
     /// Its array index, or 1.
     pub index: u32,
-    node: u32,
+    /// Its position among the nodes of the job, from 0.
+    pub node: u32,
 }
 
 impl Writer {
@@ -26,9 +27,12 @@ impl Writer {
         Writer { job, index: archive.index, node: archive.node }
     }
 
-    /// Returns whether both have the same array index and node, in whichever jobs.
-    pub fn is_same_task(self, other: Writer) -> bool {
-        (self.index, self.node) == (other.index, other.node)
+    /// Returns the name of the directory in `NAME.results` that gets its files.
+    pub fn directory(self) -> String {
+        match self.node {
+            0 => self.index.to_string(),
+            node => format!("{}.node-{node}", self.index),
+        }
     }
 }
 

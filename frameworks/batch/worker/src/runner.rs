@@ -296,7 +296,7 @@ impl Runner {
             self.shared.fail_on_error(workspace.return_files(has_succeeded, &mut outcome));
             // The message of a failure is its cause.
             if self.shared.attempts.lock().has_succeeded() {
-                outcome.message = workspace.warnings().join("; ");
+                outcome.message = workspace.warning().unwrap_or_default();
             }
         }
         if let Some(message) = out_of_memory {

@@ -1,88 +1,19 @@
 //! Tells which files in the submitter's directory a fetch may replace: those that the job has started with, and its own.
 //!
-//! A file that has changed since the submission is one of them only if a fetch of the job or of a dependency has put it there. So
-//! each fetch notes the files that it has copied into place in `NAME.results/.delivered`.
+//! A file that has changed since the submission is one of them only if a fetch of the job or of a dependency has put it there, as
+//! their [manifests](super::manifest) tell.
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
-use std::io::{self, BufRead, BufReader, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
 use mesos_batch_api::JobId;
-use mesos_batch_shipping::{ShipError, Writer, digest};
-use serde::{Deserialize, Serialize};
+use mesos_batch_shipping::{ShipError, Writer};
 
-use super::results::{ChangeTime, open_if_present};
-
-const DELIVERED: &str = ".delivered";
-
-#[derive(Serialize, Deserialize)]
-struct Line {
-    path: String,
-    /// `None` for a deletion.
-    changed_at: Option<ChangeTime>,
-    /// The SHA-256 hash of the contents.
-    digest: Option<[u8; 32]>,
-    writer: Writer,
-}
-
-/// A version of a file that a fetch has copied into place.
-pub(super) struct Delivered(Line);
-
-impl Delivered {
-    pub(super) fn path(&self) -> &Path {
-        Path::new(&self.0.path)
-    }
-
-    /// Returns the index of the task that has written it.
-    pub(super) fn task(&self) -> u32 {
-        self.0.writer.index
-    }
-
-    /// Returns whether the file is this version, or one of `others`. It is read only if none of them has its ctime.
-    pub(super) fn is_in_place_or(&self, others: &[Delivered]) -> bool {
-        let versions = || others.iter().chain([self]).map(|it| &it.0);
-        let changed_at = self.path().symlink_metadata().ok().map(|it| ChangeTime::of(&it));
-        versions().any(|it| it.changed_at == changed_at)
-            || digest(self.path()).is_some_and(|own| versions().any(|it| it.digest == Some(own)))
-    }
-}
-
-/// Skips a partial line, which a crash leaves.
-fn read(results: &Path) -> anyhow::Result<Vec<Line>> {
-    let Some(file) = open_if_present(&results.join(DELIVERED))? else { return Ok(Vec::new()) };
-    let lines = BufReader::new(file).split(b'\n').collect::<io::Result<Vec<_>>>()?;
-    Ok(lines.iter().filter_map(|text| serde_json::from_slice(text).ok()).collect())
-}
-
-/// Returns all versions that the jobs with these results directories have copied into place, by path.
-pub(super) fn versions(
-    results: impl IntoIterator<Item = PathBuf>,
-) -> anyhow::Result<BTreeMap<PathBuf, Vec<Delivered>>> {
-    let mut all = BTreeMap::<_, Vec<_>>::new();
-    for directory in results {
-        for line in read(&directory)?.into_iter().filter(|it| it.changed_at.is_some()) {
-            all.entry(PathBuf::from(&line.path)).or_default().push(Delivered(line));
-        }
-    }
-    Ok(all)
-}
-
-/// Returns the files that the latest job of each task has copied into place, and has not deleted since.
-pub(super) fn delivered_files(results: &Path) -> anyhow::Result<Vec<Delivered>> {
-    let lines = read(results)?;
-    let latest_jobs = BTreeMap::from_iter(lines.iter().map(|it| (it.writer.index, it.writer.job)));
-    let mut files = BTreeMap::new();
-    for line in lines {
-        if line.changed_at.is_none() {
-            files.remove(&line.path);
-        } else if latest_jobs.get(&line.writer.index) == Some(&line.writer.job) {
-            files.insert(line.path.clone(), Delivered(line));
-        }
-    }
-    Ok(files.into_values().collect())
-}
+use super::manifest::{Entry, MANIFEST, Manifest};
+use super::results::ChangeTime;
 
 /// Where the version of an output in the submitter's directory is from.
 #[derive(Debug, PartialEq)]
@@ -108,9 +39,13 @@ impl Deliveries {
 
     /// Reads what the fetches of a job have noted in its results directory.
     pub(super) fn load(&mut self, job: JobId, results: &Path) -> anyhow::Result<()> {
-        let lines = read(&self.root.join(results))?.into_iter().filter(|it| it.writer.job == job);
-        self.writers.extend(lines.filter_map(|it| Some(((it.path, it.changed_at?), it.writer))));
+        let entries = Manifest::read(&self.root.join(results))?.entries;
+        self.remember(entries.into_iter().filter(|it| it.writer.job == job));
         Ok(())
+    }
+
+    fn remember(&mut self, entries: impl IntoIterator<Item = Entry>) {
+        self.writers.extend(entries.into_iter().filter_map(|it| Some(((it.path, it.placed_at?), it.writer))));
     }
 
     pub(super) fn source(&self, path: &Path) -> Source {
@@ -174,30 +109,14 @@ impl Deliveries {
         unchanged
     }
 
-    /// Notes the current versions of `paths`.
-    pub(super) fn add(&mut self, writer: Writer, paths: &[PathBuf], results: &Path) -> Result<(), ShipError> {
-        if paths.is_empty() {
-            return Ok(());
-        }
-        let path = self.root.join(results).join(DELIVERED);
-        self.append(writer, paths, &path).map_err(|cause| ShipError::File { action: "write", path, cause })
+    /// Appends to the manifest in `results`.
+    pub(super) fn add(&mut self, entries: Vec<Entry>, results: &Path) -> Result<(), ShipError> {
+        let appended = Manifest::append(&self.root.join(results), &entries);
+        self.remember(entries);
+        appended.map_err(|cause| ShipError::File { action: "write", path: results.join(MANIFEST), cause })
     }
 
-    fn append(&mut self, writer: Writer, paths: &[PathBuf], to: &Path) -> io::Result<()> {
-        let mut text = Vec::new();
-        for path in paths {
-            let (version, digest) = (self.version(path), digest(&self.root.join(path)));
-            let (path, changed_at) = (path.to_string_lossy().into_owned(), version.as_ref().map(|it| it.1));
-            self.writers.extend(version.map(|it| (it, writer)));
-            text.push(b'\n');
-            serde_json::to_writer(&mut text, &Line { path, changed_at, digest, writer })?;
-        }
-        File::options().append(true).create(true).open(to)?.write_all(&text)
-    }
-
-    /// A directory has no version.
     fn version(&self, path: &Path) -> Option<(String, ChangeTime)> {
-        let file = self.root.join(path).symlink_metadata().ok().filter(|it| !it.is_dir())?;
-        Some((path.to_string_lossy().into_owned(), ChangeTime::of(&file)))
+        Some((path.to_string_lossy().into_owned(), ChangeTime::of_file(&self.root.join(path))?))
     }
 }

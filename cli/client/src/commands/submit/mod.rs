@@ -4,12 +4,12 @@ mod deliveries;
 pub(crate) mod flags;
 mod follow;
 mod interrupt;
+mod manifest;
 mod output;
 mod results;
 mod shipping;
 mod stages;
 mod sweep;
-mod withheld;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -21,11 +21,11 @@ use mesos_batch_api::{Dependency, IndexSet, JobRef, JobView, Output, Program, St
 pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
 pub(crate) use self::follow::{fetch, wait};
+use self::manifest::{Entry, Manifest};
 pub(crate) use self::output::{print_output, stderr_tail};
 use self::results::{ChangeTime, Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};
 pub(crate) use self::shipping::check_retry;
 pub use self::shipping::repair_shipments;
-use self::withheld::Withheld;
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::QueueSession;
 use crate::error::CommandError;
@@ -80,9 +80,6 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         );
     }
     if rest.is_empty() && earlier.is_none() {
-        if let Some(why) = Receipt::read(&directory)?.and_then(|it| it.incomplete) {
-            bail!(CommandError::OutputIncomplete(why));
-        }
         let text = format!(
             "{all} had succeeded before; move {} elsewhere to run them with the current code and environment",
             directory.display()
@@ -170,13 +167,8 @@ fn refuse_stale_results(
 
 /// Fails if an output of the `skipped` tasks is not in place, because they would not write it again.
 fn refuse_missing_outputs(directory: &Path, skipped: &IndexSet) -> anyhow::Result<()> {
-    let mut files = deliveries::delivered_files(directory)?.into_iter();
-    let missing = files.find(|it| skipped.contains(it.task()) && it.path().symlink_metadata().is_err());
-    let missing = missing.map(|it| {
-        let copy = directory.join(it.task().to_string());
-        format!("`{}` is no longer here. Copy it back from {}", it.path().display(), copy.display())
-    });
-    if let Some(why) = missing.or(Withheld::read(directory)?.why(|it| skipped.contains(it.index))) {
+    let is_skipped = |it: &Entry| skipped.contains(it.writer.index);
+    if let Some(why) = Manifest::why_not_in_place(directory, is_skipped, || stages::successors(directory))? {
         bail!(CommandError::Conflict(format!(
             "{why}. A task that has succeeded does not run again; leave it out of --array, or move {} elsewhere to run all tasks",
             directory.display()

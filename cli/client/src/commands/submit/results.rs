@@ -15,7 +15,6 @@ use mesos_batch_api::{IndexSet, Job, JobId, JobRow, Output, Parameter, State, Sw
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::withheld::WITHHELD;
 use crate::commands::jobs::describe::{elapsed_secs, failure};
 use crate::output_file::write_durably;
 
@@ -23,6 +22,12 @@ use crate::output_file::write_durably;
 const STICKY: u32 = 0o1000;
 pub(super) const JOURNAL: &str = "results.jsonl";
 pub(super) const RECEIPT: &str = "job.json";
+pub(super) const LOST: &str =
+    "the masters no longer have its files: they were released, have expired, or were lost in a restore";
+
+pub(super) fn describe_loss(job: JobId, tasks: &IndexSet) -> String {
+    format!("job {job}, task {tasks}: {LOST}. The same `mesos submit` runs it again")
+}
 
 /// What the results depend on. A job continues only the results of the same inputs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +92,11 @@ impl ChangeTime {
     pub(super) fn of(file: &fs::Metadata) -> ChangeTime {
         ChangeTime(file.ctime(), file.ctime_nsec())
     }
+
+    /// Returns `None` unless `path` is a file or a symlink.
+    pub(super) fn of_file(path: &Path) -> Option<ChangeTime> {
+        path.symlink_metadata().ok().filter(|it| !it.is_dir()).map(|it| ChangeTime::of(&it))
+    }
 }
 
 /// The latest submission from a results directory.
@@ -106,9 +116,9 @@ pub(super) struct Receipt {
     pub(super) shipped_at: ChangeTime,
     /// Whether the job's end has been reported.
     pub(super) is_collected: bool,
-    /// Why a job that has succeeded has lost or conflicting outputs. Its files are not fetched again.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) incomplete: Option<String>,
+    /// The tasks that had succeeded by then, but whose files the masters had lost.
+    #[serde(default, skip_serializing_if = "IndexSet::is_empty")]
+    pub(super) lost: IndexSet,
     /// Whether the job was submitted with `--detach`.
     pub(super) is_detached: bool,
     /// The paths of `--output`.
@@ -171,6 +181,10 @@ impl Receipt {
 
     pub(super) fn write(&self, directory: &Path) -> anyhow::Result<()> {
         write_durably(&directory.join(RECEIPT), 0o666, serde_json::to_vec(self)?)
+    }
+
+    pub(super) fn loss(&self) -> Option<String> {
+        self.id.filter(|_| !self.lost.is_empty()).map(|id| describe_loss(id, &self.lost))
     }
 
     pub(super) fn is_of(&self, job: &Job) -> bool {
@@ -312,10 +326,6 @@ impl Results {
     /// Forgets the outcome and output of a single job, before it runs again.
     pub(super) fn clear(&mut self) -> anyhow::Result<()> {
         self.remove_output(|index| index == 1)?;
-        match fs::remove_file(self.directory.join(WITHHELD)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
         self.journal = Journal::default();
         Ok(self.file.set_len(0)?)
     }
@@ -369,10 +379,10 @@ impl Results {
     }
 
     /// Notes that the job's end has been reported.
-    pub(super) fn close(&self) -> anyhow::Result<()> {
+    pub(super) fn close(&self, lost: IndexSet) -> anyhow::Result<()> {
         self.file.sync_data()?;
         let receipt = Receipt::read(&self.directory)?.unwrap_or_default();
-        Receipt { is_collected: true, ..receipt }.write(&self.directory)
+        Receipt { is_collected: true, lost, ..receipt }.write(&self.directory)
     }
 
     fn append(&mut self, lines: &[impl Serialize]) -> anyhow::Result<()> {

@@ -4,16 +4,15 @@
 //! from the submitter's directory. So `--after` is refused unless the directory is as the stages before it have left it.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use mesos_batch_api::JobSpec;
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
-use mesos_batch_shipping::{Outputs, Remote};
+use mesos_batch_shipping::{Outputs, Remote, Writer, is_results_directory};
 
-use super::deliveries::{delivered_files, versions};
+use super::manifest::{Entry, Manifest};
 use super::results::{Journal, Receipt, local_directory, results_directory};
-use super::withheld::Withheld;
 use crate::commands::jobs::session::QueueSession;
 use crate::error::CommandError;
 
@@ -21,27 +20,63 @@ use crate::error::CommandError;
 pub(super) struct Stage {
     pub(super) name: String,
     pub(super) receipt: Receipt,
-    /// The outputs of the stages between this one and the new job, which may have deleted its files.
-    later_outputs: Vec<String>,
 }
 
-/// Returns the stages with these names, and all stages before those, the newest first.
-pub(super) fn lineage(words: &[String]) -> anyhow::Result<Vec<Stage>> {
+/// Returns the stages in `root` with these names, and all stages before those, the newest first.
+pub(super) fn lineage(root: &Path, words: &[String]) -> anyhow::Result<Vec<Stage>> {
     let (mut stages, mut seen) = (Vec::<Stage>::new(), BTreeSet::new());
     let mut pending = VecDeque::from_iter(words.iter().cloned());
     while let Some(name) = pending.pop_front() {
         let is_new = seen.insert(name.clone());
-        let Some(receipt) = Receipt::read(&results_directory(&name))?.filter(|_| is_new) else { continue };
+        let Some(receipt) = Receipt::read(&root.join(results_directory(&name)))?.filter(|_| is_new) else {
+            continue;
+        };
         pending.extend(receipt.after.iter().cloned());
-        stages.push(Stage { name, receipt, later_outputs: Vec::new() });
+        stages.push(Stage { name, receipt });
     }
     stages.sort_by_key(|it| std::cmp::Reverse(it.receipt.submitted_at));
-    let mut outputs = Vec::new();
-    for stage in &mut stages {
-        stage.later_outputs.clone_from(&outputs);
-        outputs.extend(stage.receipt.outputs.iter().cloned());
-    }
     Ok(stages)
+}
+
+/// Returns the directory that contains `results`, and the name of its stage.
+fn locate(results: &Path) -> (&Path, String) {
+    let name = results.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+    (results.parent().unwrap_or(results), name)
+}
+
+/// Returns the results directories in `root`, with their receipts. One that cannot be read is another user's, or is no stage.
+pub(super) fn all(root: &Path) -> anyhow::Result<Vec<(PathBuf, Receipt)>> {
+    let entries = std::fs::read_dir(root.join("."))?.flatten().map(|it| PathBuf::from(it.file_name()));
+    let directories = entries.filter(|it| is_results_directory(it)).map(|it| root.join(it));
+    Ok(directories.filter_map(|it| Receipt::read(&it).ok()?.map(|receipt| (it, receipt))).collect())
+}
+
+/// Returns the results directories of the stages that come after the one in `results`, directly or not.
+pub(super) fn successors(results: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let (root, name) = locate(results);
+    let mut found = Vec::new();
+    for (directory, receipt) in all(root)? {
+        if directory != results && lineage(root, &receipt.after)?.iter().any(|it| it.name == name) {
+            found.push(directory);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns why the outputs of the selected tasks in `results`, or those of a stage before them, are not in place.
+pub(super) fn why_outputs_not_in_place(
+    results: &Path,
+    is_selected: impl Fn(Writer) -> bool,
+) -> anyhow::Result<Option<String>> {
+    let (root, name) = locate(results);
+    let receipt = Receipt::read(results)?.unwrap_or_default();
+    let own = Manifest::why_not_in_place(results, |it| is_selected(it.writer), || successors(results))?;
+    let mut why = receipt.loss().or(own);
+    for stage in lineage(root, &receipt.after)?.iter().filter(|it| it.name != name) {
+        let results = root.join(results_directory(&stage.name));
+        why = why.or(stage.why_not_in_place(&results, || successors(&results))?);
+    }
+    Ok(why)
 }
 
 /// Returns the stages that the words of `--after` stand for. A word may also be a job's ID, or the name of a job from elsewhere.
@@ -77,7 +112,7 @@ pub(super) fn check(queue: &QueueSession, spec: &JobSpec, words: &[String]) -> a
     let name = spec.name.as_str();
     // It may start with its own versions of them, unless it would apply a finished change for a second time.
     let continues = spec.array.is_some() || Journal::read(&results_directory(name))?.succeeded.is_empty();
-    let stages = lineage(&names(queue, words)?)?;
+    let stages = lineage(Path::new(""), &names(queue, words)?)?;
     for stage in stages.iter().filter(|it| it.name != name) {
         let is_known = |input: &&String| *input == name || stages.iter().any(|it| it.name == **input);
         if let Some(input) = stage.receipt.after.iter().find(|it| !is_known(it)) {
@@ -87,9 +122,14 @@ pub(super) fn check(queue: &QueueSession, spec: &JobSpec, words: &[String]) -> a
             )));
         }
         let later = stages.iter().take_while(|it| it.name != stage.name).map(|it| it.name.as_str());
-        let later = later.chain(continues.then_some(name));
-        if let Some(why) = stage.why_stale(&stages)?.or(stage.why_incomplete(later)?) {
+        let later = Vec::from_iter(later.chain(continues.then_some(name)).map(results_directory));
+        if let Some(why) = stage.why_stale(&stages)? {
             bail!(CommandError::Conflict(why));
+        }
+        if let Some(why) = stage.why_not_in_place(&results_directory(&stage.name), || Ok(later))? {
+            bail!(CommandError::Conflict(format!(
+                "{why}. Without --after, a job uses the directory as it is"
+            )));
         }
     }
     Ok(())
@@ -97,11 +137,11 @@ pub(super) fn check(queue: &QueueSession, spec: &JobSpec, words: &[String]) -> a
 
 impl Stage {
     fn why_stale(&self, all: &[Stage]) -> anyhow::Result<Option<String>> {
-        let Stage { name, receipt, .. } = self;
+        let Stage { name, receipt } = self;
         let inputs = all.iter().filter(|it| receipt.after.contains(&it.name));
         for newer in inputs.filter(|it| it.receipt.submitted_at > receipt.submitted_at) {
             // Stages may run in a loop, and then one is always older than its input.
-            if !lineage(&newer.receipt.after)?.iter().any(|it| it.name == *name) {
+            if !lineage(Path::new(""), &newer.receipt.after)?.iter().any(|it| it.name == *name) {
                 return Ok(Some(format!(
                     "the results of `{name}` are older than `{}`, which it depends on; move {name}.results elsewhere, and submit it again",
                     newer.name
@@ -111,35 +151,16 @@ impl Stage {
         Ok(None)
     }
 
-    /// The jobs with the names `later` may have replaced its outputs.
-    fn why_incomplete<'a>(&self, later: impl Iterator<Item = &'a str>) -> anyhow::Result<Option<String>> {
-        let (Stage { name, receipt, .. }, replaced) = (self, Outputs::new(self.later_outputs.clone()));
-        if let Some(why) = &receipt.incomplete {
-            return Ok(Some(format!(
-                "the outputs of `{name}` are not in place: {why}. Submit it again, or omit --after to use the directory as it is"
-            )));
-        }
-        let results = results_directory(name);
-        if let Some(why) = Withheld::read(&results)?.why(|_| true) {
-            return Ok(Some(format!(
-                "the outputs of `{name}` are not in place: {why}. Without --after, a job uses the directory as it is"
-            )));
-        }
-        let delivered = if receipt.is_collected { delivered_files(&results)? } else { Vec::new() };
-        let later = versions(later.map(results_directory))?;
-        Ok(delivered.iter().find_map(|file| {
-            let what = match file.path().symlink_metadata() {
-                Err(_) if !replaced.covers(file.path()) => "is no longer here",
-                Ok(it) if !it.is_dir() && !file.is_in_place_or(later.get(file.path()).map_or(&[], Vec::as_slice)) => {
-                    "has changed, by an edit or by another job"
-                }
-                _ => return None,
-            };
-            Some(format!(
-                "`{}`, an output of `{name}`, {what}. Copy it back from {}, or omit --after to use the directory as it is",
-                file.path().display(),
-                results.display()
-            ))
-        }))
+    /// Checks only the tasks that have been fetched as successes. The outputs of the others are still on the masters.
+    fn why_not_in_place(
+        &self,
+        results: &Path,
+        successors: impl FnOnce() -> anyhow::Result<Vec<PathBuf>>,
+    ) -> anyhow::Result<Option<String>> {
+        let succeeded = Journal::read(results)?.succeeded;
+        // A job that has failed before may have had other outputs.
+        let declared = Outputs::new(self.receipt.outputs.clone());
+        let counts = |it: &Entry| succeeded.contains(it.writer.index) && declared.covers(Path::new(&it.path));
+        Ok(self.receipt.loss().or(Manifest::why_not_in_place(results, counts, successors)?))
     }
 }

@@ -52,8 +52,6 @@ pub(crate) struct Workspace {
     snapshot: Option<Snapshot>,
     /// The current task's declared outputs, with its values in place of the placeholders.
     declared: Vec<String>,
-    /// A symlink among the latest attempt's outputs whose target does not come back.
-    stray_link: Option<PathBuf>,
     /// The files that the current attempt has not written.
     known: Tree,
     /// The files that exist only here, by the array index of their writer, with the number of restarts before its attempt.
@@ -118,7 +116,6 @@ impl Workspace {
             is_restored: false,
             snapshot: None,
             declared: Vec::new(),
-            stray_link: None,
             known: Tree::default(),
             unreturned: BTreeMap::new(),
             touched: BTreeMap::new(),
@@ -210,9 +207,9 @@ impl Workspace {
     }
 
     /// Describes what the user may expect of the latest attempt, and does not get.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warning(&self) -> Option<String> {
         let paths = Vec::from_iter(siblings(&self.root).into_iter().filter(|it| !self.siblings.contains(it)));
-        let outside = paths.first().map(|first| {
+        paths.first().map(|first| {
             let (what, verb) = match paths.len() {
                 1 => (format!("{first:?} was"), "stays"),
                 n => (format!("{n} files or directories, such as {first:?}, were"), "stay"),
@@ -221,11 +218,7 @@ impl Workspace {
             format!(
                 "{what} written outside the job's directory, and {verb} in the sandbox; use `mesos cp JOB:{source} DIR`"
             )
-        });
-        let stray = self.stray_link.as_ref().map(|it| {
-            format!("{it:?} is a symlink to no output and no file, so what it leads to does not come back")
-        });
-        outside.into_iter().chain(stray).collect()
+        })
     }
 
     /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
@@ -255,7 +248,8 @@ impl Workspace {
         let gone = self.gone_outputs();
         let written = self.scan()?;
         let (declared, mut others) = written.clone().split(&self.outputs);
-        self.stray_link = others.paths().find(|it| self.outputs.covers(it)).map(Path::to_owned);
+        let stray =
+            others.paths().find(|it| self.outputs.covers(it)).map(|it| ShipError::StrayLink(it.into()));
         let mut deleted = BTreeSet::new();
         for path in &self.declared {
             // A value may begin with `./`.
@@ -288,7 +282,7 @@ impl Workspace {
             uploaded => uploaded?,
         };
         self.result.sequence += 1;
-        left_out.into_iter().next().map_or(saved, Err)
+        left_out.into_iter().chain(stray).next().map_or(saved, Err)
     }
 }
 

@@ -11,25 +11,26 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail, ensure};
 use mesos_batch_api::{
     IndexSet, Job, JobId, JobRef, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
 };
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
 use mesos_batch_shipping::{
-    EntryKind, Outputs, Remote, ShipError, Writer, Writers, digest, is_credential, is_git_directory,
-    is_results_directory,
+    EntryKind, Outputs, Remote, ShipError, Writer, is_credential, is_git_directory, is_results_directory,
 };
 
 use super::fetch_dependencies;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::deliveries::{Deliveries, Source};
-use crate::commands::submit::results::{Receipt, local_directory};
+use crate::commands::submit::manifest::{Entry, MANIFEST, Version};
+use crate::commands::submit::results::{ChangeTime, LOST, Receipt, describe_loss, local_directory};
 use crate::commands::submit::shipping::{
-    LOST, Marker, OnDemand, Upload, ancestors, discard, progress, repair_shipments,
+    Marker, OnDemand, Upload, ancestors, discard, progress, repair_shipments,
 };
-use crate::commands::submit::withheld::{Reason, Withheld, WithheldOutput};
+use crate::commands::submit::stages::why_outputs_not_in_place;
+use crate::error::CommandError;
 use crate::output::counted;
 
 /// A listing costs the masters time for each record, so a follower lists a large shipment less often.
@@ -41,19 +42,22 @@ const SAVE_ATTEMPTS: usize = 3;
 /// Maximum number of task IDs in a warning.
 const SANDBOXES_SHOWN_MAX: usize = 20;
 
-/// Tasks have succeeded, but their files are not all where they should be.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Incomplete {
-    #[error(
-        "job {job} replaces its saves faster than they can be downloaded, so only a part is here; repeat this, or use `mesos wait {job}`"
-    )]
-    Replaced { job: JobId },
-    #[error("job {job}, task {tasks}: {LOST}. The same `mesos submit` runs it again")]
-    Lost { job: JobId, tasks: IndexSet },
-    #[error("{cause}. Each version is in {}", results.display())]
-    Overwritten { cause: ShipError, results: PathBuf },
-    #[error("{0}")]
-    Withheld(String),
+/// An output in an archive.
+struct FetchedOutput {
+    path: PathBuf,
+    /// Its copy in the results directory. `None` for a deletion.
+    copy: Option<PathBuf>,
+    placement: Placement,
+}
+
+/// What a fetch does with the local file at the path of an output.
+#[derive(Clone, Copy, PartialEq)]
+enum Placement {
+    Replace,
+    /// It has changed since the submission.
+    Keep,
+    /// See [`Version::Protected`].
+    Protect,
 }
 
 /// The unfetched archives of one task on one node.
@@ -87,19 +91,16 @@ struct Destination {
     dirty: BTreeSet<PathBuf>,
     /// The number of fetched files, apart from stdout and stderr.
     n_files: usize,
-    writers: Writers,
-    collision: Option<ShipError>,
-    withheld: Withheld,
     deliveries: Deliveries,
 }
 
 impl Destination {
     /// Returns the directory for an archive's files, its stdout and its stderr. Only the first node has the streams.
-    fn paths(&self, ArchiveName { index, node, .. }: &ArchiveName) -> Vec<PathBuf> {
-        let names = match node {
-            0 => vec![index.to_string(), format!("{index}.out"), format!("{index}.err")],
-            _ => vec![format!("{index}.node-{node}")],
-        };
+    fn paths(&self, archive: &ArchiveName) -> Vec<PathBuf> {
+        let mut names = vec![Writer::of(self.job, archive).directory()];
+        if archive.node == 0 {
+            names.extend(["out", "err"].map(|it| format!("{}.{it}", archive.index)));
+        }
         names.iter().map(|it| self.results.join(it)).collect()
     }
 
@@ -131,8 +132,7 @@ impl Destination {
         let named = |path: &Path| {
             if is_superseded { Output::of_attempt(path, archive.restarts + 1) } else { path.to_owned() }
         };
-        let (writer, mut delivered, mut kept) = (Writer::of(self.job, archive), Vec::new(), Vec::new());
-        let (mut backed_up, mut protected) = (Ok(()), None);
+        let (writer, mut outputs, mut backed_up) = (Writer::of(self.job, archive), Vec::new(), Ok(()));
         let place = |original: &Path, kind: EntryKind| {
             let (path, is_file) = (&*hidden_from_git(original, kind), kind == EntryKind::File);
             if path != original && path.parent() == original.parent() && kind != EntryKind::Deletion {
@@ -146,28 +146,14 @@ impl Destination {
                 targets.push(named(path));
             } else {
                 targets.push(named(&paths[0]).join(path));
-                let is_output = archive.kind == ArchiveKind::Save && self.outputs.covers(original);
-                if is_output && (path != original || self.is_protected(path)) {
-                    protected.get_or_insert_with(|| {
-                        WithheldOutput::new(writer, original, &targets[0], Reason::Protected)
-                    });
-                } else if is_output {
-                    let source = self.deliveries.source(path);
-                    // An earlier command may have fetched the version of another task.
-                    if let Source::Fetch(other) = source
-                        && other.job == self.job
-                    {
-                        self.writers.add(root.join(path), EntryKind::File, other, &[]);
-                    }
-                    if source == Source::Other {
-                        kept.push((path.to_owned(), kind, targets[0].clone()));
-                    } else if source == Source::Submission
-                        && let Err(error) = self.deliveries.back_up(self.job, path, &self.results)
-                    {
-                        backed_up = Err(error);
-                    } else if self.writers.add(root.join(path), kind, writer, &[]) {
-                        targets.push(path.to_owned());
-                        delivered.push(path.to_owned());
+                if archive.kind == ArchiveKind::Save && self.outputs.covers(original) {
+                    match self.placement(writer, original, kind) {
+                        Ok(placement) => {
+                            let copy = (kind != EntryKind::Deletion).then(|| targets[0].clone());
+                            outputs.push(FetchedOutput { path: original.to_owned(), copy, placement });
+                            targets.extend((placement == Placement::Replace).then(|| path.to_owned()));
+                        }
+                        Err(error) => backed_up = Err(error),
                     }
                 }
                 self.n_files += usize::from(is_file);
@@ -177,28 +163,57 @@ impl Destination {
         };
         let downloaded =
             remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place);
-        if downloaded.is_ok() {
-            let mut withheld = Vec::from_iter(protected);
-            for (path, kind, fetched) in kept {
-                let version = digest(&root.join(&fetched)).filter(|_| kind != EntryKind::Deletion);
-                if digest(&root.join(&path)) == version {
-                    // An interrupted fetch has put it there, or an edit has made it the same.
-                    delivered.push(path);
-                } else {
-                    withheld.push(WithheldOutput::new(writer, &path, &fetched, Reason::Edited(version)));
-                }
-            }
-            if archive.kind == ArchiveKind::Save {
-                self.withheld.set(writer, withheld);
-            }
-        }
-        downloaded.and(self.deliveries.add(writer, &delivered, &self.results)).and(backed_up)?;
-        self.collision = self.writers.check(&root).err().or(self.collision.take());
-        Ok(())
+        let recorded = self.record(writer, outputs, downloaded.is_ok());
+        downloaded.and(recorded).and(backed_up)
     }
 
-    fn is_protected(&self, path: &Path) -> bool {
-        path.ancestors().map(|it| self.root.join(it)).any(|it| is_git_directory(&it) || is_credential(&it))
+    /// Backs up a file from before the job that is about to be replaced.
+    fn placement(&self, writer: Writer, path: &Path, kind: EntryKind) -> Result<Placement, ShipError> {
+        let is_private = |it: &Path| is_git_directory(it) || is_credential(it);
+        if hidden_from_git(path, kind) != path || path.ancestors().any(|it| is_private(&self.root.join(it))) {
+            return Ok(Placement::Protect);
+        }
+        match self.deliveries.source(path) {
+            Source::Submission => self.deliveries.back_up(self.job, path, &self.results)?,
+            Source::Other => return Ok(Placement::Keep),
+            // A task deletes nothing that another task or node has written.
+            Source::Fetch(other)
+                if kind == EntryKind::Deletion && other.job == self.job && other != writer =>
+            {
+                return Ok(Placement::Keep);
+            }
+            Source::Fetch(_) => {}
+        }
+        Ok(Placement::Replace)
+    }
+
+    /// Adds outputs to the manifest. Of a download that is not complete, and will be repeated, adds only those that are in place.
+    fn record(
+        &mut self,
+        writer: Writer,
+        outputs: Vec<FetchedOutput>,
+        is_complete: bool,
+    ) -> Result<(), ShipError> {
+        let mut entries = Vec::new();
+        for FetchedOutput { path, copy, placement } in outputs {
+            let version = match copy {
+                None => Version::NoFile,
+                Some(_) if placement == Placement::Protect => Version::Protected,
+                Some(copy) => Version::of(&self.root.join(copy)),
+            };
+            let local = self.root.join(&path);
+            // An interrupted fetch may have put a kept file there.
+            let is_placed = is_complete && placement == Placement::Replace || Version::of(&local) == version;
+            if is_placed || is_complete {
+                let placed_at = ChangeTime::of_file(&local).filter(|_| is_placed);
+                entries.push(Entry { writer, path: path.to_string_lossy().into_owned(), version, placed_at });
+            }
+        }
+        if entries.is_empty() {
+            return Ok(());
+        }
+        self.dirty.insert(self.results.join(MANIFEST));
+        self.deliveries.add(entries, &self.results)
     }
 
     fn sync(&mut self) -> anyhow::Result<()> {
@@ -208,7 +223,7 @@ impl Destination {
                 .and_then(|it| it.sync_all())
                 .with_context(|| format!("cannot fsync {}", path.display()))?;
         }
-        self.withheld.write()
+        Ok(())
     }
 }
 
@@ -275,9 +290,6 @@ impl<'a> Fetcher<'a> {
                 outputs: Outputs::new(receipt.outputs),
                 dirty: BTreeSet::new(),
                 n_files: 0,
-                writers: Writers::default(),
-                collision: None,
-                withheld: Withheld::read(&results)?,
                 deliveries,
             },
             marker,
@@ -333,13 +345,6 @@ impl<'a> Fetcher<'a> {
         Ok(())
     }
 
-    fn take_failure(&mut self) -> Option<Incomplete> {
-        let lost =
-            (!self.lost.is_empty()).then(|| Incomplete::Lost { job: self.job.id, tasks: self.lost.clone() });
-        let results = self.to.results.clone();
-        lost.or(self.to.collision.take().map(|cause| Incomplete::Overwritten { cause, results }))
-    }
-
     /// Fetches all that the job has so far, and returns the number of files. Fails if a successful task's files are lost.
     pub(super) fn fetch_all(&mut self) -> anyhow::Result<usize> {
         for _ in 0..SAVE_ATTEMPTS {
@@ -355,20 +360,25 @@ impl<'a> Fetcher<'a> {
             self.update(&progress)?;
             watch.cursor = progress.cursor;
             if progress.is_done || progress.results.is_empty() {
-                let missed = self.has_missed.then_some(Incomplete::Replaced { job: self.job.id });
-                let withheld = self.to.withheld.why(|it| it.job == self.job.id).map(Incomplete::Withheld);
-                return self
-                    .take_failure()
-                    .or(withheld)
-                    .or(missed)
-                    .map_or(Ok(self.to.n_files), |it| Err(it.into()));
+                break;
             }
         }
+        let id = self.job.id;
+        ensure!(self.lost.is_empty(), describe_loss(id, &self.lost));
+        let results = self.to.root.join(&self.to.results);
+        if let Some(why) = why_outputs_not_in_place(&results, |it| it.job == id)? {
+            bail!(CommandError::OutputIncomplete(why));
+        }
+        ensure!(
+            !self.has_missed,
+            "job {id} replaces its saves faster than they can be downloaded, so only a part is here; repeat this, or use `mesos wait {id}`"
+        );
+        Ok(self.to.n_files)
     }
 
     /// Discards the shipment of a job that has succeeded. Any other job may be retried.
-    pub(super) fn finish(mut self, view: &JobView) -> anyhow::Result<Option<Incomplete>> {
-        let (marker, failure) = (self.marker_path(), self.take_failure());
+    pub(super) fn finish(self, view: &JobView) -> anyhow::Result<()> {
+        let marker = self.marker_path();
         if self.to.n_files > 0 && self.job.spec.array.is_none() {
             let results = self.to.root.join(&self.to.results);
             let results = results.strip_prefix(std::env::current_dir()?).unwrap_or(&results);
@@ -379,13 +389,13 @@ impl<'a> Fetcher<'a> {
             );
         }
         if overall_state(view) != State::Completed || !self.lost.is_empty() {
-            return Marker { is_collected: true, ..self.marker }.write(&marker).map(|()| failure);
+            return Marker { is_collected: true, ..self.marker }.write(&marker);
         }
         // The job itself has returned nothing.
         if self.awaits_dependencies {
             fetch_dependencies(self.queue, self.job)?;
         }
-        discard(self.queue, self.shipment.id, &marker).map(|()| failure)
+        discard(self.queue, self.shipment.id, &marker)
     }
 
     fn marker_path(&self) -> PathBuf {

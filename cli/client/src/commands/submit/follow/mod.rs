@@ -6,22 +6,22 @@ mod cp;
 mod fetcher;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use mesos_batch_api::{IndexSet, Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
-use mesos_batch_shipping::{Outputs, is_results_directory};
+use mesos_batch_shipping::{Outputs, Writer};
 use mesos_driver::run::ProgressObserver;
 
 pub(crate) use self::cp::fetch;
 use self::fetcher::Fetcher;
 use super::output::LiveOutput;
-use super::results::{Journal, Receipt, Results, local_directory, results_directory};
+use super::results::{Journal, Results, local_directory, results_directory};
 use super::shipping::{
     mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
 };
-use super::withheld::Withheld;
+use super::stages::{self, why_outputs_not_in_place};
 use super::{array_tasks, interrupt, job_of};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
@@ -73,8 +73,7 @@ fn lock_results(job: &Job) -> anyhow::Result<Option<Results>> {
 fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
     for view in unfetched_ancestors(queue, job)? {
         let mut results = lock_results(&view.job)?;
-        let mut follower = Follower::new(queue, &view.job, results.as_mut());
-        let fetched = follower.collect().and_then(|view| follower.outcome(&view));
+        let fetched = Follower::new(queue, &view.job, results.as_mut()).collect();
         fetched.with_context(|| format!("cannot fetch the files of its dependency, job {}", view.job.id))?;
     }
     Ok(())
@@ -83,9 +82,8 @@ fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
 /// Fetches the jobs from this directory that are stopping or have ended unnoticed, and have one of these outputs, oldest first. A new job then starts
 /// with their versions.
 pub(super) fn fetch_predecessors(queue: &QueueSession, name: &str, outputs: &[String]) -> anyhow::Result<()> {
-    let entries = std::fs::read_dir(".")?.flatten().map(|it| PathBuf::from(it.file_name()));
-    let others = entries.filter(|it| is_results_directory(it) && *it != results_directory(name));
-    let mut receipts = Vec::from_iter(others.filter_map(|it| Receipt::read(&it).ok()?));
+    let others = stages::all(Path::new(""))?.into_iter().filter(|(it, _)| *it != results_directory(name));
+    let mut receipts = Vec::from_iter(others.map(|(_, receipt)| receipt));
     let outputs = Outputs::new(outputs.to_vec());
     receipts.retain(|it| !it.is_collected && Outputs::new(it.outputs.clone()).overlaps(&outputs));
     receipts.sort_by_key(|it| it.id);
@@ -109,22 +107,13 @@ pub(super) struct Follower<'a> {
     failures: BTreeMap<u32, String>,
     /// The latest end of a task, in Unix milliseconds.
     ended_ms: u64,
-    incomplete: Option<String>,
 }
 
 impl<'a> Follower<'a> {
     pub(super) fn new(queue: &QueueSession, job: &'a Job, results: Option<&'a mut Results>) -> Follower<'a> {
         // The job is durable, so no outage is a reason to give up.
         let queue = queue.with_timeout(Duration::MAX);
-        Follower {
-            queue,
-            job,
-            results,
-            output: None,
-            failures: BTreeMap::new(),
-            ended_ms: 0,
-            incomplete: None,
-        }
+        Follower { queue, job, results, output: None, failures: BTreeMap::new(), ended_ms: 0 }
     }
 
     /// Follows the job in the foreground: prints a single job's output, and cancels on Ctrl-C. Returns the exit code.
@@ -147,12 +136,16 @@ impl<'a> Follower<'a> {
         self.outcome(&view)
     }
 
-    /// Returns the exit code for the job's state. Fails if the files of a success are not here.
+    /// Returns the exit code for the job's state. Fails if its outputs, or those of the tasks that it did not have to repeat, are not in place.
     fn outcome(&self, view: &JobView) -> anyhow::Result<u8> {
-        match &self.incomplete {
-            Some(why) => Err(CommandError::OutputIncomplete(why.clone()).into()),
-            None => Ok(exit_code(view)),
+        if let Some(Results { directory, journal, .. }) = self.results.as_deref() {
+            let earlier = journal.succeeded.intersection(&journal.indices().unwrap_or_default());
+            let is_selected = |it: Writer| it.job == self.job.id || earlier.contains(it.index);
+            if let Some(why) = why_outputs_not_in_place(directory, is_selected)? {
+                bail!(CommandError::OutputIncomplete(why));
+            }
         }
+        Ok(exit_code(view))
     }
 
     /// Returns once the job has ended and its results are recorded.
@@ -187,7 +180,7 @@ impl<'a> Follower<'a> {
                 unseen.remove_all(fetcher.lost());
             }
             record_expired(results, &unseen)?;
-            results.close()?;
+            results.close(fetcher.as_ref().map(|it| it.lost().clone()).unwrap_or_default())?;
         } else {
             mention_unfetched(&queue, self.job);
         }
@@ -201,19 +194,7 @@ impl<'a> Follower<'a> {
             );
         }
         mention_foreign(self.job);
-        self.incomplete = fetcher.map(|it| it.finish(&view)).transpose()?.flatten().map(|it| it.to_string());
-        if let Some(Results { directory, .. }) =
-            self.results.as_deref().filter(|_| overall_state(&view) == State::Completed)
-            && let Some(receipt) = Receipt::read(directory)?
-        {
-            match self.incomplete.clone() {
-                None => self.incomplete = receipt.incomplete,
-                incomplete => Receipt { incomplete, ..receipt }.write(directory)?,
-            }
-        }
-        if let (Some(results), None) = (&self.results, &self.incomplete) {
-            self.incomplete = Withheld::read(&results.directory)?.why(|it| it.job == self.job.id);
-        }
+        fetcher.map(|it| it.finish(&view)).transpose()?;
         Ok(view)
     }
 

@@ -84,7 +84,7 @@ impl Inherited {
             inherited.outputs.extend(shipment.outputs.iter().cloned());
         }
         // A job whose results are all here is no dependency in `spec`, and the queue may have forgotten it.
-        for Stage { name, receipt, .. } in stages::lineage(names)? {
+        for Stage { name, receipt } in stages::lineage(root, names)? {
             inherited.outputs.extend(receipt.outputs);
             if let Some(id) = receipt.id.filter(|id| !lineages.contains_key(id)) {
                 fetched.load(id, &results_directory(&name))?;

@@ -10,11 +10,8 @@ use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 
 use super::Marker;
 use crate::commands::jobs::session::QueueSession;
-use crate::commands::submit::results::{Receipt, Results};
+use crate::commands::submit::results::{LOST, Receipt, Results};
 use crate::error::CommandError;
-
-pub(crate) const LOST: &str =
-    "the masters no longer have its files: they were released, have expired, or were lost in a restore";
 
 pub(super) fn has_stored_files(queue: &QueueSession, shipment: &Shipment) -> Result<bool, ShipError> {
     let records = Remote::new(queue, shipment.id).records()?;

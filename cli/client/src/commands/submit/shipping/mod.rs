@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::dependencies::{ancestors, unfetched_ancestors};
 pub(crate) use self::files::check_retry;
 pub(super) use self::files::{
-    LOST, discard, discard_unused, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched,
+    discard, discard_unused, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched,
     recreate_results, runs_in_copy,
 };
 pub(super) use self::upload::{OnDemand, Upload, list_input, prepare};

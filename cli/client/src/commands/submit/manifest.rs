@@ -1,0 +1,194 @@
+//! `NAME.results/.manifest`: the version in which each task has left each of its outputs.
+//!
+//! A fetch appends a line for each output, whether or not it could copy the file into place. No verdict is stored. Each command that
+//! counts on outputs compares the manifest with the directory as it is then, so an edit, a deletion, a conflict and a collision are
+//! all the same failure, and copying the file back ends it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+
+use mesos_batch_shipping::{ShipError, Writer, digest};
+use serde::{Deserialize, Serialize};
+
+use super::results::{ChangeTime, open_if_present};
+
+pub(super) const MANIFEST: &str = ".manifest";
+
+/// What is at a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Version {
+    /// A file or a symlink with this SHA-256 hash.
+    File([u8; 32]),
+    /// Nothing, or a directory.
+    NoFile,
+    /// Credentials or a part of a Git repository, which are never in place, because no later job would get them.
+    Protected,
+}
+
+impl Version {
+    pub(super) fn of(path: &Path) -> Version {
+        digest(path).map_or(Version::NoFile, Version::File)
+    }
+}
+
+/// A line of the manifest.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) writer: Writer,
+    /// Relative to the submitter's directory.
+    pub(super) path: String,
+    pub(super) version: Version,
+    /// The ctime of the file, if the fetch has left this version in place.
+    pub(super) placed_at: Option<ChangeTime>,
+}
+
+#[derive(Default)]
+pub(super) struct Manifest {
+    /// The oldest first.
+    pub(super) entries: Vec<Entry>,
+}
+
+impl Manifest {
+    /// Skips a partial line, which a crash leaves.
+    pub(super) fn read(results: &Path) -> anyhow::Result<Manifest> {
+        let Some(file) = open_if_present(&results.join(MANIFEST))? else { return Ok(Manifest::default()) };
+        let lines = BufReader::new(file).split(b'\n').collect::<io::Result<Vec<_>>>()?;
+        Ok(Manifest { entries: lines.iter().filter_map(|it| serde_json::from_slice(it).ok()).collect() })
+    }
+
+    /// The caller fsyncs the file.
+    pub(super) fn append(results: &Path, entries: &[Entry]) -> io::Result<()> {
+        let mut text = Vec::new();
+        for entry in entries {
+            text.push(b'\n');
+            serde_json::to_writer(&mut text, entry)?;
+        }
+        File::options().append(true).create(true).open(results.join(MANIFEST))?.write_all(&text)
+    }
+
+    /// Returns the last word of each task's latest job on each path. A deletion does not count against the file of another task or node.
+    fn current(&self) -> Vec<&Entry> {
+        let jobs = BTreeMap::from_iter(self.entries.iter().map(|it| (it.writer.index, it.writer.job)));
+        let (mut seen, mut latest) = (BTreeSet::new(), Vec::new());
+        for entry in self.entries.iter().rev() {
+            let Writer { job, index, node } = entry.writer;
+            if jobs[&index] == job && seen.insert((&entry.path, index, node)) {
+                latest.push(entry);
+            }
+        }
+        let files = latest.iter().filter(|it| it.version != Version::NoFile);
+        let written = BTreeSet::from_iter(files.map(|it| &it.path));
+        latest.retain(|it| it.version != Version::NoFile || !written.contains(&it.path));
+        // Of the nodes of one task, the one that was fetched last counts.
+        let by_task = latest.into_iter().rev().map(|it| ((it.writer.index, &it.path), it));
+        BTreeMap::from_iter(by_task).into_values().collect()
+    }
+
+    /// Returns why the first of the selected outputs is not in place. An output is in place if the directory has the task's version,
+    /// or one that a job in the results directories of `successors` has made from it.
+    pub(super) fn why_not_in_place(
+        results: &Path,
+        is_selected: impl Fn(&Entry) -> bool,
+        successors: impl FnOnce() -> anyhow::Result<Vec<PathBuf>>,
+    ) -> anyhow::Result<Option<String>> {
+        let (root, manifest) = (results.parent().unwrap_or(results), Manifest::read(results)?);
+        let current = manifest.current();
+        let mut changed = Vec::new();
+        for output in current.iter().filter(|it| is_selected(it)) {
+            let path = root.join(&output.path);
+            // The ctime saves reading the file.
+            if output.placed_at.is_none() || output.placed_at != ChangeTime::of_file(&path) {
+                changed
+                    .extend(Some((*output, Version::of(&path))).filter(|(it, found)| it.version != *found));
+            }
+        }
+        if changed.is_empty() {
+            return Ok(None);
+        }
+        let mut later = BTreeSet::new();
+        for results in successors()? {
+            later.extend(Manifest::read(&results)?.entries.into_iter().map(|it| (it.path, it.version)));
+        }
+        changed.retain(|(it, found)| {
+            it.version == Version::Protected || !later.contains(&(it.path.clone(), *found))
+        });
+        Ok(changed.first().map(|&(output, found)| {
+            let is_of_sibling = current.iter().any(|it| it.path == output.path && it.version == found);
+            describe(output, found, is_of_sibling, results)
+        }))
+    }
+}
+
+fn describe(output: &Entry, found: Version, is_of_sibling: bool, results: &Path) -> String {
+    let (path, name) = (&output.path, results.file_stem().unwrap_or_default().to_string_lossy());
+    let copy = results.join(output.writer.directory());
+    let (results, copy) = (results.display(), copy.display());
+    let what = match (output.version, found) {
+        (Version::Protected, _) => format!(
+            "is only in {copy}, because no job may write credentials, a `.git` or a `HEAD` here. To pass it on, let the job rename \
+             it, or pack it with tar"
+        ),
+        (Version::NoFile, _) => {
+            "is here, although the job has deleted it; an edit or another job has written it".to_owned()
+        }
+        (_, Version::NoFile) => format!("is no longer here. Copy it back from {copy}"),
+        _ if is_of_sibling => {
+            return format!("{}. Each version is in {results}", ShipError::TaskCollision(path.into()));
+        }
+        _ => format!("has changed here, by an edit or by another job. The job's version is in {copy}"),
+    };
+    format!("`{path}`, an output of `{name}`, {what}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// Takes the job, the task and the contents of each entry for the path `f`, and those of the file.
+    fn verdict(own: &[(u64, u32, Option<&str>)], later: Option<Option<&str>>, file: Option<&str>) -> String {
+        let root = tempfile::tempdir().unwrap();
+        let put = |text: Option<&str>| {
+            let path = root.path().join("f");
+            text.map_or_else(|| fs::remove_file(&path).unwrap_or(()), |it| fs::write(&path, it).unwrap());
+            Version::of(&path)
+        };
+        let entry = |&(job, index, text): &(u64, u32, Option<&str>)| Entry {
+            writer: Writer { job, index, node: 0 },
+            path: "f".to_owned(),
+            version: put(text),
+            placed_at: None,
+        };
+        let [a, b] = ["a.results", "b.results"].map(|it| root.path().join(it));
+        for (results, lines) in [(&a, own.to_vec()), (&b, Vec::from_iter(later.map(|it| (9, 1, it))))] {
+            fs::create_dir(results).unwrap();
+            Manifest::append(results, &Vec::from_iter(lines.iter().map(entry))).unwrap();
+        }
+        put(file);
+        Manifest::why_not_in_place(&a, |_| true, || Ok(vec![b])).unwrap().unwrap_or("in place".to_owned())
+    }
+
+    #[test]
+    fn an_output_is_in_place_in_its_own_version_or_in_that_of_a_successor() {
+        let (x, y) = (Some("x"), Some("y"));
+        for (own, later, file, expected) in [
+            (&[(1, 1, x)][..], None, x, "in place"),
+            (&[(1, 1, x)], None, y, "has changed"),
+            (&[(1, 1, x)], None, None, "no longer here"),
+            (&[(1, 1, x)], Some(y), y, "in place"),
+            (&[(1, 1, x)], Some(None), None, "in place"),
+            (&[(1, 1, None)], None, x, "has deleted it"),
+            (&[(1, 1, x), (1, 1, y)], None, y, "in place"),
+            (&[(1, 1, x), (2, 1, y)], None, x, "has changed"),
+            (&[(1, 1, x), (2, 2, y)], None, y, "different versions"),
+            (&[(1, 1, None), (1, 2, x)], None, x, "in place"),
+            (&[(1, 1, x), (2, 2, None)], None, None, "no longer here"),
+        ] {
+            let verdict = verdict(own, later, file);
+            assert!(verdict.contains(expected), "{own:?} {later:?} {file:?}: {verdict}");
+        }
+    }
+}
