@@ -1,11 +1,12 @@
 //! The messages that replicate the service table. They are JSON, so that a later release can add fields.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use libprocess::{Ask, DecodeError, EncodeError, Message};
 use serde::{Deserialize, Serialize};
 
-use crate::{AgentFeatures, Revision, RouteFailure, TableUpdate};
+use crate::{AgentFeatures, Protocol, Revision, RouteFailure, TableUpdate};
 
 /// The master's reply to a scheduler's [`TableUpdate`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -18,6 +19,8 @@ pub struct TableStatus {
     pub failures: BTreeMap<String, String>,
     /// Set unless the ingress is known to have the `confirmed` revision, or there is no ingress.
     pub stale_ingress: Option<StaleIngress>,
+    /// The ports that services have closed, and that may still answer.
+    pub stranded: Vec<StrandedPort>,
     /// Set if the master ignores the scheduler's table.
     pub refusal: Option<Refusal>,
 }
@@ -30,6 +33,22 @@ pub enum StaleIngress {
     Agent(String),
     #[error("the ingress has no instance on a reachable agent")]
     NoInstance,
+}
+
+/// A port that its service has closed, while an instance with that port was on a machine that has not confirmed it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error(
+    "port {port}/{protocol} of {service} may still answer on {machine}, whose agent does not respond. It closes when that agent returns"
+)]
+pub struct StrandedPort {
+    /// The service's ID.
+    pub service: String,
+    /// See [`PublishedPort::port`](crate::PublishedPort::port).
+    pub port: u16,
+    /// Its protocol.
+    pub protocol: Protocol,
+    /// The machine's address.
+    pub machine: IpAddr,
 }
 
 /// Why a master ignores a scheduler's table.

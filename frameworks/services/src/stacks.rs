@@ -253,8 +253,8 @@ pub enum Outcome {
     Superseded,
     /// It is stored, but nothing is deployed until the restore of a backup is accepted.
     AwaitingRestore,
-    /// It is applied, but the ingress may still have the stack's earlier routes, for this reason.
-    StaleIngress(String),
+    /// It is applied, but an earlier HTTP route or published port of the stack may still answer, for this reason.
+    StaleRoutes(String),
 }
 
 /// An entry of a stack's history.

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_discovery as table;
-use mesos_discovery::{Protocol, PublishedPort, Revision, StackMember, TableStatus, Target, VersionedTable};
+use mesos_discovery::{
+    Protocol, PublishedPort, Revision, StackMember, StrandedPort, TableStatus, Target, VersionedTable,
+};
 
 use crate::core::{Instance, ManagedService, Services, Stack, assigned_ports};
 use crate::responses::ServiceAddresses;
@@ -19,6 +21,8 @@ pub(crate) struct Publication {
     routed: BTreeMap<PathId, Option<Revision>>,
     /// The services whose HTTP routes the ingress may lack, each with the revision that has added, changed or removed them.
     route_changes: BTreeMap<PathId, Option<Revision>>,
+    /// The services that have closed a port, each with that revision, until it is confirmed.
+    port_closures: BTreeMap<PathId, Option<Revision>>,
     /// Whether any service has been routed since the scheduler started.
     pub(crate) has_routed: bool,
     /// A change may move a port between services. The old service keeps it until its last instance has stopped.
@@ -28,12 +32,13 @@ pub(crate) struct Publication {
     withdrawals: BTreeMap<String, Option<Revision>>,
 }
 
-/// Whether a change of HTTP routes has reached the ingress.
+/// Whether a change of HTTP routes has reached the ingress, and the closing of a port has reached the agents.
 #[derive(Debug, PartialEq)]
 pub(crate) enum RouteState {
     Applied,
     Pending,
-    Stale(table::StaleIngress),
+    /// The text says why not.
+    Stale(String),
 }
 
 impl Publication {
@@ -41,7 +46,8 @@ impl Publication {
     pub(crate) fn begin(&mut self, epoch: u64) {
         self.versioned.begin_epoch(epoch);
         let revision = self.versioned.revision();
-        self.routed.values_mut().chain(self.route_changes.values_mut()).for_each(|it| *it = revision);
+        let changes = self.route_changes.values_mut().chain(self.port_closures.values_mut());
+        self.routed.values_mut().chain(changes).for_each(|it| *it = revision);
     }
 
     /// Rebuilds the entries of the `changed` services, and returns the IDs of the entries that differ.
@@ -65,17 +71,22 @@ impl Publication {
             self.port_owners.remove(&(port.port, port.protocol));
         }
         let old_routes = old.and_then(|it| it.routes.clone());
+        let old_ports = old.map(|it| it.published.clone()).unwrap_or_default();
         let mut ports = managed.map(ManagedService::live_ports).unwrap_or_default();
         ports.retain(|it| {
             let is_own = *self.port_owners.entry((it.port, it.protocol)).or_insert_with(|| id.clone()) == *id;
             self.waiting_for_ports.extend((!is_own).then(|| id.clone()));
             is_own
         });
+        let closes_port = old_ports.iter().any(|it| !ports.contains(it));
         let entry = managed
             .map(|it| table::Service { images: services.pinned_digests(id), ..service_entry(id, it, ports) });
         let has_changed = self.versioned.set_service(id.as_str(), entry.as_ref());
         if entry.as_ref().and_then(|it| it.routes.as_ref()) != old_routes.as_ref() {
             self.route_changes.insert(id.clone(), self.versioned.revision());
+        }
+        if closes_port {
+            self.port_closures.insert(id.clone(), self.versioned.revision());
         }
         let (is_routed, revision) = (entry.is_some_and(|it| it.is_routed()), self.versioned.revision());
         self.has_routed |= is_routed;
@@ -95,6 +106,9 @@ impl Publication {
     /// Records the master's reply.
     pub(crate) fn set_status(&mut self, status: TableStatus) {
         self.status = status;
+        let mut closures = std::mem::take(&mut self.port_closures);
+        closures.retain(|_, revision| !self.is_settled(*revision));
+        self.port_closures = closures;
         if self.status.stale_ingress.is_none() {
             let mut changes = std::mem::take(&mut self.route_changes);
             changes.retain(|_, revision| !self.is_settled(*revision));
@@ -102,16 +116,20 @@ impl Publication {
         }
     }
 
-    /// Returns whether the ingress has the HTTP routes of `stack`, and none that the stack has removed.
-    pub(crate) fn routes_of(&self, stack: &PathId) -> RouteState {
-        let mut changes =
-            self.route_changes.iter().filter(|(id, _)| *id == stack || id.parent() == *stack).peekable();
-        match &self.status.stale_ingress {
-            _ if changes.peek().is_none() => RouteState::Applied,
-            _ if changes.any(|(_, revision)| !self.is_settled(*revision)) => RouteState::Pending,
-            Some(why) => RouteState::Stale(why.clone()),
-            None => RouteState::Applied,
+    /// Returns whether the ingress has the HTTP routes of `stack`, and whether no route or port that the stack has removed still
+    /// answers. Only the ports that `is_meant` count, so that a dead machine fails one change and not all later ones.
+    pub(crate) fn routes_of(&self, stack: &PathId, is_meant: impl Fn(&StrandedPort) -> bool) -> RouteState {
+        let is_member = |id: &PathId| id == stack || id.parent() == *stack;
+        let routes = || self.route_changes.iter().filter(|(id, _)| is_member(id));
+        let ports = self.port_closures.iter().filter(|(id, _)| is_member(id));
+        if routes().chain(ports).any(|(_, revision)| !self.is_settled(*revision)) {
+            return RouteState::Pending;
         }
+        let ingress = self.status.stale_ingress.as_ref().filter(|_| routes().next().is_some());
+        let is_own = |it: &StrandedPort| PathId::try_from(it.service.clone()).is_ok_and(|id| is_member(&id));
+        let port = self.status.stranded.iter().find(|it| is_own(it) && is_meant(it));
+        let why = ingress.map(ToString::to_string).or(port.map(ToString::to_string));
+        why.map_or(RouteState::Applied, RouteState::Stale)
     }
 
     /// Returns the withdrawn instances to which no agent routes any more.

@@ -31,7 +31,7 @@ pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatu
                 status.services.iter().filter(|(id, _)| down.contains(*id)).map(|(id, it)| why_down(id, it));
             bail!("revision {revision} of {id} is applied, but:\n{}", lines.collect::<Vec<_>>().join("\n"));
         }
-        Some(Outcome::StaleIngress(why)) => {
+        Some(Outcome::StaleRoutes(why)) => {
             bail!("revision {revision} of {id} is applied, but {why}")
         }
         Some(Outcome::AwaitingRestore) => {

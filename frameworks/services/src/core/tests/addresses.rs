@@ -92,20 +92,24 @@ fn a_removed_route_counts_until_the_ingress_has_the_change() {
     let confirm = |publication: &mut Publication, stale_ingress| {
         let confirmed = publication.versioned.revision();
         publication.set_status(TableStatus { confirmed, stale_ingress, ..TableStatus::default() });
-        publication.routes_of(&id("/shop"))
+        publication.routes_of(&id("/shop"), |_| true)
     };
     assert_eq!(confirm(&mut publication, None), RouteState::Applied);
     world.update(json!([member("/shop/web", "one", 80)])).unwrap();
     world.settle();
     publication.update(&world.services, &[id("/shop/web")].into());
-    assert_eq!(publication.routes_of(&id("/shop")), RouteState::Pending);
+    assert_eq!(publication.routes_of(&id("/shop"), |_| true), RouteState::Pending);
     assert_eq!(
         confirm(&mut publication, Some(StaleIngress::NoInstance)),
-        RouteState::Stale(StaleIngress::NoInstance)
+        RouteState::Stale(StaleIngress::NoInstance.to_string())
     );
-    assert_eq!(publication.routes_of(&id("/blog")), RouteState::Applied);
+    assert_eq!(publication.routes_of(&id("/blog"), |_| true), RouteState::Applied);
     assert_eq!(confirm(&mut publication, None), RouteState::Applied);
-    assert_eq!(self::publication(&world).routes_of(&id("/shop")), RouteState::Pending, "after a failover");
+    assert_eq!(
+        self::publication(&world).routes_of(&id("/shop"), |_| true),
+        RouteState::Pending,
+        "after a failover"
+    );
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod volumes;
 use std::collections::BTreeSet;
 
 use libprocess::http::{Method, Response, StatusCode};
+use mesos_discovery::StrandedPort;
 use mesos_host::Parameter::{self, Flag, Number, Text};
 
 use self::changes::Proposal;
@@ -189,7 +190,11 @@ impl Call<'_, '_> {
             status.services.insert(member.to_string(), service);
         }
         if status.outcome == Some(Outcome::Good) {
-            status.outcome = self.outcome_of_routes(id);
+            let before = stack.revisions().iter().rfind(|it| it.number < number);
+            let specs = || before.into_iter().flat_map(|it| stack.specs_of(it));
+            let ports = || specs().flat_map(|(_, it)| it.written.template.network.published_ports());
+            status.outcome =
+                self.outcome_of_routes(id, |closed| ports().any(|(it, _)| it.port == closed.port));
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
         let down: BTreeSet<_> = status
@@ -206,18 +211,18 @@ impl Call<'_, '_> {
         ok(&status)
     }
 
-    /// A revision that is otherwise good has not ended before the ingress has its routes.
-    fn outcome_of_routes(&self, stack: &PathId) -> Option<Outcome> {
-        match self.scheduler.directory.table.routes_of(stack) {
+    /// A revision that is otherwise good has not ended before the ingress has its routes, and the ports that it closes are closed.
+    fn outcome_of_routes(&self, stack: &PathId, closes: impl Fn(&StrandedPort) -> bool) -> Option<Outcome> {
+        match self.scheduler.directory.table.routes_of(stack, closes) {
             RouteState::Applied => Some(Outcome::Good),
             RouteState::Pending => None,
-            RouteState::Stale(why) => Some(Outcome::StaleIngress(why.to_string())),
+            RouteState::Stale(why) => Some(Outcome::StaleRoutes(why)),
         }
     }
 
-    /// Answers a client that follows the removal of a whole stack, while the ingress may still have its routes.
+    /// Answers a client that follows the removal of a whole stack, while its routes or ports may still answer.
     fn removal_status(&self, id: &PathId) -> Option<StackStatus> {
-        let outcome = self.outcome_of_routes(id);
+        let outcome = self.outcome_of_routes(id, |_| true);
         let is_followed = self.request.query.contains_key("revision") && self.check_change(id).is_ok();
         (is_followed && outcome != Some(Outcome::Good)).then(|| StackStatus {
             id: id.to_string(),
