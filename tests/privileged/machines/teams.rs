@@ -303,3 +303,53 @@ fn the_published_port_of_a_dead_instance_leads_to_no_other_team() {
     until("the thief has the host port", || page(w1, 31000) == "thief");
     assert_eq!([page(m1, 8000), page(w1, 8000)], ["", ""]);
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn a_pull_does_not_reach_the_private_port_of_another_team() {
+    let cluster = Cluster::builder().network().agent_flags(&["--docker_registry=registry.invalid"]).start();
+    cluster.add_team("ops");
+    let (member, other) = (cluster.member(), cluster.add_person("bob", "ops", "member"));
+    let serve = "exec busybox httpd -f -vv -p $PORT0";
+    member.ok(&["run", "registry", "--publish=127.0.0.1:5000", "--", serve]);
+    let pull = |person: &Person, name: &str| {
+        person.run(&["execute", &format!("--image=127.0.0.1:5000/{name}"), "--command=true"])
+    };
+    let refused = pull(&other, "foreign");
+    assert!(refused.stderr.contains("Connection refused"), "{refused:?}");
+    pull(&member, "own");
+    until("the team's own pull has arrived", || {
+        member.run(&["logs", "registry"]).stderr.contains("/v2/own/")
+    });
+    assert!(!member.run(&["logs", "registry"]).stderr.contains("foreign"));
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn closing_a_port_fails_while_a_silent_machine_serves_it() {
+    let patience = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5"];
+    let cluster = Cluster::builder().network().workers(1).master_flags(&patience).start();
+    let (admin, member) = (cluster.admin(), cluster.member());
+    admin.ok(&["agents", "deactivate", "m1"]);
+    let serve = "echo web > index.html; exec busybox httpd -f -p 80";
+    for (name, port) in [("moved", "--publish=8000:80"), ("removed", "--publish=8001:80")] {
+        member.ok(&["run", name, "--cpus=0.1", port, "--", serve]);
+    }
+    admin.ok(&["agents", "reactivate", "m1"]);
+    let w1 = &cluster.machines[1];
+    let page = |port: u16| w1.sh(&format!("curl -sm1 {}:{port} || true", w1.ip));
+
+    cluster.agents[1].signal("-STOP");
+    let changes: [&[&str]; 2] =
+        [&["run", "--update", "moved", "--publish=8002:80"], &["rm", "removed", "--yes"]];
+    for (change, port) in changes.into_iter().zip([8000, 8001]) {
+        let failed = member.run(change);
+        let names_both =
+            [format!("port {port}/tcp"), w1.ip.to_string()].map(|it| failed.stderr.contains(&it));
+        assert!(failed.code == Some(1) && names_both == [true, true], "{failed:?}");
+        assert_eq!(page(port), "web");
+    }
+    member.ok(&["scale", "moved", "2", "--yes"]);
+    cluster.agents[1].signal("-CONT");
+    until("the ports are closed", || [8000, 8001, 8002].map(page) == ["", "", "web"]);
+}

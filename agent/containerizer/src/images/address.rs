@@ -36,6 +36,11 @@ pub(super) fn mirrors(settings: &ImageSettings, reference: &Reference) -> Vec<St
     settings.mirrors.split(',').filter(|it| is_default && !it.trim().is_empty()).map(complete).collect()
 }
 
+/// Returns whether the agent's flags name the registry at this URL, which is therefore open to all teams.
+pub(super) fn is_configured(settings: &ImageSettings, url: &str) -> bool {
+    settings.mirrors.split(',').chain([settings.registry.as_str()]).any(|it| complete(it) == url)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

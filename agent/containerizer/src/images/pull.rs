@@ -53,8 +53,7 @@ impl Store {
             let pull = |address: &str| {
                 // Use a fresh directory, because a failed attempt may leave a partial layer.
                 let own = tempfile::tempdir_in(staging.path()).map_err(failed)?;
-                ImageRegistry::new(&self.settings, address, reference, accounts, progress)
-                    .pull(self, own.path())
+                ImageRegistry::new(self, address, reference, accounts, progress).pull(self, own.path())
             };
             let mirrors = address::mirrors(&self.settings, reference);
             let mirrored = mirrors

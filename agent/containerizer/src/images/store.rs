@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mesos_api::team_ids::TeamIds;
+use nix::unistd::Uid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,14 @@ pub(crate) enum Tenant {
 impl Tenant {
     pub(crate) fn of(config: &ContainerConfig) -> Tenant {
         config.image_ids().map(Tenant::Shifted).or(config.team_ids.map(Tenant::Team)).unwrap_or_default()
+    }
+
+    /// Returns one of the team's users.
+    pub(super) fn uid(self) -> Option<Uid> {
+        match self {
+            Tenant::Cluster => None,
+            Tenant::Team(ids) | Tenant::Shifted(ids) => Some(Uid::from_raw(ids.root())),
+        }
     }
 
     /// Ends with a character that no reference has.

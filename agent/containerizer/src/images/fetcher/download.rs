@@ -64,7 +64,7 @@ pub(crate) fn download(
         return ftp(uri, to, stall).map_err(failed);
     }
     let mut file = File::create(to).map_err(|error| failed(DownloadError::File(error)))?;
-    let mut download = Download { client: HttpClient::new(stall, proxies), uri, version: None, report };
+    let mut download = Download { client: HttpClient::new(stall, proxies, None), uri, version: None, report };
     let (mut tries, mut reached) = (0, 0);
     loop {
         let why = match download.resume(&mut file) {

@@ -4,25 +4,23 @@
 
 use ureq::config::Config;
 use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, DefaultConnector, NextTimeout, Transport,
-};
+use ureq::unversioned::transport::{Buffers, ConnectionDetails, Connector, NextTimeout, Transport};
 use ureq::{Agent, Error};
 
 /// Returns an agent that sends a request for `http://PROXY/URL` as `GET URL`.
-pub(super) fn agent(config: Config) -> Agent {
-    Agent::with_parts(config, AbsoluteForm(DefaultConnector::new()), DefaultResolver::default())
+pub(super) fn agent(config: Config, connector: impl Connector) -> Agent {
+    Agent::with_parts(config, AbsoluteForm(connector), DefaultResolver::default())
 }
 
 /// Wraps a connector, and each of its transports.
 #[derive(Debug)]
 struct AbsoluteForm<T>(T);
 
-impl Connector for AbsoluteForm<DefaultConnector> {
+impl<C: Connector> Connector for AbsoluteForm<C> {
     type Out = AbsoluteForm<Box<dyn Transport>>;
 
     fn connect(&self, details: &ConnectionDetails, chained: Option<()>) -> Result<Option<Self::Out>, Error> {
-        Ok(self.0.connect(details, chained)?.map(AbsoluteForm))
+        Ok(self.0.connect(details, chained)?.map(|it| AbsoluteForm(it.boxed())))
     }
 }
 

@@ -4,6 +4,7 @@
 //!
 //! Errors hold a URI only as a `RedactedUri`.
 
+mod connect;
 mod forward;
 mod proxy;
 mod redact;
@@ -15,9 +16,11 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use nix::unistd::Uid;
 use percent_encoding::percent_decode_str;
 use ureq::http::{Response, StatusCode};
 use ureq::tls::{RootCerts, TlsConfig, TlsConfigBuilder};
+use ureq::unversioned::resolver::DefaultResolver;
 use ureq::{Agent, Body, Proxy};
 use url::{Position, Url};
 
@@ -70,8 +73,8 @@ pub(crate) struct HttpClient {
 }
 
 impl HttpClient {
-    /// `stall` is how long a server may send no data.
-    pub(crate) fn new(stall: Duration, proxies: Proxies) -> HttpClient {
+    /// `stall` is how long a server may send no data. With an `owner`, the client reaches only what that user may reach.
+    pub(crate) fn new(stall: Duration, proxies: Proxies, owner: Option<Uid>) -> HttpClient {
         let config = Agent::config_builder()
             // Use the system trust store, which may include an organization's own CA.
             .tls_config(tls().root_certs(RootCerts::PlatformVerifier).build())
@@ -83,8 +86,8 @@ impl HttpClient {
             .timeout_per_read(Some(stall))
             .build();
         HttpClient {
-            forwarding: forward::agent(config.clone()),
-            agent: Agent::new_with_config(config),
+            forwarding: forward::agent(config.clone(), connect::as_user(owner)),
+            agent: Agent::with_parts(config, connect::as_user(owner), DefaultResolver::default()),
             proxies,
         }
     }
@@ -195,7 +198,7 @@ mod tests {
             }
         });
         let proxies = Proxies::new([("all_proxy".to_owned(), format!("u:v@{proxy}"))]);
-        let client = HttpClient::new(Duration::from_secs(60), proxies);
+        let client = HttpClient::new(Duration::from_secs(60), proxies, None);
         let error = client.get("http://ann:p%40ss@a.test/one#x", None, &[]).unwrap_err();
         assert!(error.to_string().ends_with(&format!("through the proxy {proxy}")), "{error}");
         assert_eq!(

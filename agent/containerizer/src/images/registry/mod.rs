@@ -18,7 +18,6 @@ use ureq::Body;
 use ureq::http::{Response, StatusCode};
 
 use self::session::RegistrySession;
-use super::ImageSettings;
 use super::digest::{digits, hash_of, is_sha256};
 use super::error::{PullError, RegistryError};
 use super::manifest::{DOCUMENT_MAX, Descriptor, ImageConfig, Manifest};
@@ -56,13 +55,13 @@ struct PartialBlob {
 
 impl<'a> ImageRegistry<'a> {
     pub(super) fn new(
-        settings: &'a ImageSettings,
+        store: &'a Store,
         address: &'a str,
         reference: &'a Reference,
         accounts: Option<&'a str>,
         progress: &'a Progress,
     ) -> ImageRegistry<'a> {
-        let session = RegistrySession::new(settings, address, reference, accounts);
+        let session = RegistrySession::new(store, address, reference, accounts);
         ImageRegistry { reference, progress, session, is_done: AtomicBool::new(false) }
     }
 

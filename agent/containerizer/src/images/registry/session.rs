@@ -10,6 +10,7 @@ use url::Url;
 use super::read_document;
 use crate::images::error::RegistryError;
 use crate::images::http::{HttpClient, Proxies, RequestError};
+use crate::images::store::Store;
 use crate::images::{ImageSettings, Reference, account, address, http};
 
 /// How often one request is sent. A token that another thread has just renewed may expire, too.
@@ -34,7 +35,7 @@ struct TokenResponse {
 
 impl<'a> RegistrySession<'a> {
     pub(super) fn new(
-        settings: &'a ImageSettings,
+        Store { settings, tenant }: &'a Store,
         address: &'a str,
         reference: &Reference,
         accounts: Option<&'a str>,
@@ -42,12 +43,14 @@ impl<'a> RegistrySession<'a> {
         // A mirror uses the same repository names as its registry.
         let is_hub = address::of(settings, reference).ends_with(".docker.io");
         let library = if is_hub && !reference.repository.contains('/') { "library/" } else { "" };
+        // Root must not reach an address for a team that is closed to the team's own tasks.
+        let owner = tenant.uid().filter(|_| !address::is_configured(settings, address));
         RegistrySession {
             settings,
             accounts,
             address,
             repository: format!("{library}{}", reference.repository),
-            client: HttpClient::new(settings.stall, Proxies::from_environment().except_loopback()),
+            client: HttpClient::new(settings.stall, Proxies::from_environment().except_loopback(), owner),
             authorization: Mutex::default(),
         }
     }

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::*;
 use crate::images::DockerConfig;
+use crate::images::ImageSettings;
 use crate::images::http::test_server::{Request, response, serve};
 use crate::images::stack::LayerStack;
 use crate::plan::Image;
