@@ -74,7 +74,7 @@ pub(super) fn publish(
     for (n, flag @ &PublishFlag { published, target, protocol, .. }) in flags.iter().enumerate() {
         if is_host && let Some(target) = target {
             return Err(CommandError::Usage(format!(
-                "on the host network, a service listens on $PORT{n} and not on {target}; pass --publish={published}, or --network=bridge"
+                "on the host network, a service listens on $PORT{n} and not on {target}; pass --network=bridge"
             )));
         }
         let is_nth = (are_listed || is_only) && ports.get(n).is_some_and(|it| it.protocol == protocol);
