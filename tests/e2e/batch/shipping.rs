@@ -89,14 +89,23 @@ fn no_command_succeeds_while_an_output_is_missing_or_is_from_an_unrelated_job() 
 }
 
 #[test]
+fn only_the_outputs_that_a_job_has_now_count_whatever_their_names() {
+    let output = run(
+        r#"job() { mesos submit --name=a $1 -- 'mkdir -p out/.git raw; touch out/.git/x "raw/$(printf "\351")"; cat ok' >&2; }
+        job --output=out || echo $?; touch ok; job --output=raw; mesos wait a >&2; ls raw | wc -l"#,
+    );
+    assert_eq!(output, "9\n1\n");
+}
+
+#[test]
 fn a_job_is_fetched_although_an_output_of_its_dependency_is_not_in_place() {
     let output =
         run("mesos submit -d --hold --name=a --output=d --output=x -- 'mkdir -p d; echo a | tee d/a > x' >&2
-        mesos submit -d --name=b --after=a --output=d -- 'cp x d/b' >&2
+        b() { mesos submit $1 --name=b --array=1 --after=a --output=d -- 'cp x d/b' >&2; }; b -d
         mkdir d; echo mine | tee d/a > x; mesos promote a >&2
-        mesos wait b >&2 || echo $?; cat d/b
+        mesos wait b >&2 || echo $?; b || echo $?; cat d/b
         cp a.results/1/d/a d; mesos wait b >&2 || echo $?; cp a.results/1/x .; mesos wait b a >&2");
-    assert_eq!(output, "9\na\n9\n");
+    assert_eq!(output, "9\n6\na\n9\n");
 }
 
 #[test]

@@ -45,7 +45,8 @@ impl Deliveries {
     }
 
     fn remember(&mut self, entries: impl IntoIterator<Item = Entry>) {
-        self.writers.extend(entries.into_iter().filter_map(|it| Some(((it.path, it.placed_at?), it.writer))));
+        let placed = |it: Entry| Some(((it.path.to_string_lossy().into_owned(), it.placed_at?), it.writer));
+        self.writers.extend(entries.into_iter().filter_map(placed));
     }
 
     pub(super) fn source(&self, path: &Path) -> Source {

@@ -5,14 +5,16 @@
 //! all the same failure, and copying the file back ends it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 
-use mesos_batch_shipping::{ShipError, Writer, digest};
+use mesos_batch_api::JobId;
+use mesos_batch_shipping::{Outputs, ShipError, Writer, digest};
 use serde::{Deserialize, Serialize};
 
-use super::results::{ChangeTime, open_if_present};
+use super::results::{ChangeTime, Receipt, open_if_present};
 
 pub(super) const MANIFEST: &str = ".manifest";
 
@@ -37,8 +39,8 @@ impl Version {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) writer: Writer,
-    /// Relative to the submitter's directory.
-    pub(super) path: String,
+    /// Relative to the submitter's directory. It need not be UTF-8.
+    pub(super) path: OsString,
     pub(super) version: Version,
     /// The ctime of the file, if the fetch has left this version in place.
     pub(super) placed_at: Option<ChangeTime>,
@@ -85,44 +87,75 @@ impl Manifest {
         let by_task = latest.into_iter().rev().map(|it| ((it.writer.index, &it.path), it));
         BTreeMap::from_iter(by_task).into_values().collect()
     }
+}
 
-    /// Returns why the first of the selected outputs is not in place. An output is in place if the directory has the task's version,
-    /// or one that a job in the results directories of `successors` has made from it.
+/// One comparison of the submitter's directory with any number of manifests. It reads no file twice.
+#[derive(Default)]
+pub(super) struct Inspection {
+    found: BTreeMap<OsString, Version>,
+    /// By results directory: each version that a job has written, with the latest such job.
+    written: BTreeMap<PathBuf, BTreeMap<(OsString, Version), JobId>>,
+}
+
+impl Inspection {
+    /// Returns why the first output of the selected tasks in `results` is not in place. An output is in place if the directory has
+    /// the task's version, or that of a later job in the results directories `successors`.
     pub(super) fn why_not_in_place(
+        &mut self,
         results: &Path,
-        is_selected: impl Fn(&Entry) -> bool,
-        successors: impl FnOnce() -> anyhow::Result<Vec<PathBuf>>,
+        receipt: &Receipt,
+        is_selected: impl Fn(Writer) -> bool,
+        successors: &[PathBuf],
     ) -> anyhow::Result<Option<String>> {
         let (root, manifest) = (results.parent().unwrap_or(results), Manifest::read(results)?);
-        let current = manifest.current();
-        let mut changed = Vec::new();
-        for output in current.iter().filter(|it| is_selected(it)) {
-            let path = root.join(&output.path);
-            // The ctime saves reading the file.
-            if output.placed_at.is_none() || output.placed_at != ChangeTime::of_file(&path) {
-                changed
-                    .extend(Some((*output, Version::of(&path))).filter(|(it, found)| it.version != *found));
+        // An earlier job of this name may have had other outputs.
+        let (current, declared) = (manifest.current(), Outputs::new(receipt.outputs.clone()));
+        for output in
+            current.iter().filter(|it| is_selected(it.writer) && declared.covers(Path::new(&it.path)))
+        {
+            let found = self.find(root, output);
+            if found != output.version && !self.is_succeeded(output, found, successors)? {
+                let is_of_sibling = current.iter().any(|it| it.path == output.path && it.version == found);
+                return Ok(Some(describe(output, found, is_of_sibling, results)));
             }
         }
-        if changed.is_empty() {
-            return Ok(None);
+        Ok(None)
+    }
+
+    /// Reads the file only if its ctime has changed since the fetch.
+    fn find(&mut self, root: &Path, output: &Entry) -> Version {
+        *self.found.entry(output.path.clone()).or_insert_with(|| {
+            let path = root.join(&output.path);
+            let is_untouched = output.placed_at.is_some() && output.placed_at == ChangeTime::of_file(&path);
+            if is_untouched { output.version } else { Version::of(&path) }
+        })
+    }
+
+    fn is_succeeded(
+        &mut self,
+        output: &Entry,
+        found: Version,
+        successors: &[PathBuf],
+    ) -> anyhow::Result<bool> {
+        let key = (output.path.clone(), found);
+        for results in successors.iter().filter(|_| output.version != Version::Protected) {
+            if !self.written.contains_key(results) {
+                let entries = Manifest::read(results)?.entries.into_iter();
+                self.written.insert(
+                    results.clone(),
+                    entries.map(|it| ((it.path, it.version), it.writer.job)).collect(),
+                );
+            }
+            if self.written[results].get(&key).is_some_and(|job| *job > output.writer.job) {
+                return Ok(true);
+            }
         }
-        let mut later = BTreeSet::new();
-        for results in successors()? {
-            later.extend(Manifest::read(&results)?.entries.into_iter().map(|it| (it.path, it.version)));
-        }
-        changed.retain(|(it, found)| {
-            it.version == Version::Protected || !later.contains(&(it.path.clone(), *found))
-        });
-        Ok(changed.first().map(|&(output, found)| {
-            let is_of_sibling = current.iter().any(|it| it.path == output.path && it.version == found);
-            describe(output, found, is_of_sibling, results)
-        }))
+        Ok(false)
     }
 }
 
 fn describe(output: &Entry, found: Version, is_of_sibling: bool, results: &Path) -> String {
-    let (path, name) = (&output.path, results.file_stem().unwrap_or_default().to_string_lossy());
+    let (path, name) = (Path::new(&output.path), results.file_stem().unwrap_or_default().to_string_lossy());
     let copy = results.join(output.writer.directory());
     let (results, copy) = (results.display(), copy.display());
     let what = match (output.version, found) {
@@ -139,7 +172,7 @@ fn describe(output: &Entry, found: Version, is_of_sibling: bool, results: &Path)
         }
         _ => format!("has changed here, by an edit or by another job. The job's version is in {copy}"),
     };
-    format!("`{path}`, an output of `{name}`, {what}")
+    format!("`{}`, an output of `{name}`, {what}", path.display())
 }
 
 #[cfg(test)]
@@ -158,7 +191,7 @@ mod tests {
         };
         let entry = |&(job, index, text): &(u64, u32, Option<&str>)| Entry {
             writer: Writer { job, index, node: 0 },
-            path: "f".to_owned(),
+            path: "f".into(),
             version: put(text),
             placed_at: None,
         };
@@ -168,7 +201,9 @@ mod tests {
             Manifest::append(results, &Vec::from_iter(lines.iter().map(entry))).unwrap();
         }
         put(file);
-        Manifest::why_not_in_place(&a, |_| true, || Ok(vec![b])).unwrap().unwrap_or("in place".to_owned())
+        let receipt = Receipt { outputs: vec!["f".to_owned()], ..Receipt::default() };
+        let why = Inspection::default().why_not_in_place(&a, &receipt, |_| true, &[b]);
+        why.unwrap().unwrap_or("in place".to_owned())
     }
 
     #[test]
@@ -180,6 +215,7 @@ mod tests {
             (&[(1, 1, x)], None, None, "no longer here"),
             (&[(1, 1, x)], Some(y), y, "in place"),
             (&[(1, 1, x)], Some(None), None, "in place"),
+            (&[(10, 1, x)], Some(y), y, "has changed"),
             (&[(1, 1, None)], None, x, "has deleted it"),
             (&[(1, 1, x), (1, 1, y)], None, y, "in place"),
             (&[(1, 1, x), (2, 1, y)], None, x, "has changed"),

@@ -21,7 +21,6 @@ use mesos_batch_api::{Dependency, IndexSet, JobRef, JobView, Output, Program, St
 pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
 pub(crate) use self::follow::{fetch, wait};
-use self::manifest::{Entry, Manifest};
 pub(crate) use self::output::{print_output, stderr_tail};
 use self::results::{ChangeTime, Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};
 pub(crate) use self::shipping::check_retry;
@@ -167,8 +166,9 @@ fn refuse_stale_results(
 
 /// Fails if an output of the `skipped` tasks is not in place, because they would not write it again.
 fn refuse_missing_outputs(directory: &Path, skipped: &IndexSet) -> anyhow::Result<()> {
-    let is_skipped = |it: &Entry| skipped.contains(it.writer.index);
-    if let Some(why) = Manifest::why_not_in_place(directory, is_skipped, || stages::successors(directory))? {
+    if !skipped.is_empty()
+        && let Some(why) = stages::why_outputs_not_in_place(directory, |it| skipped.contains(it.index))?
+    {
         bail!(CommandError::Conflict(format!(
             "{why}. A task that has succeeded does not run again; leave it out of --array, or move {} elsewhere to run all tasks",
             directory.display()

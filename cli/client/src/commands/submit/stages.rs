@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use mesos_batch_api::JobSpec;
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
-use mesos_batch_shipping::{Outputs, Remote, Writer, is_results_directory};
+use mesos_batch_shipping::{Remote, Writer, is_results_directory};
 
-use super::manifest::{Entry, Manifest};
+use super::manifest::Inspection;
 use super::results::{Journal, Receipt, local_directory, results_directory};
 use crate::commands::jobs::session::QueueSession;
 use crate::error::CommandError;
@@ -38,29 +38,26 @@ pub(super) fn lineage(root: &Path, words: &[String]) -> anyhow::Result<Vec<Stage
     Ok(stages)
 }
 
-/// Returns the directory that contains `results`, and the name of its stage.
-fn locate(results: &Path) -> (&Path, String) {
-    let name = results.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-    (results.parent().unwrap_or(results), name)
-}
-
-/// Returns the results directories in `root`, with their receipts. One that cannot be read is another user's, or is no stage.
-pub(super) fn all(root: &Path) -> anyhow::Result<Vec<(PathBuf, Receipt)>> {
+/// Returns all stages in `root`. A receipt that cannot be read is another user's, or is no receipt.
+pub(super) fn all(root: &Path) -> anyhow::Result<Vec<Stage>> {
     let entries = std::fs::read_dir(root.join("."))?.flatten().map(|it| PathBuf::from(it.file_name()));
-    let directories = entries.filter(|it| is_results_directory(it)).map(|it| root.join(it));
-    Ok(directories.filter_map(|it| Receipt::read(&it).ok()?.map(|receipt| (it, receipt))).collect())
+    let stage =
+        |it: PathBuf| Some(Stage { receipt: Receipt::read(&root.join(&it)).ok()??, name: name_of(&it) });
+    Ok(entries.filter(|it| is_results_directory(it)).filter_map(stage).collect())
 }
 
-/// Returns the results directories of the stages that come after the one in `results`, directly or not.
-pub(super) fn successors(results: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let (root, name) = locate(results);
-    let mut found = Vec::new();
-    for (directory, receipt) in all(root)? {
-        if directory != results && lineage(root, &receipt.after)?.iter().any(|it| it.name == name) {
-            found.push(directory);
-        }
+fn name_of(results: &Path) -> String {
+    results.file_stem().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Returns the results directories of the stages that come after the stage `name`, directly or not.
+fn successors(root: &Path, all: &[Stage], name: &str) -> Vec<PathBuf> {
+    let (mut found, mut pending) = (BTreeSet::from([name]), vec![name]);
+    while let Some(earlier) = pending.pop() {
+        let next = all.iter().filter(|it| it.receipt.after.iter().any(|it| it == earlier));
+        pending.extend(next.map(|it| it.name.as_str()).filter(|it| found.insert(it)));
     }
-    Ok(found)
+    found.iter().filter(|it| **it != name).map(|it| root.join(results_directory(it))).collect()
 }
 
 /// Returns why the outputs of the selected tasks in `results`, or those of a stage before them, are not in place.
@@ -68,13 +65,16 @@ pub(super) fn why_outputs_not_in_place(
     results: &Path,
     is_selected: impl Fn(Writer) -> bool,
 ) -> anyhow::Result<Option<String>> {
-    let (root, name) = locate(results);
+    let (root, name) = (results.parent().unwrap_or(results), name_of(results));
     let receipt = Receipt::read(results)?.unwrap_or_default();
-    let own = Manifest::why_not_in_place(results, |it| is_selected(it.writer), || successors(results))?;
-    let mut why = receipt.loss().or(own);
+    if receipt.outputs.is_empty() && receipt.after.is_empty() {
+        return Ok(None);
+    }
+    let (all, mut inspection) = (all(root)?, Inspection::default());
+    let mut why =
+        inspection.why_not_in_place(results, &receipt, is_selected, &successors(root, &all, &name))?;
     for stage in lineage(root, &receipt.after)?.iter().filter(|it| it.name != name) {
-        let results = root.join(results_directory(&stage.name));
-        why = why.or(stage.why_not_in_place(&results, || successors(&results))?);
+        why = why.or(stage.why_not_in_place(&mut inspection, root, &successors(root, &all, &stage.name))?);
     }
     Ok(why)
 }
@@ -113,6 +113,7 @@ pub(super) fn check(queue: &QueueSession, spec: &JobSpec, words: &[String]) -> a
     // It may start with its own versions of them, unless it would apply a finished change for a second time.
     let continues = spec.array.is_some() || Journal::read(&results_directory(name))?.succeeded.is_empty();
     let stages = lineage(Path::new(""), &names(queue, words)?)?;
+    let mut inspection = Inspection::default();
     for stage in stages.iter().filter(|it| it.name != name) {
         let is_known = |input: &&String| *input == name || stages.iter().any(|it| it.name == **input);
         if let Some(input) = stage.receipt.after.iter().find(|it| !is_known(it)) {
@@ -126,7 +127,7 @@ pub(super) fn check(queue: &QueueSession, spec: &JobSpec, words: &[String]) -> a
         if let Some(why) = stage.why_stale(&stages)? {
             bail!(CommandError::Conflict(why));
         }
-        if let Some(why) = stage.why_not_in_place(&results_directory(&stage.name), || Ok(later))? {
+        if let Some(why) = stage.why_not_in_place(&mut inspection, Path::new(""), &later)? {
             bail!(CommandError::Conflict(format!(
                 "{why}. Without --after, a job uses the directory as it is"
             )));
@@ -154,13 +155,18 @@ impl Stage {
     /// Checks only the tasks that have been fetched as successes. The outputs of the others are still on the masters.
     fn why_not_in_place(
         &self,
-        results: &Path,
-        successors: impl FnOnce() -> anyhow::Result<Vec<PathBuf>>,
+        inspection: &mut Inspection,
+        root: &Path,
+        successors: &[PathBuf],
     ) -> anyhow::Result<Option<String>> {
-        let succeeded = Journal::read(results)?.succeeded;
-        // A job that has failed before may have had other outputs.
-        let declared = Outputs::new(self.receipt.outputs.clone());
-        let counts = |it: &Entry| succeeded.contains(it.writer.index) && declared.covers(Path::new(&it.path));
-        Ok(self.receipt.loss().or(Manifest::why_not_in_place(results, counts, successors)?))
+        let results = root.join(results_directory(&self.name));
+        let succeeded = Journal::read(&results)?.succeeded;
+        let why = inspection.why_not_in_place(
+            &results,
+            &self.receipt,
+            |it| succeeded.contains(it.index),
+            successors,
+        )?;
+        Ok(self.receipt.loss().or(why))
     }
 }

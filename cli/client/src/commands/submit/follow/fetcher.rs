@@ -206,7 +206,7 @@ impl Destination {
             let is_placed = is_complete && placement == Placement::Replace || Version::of(&local) == version;
             if is_placed || is_complete {
                 let placed_at = ChangeTime::of_file(&local).filter(|_| is_placed);
-                entries.push(Entry { writer, path: path.to_string_lossy().into_owned(), version, placed_at });
+                entries.push(Entry { writer, path: path.into(), version, placed_at });
             }
         }
         if entries.is_empty() {
@@ -364,7 +364,7 @@ impl<'a> Fetcher<'a> {
             }
         }
         let id = self.job.id;
-        ensure!(self.lost.is_empty(), describe_loss(id, &self.lost));
+        ensure!(self.lost.is_empty(), CommandError::OutputIncomplete(describe_loss(id, &self.lost)));
         let results = self.to.root.join(&self.to.results);
         if let Some(why) = why_outputs_not_in_place(&results, |it| it.job == id)? {
             bail!(CommandError::OutputIncomplete(why));

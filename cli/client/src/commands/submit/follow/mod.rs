@@ -17,7 +17,7 @@ use mesos_driver::run::ProgressObserver;
 pub(crate) use self::cp::fetch;
 use self::fetcher::Fetcher;
 use super::output::LiveOutput;
-use super::results::{Journal, Results, local_directory, results_directory};
+use super::results::{Journal, Receipt, Results, local_directory};
 use super::shipping::{
     mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
 };
@@ -82,8 +82,8 @@ fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
 /// Fetches the jobs from this directory that are stopping or have ended unnoticed, and have one of these outputs, oldest first. A new job then starts
 /// with their versions.
 pub(super) fn fetch_predecessors(queue: &QueueSession, name: &str, outputs: &[String]) -> anyhow::Result<()> {
-    let others = stages::all(Path::new(""))?.into_iter().filter(|(it, _)| *it != results_directory(name));
-    let mut receipts = Vec::from_iter(others.map(|(_, receipt)| receipt));
+    let others = stages::all(Path::new(""))?.into_iter().filter(|it| it.name != name);
+    let mut receipts = Vec::from_iter(others.map(|it| it.receipt));
     let outputs = Outputs::new(outputs.to_vec());
     receipts.retain(|it| !it.is_collected && Outputs::new(it.outputs.clone()).overlaps(&outputs));
     receipts.sort_by_key(|it| it.id);
@@ -141,7 +141,8 @@ impl<'a> Follower<'a> {
         if let Some(Results { directory, journal, .. }) = self.results.as_deref() {
             let earlier = journal.succeeded.intersection(&journal.indices().unwrap_or_default());
             let is_selected = |it: Writer| it.job == self.job.id || earlier.contains(it.index);
-            if let Some(why) = why_outputs_not_in_place(directory, is_selected)? {
+            let loss = Receipt::read(directory)?.and_then(|it| it.loss());
+            if let Some(why) = loss.or(why_outputs_not_in_place(directory, is_selected)?) {
                 bail!(CommandError::OutputIncomplete(why));
             }
         }
