@@ -341,7 +341,7 @@ fn closing_a_port_fails_while_a_silent_machine_serves_it() {
 
     cluster.agents[1].signal("-STOP");
     let changes: [&[&str]; 2] =
-        [&["run", "--update", "moved", "--publish=8002:80"], &["rm", "removed", "--yes"]];
+        [&["run", "--update", "moved", "--publish=127.0.0.1:8000:80"], &["rm", "removed", "--yes"]];
     for (change, port) in changes.into_iter().zip([8000, 8001]) {
         let failed = member.run(change);
         let names_both =
@@ -351,5 +351,5 @@ fn closing_a_port_fails_while_a_silent_machine_serves_it() {
     }
     member.ok(&["scale", "moved", "2", "--yes"]);
     cluster.agents[1].signal("-CONT");
-    until("the ports are closed", || [8000, 8001, 8002].map(page) == ["", "", "web"]);
+    until("the ports are closed", || [8000, 8001].map(page) == ["", ""]);
 }

@@ -10,7 +10,7 @@ mod volumes;
 use std::collections::BTreeSet;
 
 use libprocess::http::{Method, Response, StatusCode};
-use mesos_discovery::StrandedPort;
+use mesos_discovery::{PublishedPort, StrandedPort};
 use mesos_host::Parameter::{self, Flag, Number, Text};
 
 use self::changes::Proposal;
@@ -190,11 +190,14 @@ impl Call<'_, '_> {
             status.services.insert(member.to_string(), service);
         }
         if status.outcome == Some(Outcome::Good) {
-            let before = stack.revisions().iter().rfind(|it| it.number < number);
-            let specs = || before.into_iter().flat_map(|it| stack.specs_of(it));
-            let ports = || specs().flat_map(|(_, it)| it.written.template.network.published_ports());
-            status.outcome =
-                self.outcome_of_routes(id, |closed| ports().any(|(it, _)| it.port == closed.port));
+            let earlier = stack.revisions().iter().rev().filter(|it| it.number <= number);
+            let mut ports = earlier.map(|it| published_ports(stack, it));
+            let (now, before) = (ports.next().unwrap_or_default(), ports.next().unwrap_or_default());
+            status.outcome = self.outcome_of_routes(id, |stranded| {
+                before
+                    .difference(&now)
+                    .any(|(id, it)| id.as_str() == stranded.service && it.port == stranded.port)
+            });
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
         let down: BTreeSet<_> = status
@@ -260,6 +263,11 @@ impl Call<'_, '_> {
         let source = revision.source.clone();
         ok(&StackSpecs { id: id.to_string(), revision: number, services: services.collect(), source })
     }
+}
+
+fn published_ports<'a>(stack: &'a Stack, revision: &'a Revision) -> BTreeSet<(&'a PathId, PublishedPort)> {
+    let ports = stack.specs_of(revision).map(|(id, it)| (id, it.written.template.network.published_ports()));
+    ports.flat_map(|(id, ports)| ports.into_iter().map(move |(port, _)| (id, port))).collect()
 }
 
 fn is_down(service: &ServiceStatus) -> bool {
