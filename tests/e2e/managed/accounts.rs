@@ -174,6 +174,26 @@ fn every_revocation_closes_streams_and_drivers() {
 
 #[test]
 fn a_removed_account_loses_its_frameworks_and_one_off_commands_but_not_its_services() {
+    remove_an_account_with_work(|_| {});
+}
+
+#[test]
+fn a_namesake_does_not_save_the_work_of_a_removed_account() {
+    remove_an_account_with_work(|admin| {
+        admin.ok(&[
+            "admin",
+            "accounts",
+            "add",
+            "mia",
+            "--team",
+            mesos_testkit::TEAM,
+            "--reuse-name",
+            "--tokens-only",
+        ]);
+    });
+}
+
+fn remove_an_account_with_work(then: impl FnOnce(&mesos_testkit::Person)) {
     let cluster = Cluster::start();
     let (admin, mia) = (cluster.admin(), cluster.member());
     let running = || admin.ok(&["tasks", "state:running", "-o", "name"]);
@@ -183,6 +203,7 @@ fn a_removed_account_loses_its_frameworks_and_one_off_commands_but_not_its_servi
         scope.spawn(|| mia.run(&["execute", "--name=own", "--command=sleep 1000"]));
         eventually(SOON, "all tasks run", || running().lines().count() == 3);
         admin.ok(&["admin", "accounts", "remove", "mia", "--yes"]);
+        then(&admin);
     });
     eventually(SOON, "one task is left", || running().lines().count() == 1);
     assert!(running().contains("web") && !running().contains("-run-"), "{}", running());

@@ -306,6 +306,16 @@ impl Directory {
         Ok(())
     }
 
+    /// Returns the [version](AccountRecord::version) of an account, which tells it from a removed one of the same name.
+    pub fn version_of_account(&self, name: &str) -> Option<u64> {
+        self.accounts.get(name).map(|it| it.version)
+    }
+
+    /// Returns whether the account `name` that existed at `version` has been removed, and another has its name now.
+    pub fn is_name_reused(&self, name: &str, version: u64) -> bool {
+        self.version_of_account(name).is_some_and(|it| it > version)
+    }
+
     /// Lets the next account of this name own all that a removed one did.
     pub fn release_name(&mut self, name: &str) {
         self.removed_accounts.remove(name);

@@ -29,6 +29,7 @@ use self::api::marathon;
 use super::access::Audience;
 use super::core::{self, MasterLimits, SEARCH_ROUND, Services, Timestamp};
 use super::endpoints::{EndpointDirectory, NameServer};
+use super::spec::PathId;
 use mesos_host::{
     DeferredEffect, Difference, Entry, Exchange, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
 };
@@ -453,16 +454,13 @@ impl ServiceScheduler {
 
     /// Like a batch job, a one-off command ends when its account is removed or leaves the team.
     fn revoke_commands(&mut self, now: Timestamp) {
-        let has_accounts = self.anonymous.directory().is_some_and(|directory| directory.version > 0);
-        if has_accounts && !self.is_held() {
-            let anonymous = &self.anonymous;
-            self.services.revoke_commands(
-                |account, id| {
-                    anonymous.of_principal(Some(account)).allow(Action::DeployService, Some(id.as_str()))
-                },
-                now,
-            );
-        }
+        let directory = self.anonymous.directory().filter(|it| it.version > 0 && !self.is_held());
+        let Some(directory) = directory else { return };
+        let may_run = |account: &str, version: Option<u64>, id: &PathId| {
+            !version.is_some_and(|it| directory.is_name_reused(account, it))
+                && self.anonymous.of_principal(Some(account)).allow(Action::DeployService, Some(id.as_str()))
+        };
+        self.services.revoke_commands(may_run, now);
     }
 
     fn publish_metrics(&mut self, calls: &mut Calls<'_>) {

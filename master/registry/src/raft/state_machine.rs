@@ -187,7 +187,8 @@ mod tests {
     #[test]
     fn a_snapshot_has_the_owners_of_frameworks() {
         let mut state = StateMachine::default();
-        let owner = FrameworkOwner { id: "f".into(), principal: Some("bob".into()), since: 1 };
+        let owner =
+            FrameworkOwner { id: "f".into(), principal: Some("bob".into()), since: 1, account_version: None };
         state.registry.apply(&RegistryOperation::AddOwner(owner).into()).unwrap();
         let image = Image::decode(&*state.to_image().encode_to_vec()).unwrap();
         assert_eq!(StateMachine::from_image(&image).unwrap().registry.owners().count(), 1);

@@ -18,6 +18,9 @@ pub struct FrameworkOwner {
     /// When the master stored the record, in nanoseconds since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub since: u64,
+    /// The version of the principal's account, if it has one. A later account of that name does not get the framework.
+    #[prost(uint64, optional, tag = "4")]
+    pub account_version: Option<u64>,
 }
 
 impl Registry {

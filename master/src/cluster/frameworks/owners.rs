@@ -28,7 +28,10 @@ impl Cluster {
             Ok(Some(evicted)) => self.remove_owner(&evicted),
             Err(full) => return self.refuse(subscription.connection, full.to_string()),
         }
-        let owner = FrameworkOwner { id: id.clone(), principal, since: self.wall_time.as_nanos() };
+        let directory = self.permissions_of(&subscription.info).directory();
+        let account_version = directory.and_then(|it| it.version_of_account(principal.as_deref()?));
+        let owner =
+            FrameworkOwner { id: id.clone(), principal, since: self.wall_time.as_nanos(), account_version };
         let ticket = self.owners.begin(id, subscription);
         self.write_registry(
             RegistryOperation::AddOwner(owner.clone()),

@@ -317,7 +317,10 @@ impl Cluster {
             let has_left = directory.accounts.contains_key(account)
                 && framework.roles_in_use().into_iter().any(is_foreign)
                 && self.authorize_roles(&framework.info).is_err();
-            if has_left || directory.removed_accounts.contains_key(account) {
+            let version = self.owners.get(&framework.id).and_then(|it| it.account_version);
+            let is_removed = directory.removed_accounts.contains_key(account)
+                || version.is_some_and(|it| directory.is_name_reused(account, it));
+            if has_left || is_removed {
                 found.push(framework.id.clone());
             }
         }

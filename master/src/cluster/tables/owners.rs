@@ -119,6 +119,7 @@ mod tests {
     fn at_a_limit_the_oldest_unused_record_of_the_same_principal_is_evicted() {
         let all = [("b1", "bob", 1), ("a1", "alice", 4), ("a2", "alice", 3), ("a3", "alice", 2)];
         let all = all.map(|(id, name, since)| FrameworkOwner {
+            account_version: None,
             id: id.into(),
             principal: Some(name.into()),
             since,

@@ -254,9 +254,8 @@ impl Identity {
 pub(crate) fn why_revoked(job: &Job, any: &Permissions) -> Option<&'static str> {
     let directory = any.directory().filter(|it| it.version > 0)?;
     let (owner, access) = (job.owner.principal.as_deref()?, &job.spec.access);
-    let is_new_account =
-        directory.accounts.get(owner).is_some_and(|it| it.version > access.directory_version);
-    if is_new_account || !any.of_principal(Some(owner)).allow(Action::RegisterFramework, Some(&job.spec.role))
+    if directory.is_name_reused(owner, access.directory_version)
+        || !any.of_principal(Some(owner)).allow(Action::RegisterFramework, Some(&job.spec.role))
     {
         return Some("its account was removed, or has left the team");
     }

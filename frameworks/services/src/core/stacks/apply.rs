@@ -37,13 +37,17 @@ impl Services {
         Ok(version)
     }
 
-    /// Removes each one-off command whose account is no longer allowed to run it.
-    pub(crate) fn revoke_commands(&mut self, may_run: impl Fn(&str, &PathId) -> bool, now: Timestamp) {
+    /// Removes each one-off command whose account is no longer allowed to run it. `may_run` also takes that account's version.
+    pub(crate) fn revoke_commands(
+        &mut self,
+        may_run: impl Fn(&str, Option<u64>, &PathId) -> bool,
+        now: Timestamp,
+    ) {
         let mut revoked = Vec::new();
         for (id, stack) in &self.stacks {
             if let Some(account) = &stack.command_of
                 && self.has_service(id)
-                && !may_run(account, id)
+                && !may_run(account, stack.account_version, id)
             {
                 revoked.push(id.clone());
             }
@@ -99,7 +103,7 @@ impl Services {
         let Stamp { request, version, .. } = *stamp;
         let mut stack = self.stacks.remove(&stack_id).unwrap_or_default();
         if request.beside.is_some() {
-            stack.command_of.clone_from(&request.author);
+            (stack.command_of, stack.account_version) = (request.author.clone(), request.account_version);
         }
         let (previous, specs_before) = (stack.revisions.last(), stack.spec_keys());
         let mut revision = Revision {

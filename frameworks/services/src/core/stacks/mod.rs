@@ -61,6 +61,9 @@ pub(crate) struct Stack {
     /// The account whose one-off command this stack is. Any other stack belongs to its team.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     command_of: Option<String>,
+    /// That account's version, which tells it from a later one of its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    account_version: Option<u64>,
 }
 
 /// The specs of a stack's services.

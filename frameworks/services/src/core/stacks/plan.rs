@@ -30,6 +30,8 @@ pub(crate) struct Request {
     pub(crate) prunes: bool,
     pub(crate) refresh: Refresh,
     pub(crate) author: Option<String>,
+    /// The version of the author's account.
+    pub(crate) account_version: Option<u64>,
     pub(crate) source: Option<String>,
 }
 

@@ -211,7 +211,7 @@ fn a_one_off_command_ends_with_the_access_of_its_account_and_a_service_stays() {
     }
     world.run(5);
     world.restart();
-    world.services.revoke_commands(|account, _| account != "alice", world.now);
+    world.services.revoke_commands(|account, _, _| account != "alice", world.now);
     world.run(60);
     assert_eq!(Vec::from_iter(world.services.all.keys().map(PathId::as_str)), ["/b", "/web"]);
     assert_eq!(world.tasks.len(), 2);

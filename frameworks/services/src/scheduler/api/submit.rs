@@ -16,6 +16,8 @@ impl Call<'_, '_> {
     pub(super) fn check(&mut self, request: &mut Request, groups: &GroupEdits) -> Result<(), ApiError> {
         self.assign_owners(request)?;
         request.author = self.permissions.name().map(str::to_owned);
+        request.account_version =
+            self.permissions.directory().and_then(|it| it.version_of_account(self.permissions.name()?));
         self.authorize_groups(groups)?;
         for (id, service) in &request.services {
             self.check_change(id)?;
