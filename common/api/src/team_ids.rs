@@ -18,6 +18,8 @@ impl TeamIds {
     /// The number of ranges. They lie above the default of `SUB_UID_MAX` in login.defs(5), and below the UIDs of teams.
     pub const RANGES: u32 = 12_288;
     const LOWEST: u32 = 1 << 30;
+    /// All ranges, and the UIDs above them that are allocated to teams and their members.
+    pub const ALL_ALLOCATED: RangeInclusive<u32> = Self::LOWEST..=(1 << 31) - 1;
 
     /// Returns the range of the `n`th team, or `None` from [`TeamIds::RANGES`] on.
     pub fn nth(n: u32) -> Option<TeamIds> {

@@ -8,6 +8,8 @@ use std::fmt::Display;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
+use mesos_api::team_ids::TeamIds;
+
 use super::devices::{ClusterId, GATEWAY, PROBE_PORT, TUNNEL_PORT, TUNNEL_SOURCE_PORTS};
 use super::plan::{Plan, tunnel_address};
 use super::resolver::{self, DNS_PORT, PROVIDER_PORT};
@@ -56,7 +58,9 @@ pub(super) fn render(cluster: ClusterId, agent_ip: Ipv4Addr, plan: &Plan) -> Str
     rules.add("refuse", "reject");
     // A refusal is the first packet of its connection that NAT sees, and must not be refused in turn.
     rules.add("nat_output", "ct direction reply accept");
-    if let Some(uids) = uid_set(plan.team_uids.values().flatten()) {
+    // The task of a new team or member can start before the table has its UID.
+    let allocated = (!plan.team_uids.is_empty()).then_some(&TeamIds::ALL_ALLOCATED);
+    for uids in uid_set(allocated.into_iter()).into_iter().chain(uid_set(plan.team_uids.values().flatten())) {
         rules.add("refuse_teams", format!("meta skuid {uids} goto refuse"));
     }
     rules.privileged_sources();
