@@ -98,6 +98,21 @@ fn only_the_outputs_that_a_job_has_now_count_whatever_their_names() {
 }
 
 #[test]
+fn no_output_is_taken_for_delivered_after_its_results_were_removed() {
+    let output = run("echo stale > o; mesos submit -d --name=a --output=o --output=p -- 'echo new | tee o > p' >&2; rm -r a.results
+        mesos wait a >&2 || echo $?; mesos submit --name=b --after=a -- cat o || echo $?
+        cat o; test ! -e p; cp a.results/1/? .; mesos wait a >&2; mesos submit --name=b --after=a -- cat o");
+    assert_eq!(output, "9\n6\nstale\nnew\n");
+}
+
+#[test]
+fn the_nodes_of_a_job_cannot_overwrite_an_output_unnoticed() {
+    let output = run("mesos submit --name=same --nodes=2 --output=config -- srun sh -c 'echo 1 > config'
+        mesos submit --name=a --nodes=2 --output=all -- srun sh -c 'echo $SLURM_PROCID >> all' || echo $?");
+    assert_eq!(output, "9\n");
+}
+
+#[test]
 fn a_job_is_fetched_although_an_output_of_its_dependency_is_not_in_place() {
     let output =
         run("mesos submit -d --hold --name=a --output=d --output=x -- 'mkdir -p d; echo a | tee d/a > x' >&2

@@ -18,7 +18,7 @@ pub enum ShipError {
     #[error("`{}` has changed while it was read", .0.display())]
     Rewritten(PathBuf),
     #[error(
-        "several array tasks have written different versions of the output `{}`; give each task its own file, such as `out-{{}}.csv`",
+        "several array tasks or nodes have written different versions of the output `{}`; give each its own file, such as `out-{{}}.csv`",
         .0.display()
     )]
     TaskCollision(PathBuf),

@@ -66,9 +66,7 @@ impl Writers {
             EntryKind::Deletion if rival.is_some() => return false,
             EntryKind::Deletion => _ = self.by_path.remove(&path),
             EntryKind::File | EntryKind::Symlink => {
-                if let Some(rival) = rival
-                    && (rival.job, rival.index) != (writer.job, writer.index)
-                {
+                if let Some(rival) = rival {
                     self.replaced.push((path.clone(), digest(&path), [rival.job, writer.job]));
                 }
                 self.by_path.insert(path, writer);

@@ -70,7 +70,7 @@ impl Manifest {
         File::options().append(true).create(true).open(results.join(MANIFEST))?.write_all(&text)
     }
 
-    /// Returns the last word of each task's latest job on each path. A deletion does not count against the file of another task or node.
+    /// Returns the last word of each node of each task's latest job on each path. A deletion does not count against the file of another task or node.
     fn current(&self) -> Vec<&Entry> {
         let jobs = BTreeMap::from_iter(self.entries.iter().map(|it| (it.writer.index, it.writer.job)));
         let (mut seen, mut latest) = (BTreeSet::new(), Vec::new());
@@ -83,9 +83,8 @@ impl Manifest {
         let files = latest.iter().filter(|it| it.version != Version::NoFile);
         let written = BTreeSet::from_iter(files.map(|it| &it.path));
         latest.retain(|it| it.version != Version::NoFile || !written.contains(&it.path));
-        // Of the nodes of one task, the one that was fetched last counts.
-        let by_task = latest.into_iter().rev().map(|it| ((it.writer.index, &it.path), it));
-        BTreeMap::from_iter(by_task).into_values().collect()
+        latest.reverse();
+        latest
     }
 }
 
@@ -166,6 +165,9 @@ fn describe(output: &Entry, found: Version, is_of_sibling: bool, results: &Path)
         (Version::NoFile, _) => {
             "is here, although the job has deleted it; an edit or another job has written it".to_owned()
         }
+        (_, Version::NoFile) if output.placed_at.is_none() => {
+            format!("is only in {copy}. Copy it from there")
+        }
         (_, Version::NoFile) => format!("is no longer here. Copy it back from {copy}"),
         _ if is_of_sibling => {
             return format!("{}. Each version is in {results}", ShipError::TaskCollision(path.into()));
@@ -212,7 +214,7 @@ mod tests {
         for (own, later, file, expected) in [
             (&[(1, 1, x)][..], None, x, "in place"),
             (&[(1, 1, x)], None, y, "has changed"),
-            (&[(1, 1, x)], None, None, "no longer here"),
+            (&[(1, 1, x)], None, None, "only in"),
             (&[(1, 1, x)], Some(y), y, "in place"),
             (&[(1, 1, x)], Some(None), None, "in place"),
             (&[(10, 1, x)], Some(y), y, "has changed"),
@@ -221,7 +223,7 @@ mod tests {
             (&[(1, 1, x), (2, 1, y)], None, x, "has changed"),
             (&[(1, 1, x), (2, 2, y)], None, y, "different versions"),
             (&[(1, 1, None), (1, 2, x)], None, x, "in place"),
-            (&[(1, 1, x), (2, 2, None)], None, None, "no longer here"),
+            (&[(1, 1, x), (2, 2, None)], None, None, "only in"),
         ] {
             let verdict = verdict(own, later, file);
             assert!(verdict.contains(expected), "{own:?} {later:?} {file:?}: {verdict}");

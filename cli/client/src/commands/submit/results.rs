@@ -119,6 +119,10 @@ pub(super) struct Receipt {
     /// The tasks that had succeeded by then, but whose files the masters had lost.
     #[serde(default, skip_serializing_if = "IndexSet::is_empty")]
     pub(super) lost: IndexSet,
+    /// Whether `mesos wait` has written it from the queue's record. Another job may have submitted that job with any outputs, so
+    /// none is copied into place.
+    #[serde(default)]
+    pub(super) is_recreated: bool,
     /// Whether the job was submitted with `--detach`.
     pub(super) is_detached: bool,
     /// The paths of `--output`.

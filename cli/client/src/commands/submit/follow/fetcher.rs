@@ -54,7 +54,7 @@ struct FetchedOutput {
 #[derive(Clone, Copy, PartialEq)]
 enum Placement {
     Replace,
-    /// It has changed since the submission.
+    /// It has changed since the submission, or that is not known.
     Keep,
     /// See [`Version::Protected`].
     Protect,
@@ -85,8 +85,9 @@ struct Destination {
     root: PathBuf,
     /// The results directory, relative to `root`.
     results: PathBuf,
-    /// From the local receipt. A job that another job has submitted can declare anything.
     outputs: Outputs,
+    /// See [`Receipt::is_recreated`].
+    keeps_all: bool,
     /// What needs an fsync, relative to `root`.
     dirty: BTreeSet<PathBuf>,
     /// The number of fetched files, apart from stdout and stderr.
@@ -174,6 +175,7 @@ impl Destination {
             return Ok(Placement::Protect);
         }
         match self.deliveries.source(path) {
+            _ if self.keeps_all => return Ok(Placement::Keep),
             Source::Submission => self.deliveries.back_up(self.job, path, &self.results)?,
             Source::Other => return Ok(Placement::Keep),
             // A task deletes nothing that another task or node has written.
@@ -288,6 +290,7 @@ impl<'a> Fetcher<'a> {
                 root: root.to_owned(),
                 results: name.into(),
                 outputs: Outputs::new(receipt.outputs),
+                keeps_all: receipt.is_recreated,
                 dirty: BTreeSet::new(),
                 n_files: 0,
                 deliveries,
@@ -425,7 +428,7 @@ impl<'a> Fetcher<'a> {
 
     /// Returns once the files are fsynced. If a file cannot be written, fetches the others before it fails.
     fn fetch(&mut self, takes_all_saves: bool) -> anyhow::Result<()> {
-        let mut tasks = Vec::from_iter(self.unfetched(takes_all_saves)?);
+        let tasks = Vec::from_iter(self.unfetched(takes_all_saves)?);
         if tasks.is_empty() {
             return Ok(());
         }
@@ -433,8 +436,6 @@ impl<'a> Fetcher<'a> {
             fetch_dependencies(self.queue, self.job)?;
             self.load_deliveries_of_dependencies()?;
         }
-        // If several nodes have written an output, the first node's version stays in place.
-        tasks.sort_by_key(|((index, node), _)| (*index, std::cmp::Reverse(*node)));
         let mut unwritten = Ok(());
         let fetched = tasks.chunks(TASKS_PER_QUERY).try_for_each(|tasks| {
             let latest =

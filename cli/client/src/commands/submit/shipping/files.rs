@@ -104,7 +104,9 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
             "warning: {name:?} was removed; it gets what the masters still have, and no --output is copied into place"
         );
         Marker::default().write(&shipment.marker(directory))?;
-        Receipt { id: Some(job.id), submitted_at: job.submitted_at, ..Receipt::new() }.write(directory)?;
+        let (id, outputs) = (Some(job.id), shipment.outputs.clone());
+        Receipt { id, submitted_at: job.submitted_at, outputs, is_recreated: true, ..Receipt::new() }
+            .write(directory)?;
     }
     Ok(())
 }
