@@ -19,7 +19,7 @@ pub struct TableStatus {
     pub failures: BTreeMap<String, String>,
     /// Set unless the ingress is known to have the `confirmed` revision, or there is no ingress.
     pub stale_ingress: Option<StaleIngress>,
-    /// The ports that services have closed, and that may still answer.
+    /// The ports that may still lead to instances which the table no longer has.
     pub stranded: Vec<StrandedPort>,
     /// Set if the master ignores the scheduler's table.
     pub refusal: Option<Refusal>,
@@ -35,13 +35,13 @@ pub enum StaleIngress {
     NoInstance,
 }
 
-/// A port that its service has closed, while an instance with that port was on a machine that has not confirmed it.
+/// A published port of an instance that has left the table, on a machine that has not confirmed that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
-    "port {port}/{protocol} of {service} may still answer on {machine}, whose agent does not respond. It closes when that agent returns"
+    "port {port}/{protocol} may still lead to an old instance on {machine}, until its agent responds or an admin marks it as gone"
 )]
 pub struct StrandedPort {
-    /// The service's ID.
+    /// The ID of the instance's service. It is not displayed, because it may be another team's.
     pub service: String,
     /// See [`PublishedPort::port`](crate::PublishedPort::port).
     pub port: u16,

@@ -14,8 +14,7 @@ struct Departure {
     machine: IpAddr,
     /// The agents' first table without them.
     revision: Option<Revision>,
-    /// Their published ports, each with whether it is only on loopback.
-    ports: BTreeSet<(u16, Protocol, bool)>,
+    ports: BTreeSet<(u16, Protocol)>,
 }
 
 #[derive(Default)]
@@ -36,9 +35,7 @@ impl Departures {
             let departure =
                 self.0.entry(key).or_insert(Departure { machine, revision, ports: BTreeSet::new() });
             departure.revision = revision;
-            departure
-                .ports
-                .extend(instance.targets.iter().map(|it| (it.published, it.protocol, it.loopback_only)));
+            departure.ports.extend(instance.targets.iter().map(|it| (it.published, it.protocol)));
         }
     }
 
@@ -47,25 +44,14 @@ impl Departures {
         self.0.retain(|(agent, _), it| !is_over(agent, it.revision));
     }
 
-    /// Returns the ports that `table` has closed, or confined to loopback, and that a silent agent may still serve.
-    pub(super) fn stranded(
-        &self,
-        table: &ServiceTable,
-        is_silent: impl Fn(&AgentId) -> bool,
-    ) -> Vec<StrandedPort> {
+    /// Returns the ports that the silent agents may still serve.
+    pub(super) fn stranded(&self, is_silent: impl Fn(&AgentId) -> bool) -> Vec<StrandedPort> {
         let mut stranded = Vec::new();
-        for ((_, service), departure) in self.0.iter().filter(|((agent, _), _)| is_silent(agent)) {
-            let published = || table.services.get(service).into_iter().flat_map(|it| &it.published);
-            for &(port, protocol, was_private) in &departure.ports {
-                let same = published().find(|it| (it.port, it.protocol) == (port, protocol));
-                if same.is_none_or(|it| it.loopback_only && !was_private) {
-                    stranded.push(StrandedPort {
-                        service: service.clone(),
-                        port,
-                        protocol,
-                        machine: departure.machine,
-                    });
-                }
+        for ((_, service), Departure { machine, ports, .. }) in
+            self.0.iter().filter(|((agent, _), _)| is_silent(agent))
+        {
+            for &(port, protocol) in ports {
+                stranded.push(StrandedPort { service: service.clone(), port, protocol, machine: *machine });
             }
         }
         stranded

@@ -137,7 +137,7 @@ impl Distribution {
             confirmed: self.confirmed,
             failures: self.failures(agents),
             stale_ingress: self.stale_ingress(agents),
-            stranded: self.departures.stranded(self.all.table(), |agent| self.is_silent(agent)),
+            stranded: self.departures.stranded(|agent| self.is_silent(agent)),
             refusal: None,
         };
         (updates, status)
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_port_is_stranded_until_the_agent_of_its_instance_has_the_table_or_is_gone() {
+    fn a_port_is_stranded_until_the_agent_of_its_instance_has_the_table_or_is_gone() {
         for (agent, returns) in [("a", true), ("b", true), ("b", false)] {
             let mut it = Fixture::new();
             let service = serde_json::json!({
@@ -391,11 +391,9 @@ mod tests {
             });
             it.scheduler.set_service("/web", Some(&serde_json::from_value(service).unwrap()));
             it.exchange(2);
-            it.publish(Some(80));
-            it.exchange(1);
-            it.now += TIMEOUT;
-            assert_eq!(it.exchange(1).stranded, [], "the port is still published");
             it.publish(None);
+            assert_eq!(it.exchange(1).stranded, []);
+            it.now += TIMEOUT;
             assert_eq!(it.exchange(1).stranded.len(), usize::from(agent == "b"));
             let mut without_agents =
                 |is_unreachable| it.master.advance(&BTreeMap::new(), |_| is_unreachable, it.now).1.stranded;

@@ -317,6 +317,10 @@ fn a_pull_does_not_reach_the_private_port_of_another_team() {
     };
     let refused = pull(&other, "foreign");
     assert!(refused.stderr.contains("Connection refused"), "{refused:?}");
+    // The agent has not been told of this UID.
+    let as_new_member =
+        "setpriv --reuid 1900099999 --regid 1900099999 --clear-groups curl -s 127.0.0.1:5000/foreign";
+    assert_eq!(cluster.machines[0].sh(&format!("{as_new_member} || echo $?")).trim(), "7");
     pull(&member, "own");
     until("the team's own pull has arrived", || {
         member.run(&["logs", "registry"]).stderr.contains("/v2/own/")
@@ -332,17 +336,24 @@ fn closing_a_port_fails_while_a_silent_machine_serves_it() {
     let (admin, member) = (cluster.admin(), cluster.member());
     admin.ok(&["agents", "deactivate", "m1"]);
     let serve = "echo web > index.html; exec busybox httpd -f -p 80";
-    for (name, port) in [("moved", "--publish=8000:80"), ("removed", "--publish=8001:80")] {
-        member.ok(&["run", name, "--cpus=0.1", port, "--", serve]);
+    let start = |name, port| ["run", name, "--cpus=0.1", "--min-healthy=1secs", port, "--", serve];
+    for (name, port) in
+        [("moved", "--publish=8000:80"), ("removed", "--publish=8001:80"), ("stopped", "--publish=8002:80")]
+    {
+        member.ok(&start(name, port));
     }
     admin.ok(&["agents", "reactivate", "m1"]);
     let w1 = &cluster.machines[1];
     let page = |port: u16| w1.sh(&format!("curl -sm1 {}:{port} || true", w1.ip));
 
     cluster.agents[1].signal("-STOP");
-    let changes: [&[&str]; 2] =
-        [&["run", "--update", "moved", "--publish=127.0.0.1:8000:80"], &["rm", "removed", "--yes"]];
-    for (change, port) in changes.into_iter().zip([8000, 8001]) {
+    let changes: [(&[&str], u16); 4] = [
+        (&["run", "--update", "moved", "--publish=127.0.0.1:8000:80"], 8000),
+        (&["rm", "removed", "--yes"], 8001),
+        (&["stop", "stopped", "--yes"], 8002),
+        (&start("heir", "--publish=127.0.0.1:8001:80"), 8001),
+    ];
+    for (change, port) in changes {
         let failed = member.run(change);
         let names_both =
             [format!("port {port}/tcp"), w1.ip.to_string()].map(|it| failed.stderr.contains(&it));
@@ -351,5 +362,5 @@ fn closing_a_port_fails_while_a_silent_machine_serves_it() {
     }
     member.ok(&["scale", "moved", "2", "--yes"]);
     cluster.agents[1].signal("-CONT");
-    until("the ports are closed", || [8000, 8001].map(page) == ["", ""]);
+    until("the ports are closed", || [8000, 8001, 8002].map(page) == ["", "", ""]);
 }

@@ -117,7 +117,7 @@ impl Publication {
     }
 
     /// Returns whether the ingress has the HTTP routes of `stack`, and whether no route or port that the stack has removed still
-    /// answers. Only the ports that `is_meant` count, so that a dead machine fails one change and not all later ones.
+    /// answers. Of the stranded ports, those count that `is_meant` selects.
     pub(crate) fn routes_of(&self, stack: &PathId, is_meant: impl Fn(&StrandedPort) -> bool) -> RouteState {
         let is_member = |id: &PathId| id == stack || id.parent() == *stack;
         let routes = || self.route_changes.iter().filter(|(id, _)| is_member(id));
@@ -126,8 +126,7 @@ impl Publication {
             return RouteState::Pending;
         }
         let ingress = self.status.stale_ingress.as_ref().filter(|_| routes().next().is_some());
-        let is_own = |it: &StrandedPort| PathId::try_from(it.service.clone()).is_ok_and(|id| is_member(&id));
-        let port = self.status.stranded.iter().find(|it| is_own(it) && is_meant(it));
+        let port = self.status.stranded.iter().find(|it| is_meant(it));
         let why = ingress.map(ToString::to_string).or(port.map(ToString::to_string));
         why.map_or(RouteState::Applied, RouteState::Stale)
     }

@@ -4,16 +4,18 @@ pub(super) mod changes;
 mod describe;
 mod diff;
 pub(super) mod openapi;
+mod ports;
 mod rows;
 mod volumes;
 
 use std::collections::BTreeSet;
 
 use libprocess::http::{Method, Response, StatusCode};
-use mesos_discovery::{PublishedPort, StrandedPort};
+use mesos_discovery::StrandedPort;
 use mesos_host::Parameter::{self, Flag, Number, Text};
 
 use self::changes::Proposal;
+use self::ports::PortChange;
 use super::marathon::Group;
 use super::{ApiError, ApiResult, Call, ok, path_id};
 use crate::core::{Revision, Stack};
@@ -190,14 +192,8 @@ impl Call<'_, '_> {
             status.services.insert(member.to_string(), service);
         }
         if status.outcome == Some(Outcome::Good) {
-            let earlier = stack.revisions().iter().rev().filter(|it| it.number <= number);
-            let mut ports = earlier.map(|it| published_ports(stack, it));
-            let (now, before) = (ports.next().unwrap_or_default(), ports.next().unwrap_or_default());
-            status.outcome = self.outcome_of_routes(id, |stranded| {
-                before
-                    .difference(&now)
-                    .any(|(id, it)| id.as_str() == stranded.service && it.port == stranded.port)
-            });
+            let change = PortChange::of(stack, number);
+            status.outcome = self.outcome_of_routes(id, |it| change.is_undone_by(it));
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
         let down: BTreeSet<_> = status
@@ -215,8 +211,8 @@ impl Call<'_, '_> {
     }
 
     /// A revision that is otherwise good has not ended before the ingress has its routes, and the ports that it closes are closed.
-    fn outcome_of_routes(&self, stack: &PathId, closes: impl Fn(&StrandedPort) -> bool) -> Option<Outcome> {
-        match self.scheduler.directory.table.routes_of(stack, closes) {
+    fn outcome_of_routes(&self, stack: &PathId, is_meant: impl Fn(&StrandedPort) -> bool) -> Option<Outcome> {
+        match self.scheduler.directory.table.routes_of(stack, is_meant) {
             RouteState::Applied => Some(Outcome::Good),
             RouteState::Pending => None,
             RouteState::Stale(why) => Some(Outcome::StaleRoutes(why)),
@@ -225,7 +221,9 @@ impl Call<'_, '_> {
 
     /// Answers a client that follows the removal of a whole stack, while its routes or ports may still answer.
     fn removal_status(&self, id: &PathId) -> Option<StackStatus> {
-        let outcome = self.outcome_of_routes(id, |_| true);
+        let outcome = self.outcome_of_routes(id, |it| {
+            PathId::try_from(it.service.clone()).is_ok_and(|it| it == *id || it.parent() == *id)
+        });
         let is_followed = self.request.query.contains_key("revision") && self.check_change(id).is_ok();
         (is_followed && outcome != Some(Outcome::Good)).then(|| StackStatus {
             id: id.to_string(),
@@ -263,11 +261,6 @@ impl Call<'_, '_> {
         let source = revision.source.clone();
         ok(&StackSpecs { id: id.to_string(), revision: number, services: services.collect(), source })
     }
-}
-
-fn published_ports<'a>(stack: &'a Stack, revision: &'a Revision) -> BTreeSet<(&'a PathId, PublishedPort)> {
-    let ports = stack.specs_of(revision).map(|(id, it)| (id, it.written.template.network.published_ports()));
-    ports.flat_map(|(id, ports)| ports.into_iter().map(move |(port, _)| (id, port))).collect()
 }
 
 fn is_down(service: &ServiceStatus) -> bool {
