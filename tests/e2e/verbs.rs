@@ -350,7 +350,7 @@ fn an_output_that_was_edited_here_is_kept() {
     let submit = ["submit", "--name=fit", "-d", "--ship=always", "--output=model", "--", "echo job > model"];
     assert_eq!(shell.run(&submit).0, 0);
     std::fs::write(shell.directory.path().join("model"), "mine").unwrap();
-    shell.expect("wait fit", "", 9, "model has changed here since the submission");
+    shell.expect("wait fit", "", 9, "`model`, an output of `fit`, has changed here");
     let read = |name: &str| std::fs::read_to_string(shell.directory.path().join(name)).unwrap();
     assert_eq!([read("model"), read("fit.results/1/model")], ["mine", "job\n"]);
     assert_eq!(
