@@ -301,8 +301,12 @@ fn without(missing: &[Feature], network: Option<StackNetwork>, keys: &str) -> St
     let text = format!("services: {{a: {{{keys}}}}}\nvolumes: {{v: }}\nsecrets: {{s: {{external: true}}}}");
     let project =
         Project::load(&[File { path: "s/compose.yaml".into(), text }], &Options::default()).unwrap();
-    let features =
-        ClusterFeatures { agents: 1, machines: 1, missing: missing.iter().map(|it| (*it, 1)).collect() };
+    let features = ClusterFeatures {
+        agents: 1,
+        machines: 1,
+        pending: 0,
+        missing: missing.iter().map(|it| (*it, 1)).collect(),
+    };
     project.translate(&Target { group: "/s".to_owned(), features, network, ..Target::default() }).unwrap()
 }
 

@@ -40,11 +40,14 @@ pub(crate) enum Write {
 
 /// `/features`: how many agents lack each isolation feature, so that a client knows what can run before it deploys.
 pub(crate) fn features(snapshot: &Snapshot) -> Vec<u8> {
+    let own_version = mesos_http::agent_version();
     let (mut features, mut addresses) =
         (mesos_discovery::ClusterFeatures::default(), std::collections::BTreeSet::new());
     for agent in snapshot.agents() {
         addresses.insert(agent.pid.address().ip());
-        for feature in &agent.missing_features {
+        let will_report = agent.connected && agent.version == own_version;
+        features.pending += usize::from(will_report && agent.missing_features.is_none());
+        for feature in agent.missing_features.iter().flatten() {
             *features.missing.entry(*feature).or_default() += 1;
         }
     }

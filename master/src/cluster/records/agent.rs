@@ -42,8 +42,8 @@ pub struct Agent {
     pub storage_faults: Vec<AgentCondition>,
     /// Describes each extension that keeps failing there.
     pub failing_extensions: BTreeMap<String, String>,
-    /// The isolation features that it lacks.
-    pub(crate) missing_features: BTreeSet<mesos_discovery::Feature>,
+    /// The isolation features that it lacks. `None` until it has reported them.
+    pub(crate) missing_features: Option<BTreeSet<mesos_discovery::Feature>>,
     /// Whether its resources are offered: it is connected, responsive and healthy, and no operator deactivated it.
     pub active: bool,
     /// Connection counter, used to recognize stale timers from an earlier disconnection.

@@ -356,7 +356,7 @@ impl Agents {
     }
 
     pub(crate) fn set_missing_features(&mut self, id: &AgentId, missing: BTreeSet<mesos_discovery::Feature>) {
-        self.change(id, |agent| agent.missing_features = missing);
+        self.change(id, |agent| agent.missing_features = Some(missing));
     }
 
     /// Sets or clears an agent's maintenance window. Returns whether it has changed, or `None` for an unknown agent.

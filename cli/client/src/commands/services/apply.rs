@@ -53,7 +53,9 @@ impl DeploymentFlags {
         let client = self.change.client()?;
         let timeout = if self.change.dry_run { Duration::ZERO } else { FIRST_AGENT_TIMEOUT };
         let get = || client.get_json::<ClusterFeatures>("/features");
-        poll::poll(timeout, poll::INTERVAL, get, |it| !it.as_ref().is_ok_and(|it| it.agents == 0))
+        poll::poll(timeout, poll::INTERVAL, get, |it| {
+            !it.as_ref().is_ok_and(|it| it.agents == 0 || it.pending > 0)
+        })
     }
 
     /// Shows the plan of `request`, applies it, and waits.
