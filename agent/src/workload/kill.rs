@@ -14,6 +14,8 @@ use super::{Effect, ExecutorEvent, ExecutorState, FrameworkState, Timeout, Workl
 const BATCH_GRACE: Duration = Duration::from_secs(30);
 /// How long after the grace period a batch worker has to report and exit.
 const BATCH_EXIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest grace period of a removed framework in a managed cluster. The master has forgotten its tasks, so nobody could shorten it.
+const REMOVED_GRACE_MAX: Duration = Duration::from_secs(30);
 
 impl Workload {
     /// Kills a task at its framework's request.
@@ -179,6 +181,13 @@ impl Workload {
         for container_id in containers {
             self.shut_down(&container_id);
             self.remove_executor_if_done(&container_id);
+            if self.settings.flags.security.http.managed.is_some() && !self.terminating {
+                self.effects.push(Effect::After {
+                    delay: REMOVED_GRACE_MAX,
+                    container_id,
+                    timeout: Timeout::Shutdown,
+                });
+            }
         }
         self.remove_framework_if_idle(framework_id);
     }

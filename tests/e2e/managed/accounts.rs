@@ -193,6 +193,31 @@ fn a_namesake_does_not_save_the_work_of_a_removed_account() {
     });
 }
 
+#[test]
+fn no_grace_period_keeps_the_work_of_a_removed_account_alive() {
+    let cluster = Cluster::start();
+    let (mia, dir, sleep) = (cluster.member(), tempfile::tempdir().unwrap(), mesos_testkit::unique_sleep());
+    let (stubborn, file) = (format!("trap '' TERM; exec {sleep}"), dir.path().join("web.json"));
+    let web = json!({
+        "id": format!("/{}/web", mesos_testkit::TEAM), "cmd": "sleep 1000", "cpus": 0.1, "mem": 32, "taskKillGracePeriodSeconds": 3600,
+    });
+    fs::write(&file, web.to_string()).unwrap();
+    mia.ok(&["deploy", "--yes", file.to_str().unwrap()]);
+    mia.ok(&["run", "--one-off", "web", "--no-wait", "--", "sh", "-c", &stubborn]);
+    let task = json!({
+        "name": "own", "task_id": {"value": "own"}, "agent_id": {"value": ""}, "command": {"value": stubborn},
+        "resources": [{"name": "cpus", "type": "SCALAR", "scalar": {"value": 0.1}}, {"name": "mem", "type": "SCALAR", "scalar": {"value": 32}}],
+        "kill_policy": {"grace_period": {"nanoseconds": 3_600_000_000_000_u64}},
+    });
+    let n_running = || mesos_testkit::sleepers(&sleep).len();
+    std::thread::scope(|scope| {
+        scope.spawn(|| mia.run(&["execute", &format!("--task={task}")]));
+        eventually(SOON, "both run", || n_running() == 2);
+        cluster.admin().ok(&["admin", "accounts", "remove", "mia", "--yes"]);
+    });
+    eventually(2 * SOON, "both are killed", || n_running() == 0);
+}
+
 fn remove_an_account_with_work(then: impl FnOnce(&mesos_testkit::Person)) {
     let cluster = Cluster::start();
     let (admin, mia) = (cluster.admin(), cluster.member());

@@ -91,6 +91,9 @@ pub(super) use transition::{Deletion, Transition};
 use super::access::Audience;
 use super::spec::PathId;
 
+/// The longest grace period of a one-off command, which must end soon after its account.
+const COMMAND_GRACE_SECS_MAX: u32 = 30;
+
 /// All stacks and their services.
 #[derive(Default)]
 pub(super) struct Services {
@@ -264,6 +267,8 @@ impl Services {
     /// Like `kill`. `grace_secs` replaces the service's grace period.
     fn kill_within(&mut self, id: &str, grace_secs: Option<u32>, now: Timestamp) {
         let Some(owner) = self.owners.get(id).cloned() else { return };
+        let is_command = self.stack_of(&owner).is_some_and(Stack::is_command);
+        let grace_max = if is_command { COMMAND_GRACE_SECS_MAX } else { u32::MAX };
         let Some(managed) = self.all.get_mut(&owner) else { return };
         let Some(service) = managed.instances.get(id).map(|it| managed.spec_of(it).clone()) else { return };
         let Some(instance) = managed.instances.get_mut(id).filter(|it| !it.is_waiting()) else { return };
@@ -271,7 +276,9 @@ impl Services {
             self.effects.push(Effect::Kill {
                 task_id: instance.task_id(),
                 agent_id: instance.agent_id.clone(),
-                grace: grace_secs.or(service.template.process.stop_grace_seconds).map(f64::from),
+                grace: grace_secs
+                    .or(service.template.process.stop_grace_seconds)
+                    .map(|it| it.min(grace_max).into()),
             });
         }
         let was_unreachable = matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_));
