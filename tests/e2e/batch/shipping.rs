@@ -113,6 +113,15 @@ fn the_nodes_of_a_job_cannot_overwrite_an_output_unnoticed() {
 }
 
 #[test]
+fn an_output_keeps_no_file_of_an_attempt_that_two_retries_have_replaced() {
+    let output = run(r#"task='n=${SLURM_RESTART_COUNT:-0}; rm -rf out; mkdir out; touch out/$n; test $n = 2'
+        mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
+        until sacct -nXj 1 -o State | grep -q FAILED; do sleep 0.05; done
+        mesos retry -y a >&2; mesos wait a >&2; ls out a.results/1.attempt-1/out"#);
+    assert_eq!(output, "a.results/1.attempt-1/out:\n0\n\nout:\n2\n");
+}
+
+#[test]
 fn a_job_is_fetched_although_an_output_of_its_dependency_is_not_in_place() {
     let output =
         run("mesos submit -d --hold --name=a --output=d --output=x -- 'mkdir -p d; echo a | tee d/a > x' >&2

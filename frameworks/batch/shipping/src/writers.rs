@@ -11,7 +11,7 @@ use crate::protocol::{ArchiveName, Hash, hash};
 use crate::{EntryKind, ShipError};
 
 /// A task on one node.
-#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Writer {
     /// The ID of its job.
     pub job: u64,

@@ -3,7 +3,7 @@
 //! A file that has changed since the submission is one of them only if a fetch of the job or of a dependency has put it there, as
 //! their [manifests](super::manifest) tell.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, symlink};
@@ -12,8 +12,12 @@ use std::path::{Path, PathBuf};
 use mesos_batch_api::JobId;
 use mesos_batch_shipping::{ShipError, Writer};
 
-use super::manifest::{Entry, MANIFEST, Manifest};
+use super::manifest::{Entry, MANIFEST, Manifest, Version};
 use super::results::ChangeTime;
+
+fn backup(job: JobId, path: &Path, results: &Path) -> PathBuf {
+    results.join(format!("before.job-{job}")).join(path)
+}
 
 /// Where the version of an output in the submitter's directory is from.
 #[derive(Debug, PartialEq)]
@@ -30,11 +34,13 @@ pub(super) struct Deliveries {
     root: PathBuf,
     shipped_at: ChangeTime,
     writers: BTreeMap<(String, ChangeTime), Writer>,
+    /// The files in each writer's latest save.
+    saved: BTreeMap<Writer, BTreeSet<PathBuf>>,
 }
 
 impl Deliveries {
     pub(super) fn new(root: &Path, shipped_at: ChangeTime) -> Deliveries {
-        Deliveries { root: root.to_owned(), shipped_at, writers: BTreeMap::new() }
+        Deliveries { root: root.to_owned(), shipped_at, writers: BTreeMap::new(), saved: BTreeMap::new() }
     }
 
     /// Reads what the fetches of a job have noted in its results directory.
@@ -45,8 +51,39 @@ impl Deliveries {
     }
 
     fn remember(&mut self, entries: impl IntoIterator<Item = Entry>) {
-        let placed = |it: Entry| Some(((it.path.to_string_lossy().into_owned(), it.placed_at?), it.writer));
-        self.writers.extend(entries.into_iter().filter_map(placed));
+        for Entry { writer, path, version, placed_at } in entries {
+            self.writers.extend(placed_at.map(|at| ((path.to_string_lossy().into_owned(), at), writer)));
+            let saved = self.saved.entry(writer).or_default();
+            _ = if version == Version::NoFile {
+                saved.remove(Path::new(&path))
+            } else {
+                saved.insert(path.into())
+            };
+        }
+    }
+
+    /// Returns the files of the writer's earlier saves that are not among `paths`, those of its new save.
+    pub(super) fn dropped(&self, writer: Writer, paths: &BTreeSet<&Path>) -> Vec<PathBuf> {
+        self.saved
+            .get(&writer)
+            .into_iter()
+            .flatten()
+            .filter(|it| !paths.contains(it.as_path()))
+            .cloned()
+            .collect()
+    }
+
+    /// Removes the file at `path` if `writer` has created it, and it is unchanged. Its copy in `results` stays.
+    pub(super) fn withdraw(&self, writer: Writer, path: &Path, results: &Path) -> Result<(), ShipError> {
+        let has_replaced = self.root.join(backup(writer.job, path, results)).symlink_metadata().is_ok();
+        if has_replaced || self.source(path) != Source::Fetch(writer) || self.is_below_symlink(path) {
+            return Ok(());
+        }
+        std::fs::remove_file(self.root.join(path)).map_err(|cause| ShipError::File {
+            action: "remove",
+            path: path.to_owned(),
+            cause,
+        })
     }
 
     pub(super) fn source(&self, path: &Path) -> Source {
@@ -64,8 +101,7 @@ impl Deliveries {
         if self.version(path).is_none() || self.is_below_symlink(path) {
             return Ok(());
         }
-        let backup = results.join(format!("before.job-{job}")).join(path);
-        self.copy(path, &backup).map_err(|cause| ShipError::File {
+        self.copy(path, &backup(job, path, results)).map_err(|cause| ShipError::File {
             action: "back up",
             path: path.to_owned(),
             cause,

@@ -133,7 +133,7 @@ impl Destination {
         let named = |path: &Path| {
             if is_superseded { Output::of_attempt(path, archive.restarts + 1) } else { path.to_owned() }
         };
-        let (writer, mut outputs, mut backed_up) = (Writer::of(self.job, archive), Vec::new(), Ok(()));
+        let (writer, mut outputs, mut prepared) = (Writer::of(self.job, archive), Vec::new(), Ok(()));
         let place = |original: &Path, kind: EntryKind| {
             let (path, is_file) = (&*hidden_from_git(original, kind), kind == EntryKind::File);
             if path != original && path.parent() == original.parent() && kind != EntryKind::Deletion {
@@ -154,7 +154,7 @@ impl Destination {
                             outputs.push(FetchedOutput { path: original.to_owned(), copy, placement });
                             targets.extend((placement == Placement::Replace).then(|| path.to_owned()));
                         }
-                        Err(error) => backed_up = Err(error),
+                        Err(error) => prepared = Err(error),
                     }
                 }
                 self.n_files += usize::from(is_file);
@@ -164,8 +164,17 @@ impl Destination {
         };
         let downloaded =
             remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place);
+        if archive.kind == ArchiveKind::Save && downloaded.is_ok() && prepared.is_ok() {
+            // A save replaces the one before it, and a new worker cannot name what that had.
+            for path in self.deliveries.dropped(writer, &outputs.iter().map(|it| it.path.as_path()).collect())
+            {
+                prepared = prepared.and(self.deliveries.withdraw(writer, &path, &self.results));
+                self.dirty.extend(path.parent().map(Path::to_owned));
+                outputs.push(FetchedOutput { path, copy: None, placement: Placement::Keep });
+            }
+        }
         let recorded = self.record(writer, outputs, downloaded.is_ok());
-        downloaded.and(recorded).and(backed_up)
+        downloaded.and(recorded).and(prepared)
     }
 
     /// Backs up a file from before the job that is about to be replaced.
@@ -478,13 +487,21 @@ impl<'a> Fetcher<'a> {
     ) -> Result<(), ShipError> {
         let remote = Remote::new(self.queue, self.shipment.id);
         let restarts = results.iter().map(|it| it.restarts).fold(restarts, u32::max);
-        if let Some(result) = results.iter().find(|it| it.restarts == restarts && restarts > 0) {
+        // Without outputs, a later attempt may be writing to these paths, in the shared directory.
+        let newest = results
+            .iter()
+            .max_by_key(|it| it.restarts)
+            .filter(|it| it.restarts == restarts || save.is_some());
+        if let Some(result @ &ArchiveName { restarts: restarts @ 1.., .. }) = newest {
             // An attempt that was killed has returned nothing, so the files may be from an attempt before it.
             let previous = (1..=restarts).rev().find(|n| self.marker.has_attempt(result, n - 1));
             self.to.set_aside(result, [previous.unwrap_or(restarts), restarts])?;
         }
         results.iter().try_for_each(|it| self.to.unpack(remote, it, it.restarts < restarts))?;
-        save.iter().try_for_each(|it| self.to.unpack(remote, it, false))?;
+        let is_superseded = |save: &ArchiveName| {
+            save.restarts < restarts && newest.is_some_and(|it| it.restarts == save.restarts)
+        };
+        save.iter().try_for_each(|it| self.to.unpack(remote, it, is_superseded(it)))?;
         results.iter().for_each(|it| self.marker.add_result(it));
         let is_alone = |save: &ArchiveName| !self.marker.has_attempt(save, save.restarts);
         self.marker.saves.extend(save.filter(is_alone).map(|it| it.to_string()));
