@@ -122,6 +122,17 @@ fn an_output_keeps_no_file_of_an_attempt_that_two_retries_have_replaced() {
 }
 
 #[test]
+fn a_failed_retry_deletes_no_file_that_the_job_has_started_with() {
+    let output = run(
+        r#"task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo b > out/model; else rm out/model; touch out/log; fi; false'
+        mesos submit -d --hold --name=a --output=out -- 'mkdir out; echo a > out/model' >&2
+        mesos submit -d --name=b --after=a --output=out -- "$task" >&2; mesos promote a >&2
+        mesos wait b >&2 || mesos retry -y b >&2; mesos wait b >&2 || echo $?; cat out/model"#,
+    );
+    assert_eq!(output, "1\nb\n");
+}
+
+#[test]
 fn a_job_is_fetched_although_an_output_of_its_dependency_is_not_in_place() {
     let output =
         run("mesos submit -d --hold --name=a --output=d --output=x -- 'mkdir -p d; echo a | tee d/a > x' >&2

@@ -15,10 +15,6 @@ use mesos_batch_shipping::{ShipError, Writer};
 use super::manifest::{Entry, MANIFEST, Manifest, Version};
 use super::results::ChangeTime;
 
-fn backup(job: JobId, path: &Path, results: &Path) -> PathBuf {
-    results.join(format!("before.job-{job}")).join(path)
-}
-
 /// Where the version of an output in the submitter's directory is from.
 #[derive(Debug, PartialEq)]
 pub(super) enum Source {
@@ -34,13 +30,13 @@ pub(super) struct Deliveries {
     root: PathBuf,
     shipped_at: ChangeTime,
     writers: BTreeMap<(String, ChangeTime), Writer>,
-    /// The files in each writer's latest save.
-    saved: BTreeMap<Writer, BTreeSet<PathBuf>>,
+    /// The files that each writer has created here, and not deleted since.
+    created: BTreeMap<Writer, BTreeSet<PathBuf>>,
 }
 
 impl Deliveries {
     pub(super) fn new(root: &Path, shipped_at: ChangeTime) -> Deliveries {
-        Deliveries { root: root.to_owned(), shipped_at, writers: BTreeMap::new(), saved: BTreeMap::new() }
+        Deliveries { root: root.to_owned(), shipped_at, writers: BTreeMap::new(), created: BTreeMap::new() }
     }
 
     /// Reads what the fetches of a job have noted in its results directory.
@@ -51,20 +47,20 @@ impl Deliveries {
     }
 
     fn remember(&mut self, entries: impl IntoIterator<Item = Entry>) {
-        for Entry { writer, path, version, placed_at } in entries {
+        for Entry { writer, path, version, placed_at, is_created } in entries {
             self.writers.extend(placed_at.map(|at| ((path.to_string_lossy().into_owned(), at), writer)));
-            let saved = self.saved.entry(writer).or_default();
-            _ = if version == Version::NoFile {
-                saved.remove(Path::new(&path))
-            } else {
-                saved.insert(path.into())
-            };
+            let created = self.created.entry(writer).or_default();
+            if version == Version::NoFile {
+                created.remove(Path::new(&path));
+            } else if is_created {
+                created.insert(path.into());
+            }
         }
     }
 
-    /// Returns the files of the writer's earlier saves that are not among `paths`, those of its new save.
+    /// Returns the files that the writer's earlier saves have created, and that are not among `paths`, those of its new save.
     pub(super) fn dropped(&self, writer: Writer, paths: &BTreeSet<&Path>) -> Vec<PathBuf> {
-        self.saved
+        self.created
             .get(&writer)
             .into_iter()
             .flatten()
@@ -73,10 +69,9 @@ impl Deliveries {
             .collect()
     }
 
-    /// Removes the file at `path` if `writer` has created it, and it is unchanged. Its copy in `results` stays.
-    pub(super) fn withdraw(&self, writer: Writer, path: &Path, results: &Path) -> Result<(), ShipError> {
-        let has_replaced = self.root.join(backup(writer.job, path, results)).symlink_metadata().is_ok();
-        if has_replaced || self.source(path) != Source::Fetch(writer) || self.is_below_symlink(path) {
+    /// Removes a [dropped](Self::dropped) file, unless it has changed since. Its copy in the results directory stays.
+    pub(super) fn withdraw(&self, writer: Writer, path: &Path) -> Result<(), ShipError> {
+        if self.source(path) != Source::Fetch(writer) || self.is_below_symlink(path) {
             return Ok(());
         }
         std::fs::remove_file(self.root.join(path)).map_err(|cause| ShipError::File {
@@ -101,7 +96,8 @@ impl Deliveries {
         if self.version(path).is_none() || self.is_below_symlink(path) {
             return Ok(());
         }
-        self.copy(path, &backup(job, path, results)).map_err(|cause| ShipError::File {
+        let backup = results.join(format!("before.job-{job}")).join(path);
+        self.copy(path, &backup).map_err(|cause| ShipError::File {
             action: "back up",
             path: path.to_owned(),
             cause,

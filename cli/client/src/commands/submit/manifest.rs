@@ -44,6 +44,8 @@ pub(super) struct Entry {
     pub(super) version: Version,
     /// The ctime of the file, if the fetch has left this version in place.
     pub(super) placed_at: Option<ChangeTime>,
+    /// Whether the fetch has put it where no file was.
+    pub(super) is_created: bool,
 }
 
 #[derive(Default)]
@@ -196,6 +198,7 @@ mod tests {
             path: "f".into(),
             version: put(text),
             placed_at: None,
+            is_created: false,
         };
         let [a, b] = ["a.results", "b.results"].map(|it| root.path().join(it));
         for (results, lines) in [(&a, own.to_vec()), (&b, Vec::from_iter(later.map(|it| (9, 1, it))))] {

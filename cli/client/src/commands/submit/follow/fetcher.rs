@@ -53,11 +53,19 @@ struct FetchedOutput {
 /// What a fetch does with the local file at the path of an output.
 #[derive(Clone, Copy, PartialEq)]
 enum Placement {
+    /// There is none.
+    Create,
     Replace,
     /// It has changed since the submission, or that is not known.
     Keep,
     /// See [`Version::Protected`].
     Protect,
+}
+
+impl Placement {
+    fn writes(self) -> bool {
+        matches!(self, Placement::Create | Placement::Replace)
+    }
 }
 
 /// The unfetched archives of one task on one node.
@@ -152,7 +160,7 @@ impl Destination {
                         Ok(placement) => {
                             let copy = (kind != EntryKind::Deletion).then(|| targets[0].clone());
                             outputs.push(FetchedOutput { path: original.to_owned(), copy, placement });
-                            targets.extend((placement == Placement::Replace).then(|| path.to_owned()));
+                            targets.extend(placement.writes().then(|| path.to_owned()));
                         }
                         Err(error) => prepared = Err(error),
                     }
@@ -168,7 +176,7 @@ impl Destination {
             // A save replaces the one before it, and a new worker cannot name what that had.
             for path in self.deliveries.dropped(writer, &outputs.iter().map(|it| it.path.as_path()).collect())
             {
-                prepared = prepared.and(self.deliveries.withdraw(writer, &path, &self.results));
+                prepared = prepared.and(self.deliveries.withdraw(writer, &path));
                 self.dirty.extend(path.parent().map(Path::to_owned));
                 outputs.push(FetchedOutput { path, copy: None, placement: Placement::Keep });
             }
@@ -195,7 +203,11 @@ impl Destination {
             }
             Source::Fetch(_) => {}
         }
-        Ok(Placement::Replace)
+        Ok(if ChangeTime::of_file(&self.root.join(path)).is_some() {
+            Placement::Replace
+        } else {
+            Placement::Create
+        })
     }
 
     /// Adds outputs to the manifest. Of a download that is not complete, and will be repeated, adds only those that are in place.
@@ -214,10 +226,16 @@ impl Destination {
             };
             let local = self.root.join(&path);
             // An interrupted fetch may have put a kept file there.
-            let is_placed = is_complete && placement == Placement::Replace || Version::of(&local) == version;
+            let is_placed = is_complete && placement.writes() || Version::of(&local) == version;
             if is_placed || is_complete {
                 let placed_at = ChangeTime::of_file(&local).filter(|_| is_placed);
-                entries.push(Entry { writer, path: path.into(), version, placed_at });
+                entries.push(Entry {
+                    writer,
+                    path: path.into(),
+                    version,
+                    placed_at,
+                    is_created: is_placed && placement == Placement::Create,
+                });
             }
         }
         if entries.is_empty() {
