@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use mesos_discovery::{Protocol, StrandedPort};
 
 use crate::core::{Revision, Stack};
+use crate::stacks::RevisionState;
 
 /// A way from a published port to the instances of a service.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +20,7 @@ struct Route<'a> {
     is_from_loopback: bool,
 }
 
-/// The routes of a revision, and of the one before it.
+/// The routes of a revision, and of those before it back to a good one. No other has been checked.
 pub(super) struct PortChange<'a> {
     before: BTreeSet<Route<'a>>,
     after: BTreeSet<Route<'a>>,
@@ -27,9 +28,16 @@ pub(super) struct PortChange<'a> {
 
 impl<'a> PortChange<'a> {
     pub(super) fn of(stack: &'a Stack, number: u64) -> PortChange<'a> {
-        let revisions = stack.revisions().iter().rev().filter(|it| it.number <= number);
-        let mut routes = revisions.map(|it| routes(stack, it));
-        PortChange { after: routes.next().unwrap_or_default(), before: routes.next().unwrap_or_default() }
+        let mut revisions = stack.revisions().iter().rev().filter(|it| it.number <= number);
+        let after = revisions.next().map(|it| routes(stack, it)).unwrap_or_default();
+        let mut before = BTreeSet::new();
+        for revision in revisions {
+            before.extend(routes(stack, revision));
+            if revision.state == RevisionState::Good {
+                break;
+            }
+        }
+        PortChange { before, after }
     }
 
     /// Returns whether the port keeps a route that the revision has removed, or leads to another service than the one that gets it.
