@@ -181,15 +181,28 @@ impl Workload {
         for container_id in containers {
             self.shut_down(&container_id);
             self.remove_executor_if_done(&container_id);
-            if self.settings.flags.security.http.managed.is_some() && !self.terminating {
-                self.effects.push(Effect::After {
-                    delay: REMOVED_GRACE_MAX,
-                    container_id,
-                    timeout: Timeout::Shutdown,
-                });
-            }
         }
         self.remove_framework_if_idle(framework_id);
+    }
+
+    /// Shuts down a framework that the master has removed.
+    pub(crate) fn shutdown_removed_framework(&mut self, framework_id: &FrameworkId) {
+        self.shutdown_framework(framework_id);
+        let is_managed = self.settings.flags.security.http.managed.is_some();
+        for executor in self
+            .frameworks
+            .get(framework_id)
+            .filter(|_| is_managed)
+            .into_iter()
+            .flat_map(|it| it.executors.values())
+        {
+            let container_id = executor.container_id.clone();
+            self.effects.push(Effect::After {
+                delay: REMOVED_GRACE_MAX,
+                container_id,
+                timeout: Timeout::Shutdown,
+            });
+        }
     }
 
     /// Shuts down all frameworks, because the agent is terminating.
