@@ -188,14 +188,11 @@ impl Workload {
     /// Shuts down a framework that the master has removed.
     pub(crate) fn shutdown_removed_framework(&mut self, framework_id: &FrameworkId) {
         self.shutdown_framework(framework_id);
-        let is_managed = self.settings.flags.security.http.managed.is_some();
-        for executor in self
-            .frameworks
-            .get(framework_id)
-            .filter(|_| is_managed)
-            .into_iter()
-            .flat_map(|it| it.executors.values())
-        {
+        if self.settings.flags.security.http.managed.is_none() {
+            return;
+        }
+        let Some(framework) = self.frameworks.get(framework_id) else { return };
+        for executor in framework.executors.values() {
             let container_id = executor.container_id.clone();
             self.effects.push(Effect::After {
                 delay: REMOVED_GRACE_MAX,

@@ -331,8 +331,8 @@ fn a_pull_does_not_reach_the_private_port_of_another_team() {
 #[test]
 #[ignore = "needs root: cargo xtask machines"]
 fn closing_a_port_fails_while_a_silent_machine_serves_it() {
-    let patience = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5"];
-    let cluster = Cluster::builder().network().workers(1).master_flags(&patience).start();
+    let timeouts = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5"];
+    let cluster = Cluster::builder().network().workers(1).master_flags(&timeouts).start();
     let (admin, member) = (cluster.admin(), cluster.member());
     admin.ok(&["agents", "deactivate", "m1"]);
     let serve = "echo web > index.html; exec busybox httpd -f -p 80";

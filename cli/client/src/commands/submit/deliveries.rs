@@ -58,7 +58,7 @@ impl Deliveries {
         }
     }
 
-    /// Returns the files that the writer's earlier saves have created, and that are not among `paths`, those of its new save.
+    /// Returns the files that the writer's earlier saves have created, and that are missing from `paths`, the contents of its new save.
     pub(super) fn dropped(&self, writer: Writer, paths: &BTreeSet<&Path>) -> Vec<PathBuf> {
         self.created
             .get(&writer)
@@ -70,7 +70,7 @@ impl Deliveries {
     }
 
     /// Removes a [dropped](Self::dropped) file, unless it has changed since. Its copy in the results directory stays.
-    pub(super) fn withdraw(&self, writer: Writer, path: &Path) -> Result<(), ShipError> {
+    pub(super) fn remove_dropped(&self, writer: Writer, path: &Path) -> Result<(), ShipError> {
         if self.source(path) != Source::Fetch(writer) || self.is_below_symlink(path) {
             return Ok(());
         }

@@ -100,7 +100,7 @@ pub(super) struct Inspection {
 
 impl Inspection {
     /// Returns why the first output of the selected tasks in `results` is not in place. An output is in place if the directory has
-    /// the task's version, or that of a later job in the results directories `successors`.
+    /// the task's version, or a version that a later job has written. `successors` are the results directories of such jobs.
     pub(super) fn why_not_in_place(
         &mut self,
         results: &Path,
@@ -185,7 +185,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes the job, the task and the contents of each entry for the path `f`, and those of the file.
+    /// `own` has the job, task and contents of each entry for the path `f`. `later` is a successor's entry, and `file` is on disk.
     fn verdict(own: &[(u64, u32, Option<&str>)], later: Option<Option<&str>>, file: Option<&str>) -> String {
         let root = tempfile::tempdir().unwrap();
         let put = |text: Option<&str>| {

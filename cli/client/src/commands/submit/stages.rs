@@ -60,7 +60,7 @@ fn successors(root: &Path, all: &[Stage], name: &str) -> Vec<PathBuf> {
     found.iter().filter(|it| **it != name).map(|it| root.join(results_directory(it))).collect()
 }
 
-/// Returns why the outputs of the selected tasks in `results`, or those of a stage before them, are not in place.
+/// Returns why an output is not in place. Checks the selected tasks in `results`, and all earlier stages.
 pub(super) fn why_outputs_not_in_place(
     results: &Path,
     is_selected: impl Fn(Writer) -> bool,

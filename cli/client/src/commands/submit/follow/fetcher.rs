@@ -176,7 +176,7 @@ impl Destination {
             // A save replaces the one before it, and a new worker cannot name what that had.
             for path in self.deliveries.dropped(writer, &outputs.iter().map(|it| it.path.as_path()).collect())
             {
-                prepared = prepared.and(self.deliveries.withdraw(writer, &path));
+                prepared = prepared.and(self.deliveries.remove_dropped(writer, &path));
                 self.dirty.extend(path.parent().map(Path::to_owned));
                 outputs.push(FetchedOutput { path, copy: None, placement: Placement::Keep });
             }

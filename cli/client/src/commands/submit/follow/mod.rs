@@ -136,7 +136,7 @@ impl<'a> Follower<'a> {
         self.outcome(&view)
     }
 
-    /// Returns the exit code for the job's state. Fails if its outputs, or those of the tasks that it did not have to repeat, are not in place.
+    /// Returns the exit code for the job's state. Fails if an output is not in place, also for a task that had succeeded before this job.
     fn outcome(&self, view: &JobView) -> anyhow::Result<u8> {
         if let Some(Results { directory, journal, .. }) = self.results.as_deref() {
             let earlier = journal.succeeded.intersection(&journal.indices().unwrap_or_default());
