@@ -137,7 +137,7 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) {
         if self.accept_from_master(from, "shut down framework", ctx) && self.state == AgentState::Running {
-            self.act(ctx, |workload| workload.shutdown_removed_framework(&message.framework_id));
+            self.act(ctx, |workload| workload.shutdown_framework(&message.framework_id));
         }
     }
 

@@ -14,8 +14,6 @@ use super::{Effect, ExecutorEvent, ExecutorState, FrameworkState, Timeout, Workl
 const BATCH_GRACE: Duration = Duration::from_secs(30);
 /// How long after the grace period a batch worker has to report and exit.
 const BATCH_EXIT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The longest grace period of a removed framework in a managed cluster. The master has forgotten its tasks, so nobody could shorten it.
-const REMOVED_GRACE_MAX: Duration = Duration::from_secs(30);
 
 impl Workload {
     /// Kills a task at its framework's request.
@@ -183,23 +181,6 @@ impl Workload {
             self.remove_executor_if_done(&container_id);
         }
         self.remove_framework_if_idle(framework_id);
-    }
-
-    /// Shuts down a framework that the master has removed.
-    pub(crate) fn shutdown_removed_framework(&mut self, framework_id: &FrameworkId) {
-        self.shutdown_framework(framework_id);
-        if self.settings.flags.security.http.managed.is_none() {
-            return;
-        }
-        let Some(framework) = self.frameworks.get(framework_id) else { return };
-        for executor in framework.executors.values() {
-            let container_id = executor.container_id.clone();
-            self.effects.push(Effect::After {
-                delay: REMOVED_GRACE_MAX,
-                container_id,
-                timeout: Timeout::Shutdown,
-            });
-        }
     }
 
     /// Shuts down all frameworks, because the agent is terminating.

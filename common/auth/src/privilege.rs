@@ -3,8 +3,10 @@
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
+use std::time::Duration;
 
 use libprocess::quoted;
+use mesos_api::duration;
 use mesos_api::v1::capability_info::Capability;
 use mesos_api::v1::r_limit_info::r_limit;
 
@@ -14,6 +16,9 @@ pub(super) const GUARDED_RLIMITS: [(&str, r_limit::Type); 3] = [
     ("nice", r_limit::Type::RlmtNice),
     ("rtprio", r_limit::Type::RlmtRtprio),
 ];
+
+/// The longest grace period that needs no privilege.
+pub(super) const PLAIN_GRACE_PERIOD: Duration = Duration::from_secs(120);
 
 /// Access to an agent's machine beyond a plain container. A path includes everything below it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +41,8 @@ pub enum Privilege {
     Seccomp(String),
     /// `rlimit=memlock`, `rlimit=nice` or `rlimit=rtprio`
     Rlimit(&'static str),
+    /// `grace-period=10mins`: keep running for up to this long after a kill, and so after a drain or a revocation.
+    GracePeriod(Duration),
     /// `docker`: use the Docker engine, which runs a container as its image's user, usually root.
     Docker,
     /// `docker-option=privileged`: pass this option of `docker run`, with any value.
@@ -56,6 +63,7 @@ impl Privilege {
             (Self::HostPath(granted), Self::HostPath(wanted))
             | (Self::FileUri(granted), Self::FileUri(wanted))
             | (Self::Device(granted), Self::Device(wanted)) => wanted.starts_with(granted),
+            (Self::GracePeriod(granted), Self::GracePeriod(wanted)) => wanted <= granted,
             _ => self == wanted,
         }
     }
@@ -72,8 +80,8 @@ pub(super) fn absolute(path: &str) -> Option<PathBuf> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{}` is not a privilege; use host-path=/PATH, file-uri=/PATH, uri-scheme=SCHEME, capability=NAME, \
-     device=/dev/NAME, host-namespace=pid|ipc, seccomp=PROFILE|unconfined, rlimit=memlock|nice|rtprio, docker, \
-     docker-option=NAME or standalone",
+     device=/dev/NAME, host-namespace=pid|ipc, seccomp=PROFILE|unconfined, rlimit=memlock|nice|rtprio, \
+     grace-period=DURATION, docker, docker-option=NAME or standalone",
     quoted(.0)
 )]
 pub struct InvalidPrivilege(String);
@@ -103,6 +111,7 @@ impl FromStr for Privilege {
             Some(("rlimit", name)) => {
                 GUARDED_RLIMITS.iter().find(|it| it.0 == name).map(|it| Self::Rlimit(it.0))
             }
+            Some(("grace-period", text)) => duration::parse(text).ok().map(Self::GracePeriod),
             Some(("docker-option", name)) => word(name).map(Self::DockerOption),
             _ => None,
         };
@@ -129,6 +138,7 @@ impl fmt::Display for Privilege {
             Self::HostIpc => f.write_str("host-namespace=ipc"),
             Self::Seccomp(profile) => write!(f, "seccomp={profile}"),
             Self::Rlimit(name) => write!(f, "rlimit={name}"),
+            Self::GracePeriod(period) => write!(f, "grace-period={}", duration::format(*period)),
             Self::Standalone => f.write_str("standalone"),
             Self::Docker => f.write_str("docker"),
             Self::DockerOption(name) => write!(f, "docker-option={name}"),

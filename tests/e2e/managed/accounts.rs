@@ -194,28 +194,27 @@ fn a_namesake_does_not_save_the_work_of_a_removed_account() {
 }
 
 #[test]
-fn no_grace_period_keeps_the_work_of_a_removed_account_alive() {
+fn a_grace_period_that_would_outlast_a_revocation_needs_a_privilege() {
     let cluster = Cluster::start();
-    let (mia, dir, sleep) = (cluster.member(), tempfile::tempdir().unwrap(), mesos_testkit::unique_sleep());
-    let (stubborn, file) = (format!("trap '' TERM; exec {sleep}"), dir.path().join("web.json"));
+    let (mia, dir) = (cluster.member(), tempfile::tempdir().unwrap());
+    let file = dir.path().join("web.json");
     let web = json!({
         "id": format!("/{}/web", mesos_testkit::TEAM), "cmd": "sleep 1000", "cpus": 0.1, "mem": 32, "taskKillGracePeriodSeconds": 3600,
     });
     fs::write(&file, web.to_string()).unwrap();
-    mia.ok(&["deploy", "--yes", file.to_str().unwrap()]);
-    mia.ok(&["run", "--one-off", "web", "--no-wait", "--", "sh", "-c", &stubborn]);
     let task = json!({
-        "name": "own", "task_id": {"value": "own"}, "agent_id": {"value": ""}, "command": {"value": stubborn},
+        "name": "own", "task_id": {"value": "own"}, "agent_id": {"value": ""}, "command": {"value": "true"},
         "resources": [{"name": "cpus", "type": "SCALAR", "scalar": {"value": 0.1}}, {"name": "mem", "type": "SCALAR", "scalar": {"value": 32}}],
         "kill_policy": {"grace_period": {"nanoseconds": 3_600_000_000_000_u64}},
     });
-    let n_running = || mesos_testkit::sleepers(&sleep).len();
-    std::thread::scope(|scope| {
-        scope.spawn(|| mia.run(&["execute", &format!("--task={task}")]));
-        eventually(SOON, "both run", || n_running() == 2);
-        cluster.admin().ok(&["admin", "accounts", "remove", "mia", "--yes"]);
-    });
-    eventually(2 * SOON, "both are killed", || n_running() == 0);
+    let commands: [&[&str]; 2] =
+        [&["deploy", "--yes", file.to_str().unwrap()], &["execute", &format!("--task={task}")]];
+    for command in commands {
+        let refused = mia.run(command);
+        assert!(refused.code != Some(0) && refused.stderr.contains("grace-period=1hrs"), "{refused:?}");
+    }
+    cluster.admin().ok(&["admin", "teams", "allow", mesos_testkit::TEAM, "grace-period=2hrs"]);
+    commands.iter().for_each(|command| _ = mia.ok(command));
 }
 
 fn remove_an_account_with_work(then: impl FnOnce(&mesos_testkit::Person)) {

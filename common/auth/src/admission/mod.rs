@@ -14,6 +14,7 @@ use mesos_api::v1::{ContainerInfo, FrameworkInfo, TaskInfo, container_info};
 pub use self::needs::{Needs, Nesting};
 use crate::directory::Directory;
 use crate::directory::teams::{SCHEDULERS, Team, is_root};
+use crate::privilege::PLAIN_GRACE_PERIOD;
 pub use crate::privilege::{InvalidPrivilege, Privilege};
 use crate::{Action, Permissions};
 
@@ -63,6 +64,12 @@ fn user_advice(team: &str, user: &str) -> String {
 fn privilege_advice(team: &str, privilege: &Privilege) -> String {
     if privilege.amounts_to_root() {
         return "a container of the type MESOS runs the same image without it".to_owned();
+    }
+    if let Privilege::GracePeriod(_) = privilege {
+        let plain = mesos_api::duration::format(PLAIN_GRACE_PERIOD);
+        return format!(
+            "use a grace period of at most {plain}, or ask a cluster admin for `mesos admin teams allow {team} {privilege}`"
+        );
     }
     format!("a cluster admin can grant it with `mesos admin teams allow {team} PRIVILEGE`")
 }

@@ -5,12 +5,15 @@
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 use mesos_api::v1::container_info::{self, DockerInfo};
 use mesos_api::v1::linux_info::IpcMode;
-use mesos_api::v1::{CommandInfo, ContainerInfo, ExecutorInfo, LinuxInfo, TaskInfo, Volume, volume};
+use mesos_api::v1::{
+    CommandInfo, ContainerInfo, DurationInfo, ExecutorInfo, LinuxInfo, TaskInfo, Volume, volume,
+};
 
-use crate::privilege::{GUARDED_RLIMITS, Privilege, absolute, capability};
+use crate::privilege::{GUARDED_RLIMITS, PLAIN_GRACE_PERIOD, Privilege, absolute, capability};
 
 /// The options of `docker run` that give a container no access to the host. Every other option is a privilege.
 ///
@@ -51,8 +54,10 @@ impl Needs {
         let (mut needs, mut nesting) = (Needs::default(), Nesting::TopLevel);
         for executor in task.executor.iter().chain(executor) {
             needs.add(executor.command.as_ref(), executor.container.as_ref(), Nesting::TopLevel);
+            needs.add_grace_period(executor.shutdown_grace_period);
             nesting = Nesting::Nested;
         }
+        needs.add_grace_period(task.kill_policy.and_then(|it| it.grace_period));
         needs.add(task.command.as_ref(), task.container.as_ref(), nesting);
         let health_check = task.health_check.iter().flat_map(|it| &it.command);
         let check = task.check.iter().flat_map(|it| &it.command).map(|it| &it.command);
@@ -78,6 +83,11 @@ impl Needs {
     /// Returns the first needed privilege that `granted` does not cover.
     pub fn missing(&self, granted: &BTreeSet<Privilege>) -> Option<&Privilege> {
         self.privileges.iter().find(|wanted| !granted.iter().any(|it| it.covers(wanted)))
+    }
+
+    fn add_grace_period(&mut self, period: Option<DurationInfo>) {
+        let period = period.and_then(|it| Duration::try_from(it).ok());
+        self.privileges.extend(period.filter(|it| *it > PLAIN_GRACE_PERIOD).map(Privilege::GracePeriod));
     }
 
     fn add_command(&mut self, command: &CommandInfo) {

@@ -54,6 +54,20 @@ fn uris_count_in_every_command() {
 }
 
 #[test]
+fn a_long_grace_period_counts_in_a_task_and_in_its_executor() {
+    for (secs, privileges) in [(120_u64, ""), (600, "grace-period=10mins")] {
+        let period = json!({"nanoseconds": secs * 1_000_000_000});
+        assert_needs(json!({"kill_policy": {"grace_period": period}}), privileges);
+        assert_needs(
+            json!({"executor": {"executor_id": {"value": "e"}, "shutdown_grace_period": period}}),
+            privileges,
+        );
+    }
+    let period = |text: &str| format!("grace-period={text}").parse::<Privilege>().unwrap();
+    assert_eq!(["5mins", "1hrs"].map(|it| period("10mins").covers(&period(it))), [true, false]);
+}
+
+#[test]
 fn host_paths_count_in_both_forms() {
     for (kind, path, privileges) in [
         ("MESOS", "scratch", ""),
