@@ -31,6 +31,7 @@ fn a_scheduled_app_runs_on_demand_but_never_twice_at_once() {
         (&["run", "none"], 2, "no stack, service or job is named `none`"),
         (&["run", "report"], 0, "/report: run started"),
         (&["run", "report"], 6, "has not finished its previous run"),
+        (&["restart", "report", "--yes"], 6, "is in a scheduled run"),
     ] {
         let (is, text) = mesos(&cluster, path, words);
         assert!(is == code && text.contains(said), "{words:?}: {is}, {text}");

@@ -28,7 +28,7 @@ pub(crate) enum RunError {
 
 impl ManagedService {
     /// Returns whether a run of a scheduled service has instances that have not exited.
-    pub(super) fn has_active_run(&self) -> bool {
+    pub(crate) fn has_active_run(&self) -> bool {
         self.status.schedule.is_some() && self.status.wanted > 0
     }
 

@@ -220,6 +220,12 @@ impl Call<'_, '_> {
             let why = format!("{id} has no instances to restart; `mesos scale {id} 1` starts one");
             return Err(ApiError::new(409, why));
         }
+        if self.scheduler.services.all.get(&id).is_some_and(|it| it.has_active_run()) {
+            let why = format!(
+                "{id} is in a scheduled run, which a restart would not end. Wait for it, or end it with `mesos stop {id}` and resume the schedule with `mesos scale {id} 1`"
+            );
+            return Err(ApiError::new(409, why));
+        }
         if self.scheduler.services.spec(&id).is_some_and(|it| !it.is_resolved()) {
             return Err(not_pulled(&id));
         }
