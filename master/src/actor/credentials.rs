@@ -21,7 +21,8 @@ impl Master {
                 let has_changed = authorized_at != directory.version;
                 authorized_at = directory.version;
                 for id in self.cluster.frameworks_without_access(&directory) {
-                    self.act_when_allowed(ctx, move |cluster| cluster.revoke_framework(&id));
+                    let directory = directory.clone();
+                    self.act_when_allowed(ctx, move |cluster| cluster.revoke_framework(&id, &directory));
                 }
                 if has_changed {
                     self.act_when_allowed(ctx, Cluster::disconnect_unauthorized_frameworks);

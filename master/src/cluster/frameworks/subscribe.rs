@@ -317,24 +317,31 @@ impl Cluster {
             let has_left = directory.accounts.contains_key(account)
                 && framework.roles_in_use().into_iter().any(is_foreign)
                 && self.authorize_roles(&framework.info).is_err();
-            let version = self.owners.get(&framework.id).and_then(|it| it.account_version);
-            let is_removed = directory.removed_accounts.contains_key(account)
-                || version.is_some_and(|it| directory.is_name_reused(account, it));
-            if has_left || is_removed {
+            if has_left || self.is_account_removed(framework, directory) {
                 found.push(framework.id.clone());
             }
         }
         found
     }
 
+    fn is_account_removed(&self, framework: &Framework, directory: &Directory) -> bool {
+        let account = framework.info.principal();
+        let version = self.owners.get(&framework.id).and_then(|it| it.account_version);
+        directory.removed_accounts.contains_key(account)
+            || version.is_some_and(|it| directory.is_name_reused(account, it))
+    }
+
     /// Tears down one of the [`frameworks_without_access`](Self::frameworks_without_access).
-    pub(crate) fn revoke_framework(&mut self, id: &FrameworkId) {
-        if self.frameworks.get(id).is_some() {
-            let message =
-                "The framework is no longer authorized: its account was removed, or its access revoked"
-                    .to_owned();
-            self.send_to_framework(id, FrameworkEvent::Error(FrameworkErrorMessage { message }));
-            self.remove_framework(id);
+    pub(crate) fn revoke_framework(&mut self, id: &FrameworkId, directory: &Directory) {
+        let Some(framework) = self.frameworks.get(id) else { return };
+        let is_account_removed = self.is_account_removed(framework, directory);
+        let message = "The framework is no longer authorized: its account was removed, or its access revoked"
+            .to_owned();
+        self.send_to_framework(id, FrameworkEvent::Error(FrameworkErrorMessage { message }));
+        self.shut_down_framework(id);
+        // An absent agent may report the framework to a later leader, which needs the record to tell its account from a namesake.
+        if !is_account_removed {
+            self.remove_owner(id);
         }
     }
 
@@ -385,6 +392,14 @@ impl Cluster {
 
     /// Removes a framework, and shuts down its tasks and executors on all agents. Its id cannot be used again.
     pub(crate) fn remove_framework(&mut self, id: &FrameworkId) {
+        if self.frameworks.get(id).is_some() {
+            self.shut_down_framework(id);
+            self.remove_owner(id);
+        }
+    }
+
+    /// Like `remove_framework`, but keeps the owner record.
+    fn shut_down_framework(&mut self, id: &FrameworkId) {
         let Some(framework) = self.frameworks.get(id) else { return };
         tracing::info!(framework = %id, name = %quoted(&framework.info.name), "removing framework");
         let stream = match &framework.connection {
@@ -413,7 +428,6 @@ impl Cluster {
         self.frameworks.record_unregistration(id, self.wall_time);
         self.set_connection(id, None);
         self.framework_changed(id, ClusterChange::FrameworkRemoved);
-        self.remove_owner(id);
         self.complete_framework(id);
         if let Some(stream) = stream {
             self.push(Effect::CloseStream(stream));

@@ -235,7 +235,7 @@ fn the_frameworks_of_a_removed_account_are_torn_down_also_after_a_failover() {
         for removed in ["bob", "alice"] {
             directory.removed_accounts.insert(removed.to_owned(), 1);
             for id in world.cluster.frameworks_without_access(&directory) {
-                world.cluster.revoke_framework(&id);
+                world.cluster.revoke_framework(&id, &directory);
             }
             world.settle();
             assert_eq!(
@@ -246,5 +246,6 @@ fn the_frameworks_of_a_removed_account_are_torn_down_also_after_a_failover() {
             );
         }
         assert!(world.cluster.frameworks.is_completed(&id("0000").into()));
+        assert!(world.failover().cluster.owners.has(&id("0000").into()), "the name may be reused");
     }
 }
