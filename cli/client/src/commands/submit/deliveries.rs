@@ -30,13 +30,13 @@ pub(super) struct Deliveries {
     root: PathBuf,
     shipped_at: ChangeTime,
     writers: BTreeMap<(String, ChangeTime), Writer>,
-    /// The files that each writer has created here, and not deleted since.
-    created: BTreeMap<Writer, BTreeSet<PathBuf>>,
+    /// The files in each writer's latest save, and whether a fetch has created them here.
+    saved: BTreeMap<Writer, BTreeMap<PathBuf, bool>>,
 }
 
 impl Deliveries {
     pub(super) fn new(root: &Path, shipped_at: ChangeTime) -> Deliveries {
-        Deliveries { root: root.to_owned(), shipped_at, writers: BTreeMap::new(), created: BTreeMap::new() }
+        Deliveries { root: root.to_owned(), shipped_at, writers: BTreeMap::new(), saved: BTreeMap::new() }
     }
 
     /// Reads what the fetches of a job have noted in its results directory.
@@ -49,24 +49,21 @@ impl Deliveries {
     fn remember(&mut self, entries: impl IntoIterator<Item = Entry>) {
         for Entry { writer, path, version, placed_at, is_created } in entries {
             self.writers.extend(placed_at.map(|at| ((path.to_string_lossy().into_owned(), at), writer)));
-            let created = self.created.entry(writer).or_default();
+            let saved = self.saved.entry(writer).or_default();
             if version == Version::NoFile {
-                created.remove(Path::new(&path));
-            } else if is_created {
-                created.insert(path.into());
+                saved.remove(Path::new(&path));
+            } else {
+                *saved.entry(path.into()).or_default() |= is_created;
             }
         }
     }
 
-    /// Returns the files that the writer's earlier saves have created, and that are missing from `paths`, the contents of its new save.
-    pub(super) fn dropped(&self, writer: Writer, paths: &BTreeSet<&Path>) -> Vec<PathBuf> {
-        self.created
-            .get(&writer)
-            .into_iter()
-            .flatten()
-            .filter(|it| !paths.contains(it.as_path()))
-            .cloned()
-            .collect()
+    /// Returns the files of the writer's earlier saves that are missing from `paths`, the contents of its new save, and whether a
+    /// fetch has created them.
+    pub(super) fn dropped(&self, writer: Writer, paths: &BTreeSet<&Path>) -> Vec<(PathBuf, bool)> {
+        let saved = self.saved.get(&writer).into_iter().flatten();
+        let dropped = saved.filter(|(path, _)| !paths.contains(path.as_path()));
+        dropped.map(|(path, is_created)| (path.clone(), *is_created)).collect()
     }
 
     /// Removes a [dropped](Self::dropped) file, unless it has changed since. Its copy in the results directory stays.
@@ -96,29 +93,57 @@ impl Deliveries {
         if self.version(path).is_none() || self.is_below_symlink(path) {
             return Ok(());
         }
-        let backup = results.join(format!("before.job-{job}")).join(path);
-        self.copy(path, &backup).map_err(|cause| ShipError::File {
+        let (_, free) = self.backups(job, path, results);
+        self.copy(path, &free).map_err(|cause| ShipError::File {
             action: "back up",
             path: path.to_owned(),
             cause,
         })
     }
 
-    /// A hard link would change the file's ctime, so that it looked edited after an interrupted fetch.
+    /// Gives a [dropped](Self::dropped) file and its `copy` in the results their version from before the job. Returns false if the
+    /// file has changed since its fetch, or the user has removed the backup.
+    pub(super) fn restore(
+        &self,
+        writer: Writer,
+        path: &Path,
+        copy: &Path,
+        results: &Path,
+    ) -> Result<bool, ShipError> {
+        let backup = self.backups(writer.job, path, results).0.filter(|it| !self.is_below_symlink(it));
+        let Some(backup) = backup.filter(|_| self.source(path) == Source::Fetch(writer)) else {
+            return Ok(false);
+        };
+        let copied = self.copy(&backup, copy).and_then(|()| self.copy(&backup, path));
+        copied.map(|()| true).map_err(|cause| ShipError::File {
+            action: "restore",
+            path: path.to_owned(),
+            cause,
+        })
+    }
+
+    /// Returns the latest backup of `path`, and the name for the next. A job of another cluster may have had this ID.
+    fn backups(&self, job: JobId, path: &Path, results: &Path) -> (Option<PathBuf>, PathBuf) {
+        let (mut latest, mut next) = (None, results.join(format!("before.job-{job}")).join(path));
+        while self.root.join(&next).symlink_metadata().is_ok() {
+            latest = Some(next.clone());
+            next.as_mut_os_string().push("~");
+        }
+        (latest, next)
+    }
+
+    /// Replaces `to`. A hard link would change the file's ctime, so that it looked edited after an interrupted fetch.
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
         if self.is_below_symlink(to) {
             return Err(io::Error::other(format!("{} is below a symlink", to.display())));
         }
-        let (from, mut to) = (self.root.join(from), self.root.join(to));
+        let (from, to) = (self.root.join(from), self.root.join(to));
         let parent = to.parent().unwrap_or(&self.root).to_owned();
         // The file may be in a private directory.
         DirBuilder::new().recursive(true).mode(0o700).create(&parent)?;
-        // A job of another cluster may have had this ID.
-        while to.symlink_metadata().is_ok() {
-            to.as_mut_os_string().push("~");
-        }
         if from.is_symlink() {
-            symlink(from.read_link()?, to)?;
+            let target = from.read_link()?;
+            tempfile::Builder::new().make_in(&parent, |it| symlink(&target, it))?.persist(to)?;
         } else if from.is_file() {
             let copy = tempfile::NamedTempFile::new_in(&parent)?;
             std::fs::copy(from, &copy)?;

@@ -174,15 +174,33 @@ impl Destination {
             remote.with_progress(&progress("fetching")).download_to(&archive.to_string(), &root, place);
         if archive.kind == ArchiveKind::Save && downloaded.is_ok() && prepared.is_ok() {
             // A save replaces the one before it, and a new worker cannot name what that had.
-            for path in self.deliveries.dropped(writer, &outputs.iter().map(|it| it.path.as_path()).collect())
-            {
-                prepared = prepared.and(self.deliveries.remove_dropped(writer, &path));
-                self.dirty.extend(path.parent().map(Path::to_owned));
-                outputs.push(FetchedOutput { path, copy: None, placement: Placement::Keep });
+            let saved = outputs.iter().map(|it| it.path.as_path()).collect();
+            for (path, is_created) in self.deliveries.dropped(writer, &saved) {
+                match self.undo(writer, path, is_created) {
+                    Ok(undone) => outputs.extend(undone),
+                    Err(error) => prepared = Err(error),
+                }
             }
         }
         let recorded = self.record(writer, outputs, downloaded.is_ok());
         downloaded.and(recorded).and(prepared)
+    }
+
+    /// Returns a file that the writer no longer saves to its state before the job, in which a new attempt finds it too.
+    fn undo(
+        &mut self,
+        writer: Writer,
+        path: PathBuf,
+        is_created: bool,
+    ) -> Result<Option<FetchedOutput>, ShipError> {
+        if is_created {
+            self.deliveries.remove_dropped(writer, &path)?;
+            self.dirty.extend(path.parent().map(Path::to_owned));
+            return Ok(Some(FetchedOutput { path, copy: None, placement: Placement::Keep }));
+        }
+        let copy = self.results.join(writer.directory()).join(&path);
+        let is_restored = self.deliveries.restore(writer, &path, &copy, &self.results)?;
+        Ok(is_restored.then_some(FetchedOutput { path, copy: Some(copy), placement: Placement::Replace }))
     }
 
     /// Backs up a file from before the job that is about to be replaced.
@@ -193,7 +211,6 @@ impl Destination {
         }
         match self.deliveries.source(path) {
             _ if self.keeps_all => return Ok(Placement::Keep),
-            Source::Submission => self.deliveries.back_up(self.job, path, &self.results)?,
             Source::Other => return Ok(Placement::Keep),
             // A task deletes nothing that another task or node has written.
             Source::Fetch(other)
@@ -201,7 +218,10 @@ impl Destination {
             {
                 return Ok(Placement::Keep);
             }
-            Source::Fetch(_) => {}
+            Source::Fetch(other) if other.job == self.job => {}
+            Source::Submission | Source::Fetch(_) => {
+                self.deliveries.back_up(self.job, path, &self.results)?
+            }
         }
         Ok(if ChangeTime::of_file(&self.root.join(path)).is_some() {
             Placement::Replace
