@@ -33,7 +33,7 @@ pub use features::{
     AgentFeatures, ClusterFeatures, Feature, OPTIONAL_LIMITS_LABEL, PORTABLE_MOUNTS_VARIABLE,
 };
 pub use ingress::{Routes, traefik_configuration};
-pub use messages::{Refusal, RouterStatus, StaleIngress, StrandedPort, TableRequest, TableStatus};
+pub use messages::{Refusal, RouterStatus, StaleIngress, TableRequest, TableStatus};
 pub use subnet::{Subnet, SubnetError};
 pub use table::{
     Instance, Port, Protocol, PublishedPort, Service, ServiceTable, StackMember, Target, TeamUsers,

@@ -1,12 +1,11 @@
 //! The messages that replicate the service table. They are JSON, so that a later release can add fields.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use libprocess::{Ask, DecodeError, EncodeError, Message};
 use serde::{Deserialize, Serialize};
 
-use crate::{AgentFeatures, Protocol, Revision, RouteFailure, TableUpdate};
+use crate::{AgentFeatures, Revision, RouteFailure, TableUpdate};
 
 /// The master's reply to a scheduler's [`TableUpdate`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -19,8 +18,6 @@ pub struct TableStatus {
     pub failures: BTreeMap<String, String>,
     /// Set unless the ingress is known to have the `confirmed` revision, or there is no ingress.
     pub stale_ingress: Option<StaleIngress>,
-    /// The ports that may still lead to instances which the table no longer has.
-    pub stranded: Vec<StrandedPort>,
     /// Set if the master ignores the scheduler's table.
     pub refusal: Option<Refusal>,
 }
@@ -33,22 +30,6 @@ pub enum StaleIngress {
     Agent(String),
     #[error("the ingress has no instance on a reachable agent")]
     NoInstance,
-}
-
-/// A published port of an instance that has left the table, on a machine that has not confirmed that.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error(
-    "port {port}/{protocol} may still lead to an old instance on {machine}, until its agent responds or an admin marks it as gone"
-)]
-pub struct StrandedPort {
-    /// The ID of the instance's service. It is not displayed, because it may be another team's.
-    pub service: String,
-    /// See [`PublishedPort::port`](crate::PublishedPort::port).
-    pub port: u16,
-    /// Its protocol.
-    pub protocol: Protocol,
-    /// The machine's address.
-    pub machine: IpAddr,
 }
 
 /// Why a master ignores a scheduler's table.

@@ -11,8 +11,6 @@ use mesos_discovery::{
     Revision, RouterStatus, Service, StaleIngress, TableStatus, TableUpdate, VersionedTable,
 };
 
-use super::departures::Departures;
-
 /// How long an agent may delay a confirmation. It covers a restart of the agent, whose kernel keeps routing meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit for unanswered updates to all agents. After a failover, each agent needs a snapshot.
@@ -64,7 +62,6 @@ pub(crate) struct Distribution {
     routers: BTreeMap<AgentId, Router>,
     unconfirmed: VecDeque<Unconfirmed>,
     confirmed: Option<Revision>,
-    departures: Departures,
 }
 
 impl Distribution {
@@ -75,7 +72,7 @@ impl Distribution {
 
     /// Returns whether any agent needs a table, or still has one.
     pub(crate) fn concerns_agents(&self) -> bool {
-        !self.routed.table().services.is_empty() || !self.routers.is_empty() || !self.departures.is_empty()
+        !self.routed.table().services.is_empty() || !self.routers.is_empty()
     }
 
     /// Applies the scheduler's update.
@@ -91,9 +88,7 @@ impl Distribution {
         let table = self.all.table();
         self.routed.set_owner(&table.framework_id, table.subnet, table.tunnel_key);
         for id in changed {
-            let old = self.routed.table().services.get(&id).filter(|it| !it.published.is_empty()).cloned();
             self.routed.set_service(&id, table.services.get(&id).and_then(Service::for_agents).as_deref());
-            old.iter().for_each(|old| self.departures.add(&id, old, table, self.routed.revision()));
         }
         self.unconfirmed.push_back(Unconfirmed {
             received: self.all.revision(),
@@ -118,17 +113,12 @@ impl Distribution {
     pub(crate) fn advance(
         &mut self,
         agents: &BTreeMap<&AgentId, AgentView<'_>>,
-        is_unreachable: impl Fn(&AgentId) -> bool,
         now: Time,
     ) -> (Vec<(Upid, Bytes)>, TableStatus) {
         // Agents keep their tables until the scheduler has sent a snapshot.
         if self.all.revision().is_none() {
             return (Vec::new(), TableStatus::default());
         }
-        self.departures.forget(|agent, revision| {
-            let is_gone = !agents.contains_key(agent) && !is_unreachable(agent);
-            is_gone || self.routers.get(agent).is_some_and(|it| it.has_applied(revision))
-        });
         self.track(agents);
         let updates = self.updates(agents, now);
         self.confirm(now);
@@ -137,7 +127,6 @@ impl Distribution {
             confirmed: self.confirmed,
             failures: self.failures(agents),
             stale_ingress: self.stale_ingress(agents),
-            stranded: self.departures.stranded(|agent| self.is_silent(agent)),
             refusal: None,
         };
         (updates, status)
@@ -308,7 +297,7 @@ mod tests {
                 self.n_sent as u64
             });
             loop {
-                let (updates, status) = self.master.advance(&agents, |_| false, self.now);
+                let (updates, status) = self.master.advance(&agents, self.now);
                 if updates.is_empty() {
                     return status;
                 }
@@ -376,35 +365,8 @@ mod tests {
         assert_eq!(it.exchange(0).stale_ingress, Some(StaleIngress::Agent("a".to_owned())));
         it.now += TIMEOUT;
         assert_eq!(it.exchange(2).stale_ingress, None);
-        let (_, without_agents) = it.master.advance(&BTreeMap::new(), |_| true, it.now);
+        let (_, without_agents) = it.master.advance(&BTreeMap::new(), it.now);
         assert!(without_agents.stale_ingress.is_some(), "an unreachable agent");
-    }
-
-    #[test]
-    fn a_port_is_stranded_until_the_agent_of_its_instance_has_the_table_or_is_gone() {
-        for (agent, returns) in [("a", true), ("b", true), ("b", false)] {
-            let mut it = Fixture::new();
-            let service = serde_json::json!({
-                "published": [{"port": 80, "protocol": "tcp", "loopback_only": false}],
-                "instances": {"i": {"agent_id": agent, "agent_ip": "10.0.0.2",
-                                    "targets": [{"published": 80, "protocol": "tcp", "container_port": 80}]}},
-            });
-            it.scheduler.set_service("/web", Some(&serde_json::from_value(service).unwrap()));
-            it.exchange(2);
-            it.publish(None);
-            assert_eq!(it.exchange(1).stranded, []);
-            it.now += TIMEOUT;
-            assert_eq!(it.exchange(1).stranded.len(), usize::from(agent == "b"));
-            let mut without_agents =
-                |is_unreachable| it.master.advance(&BTreeMap::new(), |_| is_unreachable, it.now).1.stranded;
-            assert_eq!(without_agents(true).len(), usize::from(agent == "b"));
-            if returns {
-                it.report(1);
-                assert_eq!(it.exchange(2).stranded, []);
-            } else {
-                assert_eq!(without_agents(false), []);
-            }
-        }
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! Relays the service table from the services scheduler to agents and other masters. See [`mesos_discovery`].
 
-mod departures;
 mod distribution;
 
 use std::collections::BTreeMap;
@@ -116,8 +115,7 @@ impl ServiceTable {
                 agents.insert(&agent.id, view);
             }
         }
-        let (updates, status) =
-            self.distribution.advance(&agents, |id| cluster.unreachable.contains_key(id), ctx.now());
+        let (updates, status) = self.distribution.advance(&agents, ctx.now());
         let own = ctx.upid().clone();
         for (agent, body) in updates {
             ctx.send_raw_as(&own, agent, TableUpdate::name(), body);

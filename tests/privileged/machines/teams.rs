@@ -347,8 +347,9 @@ fn closing_a_port_fails_while_a_silent_machine_serves_it() {
     let page = |port: u16| w1.sh(&format!("curl -sm1 {}:{port} || true", w1.ip));
 
     cluster.agents[1].signal("-STOP");
-    let changes: [(&[&str], u16); 4] = [
+    let changes: [(&[&str], u16); 5] = [
         (&["run", "--update", "moved", "--publish=127.0.0.1:8000:80"], 8000),
+        (&["scale", "moved", "2", "--yes"], 8000),
         (&["rm", "removed", "--yes"], 8001),
         (&["stop", "stopped", "--yes"], 8002),
         (&start("heir", "--publish=127.0.0.1:8001:80"), 8001),
@@ -360,7 +361,8 @@ fn closing_a_port_fails_while_a_silent_machine_serves_it() {
         assert!(failed.code == Some(1) && names_both == [true, true], "{failed:?}");
         assert_eq!(page(port), "web");
     }
-    member.ok(&["scale", "moved", "2", "--yes"]);
+    member.ok(&["scale", "stopped", "1", "--yes"]);
     cluster.agents[1].signal("-CONT");
-    until("the ports are closed", || [8000, 8001, 8002].map(page) == ["", "", ""]);
+    until("the ports are closed", || [8000, 8001].map(page) == ["", ""]);
+    until("the orphan is forgotten", || member.run(&["scale", "moved", "1", "--yes"]).code == Some(0));
 }

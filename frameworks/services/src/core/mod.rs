@@ -11,6 +11,7 @@
 //! | `publication` | when an instance is ready, stable, published and withdrawn |
 //! | `rollout` | one service's move to its latest spec: canaries, the deadline, failure |
 //! | `tasks`, `health` | status updates, check results and timeouts |
+//! | `orphans` | tasks without an instance, and the ports that they may still serve |
 //! | `global`, `restart`, `schedule` | how many instances a global, finished or scheduled service wants |
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
@@ -46,6 +47,7 @@ mod managed;
 mod master_limits;
 pub(crate) mod named_volumes;
 mod offers;
+mod orphans;
 mod placement;
 mod pool;
 mod ports;
@@ -91,9 +93,6 @@ pub(super) use transition::{Deletion, Transition};
 use super::access::Audience;
 use super::spec::PathId;
 
-/// The longest grace period of a one-off command, which must end soon after its account.
-const COMMAND_GRACE_SECS_MAX: u32 = 30;
-
 /// All stacks and their services.
 #[derive(Default)]
 pub(super) struct Services {
@@ -121,6 +120,8 @@ pub(super) struct Services {
     /// The services with volumes on an unreachable agent. They need offers, because the volumes may reappear
     /// under a new agent ID.
     stranded: BTreeSet<PathId>,
+    /// By task ID.
+    orphans: BTreeMap<String, orphans::Orphan>,
     /// The global services that are not suspended.
     global: BTreeSet<PathId>,
     agents: agents::KnownAgents,
@@ -267,8 +268,6 @@ impl Services {
     /// Like `kill`. `grace_secs` replaces the service's grace period.
     fn kill_within(&mut self, id: &str, grace_secs: Option<u32>, now: Timestamp) {
         let Some(owner) = self.owners.get(id).cloned() else { return };
-        let is_command = self.stack_of(&owner).is_some_and(Stack::is_command);
-        let grace_max = if is_command { COMMAND_GRACE_SECS_MAX } else { u32::MAX };
         let Some(managed) = self.all.get_mut(&owner) else { return };
         let Some(service) = managed.instances.get(id).map(|it| managed.spec_of(it).clone()) else { return };
         let Some(instance) = managed.instances.get_mut(id).filter(|it| !it.is_waiting()) else { return };
@@ -276,9 +275,7 @@ impl Services {
             self.effects.push(Effect::Kill {
                 task_id: instance.task_id(),
                 agent_id: instance.agent_id.clone(),
-                grace: grace_secs
-                    .or(service.template.process.stop_grace_seconds)
-                    .map(|it| it.min(grace_max).into()),
+                grace: grace_secs.or(service.template.process.stop_grace_seconds).map(f64::from),
             });
         }
         let was_unreachable = matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_));

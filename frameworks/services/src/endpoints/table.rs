@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_discovery as table;
-use mesos_discovery::{
-    Protocol, PublishedPort, Revision, StackMember, StrandedPort, TableStatus, Target, VersionedTable,
-};
+use mesos_discovery::{Protocol, PublishedPort, Revision, StackMember, TableStatus, Target, VersionedTable};
 
 use crate::core::{Instance, ManagedService, Services, Stack, assigned_ports};
 use crate::responses::ServiceAddresses;
@@ -117,18 +115,23 @@ impl Publication {
     }
 
     /// Returns whether the ingress has the HTTP routes of `stack`, and whether no route or port that the stack has removed still
-    /// answers. Of the stranded ports, those count that `is_meant` selects.
-    pub(crate) fn routes_of(&self, stack: &PathId, is_meant: impl Fn(&StrandedPort) -> bool) -> RouteState {
+    /// answers.
+    pub(crate) fn routes_of(&self, stack: &PathId, services: &Services) -> RouteState {
         let is_member = |id: &PathId| id == stack || id.parent() == *stack;
         let routes = || self.route_changes.iter().filter(|(id, _)| is_member(id));
         let ports = self.port_closures.iter().filter(|(id, _)| is_member(id));
         if routes().chain(ports).any(|(_, revision)| !self.is_settled(*revision)) {
             return RouteState::Pending;
         }
-        let ingress = self.status.stale_ingress.as_ref().filter(|_| routes().next().is_some());
-        let port = self.status.stranded.iter().find(|it| is_meant(it));
-        let why = ingress.map(ToString::to_string).or(port.map(ToString::to_string));
-        why.map_or(RouteState::Applied, RouteState::Stale)
+        if let Some(ingress) = self.status.stale_ingress.as_ref().filter(|_| routes().next().is_some()) {
+            return RouteState::Stale(ingress.to_string());
+        }
+        let unreachable_first = services.stale_ports(is_member).min_by_key(|it| it.is_closing);
+        match unreachable_first {
+            None => RouteState::Applied,
+            Some(port) if port.is_closing => RouteState::Pending,
+            Some(port) => RouteState::Stale(port.to_string()),
+        }
     }
 
     /// Returns the withdrawn instances to which no agent routes any more.

@@ -128,11 +128,6 @@ impl Stack {
         self.revisions.iter().find(|it| it.number == number)
     }
 
-    /// Returns whether it is an account's one-off command.
-    pub(crate) fn is_command(&self) -> bool {
-        self.command_of.is_some()
-    }
-
     /// Oldest first.
     pub(crate) fn revisions(&self) -> &[Revision] {
         &self.revisions

@@ -92,24 +92,69 @@ fn a_removed_route_counts_until_the_ingress_has_the_change() {
     let confirm = |publication: &mut Publication, stale_ingress| {
         let confirmed = publication.versioned.revision();
         publication.set_status(TableStatus { confirmed, stale_ingress, ..TableStatus::default() });
-        publication.routes_of(&id("/shop"), |_| true)
+        publication.routes_of(&id("/shop"), &Services::default())
     };
     assert_eq!(confirm(&mut publication, None), RouteState::Applied);
     world.update(json!([member("/shop/web", "one", 80)])).unwrap();
     world.settle();
     publication.update(&world.services, &[id("/shop/web")].into());
-    assert_eq!(publication.routes_of(&id("/shop"), |_| true), RouteState::Pending);
+    assert_eq!(publication.routes_of(&id("/shop"), &world.services), RouteState::Pending);
     assert_eq!(
         confirm(&mut publication, Some(StaleIngress::NoInstance)),
         RouteState::Stale(StaleIngress::NoInstance.to_string())
     );
-    assert_eq!(publication.routes_of(&id("/blog"), |_| true), RouteState::Applied);
+    assert_eq!(publication.routes_of(&id("/blog"), &world.services), RouteState::Applied);
     assert_eq!(confirm(&mut publication, None), RouteState::Applied);
     assert_eq!(
-        self::publication(&world).routes_of(&id("/shop"), |_| true),
+        self::publication(&world).routes_of(&id("/shop"), &world.services),
         RouteState::Pending,
         "after a failover"
     );
+}
+
+#[test]
+fn the_port_of_an_orphan_is_stale_while_it_differs_from_the_latest_spec() {
+    for end in [TaskState::TaskKilled, TaskState::TaskGoneByOperator] {
+        let mut world = ServicesFixture::new(&["a", "b"]);
+        let web = |id: &str, port: u16| {
+            let mut web = member(id, "one", port);
+            web["instances"] = 1.into();
+            web
+        };
+        world.update(json!([web("/shop/web", 80)])).unwrap();
+        world.settle();
+        let task = world.task_ids().remove(0);
+        world.send_status(&task, TaskState::TaskUnreachable);
+        let orphan = world.tasks.remove(&task).unwrap();
+        let n_stale = |world: &mut ServicesFixture, stack: &str| {
+            world.settle();
+            world.restart();
+            world.services.stale_ports(|it| it.parent() == id(stack)).count()
+        };
+        let [mut private, mut redirected, mut stopped, mut upgraded] = [80; 4].map(|it| web("/shop/web", it));
+        private["extensions"]["network"]["ports"][0]["loopbackOnly"] = true.into();
+        redirected["container"]["portMappings"][0]["containerPort"] = 81.into();
+        (stopped["instances"], upgraded["cmd"]) = (0.into(), "two".into());
+        for (spec, expected) in
+            [(private, 1), (redirected, 1), (stopped, 1), (upgraded, 0), (web("/shop/web", 81), 1)]
+        {
+            world.update(json!([spec])).unwrap();
+            assert_eq!(n_stale(&mut world, "/shop"), expected, "{spec}");
+        }
+        world.remove("/shop/web");
+        assert_eq!(["/shop", "/blog"].map(|it| n_stale(&mut world, it)), [1, 0]);
+        world.update(json!([web("/blog/web", 80)])).unwrap();
+        assert_eq!(n_stale(&mut world, "/blog"), 1, "another service has taken the port");
+        assert!(world.services.unreachable_tasks().any(|(it, _)| it == task));
+
+        world.tasks.insert(task.clone(), orphan);
+        world.send_status(&task, TaskState::TaskRunning);
+        assert!(
+            world.services.stale_ports(|_| true).all(|it| it.is_closing) && world.killed() == [task.clone()]
+        );
+        world.send_status(&task, end);
+        assert_eq!(["/shop", "/blog"].map(|it| n_stale(&mut world, it)), [0, 0]);
+    }
 }
 
 #[test]

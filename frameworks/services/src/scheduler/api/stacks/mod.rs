@@ -4,18 +4,15 @@ pub(super) mod changes;
 mod describe;
 mod diff;
 pub(super) mod openapi;
-mod ports;
 mod rows;
 mod volumes;
 
 use std::collections::BTreeSet;
 
 use libprocess::http::{Method, Response, StatusCode};
-use mesos_discovery::StrandedPort;
 use mesos_host::Parameter::{self, Flag, Number, Text};
 
 use self::changes::Proposal;
-use self::ports::PortChange;
 use super::marathon::Group;
 use super::{ApiError, ApiResult, Call, ok, path_id};
 use crate::core::{Revision, Stack};
@@ -192,8 +189,7 @@ impl Call<'_, '_> {
             status.services.insert(member.to_string(), service);
         }
         if status.outcome == Some(Outcome::Good) {
-            let change = PortChange::of(stack, number);
-            status.outcome = self.outcome_of_routes(id, |it| change.is_undone_by(it));
+            status.outcome = self.outcome_of_routes(id);
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
         let down: BTreeSet<_> = status
@@ -211,8 +207,8 @@ impl Call<'_, '_> {
     }
 
     /// A revision that is otherwise good has not ended before the ingress has its routes, and the ports that it closes are closed.
-    fn outcome_of_routes(&self, stack: &PathId, is_meant: impl Fn(&StrandedPort) -> bool) -> Option<Outcome> {
-        match self.scheduler.directory.table.routes_of(stack, is_meant) {
+    fn outcome_of_routes(&self, stack: &PathId) -> Option<Outcome> {
+        match self.scheduler.directory.table.routes_of(stack, &self.scheduler.services) {
             RouteState::Applied => Some(Outcome::Good),
             RouteState::Pending => None,
             RouteState::Stale(why) => Some(Outcome::StaleRoutes(why)),
@@ -221,9 +217,7 @@ impl Call<'_, '_> {
 
     /// Answers a client that follows the removal of a whole stack, while its routes or ports may still answer.
     fn removal_status(&self, id: &PathId) -> Option<StackStatus> {
-        let outcome = self.outcome_of_routes(id, |it| {
-            PathId::try_from(it.service.clone()).is_ok_and(|it| it == *id || it.parent() == *id)
-        });
+        let outcome = self.outcome_of_routes(id);
         let is_followed = self.request.query.contains_key("revision") && self.check_change(id).is_ok();
         (is_followed && outcome != Some(Outcome::Good)).then(|| StackStatus {
             id: id.to_string(),
