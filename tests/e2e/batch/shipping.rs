@@ -129,17 +129,18 @@ fn a_failed_retry_deletes_no_file_that_the_job_has_started_with() {
         mesos submit -d --name=b --after=a --output=out -- "$task" >&2; mesos promote a >&2
         mesos wait b >&2 || mesos retry -y b >&2; mesos wait b >&2 || echo $?; cat out/model"#,
     );
-    assert_eq!(output, "1\na\n", "the version that another attempt would start with");
+    assert_eq!(output, "9\nb\n", "the file stays, although the retry has discarded its version");
 }
 
 #[test]
-fn a_file_from_before_the_job_keeps_no_version_that_two_retries_have_replaced() {
+fn a_version_that_two_retries_have_discarded_is_not_in_place() {
     let output = run(r#"mkdir out; echo before > out/x
         task='case ${SLURM_RESTART_COUNT:-0} in 0) echo failed > out/x; false;; 1) rm out/x; touch out/y; false;; 2) cp out/x out/y;; esac'
         mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
         until sacct -nXj 1 -o State | grep -q FAILED; do sleep 0.05; done
-        mesos retry -y a >&2; mesos wait a >&2; cat out/x out/y a.results/1.attempt-1/out/x"#);
-    assert_eq!(output, "before\nbefore\nfailed\n");
+        mesos retry -y a >&2; mesos wait a >&2 || echo $?; cat out/x out/y
+        cp a.results/before.job-1/out/x out; mesos wait a >&2; cat out/x"#);
+    assert_eq!(output, "9\nfailed\nbefore\nbefore\n");
 }
 
 #[test]

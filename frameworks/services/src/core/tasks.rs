@@ -8,8 +8,7 @@ use mesos_api::v1::{TaskState, TaskStatus, task_status};
 use super::crashes::CrashKind;
 use super::instance::{Address, Condition, has_terminated, instance_of};
 use super::managed::TaskFailure;
-use super::orphans::Orphan;
-use super::{CheckFailure, InstanceEvent, Phase, Services, Timestamp};
+use super::{CheckFailure, Effect, EventKind, InstanceEvent, Phase, Services, Timestamp};
 use crate::spec::{PathId, Unreachable};
 
 /// An instance that is still staging after this many seconds is killed and relaunched.
@@ -165,6 +164,21 @@ impl Services {
         }
     }
 
+    /// Handles an update for an orphan: a task that was expunged while unreachable, or whose service was
+    /// deleted.
+    fn handle_orphan(&mut self, status: &TaskStatus, now: Timestamp) {
+        let task_id = status.task_id.to_string();
+        let state = status.state();
+        if has_terminated(state) {
+            let kind = EventKind::OrphanTerminated { instance_id: instance_of(&task_id).to_owned(), state };
+            self.event(&PathId::root(), kind, now);
+        } else if state != TaskState::TaskUnreachable
+            && let Some(agent) = &status.agent_id
+        {
+            self.effects.push(Effect::Kill { task_id, agent_id: agent.to_string(), grace: None });
+        }
+    }
+
     /// Emits events for changes in an instance's condition or health.
     pub(super) fn emit_instance_events(
         &mut self,
@@ -183,7 +197,7 @@ impl Services {
         }
     }
 
-    /// Returns the task ID and agent ID of every unreachable task, including orphans.
+    /// Returns the task ID and agent ID of every unreachable task.
     pub(crate) fn unreachable_tasks(&self) -> impl Iterator<Item = (String, &str)> {
         let instances = self.all.values().flat_map(|managed| managed.instances.values());
         instances
@@ -192,7 +206,6 @@ impl Services {
                     && it.task.as_ref().is_some_and(|task| task.state == Some(TaskState::TaskUnreachable))
             })
             .map(|it| (it.task_id(), &*it.agent_id))
-            .chain(self.orphan_tasks())
     }
 
     fn unreachable(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
@@ -290,12 +303,6 @@ impl Services {
     pub(super) fn retire(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let is_being_deleted = managed.is_being_deleted;
-        if let Some(instance) = managed.instances.get(instance_id)
-            && let Some(orphan) = Orphan::of(id, instance, managed.spec_of(instance))
-        {
-            self.orphans.insert(instance.task_id(), orphan);
-            self.dirty.orphans.insert(instance.task_id());
-        }
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         self.dirty.instances.insert(instance_id.to_owned());
         if let Some(agent) = self.agents.by_id.get_mut(&instance.agent_id) {

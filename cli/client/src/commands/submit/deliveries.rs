@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use mesos_batch_api::JobId;
 use mesos_batch_shipping::{ShipError, Writer};
 
-use super::manifest::{Entry, MANIFEST, Manifest, Version};
+use super::manifest::{Entry, MANIFEST, Manifest};
 use super::results::ChangeTime;
 
 /// Where the version of an output in the submitter's directory is from.
@@ -50,10 +50,10 @@ impl Deliveries {
         for Entry { writer, path, version, placed_at, is_created } in entries {
             self.writers.extend(placed_at.map(|at| ((path.to_string_lossy().into_owned(), at), writer)));
             let saved = self.saved.entry(writer).or_default();
-            if version == Version::NoFile {
-                saved.remove(Path::new(&path));
-            } else {
+            if version.is_delivered() {
                 *saved.entry(path.into()).or_default() |= is_created;
+            } else {
+                saved.remove(Path::new(&path));
             }
         }
     }
@@ -93,57 +93,29 @@ impl Deliveries {
         if self.version(path).is_none() || self.is_below_symlink(path) {
             return Ok(());
         }
-        let (_, free) = self.backups(job, path, results);
-        self.copy(path, &free).map_err(|cause| ShipError::File {
+        let backup = results.join(format!("before.job-{job}")).join(path);
+        self.copy(path, &backup).map_err(|cause| ShipError::File {
             action: "back up",
             path: path.to_owned(),
             cause,
         })
     }
 
-    /// Gives a [dropped](Self::dropped) file and its `copy` in the results their version from before the job. Returns false if the
-    /// file has changed since its fetch, or the user has removed the backup.
-    pub(super) fn restore(
-        &self,
-        writer: Writer,
-        path: &Path,
-        copy: &Path,
-        results: &Path,
-    ) -> Result<bool, ShipError> {
-        let backup = self.backups(writer.job, path, results).0.filter(|it| !self.is_below_symlink(it));
-        let Some(backup) = backup.filter(|_| self.source(path) == Source::Fetch(writer)) else {
-            return Ok(false);
-        };
-        let copied = self.copy(&backup, copy).and_then(|()| self.copy(&backup, path));
-        copied.map(|()| true).map_err(|cause| ShipError::File {
-            action: "restore",
-            path: path.to_owned(),
-            cause,
-        })
-    }
-
-    /// Returns the latest backup of `path`, and the name for the next. A job of another cluster may have had this ID.
-    fn backups(&self, job: JobId, path: &Path, results: &Path) -> (Option<PathBuf>, PathBuf) {
-        let (mut latest, mut next) = (None, results.join(format!("before.job-{job}")).join(path));
-        while self.root.join(&next).symlink_metadata().is_ok() {
-            latest = Some(next.clone());
-            next.as_mut_os_string().push("~");
-        }
-        (latest, next)
-    }
-
-    /// Replaces `to`. A hard link would change the file's ctime, so that it looked edited after an interrupted fetch.
+    /// A hard link would change the file's ctime, so that it looked edited after an interrupted fetch.
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
         if self.is_below_symlink(to) {
             return Err(io::Error::other(format!("{} is below a symlink", to.display())));
         }
-        let (from, to) = (self.root.join(from), self.root.join(to));
+        let (from, mut to) = (self.root.join(from), self.root.join(to));
         let parent = to.parent().unwrap_or(&self.root).to_owned();
         // The file may be in a private directory.
         DirBuilder::new().recursive(true).mode(0o700).create(&parent)?;
+        // A job of another cluster may have had this ID.
+        while to.symlink_metadata().is_ok() {
+            to.as_mut_os_string().push("~");
+        }
         if from.is_symlink() {
-            let target = from.read_link()?;
-            tempfile::Builder::new().make_in(&parent, |it| symlink(&target, it))?.persist(to)?;
+            symlink(from.read_link()?, to)?;
         } else if from.is_file() {
             let copy = tempfile::NamedTempFile::new_in(&parent)?;
             std::fs::copy(from, &copy)?;

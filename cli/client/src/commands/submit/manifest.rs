@@ -27,9 +27,16 @@ pub(super) enum Version {
     NoFile,
     /// Credentials or a part of a Git repository, which are never in place, because no later job would get them.
     Protected,
+    /// Only an earlier save has changed this file from before the job. Anything is in place but the file that its fetch has left.
+    Withdrawn,
 }
 
 impl Version {
+    /// Returns whether the task has something at the path.
+    pub(super) fn is_delivered(self) -> bool {
+        matches!(self, Version::File(_) | Version::Protected)
+    }
+
     pub(super) fn of(path: &Path) -> Version {
         digest(path).map_or(Version::NoFile, Version::File)
     }
@@ -46,6 +53,12 @@ pub(super) struct Entry {
     pub(super) placed_at: Option<ChangeTime>,
     /// Whether the fetch has put it where no file was.
     pub(super) is_created: bool,
+}
+
+impl Entry {
+    fn is_untouched(&self, root: &Path) -> bool {
+        self.placed_at.is_some() && self.placed_at == ChangeTime::of_file(&root.join(&self.path))
+    }
 }
 
 #[derive(Default)]
@@ -82,7 +95,7 @@ impl Manifest {
                 latest.push(entry);
             }
         }
-        let files = latest.iter().filter(|it| it.version != Version::NoFile);
+        let files = latest.iter().filter(|it| it.version.is_delivered());
         let written = BTreeSet::from_iter(files.map(|it| &it.path));
         latest.retain(|it| it.version != Version::NoFile || !written.contains(&it.path));
         latest.reverse();
@@ -114,6 +127,12 @@ impl Inspection {
         for output in
             current.iter().filter(|it| is_selected(it.writer) && declared.covers(Path::new(&it.path)))
         {
+            if output.version == Version::Withdrawn {
+                if output.is_untouched(root) {
+                    return Ok(Some(describe(output, output.version, false, results)));
+                }
+                continue;
+            }
             let found = self.find(root, output);
             if found != output.version && !self.is_succeeded(output, found, successors)? {
                 let is_of_sibling = current.iter().any(|it| it.path == output.path && it.version == found);
@@ -126,9 +145,7 @@ impl Inspection {
     /// Reads the file only if its ctime has changed since the fetch.
     fn find(&mut self, root: &Path, output: &Entry) -> Version {
         *self.found.entry(output.path.clone()).or_insert_with(|| {
-            let path = root.join(&output.path);
-            let is_untouched = output.placed_at.is_some() && output.placed_at == ChangeTime::of_file(&path);
-            if is_untouched { output.version } else { Version::of(&path) }
+            if output.is_untouched(root) { output.version } else { Version::of(&root.join(&output.path)) }
         })
     }
 
@@ -163,6 +180,10 @@ fn describe(output: &Entry, found: Version, is_of_sibling: bool, results: &Path)
         (Version::Protected, _) => format!(
             "is only in {copy}, because no job may write credentials, a `.git` or a `HEAD` here. To pass it on, let the job rename \
              it, or pack it with tar"
+        ),
+        (Version::Withdrawn, _) => format!(
+            "is from an earlier save, which the job has discarded since. Copy it back from {results}/before.job-{}, or `touch` it to keep it",
+            output.writer.job
         ),
         (Version::NoFile, _) => {
             "is here, although the job has deleted it; an edit or another job has written it".to_owned()

@@ -60,6 +60,8 @@ enum Placement {
     Keep,
     /// See [`Version::Protected`].
     Protect,
+    /// See [`Version::Withdrawn`].
+    Withdraw,
 }
 
 impl Placement {
@@ -176,31 +178,16 @@ impl Destination {
             // A save replaces the one before it, and a new worker cannot name what that had.
             let saved = outputs.iter().map(|it| it.path.as_path()).collect();
             for (path, is_created) in self.deliveries.dropped(writer, &saved) {
-                match self.undo(writer, path, is_created) {
-                    Ok(undone) => outputs.extend(undone),
-                    Err(error) => prepared = Err(error),
+                if is_created {
+                    prepared = prepared.and(self.deliveries.remove_dropped(writer, &path));
+                    self.dirty.extend(path.parent().map(Path::to_owned));
                 }
+                let placement = if is_created { Placement::Keep } else { Placement::Withdraw };
+                outputs.push(FetchedOutput { path, copy: None, placement });
             }
         }
         let recorded = self.record(writer, outputs, downloaded.is_ok());
         downloaded.and(recorded).and(prepared)
-    }
-
-    /// Returns a file that the writer no longer saves to its state before the job, in which a new attempt finds it too.
-    fn undo(
-        &mut self,
-        writer: Writer,
-        path: PathBuf,
-        is_created: bool,
-    ) -> Result<Option<FetchedOutput>, ShipError> {
-        if is_created {
-            self.deliveries.remove_dropped(writer, &path)?;
-            self.dirty.extend(path.parent().map(Path::to_owned));
-            return Ok(Some(FetchedOutput { path, copy: None, placement: Placement::Keep }));
-        }
-        let copy = self.results.join(writer.directory()).join(&path);
-        let is_restored = self.deliveries.restore(writer, &path, &copy, &self.results)?;
-        Ok(is_restored.then_some(FetchedOutput { path, copy: Some(copy), placement: Placement::Replace }))
     }
 
     /// Backs up a file from before the job that is about to be replaced.
@@ -240,13 +227,17 @@ impl Destination {
         let mut entries = Vec::new();
         for FetchedOutput { path, copy, placement } in outputs {
             let version = match copy {
+                None if placement == Placement::Withdraw => Version::Withdrawn,
                 None => Version::NoFile,
                 Some(_) if placement == Placement::Protect => Version::Protected,
                 Some(copy) => Version::of(&self.root.join(copy)),
             };
             let local = self.root.join(&path);
-            // An interrupted fetch may have put a kept file there.
-            let is_placed = is_complete && placement.writes() || Version::of(&local) == version;
+            let is_placed = match placement {
+                Placement::Withdraw => self.deliveries.source(&path) == Source::Fetch(writer),
+                // An interrupted fetch may have put a kept file there.
+                _ => is_complete && placement.writes() || Version::of(&local) == version,
+            };
             if is_placed || is_complete {
                 let placed_at = ChangeTime::of_file(&local).filter(|_| is_placed);
                 entries.push(Entry {
