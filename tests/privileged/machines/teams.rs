@@ -364,5 +364,5 @@ fn closing_a_port_fails_while_a_silent_machine_serves_it() {
     member.ok(&["scale", "stopped", "1", "--yes"]);
     cluster.agents[1].signal("-CONT");
     until("the ports are closed", || [8000, 8001].map(page) == ["", ""]);
-    until("the orphan is forgotten", || member.run(&["scale", "moved", "1", "--yes"]).code == Some(0));
+    until("the old task has ended", || member.run(&["scale", "moved", "1", "--yes"]).code == Some(0));
 }

@@ -11,7 +11,7 @@
 //! | `publication` | when an instance is ready, stable, published and withdrawn |
 //! | `rollout` | one service's move to its latest spec: canaries, the deadline, failure |
 //! | `tasks`, `health` | status updates, check results and timeouts |
-//! | `orphans` | tasks without an instance, and the ports that they may still serve |
+//! | `unreachable` | the published ports that unreachable tasks may still serve |
 //! | `global`, `restart`, `schedule` | how many instances a global, finished or scheduled service wants |
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
@@ -47,7 +47,6 @@ mod managed;
 mod master_limits;
 pub(crate) mod named_volumes;
 mod offers;
-mod orphans;
 mod placement;
 mod pool;
 mod ports;
@@ -69,6 +68,7 @@ mod tasks;
 #[cfg(test)]
 pub(super) mod tests;
 mod transition;
+mod unreachable;
 mod volumes;
 
 pub(crate) use self::master_limits::MasterLimits;
@@ -121,7 +121,7 @@ pub(super) struct Services {
     /// under a new agent ID.
     stranded: BTreeSet<PathId>,
     /// By task ID.
-    orphans: BTreeMap<String, orphans::Orphan>,
+    unreachable: BTreeMap<String, unreachable::UnreachableTask>,
     /// The global services that are not suspended.
     global: BTreeSet<PathId>,
     agents: agents::KnownAgents,

@@ -405,27 +405,32 @@ impl Services {
     /// Forgets the other instances on missing agents if running instances have taken their place. Otherwise they would count as
     /// running, and the scheduler would stop their replacements as surplus.
     fn forget_replaced_instances(&mut self, inventory: &Inventory<'_>) -> Vec<Difference> {
-        let mut differences = Vec::new();
-        for (id, managed) in self.all.iter_mut().filter(|(_, it)| !it.is_global()) {
+        let (mut differences, mut replaced) = (Vec::new(), Vec::new());
+        for (id, managed) in self.all.iter().filter(|(_, it)| !it.is_global()) {
             let counted =
                 || managed.instances.values().filter(|it| !it.is_waiting() && !it.is_being_killed());
             let n_running = counted().filter(|it| is_current(it, inventory)).count();
             let is_missing = |it: &&Instance| {
                 it.volumes.is_empty() && !inventory.agents.contains_key(it.agent_id.as_str())
             };
-            let missing: Vec<_> = counted().filter(is_missing).map(|it| it.id.clone()).collect();
+            let missing: Vec<_> = counted().filter(is_missing).collect();
             if n_running == 0 {
                 continue;
             }
             let n_replaced = (n_running + missing.len()).saturating_sub(managed.latest_spec().instances);
-            for instance in missing.iter().take(n_replaced).filter_map(|it| managed.instances.remove(it)) {
+            for instance in missing.iter().take(n_replaced) {
                 let object = format!("task {} on {}", instance.task_id(), instance.host);
                 let detail =
                     format!("only if its agent returns with it; {id} has enough instances elsewhere");
                 differences.push(Consequence::Kill.of(object, detail));
-                self.owners.remove(&instance.id);
-                self.dirty.instances.insert(instance.id);
+                replaced.push((id.clone(), instance.id.clone(), instance.task_id()));
             }
+        }
+        for (id, instance_id, task_id) in replaced {
+            self.store_unreachable(&task_id);
+            self.all.entry(id).and_modify(|it| _ = it.instances.remove(&instance_id));
+            self.owners.remove(&instance_id);
+            self.dirty.instances.insert(instance_id);
         }
         differences
     }

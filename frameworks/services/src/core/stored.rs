@@ -1,4 +1,4 @@
-//! Persistence: one store entry per stack, spec, service, instance and orphan, plus one for the named volumes and one for the volumes to destroy.
+//! Persistence: one store entry per stack, spec, service, instance and unreachable task, plus one for the named volumes and one for the volumes to destroy.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ const UNNEEDED: &str = "unneeded";
 const VOLUMES: &str = "volumes";
 const SALT: &str = "salt";
 const LAST_ADDRESS: &str = "last_address";
-/// Precedes the task ID of an orphan in its key.
-const ORPHAN_PREFIX: &str = "orphan#";
+/// Precedes the ID of an unreachable task in its key.
+const UNREACHABLE_PREFIX: &str = "unreachable#";
 /// Follows the ID of a stack in its key.
 const STACK_SUFFIX: &str = "#stack";
 
@@ -35,7 +35,7 @@ fn parse_spec_key(key: &str) -> Option<(PathId, PathId, Timestamp)> {
 pub(super) struct DirtyKeys {
     pub(super) services: BTreeSet<PathId>,
     pub(super) instances: BTreeSet<String>,
-    pub(super) orphans: BTreeSet<String>,
+    pub(super) unreachable: BTreeSet<String>,
     pub(super) stacks: BTreeSet<PathId>,
     /// The stack, the service and the version.
     pub(super) specs: BTreeSet<(PathId, PathId, Timestamp)>,
@@ -70,8 +70,8 @@ impl Services {
                 services.stacks.insert(id, serde_json::from_str(&value).map_err(wrong)?);
             } else if let Some(place) = parse_spec_key(&key).filter(|_| key.starts_with('/')) {
                 specs.push((place, serde_json::from_str(&value).map_err(wrong)?));
-            } else if let Some(task_id) = key.strip_prefix(ORPHAN_PREFIX) {
-                services.orphans.insert(task_id.to_owned(), serde_json::from_str(&value).map_err(wrong)?);
+            } else if let Some(task_id) = key.strip_prefix(UNREACHABLE_PREFIX) {
+                services.unreachable.insert(task_id.to_owned(), serde_json::from_str(&value).map_err(wrong)?);
             } else if key == SALT {
                 services.salt = value;
             } else if key == LAST_ADDRESS {
@@ -130,9 +130,9 @@ impl Services {
             });
             entries.push((id, stored));
         }
-        for task_id in dirty.orphans {
-            let stored = self.orphans.get(&task_id).and_then(|it| serde_json::to_string(it).ok());
-            entries.push((format!("{ORPHAN_PREFIX}{task_id}"), stored));
+        for task_id in dirty.unreachable {
+            let stored = self.unreachable.get(&task_id).and_then(|it| serde_json::to_string(it).ok());
+            entries.push((format!("{UNREACHABLE_PREFIX}{task_id}"), stored));
         }
         for id in dirty.stacks {
             let stored = self.stacks.get(&id).and_then(|it| serde_json::to_string(it).ok());

@@ -28,6 +28,7 @@ impl Services {
         if self.update_pull(status, now) || self.update_named_volumes(status, now) {
             return;
         }
+        self.track_reachability(status);
         self.update_task(status, now);
         if status.state() == TaskState::TaskGoneByOperator
             && let Some((id, instance)) = self.instance(status.task_id.as_str())
@@ -206,6 +207,7 @@ impl Services {
                     && it.task.as_ref().is_some_and(|task| task.state == Some(TaskState::TaskUnreachable))
             })
             .map(|it| (it.task_id(), &*it.agent_id))
+            .chain(self.unreachable_orphans())
     }
 
     fn unreachable(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {

@@ -1,26 +1,25 @@
-//! Orphans: tasks that have no instance. They are killed as soon as they report.
+//! The published ports that unreachable tasks may still serve.
 //!
-//! An unreachable agent keeps its tasks and its service table, so it still serves the published ports of an instance that the
-//! scheduler has given up. Such an orphan is stored until its task is known to have ended. Meanwhile its ports are compared with the
-//! latest specs: an old version behind the same port is what any upgrade has for a while, but any other difference means that a
-//! revision has not taken effect.
+//! An unreachable agent keeps its tasks and its service table. So a task with published ports is stored apart from its instance,
+//! which may be replaced or removed, until it has ended or is back under control. Meanwhile its ports are compared with the latest
+//! specs: an old version behind the same port is what any upgrade has for a while, but any other difference means that a revision has
+//! not taken effect.
 
 use mesos_api::v1::{TaskState, TaskStatus};
 use mesos_discovery::Protocol;
 use serde::{Deserialize, Serialize};
 
-use super::instance::{has_terminated, instance_of};
-use super::{Effect, EventKind, Instance, Services, Timestamp};
+use super::Services;
+use super::instance::has_terminated;
 use crate::spec::{PathId, ServiceSpec};
 
-/// An orphan with published ports. Its key is its task ID.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Orphan {
+pub(super) struct UnreachableTask {
     service: PathId,
     agent_id: String,
     machine: String,
     ports: Vec<Forward>,
-    /// Whether its agent has returned.
+    /// Whether it has returned as an orphan.
     #[serde(skip)]
     is_being_killed: bool,
 }
@@ -34,7 +33,7 @@ struct Forward {
     loopback_only: bool,
 }
 
-/// A port that leads to an orphan, against the latest specs. It names no service, which may be another team's.
+/// A port that leads to an unreachable task, against the latest specs. It names no service, which may be another team's.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "port {port}/{protocol} may still lead to an old instance on {machine}, until its agent responds or an admin marks it as gone"
@@ -43,7 +42,7 @@ pub(crate) struct StalePort<'a> {
     port: u16,
     protocol: Protocol,
     machine: &'a str,
-    /// Whether the orphan is being killed.
+    /// Whether the task has returned, and is being killed.
     pub(crate) is_closing: bool,
 }
 
@@ -73,65 +72,80 @@ impl Forward {
     }
 }
 
-impl Orphan {
-    /// Returns what remains of an instance that is given up now, if its task may still serve a published port.
-    pub(super) fn of(service: &PathId, instance: &Instance, spec: &ServiceSpec) -> Option<Orphan> {
-        let is_unreachable = instance.condition().state == TaskState::TaskUnreachable;
-        let may_run = is_unreachable && !instance.is_waiting() && !spec.needs_lease();
-        let ports = may_run.then(|| Forward::all_of(spec)).filter(|it| !it.is_empty())?;
-        let (service, agent_id) = (service.clone(), instance.agent_id.clone());
-        Some(Orphan { service, agent_id, machine: instance.machine(), ports, is_being_killed: false })
-    }
-}
-
 impl Services {
-    /// Handles an update for an orphan.
-    pub(super) fn handle_orphan(&mut self, status: &TaskStatus, now: Timestamp) {
-        let (task_id, state) = (status.task_id.to_string(), status.state());
-        let agent_id = status.agent_id.as_ref().map(|it| it.as_str());
-        // After a failover, the master forwards any agent's update for a task that it does not know.
-        if let Some(orphan) = self.orphans.get_mut(&task_id).filter(|it| agent_id == Some(&it.agent_id)) {
-            orphan.is_being_killed = state != TaskState::TaskUnreachable;
-            if has_terminated(state) {
-                self.orphans.remove(&task_id);
-                self.dirty.orphans.insert(task_id.clone());
-            }
+    /// Stores or forgets the task of a status update. Call it before the update changes the instance.
+    pub(super) fn track_reachability(&mut self, status: &TaskStatus) {
+        let (task_id, state) = (status.task_id.as_str(), status.state());
+        if state == TaskState::TaskUnreachable {
+            self.store_unreachable(task_id);
         }
-        if has_terminated(state) {
-            let kind = EventKind::OrphanTerminated { instance_id: instance_of(&task_id).to_owned(), state };
-            self.event(&PathId::root(), kind, now);
-        } else if let Some(agent_id) = agent_id.filter(|_| state != TaskState::TaskUnreachable) {
-            self.effects.push(Effect::Kill { task_id, agent_id: agent_id.to_owned(), grace: None });
+        let Some(task) = self.unreachable.get_mut(task_id) else { return };
+        // After a failover, the master forwards any agent's update for a task that it does not know yet.
+        if status.agent_id.as_ref().is_none_or(|it| it.as_str() != task.agent_id) {
+            return;
+        }
+        let is_back = state != TaskState::TaskUnreachable;
+        task.is_being_killed = is_back;
+        if has_terminated(state) || is_back && self.is_current_task(task_id) {
+            self.unreachable.remove(task_id);
+            self.dirty.unreachable.insert(task_id.to_owned());
         }
     }
 
-    /// Returns the task ID and agent ID of every stored orphan.
-    pub(super) fn orphan_tasks(&self) -> impl Iterator<Item = (String, &str)> {
-        self.orphans.iter().map(|(task_id, it)| (task_id.clone(), &*it.agent_id))
+    /// Stores the current task of an instance, if it has published ports. A task with a lease has stopped by now.
+    pub(super) fn store_unreachable(&mut self, task_id: &str) {
+        if self.unreachable.contains_key(task_id) || !self.is_current_task(task_id) {
+            return;
+        }
+        let Some((service, instance)) = self.instance(task_id) else { return };
+        let spec = self.all[service].spec_of(instance);
+        let task = UnreachableTask {
+            service: service.clone(),
+            agent_id: instance.agent_id.clone(),
+            machine: instance.machine(),
+            ports: Forward::all_of(spec),
+            is_being_killed: false,
+        };
+        if !task.ports.is_empty() && !spec.needs_lease() {
+            self.unreachable.insert(task_id.to_owned(), task);
+            self.dirty.unreachable.insert(task_id.to_owned());
+        }
     }
 
-    /// Returns the ports of orphans that the services which `is_meant` selects have closed, redirected or taken over.
+    fn is_current_task(&self, task_id: &str) -> bool {
+        self.instance(task_id).is_some_and(|(_, it)| !it.is_waiting() && it.task_id() == task_id)
+    }
+
+    /// Returns the task ID and agent ID of every stored task that has no instance any more.
+    pub(super) fn unreachable_orphans(&self) -> impl Iterator<Item = (String, &str)> {
+        let orphans = self.unreachable.iter().filter(|(task_id, _)| !self.is_current_task(task_id));
+        orphans.map(|(task_id, it)| (task_id.clone(), &*it.agent_id))
+    }
+
+    /// Returns the ports of unreachable tasks that the services which `is_meant` selects have closed, redirected or taken over.
     pub(crate) fn stale_ports(
         &self,
         is_meant: impl Fn(&PathId) -> bool,
     ) -> impl Iterator<Item = StalePort<'_>> {
         let mut wanted = Vec::new();
-        for id in self.index.addressed().take_while(|_| !self.orphans.is_empty()).filter(|it| is_meant(it)) {
+        for id in
+            self.index.addressed().take_while(|_| !self.unreachable.is_empty()).filter(|it| is_meant(it))
+        {
             let spec = self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| it.latest_spec());
             let spec = spec.filter(|it| it.instances > 0);
             wanted.extend(spec.into_iter().flat_map(|it| Forward::all_of(it)).map(|it| (id, it)));
         }
-        let ports = self.orphans.values().flat_map(|orphan| orphan.ports.iter().map(move |it| (orphan, it)));
+        let ports = self.unreachable.values().flat_map(|task| task.ports.iter().map(move |it| (task, it)));
         let stale =
-            ports.filter(move |(orphan, old)| match wanted.iter().find(|(_, it)| it.has_port_of(old)) {
-                Some((id, new)) => **id != orphan.service || !new.includes(old),
-                None => is_meant(&orphan.service),
+            ports.filter(move |(task, old)| match wanted.iter().find(|(_, it)| it.has_port_of(old)) {
+                Some((id, new)) => **id != task.service || !new.includes(old),
+                None => is_meant(&task.service),
             });
-        stale.map(|(orphan, it)| StalePort {
+        stale.map(|(task, it)| StalePort {
             port: it.port,
             protocol: it.protocol,
-            machine: &orphan.machine,
-            is_closing: orphan.is_being_killed,
+            machine: &task.machine,
+            is_closing: task.is_being_killed,
         })
     }
 }

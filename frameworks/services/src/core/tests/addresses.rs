@@ -113,7 +113,7 @@ fn a_removed_route_counts_until_the_ingress_has_the_change() {
 }
 
 #[test]
-fn the_port_of_an_orphan_is_stale_while_it_differs_from_the_latest_spec() {
+fn the_port_of_an_unreachable_task_is_stale_while_it_differs_from_the_latest_spec() {
     for end in [TaskState::TaskKilled, TaskState::TaskGoneByOperator] {
         let mut world = ServicesFixture::new(&["a", "b"]);
         let web = |id: &str, port: u16| {
@@ -154,6 +154,35 @@ fn the_port_of_an_orphan_is_stale_while_it_differs_from_the_latest_spec() {
         );
         world.send_status(&task, end);
         assert_eq!(["/shop", "/blog"].map(|it| n_stale(&mut world, it)), [0, 0]);
+    }
+}
+
+#[test]
+fn a_port_is_stale_also_if_its_instance_is_kept() {
+    let (mut resident, mut inactive) = (member("/shop/web", "one", 80), member("/shop/web", "one", 80));
+    resident["container"]["volumes"] = database("", 1)["container"]["volumes"].take();
+    inactive["unreachableStrategy"] = json!({"inactiveAfterSeconds": 0, "expungeAfterSeconds": 86_400});
+    for mut web in [resident, inactive] {
+        let mut world = ServicesFixture::new(&["a"]);
+        web["instances"] = 1.into();
+        world.update(json!([web])).unwrap();
+        world.settle();
+        let task = world.task_ids().remove(0);
+        let n_stale = |world: &ServicesFixture| world.services.stale_ports(|_| true).count();
+        world.send_status(&task, TaskState::TaskUnreachable);
+        assert_eq!(n_stale(&world), 0);
+        web["instances"] = 0.into();
+        world.update(json!([web])).unwrap();
+        assert_eq!(n_stale(&world), 1, "{web}");
+        let gone = TaskStatus {
+            task_id: task.as_str().into(),
+            agent_id: Some("a".into()),
+            state: TaskState::TaskGone.into(),
+            reason: Some(mesos_api::v1::task_status::Reason::Reconciliation.into()),
+            ..TaskStatus::default()
+        };
+        world.services.status(&gone, world.now);
+        assert_eq!(n_stale(&world), 0, "{web}");
     }
 }
 

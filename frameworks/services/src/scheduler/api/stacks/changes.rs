@@ -222,7 +222,8 @@ impl Call<'_, '_> {
         }
         if self.scheduler.services.all.get(&id).is_some_and(|it| it.has_active_run()) {
             let why = format!(
-                "{id} is in a scheduled run, which a restart would not end. Wait for it, or end it with `mesos stop {id}` and resume the schedule with `mesos scale {id} 1`"
+                "{id} is in a scheduled run, which a restart would not end. Wait for it, or end it with `mesos stop {id}` and resume the schedule with `mesos scale {id} {}`",
+                service.instances
             );
             return Err(ApiError::new(409, why));
         }
