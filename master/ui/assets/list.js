@@ -71,7 +71,8 @@ function useSelectedRow({ body, shown, matching, height, page, turn, keyLinks })
     go(returned.current)
   }, [matching > 0])
   useEffect(() => {
-    const link = returned.current !== undefined && body.current?.querySelector(`[aria-rowindex="${returned.current + 2}"] a`)
+    // The keys act on the selected row, so the focus must not come first.
+    const link = returned.current === picked && body.current?.querySelector(`[aria-rowindex="${returned.current + 2}"] a`)
     if (!link) return
     returned.current = undefined
     link.focus({ preventScroll: true })

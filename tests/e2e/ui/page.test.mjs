@@ -118,7 +118,7 @@ test('pages are reachable by keyboard', async () => {
   await heading(page, 'spark')
   await page.keyboard.press('Escape')
   // Back at the row.
-  await until('the row has the focus', () => page.evaluate(() => document.activeElement.innerText === 'spark'))
+  await until('the row has the focus', () => page.evaluate(() => document.activeElement.closest('tr') && document.activeElement.innerText === 'spark'))
   await page.keyboard.press('l')
   await page.getByRole('log', { name: 'Log of spark' }).waitFor()
   await page.keyboard.press('g')
