@@ -1,5 +1,6 @@
 //! Refuses requests that the cluster could never satisfy.
 
+use mesos_api::Timestamp;
 use mesos_api::resources::{Name, Scalar};
 use mesos_batch_api::{JobSpec, Request};
 
@@ -64,6 +65,17 @@ impl Planner {
         } else {
             Ok(())
         }
+    }
+
+    /// Returns whether the job fits on the nodes that are available now, if they were empty.
+    pub fn fits_available_nodes(&self, spec: &JobSpec, now: Timestamp) -> bool {
+        let shape = Shape::new(spec);
+        self.fits_on(&shape, &spec.role, &|node| node.is_available(&shape.period(now)))
+    }
+
+    pub(super) fn fits_on(&self, shape: &Shape, role: &str, is_usable: &dyn Fn(&Node) -> bool) -> bool {
+        let nodes = self.nodes.values().filter(|it| shape.admits(it) && is_usable(it));
+        shape.divide(shape.largest_parts(nodes, role)).is_some()
     }
 
     pub(super) fn check_fit(&self, shape: &Shape, role: &str) -> Result<(), Infeasible> {

@@ -161,10 +161,7 @@ impl Planner {
 
     fn describe_nodes(&self, class: &Class, now: Timestamp) -> (Reason, String) {
         let (shape, role) = (&class.shape, &class.account.role);
-        let fits = |is_usable: &dyn Fn(&Node) -> bool| {
-            let nodes = self.nodes.values().filter(|it| shape.admits(it) && is_usable(it));
-            shape.divide(shape.largest_parts(nodes, role)).is_some()
-        };
+        let fits = |is_usable: &dyn Fn(&Node) -> bool| self.fits_on(shape, role, is_usable);
         let is_available = |node: &Node| node.is_available(&shape.period(now));
         let (reason, message) = if self.nodes.is_empty() {
             (Reason::ReqNodeNotAvail, "the cluster has no agents")

@@ -324,7 +324,11 @@ impl Queue {
             record.backoff.avoided.insert(host);
             record.backoff.avoided_until = Some(now.after_secs(AVOID_SECS));
         }
-        let has_alternative = self.planner.check(&record.job_to_place().spec).is_ok();
+        let has_alternative = match failure {
+            // The job may be at fault, so its user must not wait for a node that is down to hear that.
+            LaunchFailure::Failed => self.planner.fits_available_nodes(&record.job_to_place().spec, now),
+            _ => self.planner.check(&record.job_to_place().spec).is_ok(),
+        };
         let backoff = &mut record.backoff;
         if !has_alternative {
             backoff.avoided.clear();

@@ -149,6 +149,16 @@ fn a_job_avoids_a_broken_node_and_a_gang_that_needs_it_never_starts() {
 }
 
 #[test]
+fn a_job_that_starts_nowhere_fails_without_waiting_for_a_node_that_is_down() {
+    let mut cluster = Cluster::new(0);
+    cluster.broken = ["n0".to_owned(), "n1".to_owned()].into();
+    cluster.partitioned = ["n2".to_owned()].into();
+    let id = cluster.submit(job(1, 0));
+    cluster.run(60);
+    assert_eq!(cluster.row(id).state, State::Failed);
+}
+
+#[test]
 fn only_failed_tasks_are_retried() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(with(array(job(1, 2), "1-3"), |spec| spec.retries = 1));
