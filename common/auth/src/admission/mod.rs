@@ -68,7 +68,7 @@ fn privilege_advice(team: &str, privilege: &Privilege) -> String {
     if let Privilege::GracePeriod(_) = privilege {
         let plain = mesos_api::duration::format(PLAIN_GRACE_PERIOD);
         return format!(
-            "use a grace period of at most {plain}, or ask a cluster admin for `mesos admin teams allow {team} {privilege}`"
+            "shorten the grace period ({plain} needs no privilege), or ask a cluster admin for `mesos admin teams allow {team} {privilege}`"
         );
     }
     format!("a cluster admin can grant it with `mesos admin teams allow {team} PRIVILEGE`")
