@@ -211,10 +211,12 @@ pub struct StackStatus {
     pub outcome: Option<Outcome>,
     /// The services of the latest revision, and those that are still being removed, by ID.
     pub services: BTreeMap<String, ServiceStatus>,
-    /// The kept revisions, oldest first. Empty only for a removed stack, while the ingress may still have its routes.
+    /// The kept revisions, oldest first. Empty only for a removed stack, while its removal is not confirmed.
     pub history: Vec<RevisionSummary>,
     /// The last revision that became good.
     pub last_good: Option<u64>,
+    /// The addresses of the unreachable machines on which its instances, of any revision, may still run.
+    pub unreachable_machines: BTreeSet<String>,
 }
 
 /// Why a client can stop waiting for a revision.
@@ -253,8 +255,8 @@ pub enum Outcome {
     Superseded,
     /// It is stored, but nothing is deployed until the restore of a backup is accepted.
     AwaitingRestore,
-    /// It is applied, but an earlier HTTP route or published port of the stack may still answer, for this reason.
-    StaleRoutes(String),
+    /// It is applied, but an HTTP route, a published port or a service that the stack no longer has may still be up, for this reason.
+    Unconfirmed(String),
 }
 
 /// An entry of a stack's history.

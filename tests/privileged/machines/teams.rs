@@ -361,7 +361,8 @@ fn closing_a_port_fails_while_a_silent_machine_serves_it() {
         assert!(failed.code == Some(1) && names_both == [true, true], "{failed:?}");
         assert_eq!(page(port), "web");
     }
-    member.ok(&["scale", "stopped", "1", "--yes"]);
+    let resumed = member.run(&["scale", "stopped", "1", "--yes"]);
+    assert!(resumed.code == Some(0) && resumed.stderr.contains(&w1.ip.to_string()), "{resumed:?}");
     cluster.agents[1].signal("-CONT");
     until("the ports are closed", || [8000, 8001].map(page) == ["", ""]);
     until("the old task has ended", || member.run(&["scale", "moved", "1", "--yes"]).code == Some(0));

@@ -11,7 +11,7 @@
 //! | `publication` | when an instance is ready, stable, published and withdrawn |
 //! | `rollout` | one service's move to its latest spec: canaries, the deadline, failure |
 //! | `tasks`, `health` | status updates, check results and timeouts |
-//! | `unreachable` | the published ports that unreachable tasks may still serve |
+//! | `unreachable` | the unreachable tasks that may still run, and the changes that they hold up |
 //! | `global`, `restart`, `schedule` | how many instances a global, finished or scheduled service wants |
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
@@ -89,6 +89,7 @@ pub(super) use stacks::{
     ChangeError, Edit, Edits, OneOff, Refresh, Request, Revision, SERVICES_MAX, Stack, Turnover,
 };
 pub(super) use transition::{Deletion, Transition};
+pub(super) use unreachable::Leftover;
 
 use super::access::Audience;
 use super::spec::PathId;

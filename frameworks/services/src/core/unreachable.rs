@@ -1,75 +1,50 @@
-//! The published ports that unreachable tasks may still serve.
+//! The unreachable tasks that may still run.
 //!
-//! An unreachable agent keeps its tasks and its service table. So a task with published ports is stored apart from its instance,
-//! which may be replaced or removed, until it has ended or is back under control. Meanwhile its ports are compared with the latest
-//! specs: an old version behind the same port is what any upgrade has for a while, but any other difference means that a revision has
-//! not taken effect.
+//! An unreachable agent keeps its tasks, and serves their published ports. So such a task is stored apart from its instance, which may
+//! be replaced or removed, until it has ended or is back under control. Meanwhile it is compared with the latest specs. An old version
+//! of a service that is still wanted, behind the same ports, is what any upgrade has for a while. Anything else is a [`Leftover`].
+
+use std::collections::BTreeSet;
 
 use mesos_api::v1::{TaskState, TaskStatus};
-use mesos_discovery::Protocol;
+use mesos_discovery::PublishedPort;
 use serde::{Deserialize, Serialize};
 
 use super::Services;
 use super::instance::has_terminated;
 use crate::spec::{PathId, ServiceSpec};
 
+/// Published ports, each with the port in the container that it leads to.
+type Ports = BTreeSet<(PublishedPort, u16)>;
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct UnreachableTask {
     service: PathId,
     agent_id: String,
     machine: String,
-    ports: Vec<Forward>,
+    ports: Ports,
     /// Whether it has returned as an orphan.
     #[serde(skip)]
     is_being_killed: bool,
 }
 
-/// A published port, and where it leads.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct Forward {
-    port: u16,
-    protocol: Protocol,
-    target: u16,
-    loopback_only: bool,
+/// An unreachable task that keeps a revision from taking effect. Those that need an admin sort first.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub(crate) enum Leftover<'a> {
+    /// It names no service, which may be another team's.
+    #[error("port {port} may still lead to an old instance on {machine}, {UNTIL}")]
+    Port { port: PublishedPort, machine: &'a str },
+    #[error("an instance of {service} may still run on {machine}, {UNTIL}")]
+    Instance { service: &'a PathId, machine: &'a str },
+    #[error("an old instance is being killed")]
+    Ending,
 }
 
-/// A port that leads to an unreachable task, against the latest specs. It names no service, which may be another team's.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "port {port}/{protocol} may still lead to an old instance on {machine}, until its agent responds or an admin marks it as gone"
-)]
-pub(crate) struct StalePort<'a> {
-    port: u16,
-    protocol: Protocol,
-    machine: &'a str,
-    /// Whether the task has returned, and is being killed.
-    pub(crate) is_closing: bool,
-}
+const UNTIL: &str = "until its agent responds or an admin marks it as gone";
 
-impl Forward {
-    fn all_of(spec: &ServiceSpec) -> Vec<Forward> {
-        let network = &spec.template.network;
-        let mut all = Vec::new();
-        for (it, index) in network.published_ports() {
-            let target = network.ports[index].target;
-            all.push(Forward {
-                port: it.port,
-                protocol: it.protocol,
-                target,
-                loopback_only: it.loopback_only,
-            });
-        }
-        all
-    }
-
-    fn has_port_of(&self, other: &Forward) -> bool {
-        (self.port, self.protocol) == (other.port, other.protocol)
-    }
-
-    /// Returns whether it admits every connection that `other` does, to the same target.
-    fn includes(&self, other: &Forward) -> bool {
-        self.has_port_of(other) && self.target == other.target && (!self.loopback_only || other.loopback_only)
-    }
+fn ports_of(spec: &ServiceSpec) -> Ports {
+    let network = &spec.template.network;
+    network.published_ports().into_iter().map(|(port, index)| (port, network.ports[index].target)).collect()
 }
 
 impl Services {
@@ -92,7 +67,7 @@ impl Services {
         }
     }
 
-    /// Stores the current task of an instance, if it has published ports. A task with a lease has stopped by now.
+    /// Stores the current task of an instance, unless it has a lease and so has stopped.
     pub(super) fn store_unreachable(&mut self, task_id: &str) {
         if self.unreachable.contains_key(task_id) || !self.is_current_task(task_id) {
             return;
@@ -103,10 +78,10 @@ impl Services {
             service: service.clone(),
             agent_id: instance.agent_id.clone(),
             machine: instance.machine(),
-            ports: Forward::all_of(spec),
+            ports: ports_of(spec),
             is_being_killed: false,
         };
-        if !task.ports.is_empty() && !spec.needs_lease() {
+        if !spec.needs_lease() {
             self.unreachable.insert(task_id.to_owned(), task);
             self.dirty.unreachable.insert(task_id.to_owned());
         }
@@ -122,30 +97,40 @@ impl Services {
         orphans.map(|(task_id, it)| (task_id.clone(), &*it.agent_id))
     }
 
-    /// Returns the ports of unreachable tasks that the services which `is_meant` selects have closed, redirected or taken over.
-    pub(crate) fn stale_ports(
-        &self,
-        is_meant: impl Fn(&PathId) -> bool,
-    ) -> impl Iterator<Item = StalePort<'_>> {
-        let mut wanted = Vec::new();
-        for id in
-            self.index.addressed().take_while(|_| !self.unreachable.is_empty()).filter(|it| is_meant(it))
-        {
-            let spec = self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| it.latest_spec());
-            let spec = spec.filter(|it| it.instances > 0);
-            wanted.extend(spec.into_iter().flat_map(|it| Forward::all_of(it)).map(|it| (id, it)));
-        }
-        let ports = self.unreachable.values().flat_map(|task| task.ports.iter().map(move |it| (task, it)));
-        let stale =
-            ports.filter(move |(task, old)| match wanted.iter().find(|(_, it)| it.has_port_of(old)) {
-                Some((id, new)) => **id != task.service || !new.includes(old),
-                None => is_meant(&task.service),
-            });
-        stale.map(|(task, it)| StalePort {
-            port: it.port,
-            protocol: it.protocol,
-            machine: &task.machine,
-            is_closing: task.is_being_killed,
-        })
+    /// Returns the machines on which unreachable tasks of `stack` may still run.
+    pub(crate) fn unreachable_machines(&self, stack: &PathId) -> BTreeSet<String> {
+        self.unreachable
+            .values()
+            .filter(|it| it.service.is_in_stack(stack))
+            .map(|it| it.machine.clone())
+            .collect()
+    }
+
+    /// Returns a task whose service `stack` has stopped or removed, or whose port it has closed, changed or taken over.
+    pub(crate) fn leftover(&self, stack: &PathId) -> Option<Leftover<'_>> {
+        let wanted = |id: &PathId| {
+            let spec = self.all.get(id).filter(|it| !it.is_being_deleted)?.latest_spec();
+            (spec.instances > 0).then(|| ports_of(spec))
+        };
+        let members = self
+            .index
+            .addressed()
+            .take_while(|_| !self.unreachable.is_empty())
+            .filter(|it| it.is_in_stack(stack));
+        let claimed =
+            BTreeSet::from_iter(members.filter_map(wanted).flatten().map(|(it, _)| (it.port, it.protocol)));
+        let leftovers = self.unreachable.values().filter_map(|task| {
+            let (service, machine) = (&task.service, task.machine.as_str());
+            let port = |it: &(PublishedPort, u16)| Leftover::Port { port: it.0, machine };
+            let leftover = if !service.is_in_stack(stack) {
+                task.ports.iter().find(|(it, _)| claimed.contains(&(it.port, it.protocol))).map(port)?
+            } else if let Some(wanted) = wanted(service) {
+                task.ports.difference(&wanted).next().map(port)?
+            } else {
+                task.ports.first().map_or(Leftover::Instance { service, machine }, port)
+            };
+            Some(if task.is_being_killed { Leftover::Ending } else { leftover })
+        });
+        leftovers.min()
     }
 }

@@ -116,22 +116,14 @@ impl Publication {
 
     /// Returns whether the ingress has the HTTP routes of `stack`, and whether no route or port that the stack has removed still
     /// answers.
-    pub(crate) fn routes_of(&self, stack: &PathId, services: &Services) -> RouteState {
-        let is_member = |id: &PathId| id == stack || id.parent() == *stack;
-        let routes = || self.route_changes.iter().filter(|(id, _)| is_member(id));
-        let ports = self.port_closures.iter().filter(|(id, _)| is_member(id));
+    pub(crate) fn routes_of(&self, stack: &PathId) -> RouteState {
+        let routes = || self.route_changes.iter().filter(|(id, _)| id.is_in_stack(stack));
+        let ports = self.port_closures.iter().filter(|(id, _)| id.is_in_stack(stack));
         if routes().chain(ports).any(|(_, revision)| !self.is_settled(*revision)) {
             return RouteState::Pending;
         }
-        if let Some(ingress) = self.status.stale_ingress.as_ref().filter(|_| routes().next().is_some()) {
-            return RouteState::Stale(ingress.to_string());
-        }
-        let unreachable_first = services.stale_ports(is_member).min_by_key(|it| it.is_closing);
-        match unreachable_first {
-            None => RouteState::Applied,
-            Some(port) if port.is_closing => RouteState::Pending,
-            Some(port) => RouteState::Stale(port.to_string()),
-        }
+        let ingress = self.status.stale_ingress.as_ref().filter(|_| routes().next().is_some());
+        ingress.map_or(RouteState::Applied, |it| RouteState::Stale(it.to_string()))
     }
 
     /// Returns the withdrawn instances to which no agent routes any more.

@@ -87,6 +87,11 @@ impl PathId {
         }
     }
 
+    /// Returns whether this service is directly below `stack`, or is that stack itself.
+    pub(crate) fn is_in_stack(&self, stack: &PathId) -> bool {
+        self == stack || self.parent() == *stack
+    }
+
     /// Returns the prefix of `n` segments, or `None` if the ID has fewer.
     pub(crate) fn first(&self, n: usize) -> Option<PathId> {
         let parts: Vec<_> = self.parts().take(n).collect();

@@ -21,6 +21,12 @@ const ENDPOINTS_SHOWN_MAX: usize = 3;
 pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatus) -> anyhow::Result<()> {
     let (id, revision) = (&status.id, plan.revision);
     let report = |failure: &Failure| report(services, failure);
+    if !status.unreachable_machines.is_empty() && !matches!(status.outcome, Some(Outcome::Unconfirmed(_))) {
+        let machines = Vec::from_iter(status.unreachable_machines.iter().map(String::as_str)).join(", ");
+        eprintln!(
+            "warning: earlier instances of {id} may still run and answer on {machines}, which the master cannot reach"
+        );
+    }
     match &status.outcome {
         Some(Outcome::Good | Outcome::AwaitingPromotion) | None => {
             print_services(plan, status, &BTreeSet::new())
@@ -31,7 +37,7 @@ pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatu
                 status.services.iter().filter(|(id, _)| down.contains(*id)).map(|(id, it)| why_down(id, it));
             bail!("revision {revision} of {id} is applied, but:\n{}", lines.collect::<Vec<_>>().join("\n"));
         }
-        Some(Outcome::StaleRoutes(why)) => {
+        Some(Outcome::Unconfirmed(why)) => {
             bail!("revision {revision} of {id} is applied, but {why}")
         }
         Some(Outcome::AwaitingRestore) => {

@@ -92,24 +92,20 @@ fn a_removed_route_counts_until_the_ingress_has_the_change() {
     let confirm = |publication: &mut Publication, stale_ingress| {
         let confirmed = publication.versioned.revision();
         publication.set_status(TableStatus { confirmed, stale_ingress, ..TableStatus::default() });
-        publication.routes_of(&id("/shop"), &Services::default())
+        publication.routes_of(&id("/shop"))
     };
     assert_eq!(confirm(&mut publication, None), RouteState::Applied);
     world.update(json!([member("/shop/web", "one", 80)])).unwrap();
     world.settle();
     publication.update(&world.services, &[id("/shop/web")].into());
-    assert_eq!(publication.routes_of(&id("/shop"), &world.services), RouteState::Pending);
+    assert_eq!(publication.routes_of(&id("/shop")), RouteState::Pending);
     assert_eq!(
         confirm(&mut publication, Some(StaleIngress::NoInstance)),
         RouteState::Stale(StaleIngress::NoInstance.to_string())
     );
-    assert_eq!(publication.routes_of(&id("/blog"), &world.services), RouteState::Applied);
+    assert_eq!(publication.routes_of(&id("/blog")), RouteState::Applied);
     assert_eq!(confirm(&mut publication, None), RouteState::Applied);
-    assert_eq!(
-        self::publication(&world).routes_of(&id("/shop"), &world.services),
-        RouteState::Pending,
-        "after a failover"
-    );
+    assert_eq!(self::publication(&world).routes_of(&id("/shop")), RouteState::Pending, "after a failover");
 }
 
 #[test]
@@ -129,15 +125,22 @@ fn the_port_of_an_unreachable_task_is_stale_while_it_differs_from_the_latest_spe
         let n_stale = |world: &mut ServicesFixture, stack: &str| {
             world.settle();
             world.restart();
-            world.services.stale_ports(|it| it.parent() == id(stack)).count()
+            world.services.leftover(&id(stack)).iter().count()
         };
-        let [mut private, mut redirected, mut stopped, mut upgraded] = [80; 4].map(|it| web("/shop/web", it));
+        let [mut private, mut local, mut redirected, mut stopped, mut upgraded] =
+            [80; 5].map(|it| web("/shop/web", it));
         private["extensions"]["network"]["ports"][0]["loopbackOnly"] = true.into();
+        local["extensions"]["network"]["ports"][0]["localOnly"] = true.into();
         redirected["container"]["portMappings"][0]["containerPort"] = 81.into();
         (stopped["instances"], upgraded["cmd"]) = (0.into(), "two".into());
-        for (spec, expected) in
-            [(private, 1), (redirected, 1), (stopped, 1), (upgraded, 0), (web("/shop/web", 81), 1)]
-        {
+        for (spec, expected) in [
+            (private, 1),
+            (local, 1),
+            (redirected, 1),
+            (stopped, 1),
+            (upgraded, 0),
+            (web("/shop/web", 81), 1),
+        ] {
             world.update(json!([spec])).unwrap();
             assert_eq!(n_stale(&mut world, "/shop"), expected, "{spec}");
         }
@@ -150,7 +153,8 @@ fn the_port_of_an_unreachable_task_is_stale_while_it_differs_from_the_latest_spe
         world.tasks.insert(task.clone(), orphan);
         world.send_status(&task, TaskState::TaskRunning);
         assert!(
-            world.services.stale_ports(|_| true).all(|it| it.is_closing) && world.killed() == [task.clone()]
+            world.services.leftover(&id("/blog")) == Some(crate::core::Leftover::Ending)
+                && world.killed() == [task.clone()]
         );
         world.send_status(&task, end);
         assert_eq!(["/shop", "/blog"].map(|it| n_stale(&mut world, it)), [0, 0]);
@@ -158,17 +162,17 @@ fn the_port_of_an_unreachable_task_is_stale_while_it_differs_from_the_latest_spe
 }
 
 #[test]
-fn a_port_is_stale_also_if_its_instance_is_kept() {
+fn a_stop_is_not_confirmed_while_an_unreachable_task_may_run() {
     let (mut resident, mut inactive) = (member("/shop/web", "one", 80), member("/shop/web", "one", 80));
     resident["container"]["volumes"] = database("", 1)["container"]["volumes"].take();
     inactive["unreachableStrategy"] = json!({"inactiveAfterSeconds": 0, "expungeAfterSeconds": 86_400});
-    for mut web in [resident, inactive] {
+    for mut web in [resident, inactive, json!({"id": "/shop/web", "cmd": "one"})] {
         let mut world = ServicesFixture::new(&["a"]);
         web["instances"] = 1.into();
         world.update(json!([web])).unwrap();
         world.settle();
         let task = world.task_ids().remove(0);
-        let n_stale = |world: &ServicesFixture| world.services.stale_ports(|_| true).count();
+        let n_stale = |world: &ServicesFixture| world.services.leftover(&id("/shop")).iter().count();
         world.send_status(&task, TaskState::TaskUnreachable);
         assert_eq!(n_stale(&world), 0);
         web["instances"] = 0.into();

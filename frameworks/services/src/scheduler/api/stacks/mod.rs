@@ -15,7 +15,7 @@ use mesos_host::Parameter::{self, Flag, Number, Text};
 use self::changes::Proposal;
 use super::marathon::Group;
 use super::{ApiError, ApiResult, Call, ok, path_id};
-use crate::core::{Revision, Stack};
+use crate::core::{Leftover, Revision, Stack};
 use crate::endpoints::RouteState;
 use crate::spec::{Invalid, PathId, ServiceSpec};
 use crate::stacks::{
@@ -176,6 +176,7 @@ impl Call<'_, '_> {
             services: Default::default(),
             history: stack.revisions().iter().map(|it| self.summary(it)).collect(),
             last_good: stack.last_good().map(|it| it.number),
+            unreachable_machines: services.unreachable_machines(id),
         };
         for member in stack.latest().members().filter(|it| self.find(it).is_some()) {
             let Some(mut service) = services.service_status(member) else { continue };
@@ -189,7 +190,7 @@ impl Call<'_, '_> {
             status.services.insert(member.to_string(), service);
         }
         if status.outcome == Some(Outcome::Good) {
-            status.outcome = self.outcome_of_routes(id);
+            status.outcome = self.confirmed_outcome(id);
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
         let down: BTreeSet<_> = status
@@ -206,18 +207,19 @@ impl Call<'_, '_> {
         ok(&status)
     }
 
-    /// A revision that is otherwise good has not ended before the ingress has its routes, and the ports that it closes are closed.
-    fn outcome_of_routes(&self, stack: &PathId) -> Option<Outcome> {
-        match self.scheduler.directory.table.routes_of(stack, &self.scheduler.services) {
-            RouteState::Applied => Some(Outcome::Good),
-            RouteState::Pending => None,
-            RouteState::Stale(why) => Some(Outcome::StaleRoutes(why)),
+    /// A revision that is otherwise good has not ended before the ingress has its routes, and what it closes or stops is gone.
+    fn confirmed_outcome(&self, stack: &PathId) -> Option<Outcome> {
+        match (self.scheduler.directory.table.routes_of(stack), self.scheduler.services.leftover(stack)) {
+            (RouteState::Applied, None) => Some(Outcome::Good),
+            (RouteState::Pending, _) | (RouteState::Applied, Some(Leftover::Ending)) => None,
+            (RouteState::Stale(why), _) => Some(Outcome::Unconfirmed(why)),
+            (RouteState::Applied, Some(leftover)) => Some(Outcome::Unconfirmed(leftover.to_string())),
         }
     }
 
-    /// Answers a client that follows the removal of a whole stack, while its routes or ports may still answer.
+    /// Answers a client that follows the removal of a whole stack, while its routes, ports or tasks may remain.
     fn removal_status(&self, id: &PathId) -> Option<StackStatus> {
-        let outcome = self.outcome_of_routes(id);
+        let outcome = self.confirmed_outcome(id);
         let is_followed = self.request.query.contains_key("revision") && self.check_change(id).is_ok();
         (is_followed && outcome != Some(Outcome::Good)).then(|| StackStatus {
             id: id.to_string(),
@@ -225,6 +227,7 @@ impl Call<'_, '_> {
             services: Default::default(),
             history: Vec::new(),
             last_good: None,
+            unreachable_machines: self.scheduler.services.unreachable_machines(id),
         })
     }
 
