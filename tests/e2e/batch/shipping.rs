@@ -127,9 +127,9 @@ fn a_failed_retry_deletes_no_file_that_the_job_has_started_with() {
         r#"task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo b > out/model; else rm out/model; touch out/log; fi; false'
         mesos submit -d --hold --name=a --output=out -- 'mkdir out; echo a > out/model' >&2
         mesos submit -d --name=b --after=a --output=out -- "$task" >&2; mesos promote a >&2
-        mesos wait b >&2 || mesos retry -y b >&2; mesos wait b >&2 || echo $?; cat out/model"#,
+        mesos wait b >&2 || mesos retry -y b >&2; for job in b a; do mesos wait $job >&2 || echo $?; done; cat out/model"#,
     );
-    assert_eq!(output, "9\nb\n", "the file stays, although the retry has discarded its version");
+    assert_eq!(output, "9\n9\nb\n", "the file stays, although the retry has discarded its version");
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_version_that_two_retries_have_discarded_is_not_in_place() {
         task='case ${SLURM_RESTART_COUNT:-0} in 0) echo failed > out/x; false;; 1) rm out/x; touch out/y; false;; 2) cp out/x out/y;; esac'
         mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
         until sacct -nXj 1 -o State | grep -q FAILED; do sleep 0.05; done
-        mesos retry -y a >&2; mesos wait a >&2 || echo $?; cat out/x out/y
+        mesos retry -y a >&2; mesos wait a >&2 || chmod g+w out/x; mesos wait a >&2 || echo $?; cat out/x out/y
         cp a.results/before.job-1/out/x out; mesos wait a >&2; cat out/x"#);
     assert_eq!(output, "9\nfailed\nbefore\nbefore\n");
 }

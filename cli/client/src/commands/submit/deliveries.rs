@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use mesos_batch_api::JobId;
 use mesos_batch_shipping::{ShipError, Writer};
 
-use super::manifest::{Entry, MANIFEST, Manifest};
+use super::manifest::{Entry, MANIFEST, Manifest, Version, backups};
 use super::results::ChangeTime;
 
 /// Where the version of an output in the submitter's directory is from.
@@ -26,12 +26,19 @@ pub(super) enum Source {
     Other,
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct SavedFile {
+    pub(super) hash: [u8; 32],
+    /// Whether a fetch has put it where no file was.
+    pub(super) is_created: bool,
+}
+
 pub(super) struct Deliveries {
     root: PathBuf,
     shipped_at: ChangeTime,
     writers: BTreeMap<(String, ChangeTime), Writer>,
-    /// The files in each writer's latest save, and whether a fetch has created them here.
-    saved: BTreeMap<Writer, BTreeMap<PathBuf, bool>>,
+    /// The files in each writer's latest save.
+    saved: BTreeMap<Writer, BTreeMap<PathBuf, SavedFile>>,
 }
 
 impl Deliveries {
@@ -50,20 +57,18 @@ impl Deliveries {
         for Entry { writer, path, version, placed_at, is_created } in entries {
             self.writers.extend(placed_at.map(|at| ((path.to_string_lossy().into_owned(), at), writer)));
             let saved = self.saved.entry(writer).or_default();
-            if version.is_delivered() {
-                *saved.entry(path.into()).or_default() |= is_created;
-            } else {
-                saved.remove(Path::new(&path));
+            let was_created = saved.remove(Path::new(&path)).is_some_and(|it| it.is_created);
+            if let Version::File(hash) = version {
+                saved.insert(path.into(), SavedFile { hash, is_created: is_created || was_created });
             }
         }
     }
 
-    /// Returns the files of the writer's earlier saves that are missing from `paths`, the contents of its new save, and whether a
-    /// fetch has created them.
-    pub(super) fn dropped(&self, writer: Writer, paths: &BTreeSet<&Path>) -> Vec<(PathBuf, bool)> {
+    /// Returns the files of the writer's earlier saves that are missing from `paths`, the contents of its new save.
+    pub(super) fn dropped(&self, writer: Writer, paths: &BTreeSet<&Path>) -> Vec<(PathBuf, SavedFile)> {
         let saved = self.saved.get(&writer).into_iter().flatten();
         let dropped = saved.filter(|(path, _)| !paths.contains(path.as_path()));
-        dropped.map(|(path, is_created)| (path.clone(), *is_created)).collect()
+        dropped.map(|(path, file)| (path.clone(), *file)).collect()
     }
 
     /// Removes a [dropped](Self::dropped) file, unless it has changed since. Its copy in the results directory stays.
@@ -93,7 +98,7 @@ impl Deliveries {
         if self.version(path).is_none() || self.is_below_symlink(path) {
             return Ok(());
         }
-        let backup = results.join(format!("before.job-{job}")).join(path);
+        let backup = backups(results, job).join(path);
         self.copy(path, &backup).map_err(|cause| ShipError::File {
             action: "back up",
             path: path.to_owned(),

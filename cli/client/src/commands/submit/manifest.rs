@@ -18,6 +18,11 @@ use super::results::{ChangeTime, Receipt, open_if_present};
 
 pub(super) const MANIFEST: &str = ".manifest";
 
+/// Returns the directory with the files that `job` has replaced.
+pub(super) fn backups(results: &Path, job: JobId) -> PathBuf {
+    results.join(format!("before.job-{job}"))
+}
+
 /// What is at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Version {
@@ -27,13 +32,13 @@ pub(super) enum Version {
     NoFile,
     /// Credentials or a part of a Git repository, which are never in place, because no later job would get them.
     Protected,
-    /// Only an earlier save has changed this file from before the job. Anything is in place but the file that its fetch has left.
-    Withdrawn,
+    /// Anything but the file with this hash, with which only an earlier save has replaced a file from before the job.
+    Withdrawn([u8; 32]),
 }
 
 impl Version {
     /// Returns whether the task has something at the path.
-    pub(super) fn is_delivered(self) -> bool {
+    fn is_delivered(self) -> bool {
         matches!(self, Version::File(_) | Version::Protected)
     }
 
@@ -53,12 +58,6 @@ pub(super) struct Entry {
     pub(super) placed_at: Option<ChangeTime>,
     /// Whether the fetch has put it where no file was.
     pub(super) is_created: bool,
-}
-
-impl Entry {
-    fn is_untouched(&self, root: &Path) -> bool {
-        self.placed_at.is_some() && self.placed_at == ChangeTime::of_file(&root.join(&self.path))
-    }
 }
 
 #[derive(Default)]
@@ -97,7 +96,7 @@ impl Manifest {
         }
         let files = latest.iter().filter(|it| it.version.is_delivered());
         let written = BTreeSet::from_iter(files.map(|it| &it.path));
-        latest.retain(|it| it.version != Version::NoFile || !written.contains(&it.path));
+        latest.retain(|it| it.version.is_delivered() || !written.contains(&it.path));
         latest.reverse();
         latest
     }
@@ -127,14 +126,16 @@ impl Inspection {
         for output in
             current.iter().filter(|it| is_selected(it.writer) && declared.covers(Path::new(&it.path)))
         {
-            if output.version == Version::Withdrawn {
-                if output.is_untouched(root) {
-                    return Ok(Some(describe(output, output.version, false, results)));
-                }
-                continue;
-            }
             let found = self.find(root, output);
-            if found != output.version && !self.is_succeeded(output, found, successors)? {
+            let is_expected = match output.version {
+                // The save may only have touched the file.
+                Version::Withdrawn(hash) => {
+                    found != Version::File(hash)
+                        || found == Version::of(&backups(results, output.writer.job).join(&output.path))
+                }
+                version => found == version,
+            };
+            if !is_expected && !self.is_succeeded(output, found, successors)? {
                 let is_of_sibling = current.iter().any(|it| it.path == output.path && it.version == found);
                 return Ok(Some(describe(output, found, is_of_sibling, results)));
             }
@@ -145,7 +146,9 @@ impl Inspection {
     /// Reads the file only if its ctime has changed since the fetch.
     fn find(&mut self, root: &Path, output: &Entry) -> Version {
         *self.found.entry(output.path.clone()).or_insert_with(|| {
-            if output.is_untouched(root) { output.version } else { Version::of(&root.join(&output.path)) }
+            let path = root.join(&output.path);
+            let is_untouched = output.placed_at.is_some() && output.placed_at == ChangeTime::of_file(&path);
+            if is_untouched { output.version } else { Version::of(&path) }
         })
     }
 
@@ -158,11 +161,14 @@ impl Inspection {
         let key = (output.path.clone(), found);
         for results in successors.iter().filter(|_| output.version != Version::Protected) {
             if !self.written.contains_key(results) {
-                let entries = Manifest::read(results)?.entries.into_iter();
-                self.written.insert(
-                    results.clone(),
-                    entries.map(|it| ((it.path, it.version), it.writer.job)).collect(),
-                );
+                let mut written = BTreeMap::new();
+                for Entry { writer, path, version, .. } in Manifest::read(results)?.entries {
+                    match version {
+                        Version::Withdrawn(hash) => written.remove(&(path, Version::File(hash))),
+                        _ => written.insert((path, version), writer.job),
+                    };
+                }
+                self.written.insert(results.clone(), written);
             }
             if self.written[results].get(&key).is_some_and(|job| *job > output.writer.job) {
                 return Ok(true);
@@ -174,16 +180,16 @@ impl Inspection {
 
 fn describe(output: &Entry, found: Version, is_of_sibling: bool, results: &Path) -> String {
     let (path, name) = (Path::new(&output.path), results.file_stem().unwrap_or_default().to_string_lossy());
-    let copy = results.join(output.writer.directory());
+    let (copy, backups) = (results.join(output.writer.directory()), backups(results, output.writer.job));
     let (results, copy) = (results.display(), copy.display());
     let what = match (output.version, found) {
         (Version::Protected, _) => format!(
             "is only in {copy}, because no job may write credentials, a `.git` or a `HEAD` here. To pass it on, let the job rename \
              it, or pack it with tar"
         ),
-        (Version::Withdrawn, _) => format!(
-            "is from an earlier save, which the job has discarded since. Copy it back from {results}/before.job-{}, or `touch` it to keep it",
-            output.writer.job
+        (Version::Withdrawn(_), _) => format!(
+            "is from an earlier save, which the job has discarded since. Replace or remove it; what the job has replaced is in {}",
+            backups.display()
         ),
         (Version::NoFile, _) => {
             "is here, although the job has deleted it; an edit or another job has written it".to_owned()

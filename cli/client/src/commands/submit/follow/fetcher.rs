@@ -61,7 +61,7 @@ enum Placement {
     /// See [`Version::Protected`].
     Protect,
     /// See [`Version::Withdrawn`].
-    Withdraw,
+    Withdraw([u8; 32]),
 }
 
 impl Placement {
@@ -177,12 +177,13 @@ impl Destination {
         if archive.kind == ArchiveKind::Save && downloaded.is_ok() && prepared.is_ok() {
             // A save replaces the one before it, and a new worker cannot name what that had.
             let saved = outputs.iter().map(|it| it.path.as_path()).collect();
-            for (path, is_created) in self.deliveries.dropped(writer, &saved) {
-                if is_created {
+            for (path, file) in self.deliveries.dropped(writer, &saved) {
+                if file.is_created {
                     prepared = prepared.and(self.deliveries.remove_dropped(writer, &path));
                     self.dirty.extend(path.parent().map(Path::to_owned));
                 }
-                let placement = if is_created { Placement::Keep } else { Placement::Withdraw };
+                let placement =
+                    if file.is_created { Placement::Keep } else { Placement::Withdraw(file.hash) };
                 outputs.push(FetchedOutput { path, copy: None, placement });
             }
         }
@@ -226,18 +227,15 @@ impl Destination {
     ) -> Result<(), ShipError> {
         let mut entries = Vec::new();
         for FetchedOutput { path, copy, placement } in outputs {
-            let version = match copy {
-                None if placement == Placement::Withdraw => Version::Withdrawn,
-                None => Version::NoFile,
-                Some(_) if placement == Placement::Protect => Version::Protected,
-                Some(copy) => Version::of(&self.root.join(copy)),
+            let version = match (copy, placement) {
+                (None, Placement::Withdraw(hash)) => Version::Withdrawn(hash),
+                (None, _) => Version::NoFile,
+                (Some(_), Placement::Protect) => Version::Protected,
+                (Some(copy), _) => Version::of(&self.root.join(copy)),
             };
             let local = self.root.join(&path);
-            let is_placed = match placement {
-                Placement::Withdraw => self.deliveries.source(&path) == Source::Fetch(writer),
-                // An interrupted fetch may have put a kept file there.
-                _ => is_complete && placement.writes() || Version::of(&local) == version,
-            };
+            // An interrupted fetch may have put a kept file there.
+            let is_placed = is_complete && placement.writes() || Version::of(&local) == version;
             if is_placed || is_complete {
                 let placed_at = ChangeTime::of_file(&local).filter(|_| is_placed);
                 entries.push(Entry {
