@@ -101,7 +101,7 @@ impl Services {
     pub(crate) fn unreachable_machines(&self, stack: &PathId) -> BTreeSet<String> {
         self.unreachable
             .values()
-            .filter(|it| it.service.is_in_stack(stack))
+            .filter(|it| !it.is_being_killed && it.service.is_in_stack(stack))
             .map(|it| it.machine.clone())
             .collect()
     }

@@ -189,8 +189,8 @@ impl Call<'_, '_> {
             service.urls = rows::urls(services, member, &service);
             status.services.insert(member.to_string(), service);
         }
-        if status.outcome == Some(Outcome::Good) {
-            status.outcome = self.confirmed_outcome(id);
+        if let Some(success @ (Outcome::Good | Outcome::AwaitingPromotion)) = &status.outcome {
+            status.outcome = self.confirm(success.clone(), id, asked);
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
         let down: BTreeSet<_> = status
@@ -207,10 +207,11 @@ impl Call<'_, '_> {
         ok(&status)
     }
 
-    /// A revision that is otherwise good has not ended before the ingress has its routes, and what it closes or stops is gone.
-    fn confirmed_outcome(&self, stack: &PathId) -> Option<Outcome> {
-        match (self.scheduler.directory.table.routes_of(stack), self.scheduler.services.leftover(stack)) {
-            (RouteState::Applied, None) => Some(Outcome::Good),
+    /// A revision has not succeeded before the ingress has its routes, and what it closes or stops is gone. `asked` is the stack,
+    /// or the one service that the client waits for.
+    fn confirm(&self, success: Outcome, stack: &PathId, asked: &PathId) -> Option<Outcome> {
+        match (self.scheduler.directory.table.routes_of(stack), self.scheduler.services.leftover(asked)) {
+            (RouteState::Applied, None) => Some(success),
             (RouteState::Pending, _) | (RouteState::Applied, Some(Leftover::Ending)) => None,
             (RouteState::Stale(why), _) => Some(Outcome::Unconfirmed(why)),
             (RouteState::Applied, Some(leftover)) => Some(Outcome::Unconfirmed(leftover.to_string())),
@@ -219,7 +220,7 @@ impl Call<'_, '_> {
 
     /// Answers a client that follows the removal of a whole stack, while its routes, ports or tasks may remain.
     fn removal_status(&self, id: &PathId) -> Option<StackStatus> {
-        let outcome = self.confirmed_outcome(id);
+        let outcome = self.confirm(Outcome::Good, id, id);
         let is_followed = self.request.query.contains_key("revision") && self.check_change(id).is_ok();
         (is_followed && outcome != Some(Outcome::Good)).then(|| StackStatus {
             id: id.to_string(),
