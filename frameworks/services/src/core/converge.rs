@@ -421,7 +421,12 @@ impl Services {
             |it: &Instance| it.is_active() && (it.is_evicted || it.template_id != managed.status.template_id);
         let may_give_way = managed.to_launch > 0 && managed.instances.values().any(needs_replacement);
         let times = [managed.next_transition(), may_give_way.then(|| now.after_secs(1))];
-        self.wakeups.extend(times.into_iter().flatten().min().map(|at| (id.clone(), at)));
+        times.into_iter().flatten().for_each(|at| self.wake_by(id, at));
+    }
+
+    /// Makes a service converge again, at `at` or earlier.
+    pub(super) fn wake_by(&mut self, id: &PathId, at: Timestamp) {
+        self.wakeups.entry(id.clone()).and_modify(|it| *it = at.min(*it)).or_insert(at);
     }
 
     /// Returns whether a service waits for a point in time. Call [`wake`](Self::wake) frequently until none does.

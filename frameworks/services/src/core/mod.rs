@@ -286,6 +286,8 @@ impl Services {
             // An unreachable agent cannot confirm the kill. If the task comes back, it is killed as an
             // orphan.
             self.retire(&owner, id, now);
+            // No status update will start the service's next step.
+            self.wake_by(&owner, now);
         }
     }
 }

@@ -141,7 +141,7 @@ impl Services {
             let at = managed.stop_time(now);
             if let Some(stop_at) = managed.instances.get_mut(instance_id).and_then(|it| it.stop_at.as_mut()) {
                 *stop_at = at.min(*stop_at);
-                self.wakeups.entry(id.clone()).and_modify(|it| *it = at.min(*it)).or_insert(at);
+                self.wake_by(&id.clone(), at);
             }
         }
     }

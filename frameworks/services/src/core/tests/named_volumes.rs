@@ -308,3 +308,21 @@ fn a_larger_size_is_refused_with_the_way_to_get_it() {
     let why = format!("{:?}", world.update(json!([db])).unwrap_err());
     assert!(why.contains("`mesos volumes destroy a /shop/x`"), "{why}");
 }
+
+#[test]
+fn an_upgrade_that_began_while_the_machine_was_unreachable_continues_when_it_returns() {
+    let resident = |cmd| database(cmd, 1);
+    for spec in [|cmd| app("db", cmd, &["data"]), resident] {
+        let mut world = ServicesFixture::new(&["a"]);
+        deploy(&mut world, json!([spec("old")]));
+        let task = world.task_ids().remove(0);
+        world.unreachable_agents.insert("a".to_owned());
+        world.send_status(&task, TaskState::TaskUnreachable);
+        world.update(json!([spec("new")])).unwrap();
+        world.unreachable_agents.clear();
+        world.send_status(&task, TaskState::TaskRunning);
+        world.services.tick(world.now);
+        world.settle();
+        assert_eq!(world.commands(), ["new"]);
+    }
+}
