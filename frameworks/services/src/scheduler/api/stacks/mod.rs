@@ -190,6 +190,8 @@ impl Call<'_, '_> {
             status.services.insert(member.to_string(), service);
         }
         if let Some(success @ (Outcome::Good | Outcome::AwaitingPromotion)) = &status.outcome {
+            // A client asks for a stack's only service when it means the stack.
+            let asked = if status.services.len() == 1 { id } else { asked };
             status.outcome = self.confirm(success.clone(), id, asked);
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
