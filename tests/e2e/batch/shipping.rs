@@ -133,14 +133,22 @@ fn a_failed_retry_deletes_no_file_that_the_job_has_started_with() {
 }
 
 #[test]
-fn a_version_that_two_retries_have_discarded_is_not_in_place() {
+fn a_version_that_a_retry_has_discarded_is_not_in_place() {
     let output = run(r#"mkdir out; echo before > out/x
-        task='case ${SLURM_RESTART_COUNT:-0} in 0) echo failed > out/x; false;; 1) rm out/x; touch out/y; false;; 2) cp out/x out/y;; esac'
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo failed > out/x; else rm out/x; touch out/y; fi; false'
         mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
-        until sacct -nXj 1 -o State | grep -q FAILED; do sleep 0.05; done
-        mesos retry -y a >&2; mesos wait a >&2 || chmod g+w out/x; mesos wait a >&2 || echo $?; cat out/x out/y
-        cp a.results/before.job-1/out/x out; mesos wait a >&2; cat out/x"#);
-    assert_eq!(output, "9\nfailed\nbefore\nbefore\n");
+        mesos wait a >&2 || chmod g+w out/x; mesos wait a >&2 || echo $?; cat out/x
+        cp a.results/before.job-1/out/x out; mesos wait a >&2 || echo $?"#);
+    assert_eq!(output, "9\nfailed\n1\n");
+}
+
+#[test]
+fn a_retry_starts_without_what_the_failed_attempt_has_deleted() {
+    let output = run(r#"mkdir -p q/todo; touch q/todo/1 q/todo/2
+        task='mkdir -p q/done; next=$(ls q/todo | head -n 1); mv q/todo/$next q/done; echo $next >> q/log; test $next = 2'
+        mesos submit --name=a --output=q -- "$task" >&2 || ls q/todo
+        mesos retry -y a >&2; mesos wait a >&2; cat q/log; find q -type f | sort"#);
+    assert_eq!(output, "1\n2\n1\n2\nq/done/1\nq/done/2\nq/log\n");
 }
 
 #[test]

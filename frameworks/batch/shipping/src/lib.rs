@@ -35,6 +35,6 @@ pub use gitignore::is_git_directory;
 pub use outputs::{InvalidOutput, Outputs};
 pub use remote::{Progress, Remote, Transport};
 pub use snapshot::Snapshot;
-pub use tree::{Tree, is_credential, is_results_directory};
+pub use tree::{Deletions, Tree, is_credential, is_results_directory};
 pub use unpack::EntryKind;
 pub use writers::{Writer, Writers, digest};

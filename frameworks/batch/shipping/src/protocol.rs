@@ -47,7 +47,7 @@ pub enum ArchiveKind {
     #[default]
     Result,
     /// The declared outputs that a task has written in all its attempts so far. It supersedes the task's earlier saves on that node.
-    /// The last save of a success also has what the task has deleted in them.
+    /// On the first node it also has what the task has deleted in them, as pending deletions unless it has succeeded.
     Save,
 }
 

@@ -1,7 +1,6 @@
 //! The client's side of a shipment.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -10,7 +9,7 @@ use crate::protocol::{
     ARCHIVE_VERSION, ArchiveName, Data, LIMIT_BYTES_MAX, NAMES_MAX, Operation, Reply, Request,
 };
 use crate::unpack::Unpacker;
-use crate::{EntryKind, ShipError, Tree};
+use crate::{Deletions, EntryKind, ShipError, Tree};
 
 /// An upload is repeated if masters have failed or were restored meanwhile, so that no quorum has all its chunks.
 const UPLOADS_MAX: usize = 3;
@@ -60,16 +59,16 @@ impl<'a> Remote<'a> {
     /// # Errors
     /// `File` if a file is unreadable; `Rewritten` if it changes while it is read, and does not only grow.
     pub fn upload(self, record: &str, root: &Path, tree: &Tree) -> Result<u64, ShipError> {
-        self.upload_changes(record, root, tree, &BTreeSet::new())
+        self.upload_changes(record, root, tree, &Deletions::default())
     }
 
-    /// As [`Remote::upload`]. A download of the record first removes the relative paths `deleted`.
+    /// As [`Remote::upload`]. A download of the record first removes the paths in `deleted`.
     pub fn upload_changes(
         self,
         record: &str,
         root: &Path,
         tree: &Tree,
-        deleted: &BTreeSet<PathBuf>,
+        deleted: &Deletions,
     ) -> Result<u64, ShipError> {
         let (mut n_bytes_sent, size) = (0, tree.archive_bytes().max(1) as f64);
         for _ in 0..UPLOADS_MAX {

@@ -133,6 +133,15 @@ impl Selection {
     }
 }
 
+/// The relative paths that an archive removes.
+#[derive(Debug, Default)]
+pub struct Deletions {
+    /// A directory is removed only if it is empty by then.
+    pub paths: BTreeSet<PathBuf>,
+    /// See [`EntryKind::PendingDeletion`](crate::EntryKind::PendingDeletion).
+    pub is_pending: bool,
+}
+
 /// Regular files, symlinks and directories, by relative path. No tree has Python's bytecode.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tree(BTreeMap<PathBuf, Stamp>);
@@ -315,17 +324,12 @@ impl Tree {
         self.0.get(path).copied()
     }
 
-    pub(crate) fn pack(
-        &self,
-        root: &Path,
-        deleted: &BTreeSet<PathBuf>,
-        to: impl Write,
-    ) -> Result<(), ShipError> {
+    pub(crate) fn pack(&self, root: &Path, deleted: &Deletions, to: impl Write) -> Result<(), ShipError> {
         let mut archive = Builder::new(to);
         // A directory is deleted after its entries, and before a file takes its place.
-        for path in deleted.iter().rev() {
+        for path in deleted.paths.iter().rev() {
             let mut header = Header::new_gnu();
-            header.set_entry_type(EntryType::Char);
+            header.set_entry_type(if deleted.is_pending { EntryType::Block } else { EntryType::Char });
             header.set_mode(0);
             header.set_size(0);
             archive.append_data(&mut header, path, io::empty()).map_err(ShipError::archive)?;

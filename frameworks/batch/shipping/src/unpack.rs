@@ -26,6 +26,8 @@ pub enum EntryKind {
     File,
     /// Removes a file, a symlink or an empty directory. As in overlayfs, it is stored as a character device.
     Deletion,
+    /// A deletion by a command that has not succeeded, which is only for its next attempt. It is stored as a block device.
+    PendingDeletion,
 }
 
 /// Takes the relative path of an entry, and its kind. Returns where it goes, relative to the root.
@@ -42,7 +44,7 @@ enum Kind {
     Directory { mode: u32 },
     Symlink(PathBuf),
     File { mode: u32, size: u64, mtime: Duration },
-    Deletion,
+    Deletion { is_pending: bool },
 }
 
 impl Kind {
@@ -51,7 +53,8 @@ impl Kind {
             Kind::Directory { .. } => EntryKind::Directory,
             Kind::Symlink(_) => EntryKind::Symlink,
             Kind::File { .. } => EntryKind::File,
-            Kind::Deletion => EntryKind::Deletion,
+            Kind::Deletion { is_pending: false } => EntryKind::Deletion,
+            Kind::Deletion { is_pending: true } => EntryKind::PendingDeletion,
         }
     }
 
@@ -65,7 +68,8 @@ impl Kind {
                 size: entry.size(),
                 mtime: Duration::from_secs(header.mtime()?),
             },
-            (EntryType::Char, _) => Kind::Deletion,
+            (EntryType::Char, _) => Kind::Deletion { is_pending: false },
+            (EntryType::Block, _) => Kind::Deletion { is_pending: true },
             _ => return Err(io::Error::other("the type of the entry is not supported")),
         })
     }
@@ -112,7 +116,7 @@ impl Unpacker<'_> {
         let (mut parent, target) = (self.root.to_owned(), self.root.join(path));
         for name in path.parent().into_iter().flatten() {
             parent.push(name);
-            if matches!(kind, Kind::Deletion)
+            if matches!(kind, Kind::Deletion { .. })
                 && !if_present(parent.symlink_metadata())?.is_some_and(|it| it.is_dir())
             {
                 return Ok(());
@@ -130,7 +134,7 @@ impl Unpacker<'_> {
             fs::remove_dir(&target)?;
         }
         match *kind {
-            Kind::Deletion => match existing {
+            Kind::Deletion { .. } => match existing {
                 Some(file) if !file.is_dir() => fs::remove_file(target),
                 Some(_) if fs::read_dir(&target)?.next().is_none() => fs::remove_dir(target),
                 _ => Ok(()),

@@ -57,12 +57,13 @@ impl Writers {
 
     /// Call it before an entry is unpacked to `path`. `predecessors` are the jobs whose outputs the writer has started with.
     ///
-    /// Returns false if the entry must be skipped, because it would delete a version that the writer has not started with.
+    /// Returns false if the entry must be skipped, because it is pending or would delete a version that the writer has not started with.
     pub fn add(&mut self, path: PathBuf, kind: EntryKind, writer: Writer, predecessors: &[u64]) -> bool {
         let rival =
             self.by_path.get(&path).copied().filter(|it| *it != writer && !predecessors.contains(&it.job));
         match kind {
             EntryKind::Directory => {}
+            EntryKind::PendingDeletion => return false,
             EntryKind::Deletion if rival.is_some() => return false,
             EntryKind::Deletion => _ = self.by_path.remove(&path),
             EntryKind::File | EntryKind::Symlink => {

@@ -16,7 +16,7 @@ use mesos_batch_api::{InheritedShipment, Output, Program, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{
     ArchiveName, DISCARDED, INPUT, SHARED, StoreError, WANTED, WITHHELD, worker_id,
 };
-use mesos_batch_shipping::{Outputs, Remote, ShipError, Snapshot, Tree, Writer, Writers};
+use mesos_batch_shipping::{Deletions, Outputs, Remote, ShipError, Snapshot, Tree, Writer, Writers};
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
@@ -269,6 +269,8 @@ impl Workspace {
         }
         self.unreturned.insert(self.result.index, (self.result.restarts, written));
         // First, so that a submitter who finds the result finds the final save too.
+        let deleted =
+            if has_succeeded { Deletions { paths: deleted, is_pending: false } } else { self.pending(gone) };
         let saved =
             if self.is_restored { self.save(&self.root.clone(), &declared, &deleted) } else { Ok(()) };
         let mut left_out = others.remove_unshippable(&self.root, self.limit);

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName};
-use mesos_batch_shipping::{ShipError, Snapshot, Tree};
+use mesos_batch_shipping::{Deletions, ShipError, Snapshot, Tree};
 
 use super::Workspace;
 use crate::clock::now;
@@ -73,6 +73,11 @@ impl Workspace {
         touched.iter().filter(|it| is_gone(it)).cloned().collect()
     }
 
+    /// Only the first node learns whether the command has succeeded, so only its deletions count.
+    pub(super) fn pending(&self, gone: BTreeSet<PathBuf>) -> Deletions {
+        Deletions { paths: if self.result.node == 0 { gone } else { BTreeSet::new() }, is_pending: true }
+    }
+
     /// Copies the restored outputs, before the job can rewrite them.
     pub(super) fn first_snapshot(&mut self) -> Result<Snapshot, ShipError> {
         let mut snapshot = Snapshot::new(self.root.clone(), self.root.with_file_name(SNAPSHOT));
@@ -104,12 +109,14 @@ impl Workspace {
 
     /// Saves only files that have existed together. Fails with `Rewritten` if the job changes them faster than they are copied.
     fn save_now(&mut self, snapshot: &mut Snapshot, may_wait: bool) -> Result<(), ShipError> {
+        let mut gone = BTreeSet::new();
         for pass in 1.. {
             let Some(files) = self.written_outputs() else { return Ok(()) };
             let processes = || mesos_process_tree::descendants(std::process::id());
             if may_wait && let Some(path) = snapshot.rewritten(&files, &self.known, processes) {
                 return Err(ShipError::Rewritten(path.to_owned()));
             }
+            gone = self.gone_outputs();
             // A listing takes time, so only a second one shows that its versions have existed together.
             let is_unchanged = |()| self.written_outputs().unwrap_or_default().check_only_grown_since(&files);
             match snapshot.update(&files).and_then(is_unchanged) {
@@ -122,20 +129,16 @@ impl Workspace {
         if snapshot.has_changed {
             let files = Tree::outputs(snapshot.directory(), &self.outputs)?;
             self.note_touched(&files);
-            self.save(snapshot.directory(), &files, &BTreeSet::new())?;
+            self.save(snapshot.directory(), &files, &self.pending(gone))?;
             snapshot.has_changed = false;
         }
         Ok(())
     }
 
     /// Stores all of `files` or nothing, because a save replaces the previous one.
-    pub(super) fn save(
-        &mut self,
-        root: &Path,
-        files: &Tree,
-        deleted: &BTreeSet<PathBuf>,
-    ) -> Result<(), ShipError> {
-        if files.is_empty() && deleted.is_empty() {
+    pub(super) fn save(&mut self, root: &Path, files: &Tree, deleted: &Deletions) -> Result<(), ShipError> {
+        // An attempt that has only removed its files must not cost the next one its checkpoint.
+        if files.is_empty() && (deleted.is_pending || deleted.paths.is_empty()) {
             return Ok(());
         }
         let key = (self.result.index, self.result.node);

@@ -145,6 +145,9 @@ impl Destination {
         };
         let (writer, mut outputs, mut prepared) = (Writer::of(self.job, archive), Vec::new(), Ok(()));
         let place = |original: &Path, kind: EntryKind| {
+            if kind == EntryKind::PendingDeletion {
+                return Vec::new();
+            }
             let (path, is_file) = (&*hidden_from_git(original, kind), kind == EntryKind::File);
             if path != original && path.parent() == original.parent() && kind != EntryKind::Deletion {
                 eprintln!(
