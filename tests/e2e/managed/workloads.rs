@@ -201,3 +201,38 @@ fn the_commands_of_a_member_run_in_the_team_without_flags() {
         assert!(!finds(owner), "{view} of {owner}");
     }
 }
+
+#[test]
+fn a_job_cannot_follow_the_outputs_of_a_teammate() {
+    let (cluster, dir) = (Cluster::start(), mesos_testkit::shared_dir());
+    let (mia, bob) = (cluster.member(), cluster.add_person("bob", mesos_testkit::TEAM, "member"));
+    let submit = |person: &mesos_testkit::Person, flags: &[&str]| {
+        let mut command = person.command();
+        mesos_testkit::capture(
+            command.current_dir(dir.path()).args(["submit", "-d"]).args(flags).args(["--", "touch f"]),
+        )
+    };
+    let first = submit(&mia, &["--name=first", "--hold", "--output=f"]);
+    assert_eq!(first.code, Some(0), "{first:?}");
+    let refused = submit(&bob, &["--name=second", &format!("--after={}", first.stdout.trim())]);
+    assert!(refused.code == Some(6) && refused.stderr.contains("belong to its submitter"), "{refused:?}");
+}
+
+#[test]
+fn stopping_a_job_fails_while_it_may_run_on_an_unreachable_machine() {
+    let timeouts = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5"];
+    let (cluster, dir) = (Cluster::builder().master_flags(&timeouts).start(), mesos_testkit::shared_dir());
+    let (mia, sleep) = (cluster.member(), mesos_testkit::unique_sleep());
+    for name in ["early", "late"] {
+        let words = ["submit", "-d", "--cpus=0.1", "--name", name, "--", &sleep];
+        let submitted = mesos_testkit::capture(mia.command().current_dir(dir.path()).args(words));
+        assert_eq!(submitted.code, Some(0), "{submitted:?}");
+    }
+    eventually(SOON, "both run", || mesos_testkit::sleepers(&sleep).len() == 2);
+    cluster.agents[0].signal("-STOP");
+    // The first command returns when the agent is unreachable, so the second finds its job requeued.
+    let stops = ["early", "late"].map(|name| mia.run(&["stop", name, "--yes"]));
+    cluster.agents[0].signal("-CONT");
+    assert!(stops.iter().all(|it| it.code == Some(1) && it.stderr.contains("may still run on")), "{stops:?}");
+    eventually(2 * SOON, "both are killed", || mesos_testkit::sleepers(&sleep).is_empty());
+}

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use mesos_api::names::Object;
+use mesos_api::views::AgentRow;
 use mesos_batch_api::{Action, JobRef, Refusal, State};
 
 use crate::change::ChangeFlags;
@@ -35,7 +36,7 @@ pub(crate) fn apply(
     let timeout = timeout.filter(|_| action == Action::Cancel && !flags.dry_run);
     let outcome = queue.control(&jobs, action, flags.dry_run)?;
     crate::output::record("jobs", &outcome);
-    let refused = outcome.refused;
+    let (refused, mut unconfirmed) = (outcome.refused, Vec::new());
     for job in jobs.iter().filter(|job| refused.iter().all(|(id, _)| *id != job.id)) {
         if let Some(timeout) = timeout {
             let has_exited = || {
@@ -43,17 +44,36 @@ pub(crate) fn apply(
             };
             let why = format!("job {job} is cancelled, but has not exited yet; see `mesos why {job}`");
             poll::until(timeout, has_exited)?.ok_or(CommandError::TimedOut(why))?;
+            if let Some(host) = unreachable_host(&queue, job)? {
+                unconfirmed.push(format!(
+                    "job {job} is cancelled, but may still run on {host}, until its agent responds or an admin marks it as gone"
+                ));
+                continue;
+            }
         }
         outln!("{job}: {}{done}", if flags.dry_run { "will be " } else { "" });
     }
     let lines = refused.iter().map(|(id, why)| format!("job {id} cannot be {done}: {}", refusal(*why)));
-    let why = lines.collect::<Vec<_>>().join("; ");
+    let why = lines.chain(unconfirmed).collect::<Vec<_>>().join("; ");
     match refused.first() {
         None if flags.dry_run => bail!(CommandError::DryRun),
-        None => Ok(()),
+        None if why.is_empty() => Ok(()),
+        None => bail!(why),
         Some((_, Refusal::Forbidden)) => bail!(CommandError::NotAllowed(why)),
         Some(_) => bail!(CommandError::Conflict(why)),
     }
+}
+
+/// Returns an unreachable machine on which the queue has given up an attempt that has no lease.
+fn unreachable_host(queue: &QueueSession, job: &JobRef) -> anyhow::Result<Option<String>> {
+    let agents = queue.master.rows::<AgentRow<'_>>("agents", "state:unreachable")?;
+    if agents.is_empty() || queue.view(job.clone())?.job.spec.at_most_once {
+        return Ok(None);
+    }
+    let attempts = queue.attempts(job.clone())?.into_iter();
+    let mut nodes =
+        attempts.filter(|it| matches!(it.state, State::NodeFail | State::Cancelled)).flat_map(|it| it.nodes);
+    Ok(nodes.find(|node| agents.iter().any(|it| it.id == node.agent_id)).map(|it| it.host))
 }
 
 fn refusal(refusal: Refusal) -> &'static str {

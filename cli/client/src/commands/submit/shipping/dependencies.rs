@@ -30,7 +30,7 @@ pub(super) struct Inherited {
 }
 
 impl Inherited {
-    /// Fails if a job with outputs was not submitted from `root`, because the new job would start without them.
+    /// Fails if a job with outputs was not submitted from `root` by this user, because the new job would start without them.
     /// `names` are the words of `--after`.
     pub(super) fn of(
         queue: &QueueSession,
@@ -54,11 +54,18 @@ impl Inherited {
                 lineage.extend(id.and_then(|it| lineages.get(&it)).into_iter().flatten());
             }
             lineages.insert(job.id, lineage);
-            let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id != 0 && !it.outputs.is_empty())
-            else {
+            let Some(shipment) = job.spec.shipment.as_ref().filter(|it| !it.outputs.is_empty()) else {
                 continue;
             };
             let (id, results) = (job.id, local_directory(&job));
+            ensure!(
+                shipment.id != 0,
+                CommandError::Conflict(format!(
+                    "the outputs of job {id} belong to its submitter, {}; get them from there, and submit without --after once \
+                     `mesos wait {id}` has returned",
+                    shipment.namespace
+                ))
+            );
             let directory = copy_of(id, root).unwrap_or(Path::new(&job.directory));
             // A relative path means that the job is from here, even if the directory has been renamed.
             if directory != root && !results.as_ref().is_some_and(|it| it.is_relative()) {
