@@ -143,6 +143,16 @@ fn a_version_that_a_retry_has_discarded_is_not_in_place() {
 }
 
 #[test]
+fn a_retry_deletes_nothing_that_another_node_has_saved() {
+    let output = run(r#"mkdir out; echo old > out/1
+        echo 'rm out/1; echo new > out/$SLURM_NODEID' > rank
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh rank; false; else cat out/0 out/1; fi'
+        mesos submit --name=a --nodes=2 --output=out -- "$task" >&2 || mesos retry -y a >&2
+        mesos wait a >&2; cat a.results/1.out"#);
+    assert_eq!(output, "new\nnew\n");
+}
+
+#[test]
 fn a_retry_starts_without_what_the_failed_attempt_has_deleted() {
     let output = run(r#"mkdir -p q/todo; touch q/todo/1 q/todo/2
         task='mkdir -p q/done; next=$(ls q/todo | head -n 1); mv q/todo/$next q/done; echo $next >> q/log; test $next = 2'

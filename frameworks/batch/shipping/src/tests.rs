@@ -194,14 +194,14 @@ fn a_deletion_removes_only_its_own_path_and_follows_no_symlink() {
     let (copy, outside) =
         (directory(&[("d/gone", b""), ("d/mine", b""), ("was-dir/x", b"")]), directory(&[("x", b"")]));
     symlink(outside.path(), copy.path().join("link")).unwrap();
-    let paths = ["absent/x", "d", "d/gone", "link/x", "was-dir", "was-dir/x"].map(Into::into).into();
+    let confirmed = ["absent/x", "d", "d/gone", "link/x", "was-dir", "was-dir/x"].map(Into::into).into();
     let remote = Remote::new(&alice, 1);
     remote
         .upload_changes(
             INPUT,
             source.path(),
             &all(source.path()),
-            &crate::Deletions { paths, is_pending: false },
+            &crate::Deletions { confirmed, ..Default::default() },
         )
         .unwrap();
     remote.download(INPUT, copy.path()).unwrap();

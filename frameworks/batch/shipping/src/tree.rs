@@ -133,13 +133,13 @@ impl Selection {
     }
 }
 
-/// The relative paths that an archive removes.
+/// The relative paths that an archive removes. A directory is removed only if it is empty by then.
 #[derive(Debug, Default)]
 pub struct Deletions {
-    /// A directory is removed only if it is empty by then.
-    pub paths: BTreeSet<PathBuf>,
-    /// See [`EntryKind::PendingDeletion`](crate::EntryKind::PendingDeletion).
-    pub is_pending: bool,
+    /// See [`EntryKind::Deletion`](crate::EntryKind::Deletion).
+    pub confirmed: BTreeSet<PathBuf>,
+    /// See [`EntryKind::PendingDeletion`](crate::EntryKind::PendingDeletion). It may repeat the confirmed paths.
+    pub pending: BTreeSet<PathBuf>,
 }
 
 /// Regular files, symlinks and directories, by relative path. No tree has Python's bytecode.
@@ -327,9 +327,13 @@ impl Tree {
     pub(crate) fn pack(&self, root: &Path, deleted: &Deletions, to: impl Write) -> Result<(), ShipError> {
         let mut archive = Builder::new(to);
         // A directory is deleted after its entries, and before a file takes its place.
-        for path in deleted.paths.iter().rev() {
+        for path in (&deleted.confirmed | &deleted.pending).iter().rev() {
             let mut header = Header::new_gnu();
-            header.set_entry_type(if deleted.is_pending { EntryType::Block } else { EntryType::Char });
+            header.set_entry_type(if deleted.confirmed.contains(path) {
+                EntryType::Char
+            } else {
+                EntryType::Block
+            });
             header.set_mode(0);
             header.set_size(0);
             archive.append_data(&mut header, path, io::empty()).map_err(ShipError::archive)?;

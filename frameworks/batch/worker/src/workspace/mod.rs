@@ -268,9 +268,8 @@ impl Workspace {
             return Ok(());
         }
         self.unreturned.insert(self.result.index, (self.result.restarts, written));
+        let deleted = Deletions { confirmed: deleted, ..self.pending(gone) };
         // First, so that a submitter who finds the result finds the final save too.
-        let deleted =
-            if has_succeeded { Deletions { paths: deleted, is_pending: false } } else { self.pending(gone) };
         let saved =
             if self.is_restored { self.save(&self.root.clone(), &declared, &deleted) } else { Ok(()) };
         let mut left_out = others.remove_unshippable(&self.root, self.limit);

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName};
-use mesos_batch_shipping::{Deletions, ShipError, Snapshot, Tree};
+use mesos_batch_shipping::{Deletions, EntryKind, ShipError, Snapshot, Tree};
 
 use super::Workspace;
 use crate::clock::now;
@@ -32,19 +32,28 @@ impl Workspace {
             self.saves = ArchiveName::latest_saves(self.remote().archives()?);
         }
         let saves = Vec::from_iter(self.saves.range((index, 0)..=(index, u32::MAX)).map(|(_, it)| *it));
+        let mut restored = BTreeSet::new();
         for save in saves.iter().filter(|it| it.node != node) {
-            self.unpack(save)?;
+            self.unpack(save, &mut restored)?;
             self.scan()?;
         }
-        saves.iter().filter(|it| it.node == node).try_for_each(|it| self.unpack(it))
+        saves.iter().filter(|it| it.node == node).try_for_each(|it| self.unpack(it, &mut restored))
     }
 
-    /// Keeps the files that the previous attempt has left in this copy and could not return, which are newer.
-    fn unpack(&self, save: &ArchiveName) -> Result<(), ShipError> {
+    /// Keeps the files that the previous attempt has left in this copy and could not return, which are newer. Deletes nothing that
+    /// is `restored` from another node's save.
+    fn unpack(&self, save: &ArchiveName, restored: &mut BTreeSet<PathBuf>) -> Result<(), ShipError> {
         let left =
             self.unreturned.get(&save.index).filter(|(restarts, _)| restarts + 1 == self.result.restarts);
         let is_newer = |path: &Path| left.is_some_and(|(_, files)| files.contains(path));
-        let place = |path: &Path, _| Vec::from_iter((!is_newer(path)).then(|| path.to_owned()));
+        let place = |path: &Path, kind| {
+            let is_deletion = matches!(kind, EntryKind::Deletion | EntryKind::PendingDeletion);
+            if is_newer(path) || is_deletion && restored.contains(path) {
+                return Vec::new();
+            }
+            restored.extend((!is_deletion).then(|| path.to_owned()));
+            vec![path.to_owned()]
+        };
         self.remote().download_to(&save.to_string(), &self.root, place)
     }
 
@@ -75,7 +84,10 @@ impl Workspace {
 
     /// Only the first node learns whether the command has succeeded, so only its deletions count.
     pub(super) fn pending(&self, gone: BTreeSet<PathBuf>) -> Deletions {
-        Deletions { paths: if self.result.node == 0 { gone } else { BTreeSet::new() }, is_pending: true }
+        Deletions {
+            pending: if self.result.node == 0 { gone } else { BTreeSet::new() },
+            ..Deletions::default()
+        }
     }
 
     /// Copies the restored outputs, before the job can rewrite them.
@@ -138,7 +150,7 @@ impl Workspace {
     /// Stores all of `files` or nothing, because a save replaces the previous one.
     pub(super) fn save(&mut self, root: &Path, files: &Tree, deleted: &Deletions) -> Result<(), ShipError> {
         // An attempt that has only removed its files must not cost the next one its checkpoint.
-        if files.is_empty() && (deleted.is_pending || deleted.paths.is_empty()) {
+        if files.is_empty() && deleted.confirmed.is_empty() {
             return Ok(());
         }
         let key = (self.result.index, self.result.node);
