@@ -191,7 +191,7 @@ impl Call<'_, '_> {
         }
         if let Some(success @ (Outcome::Good | Outcome::AwaitingPromotion)) = &status.outcome {
             // A client asks for a stack's only service when it means the stack.
-            let asked = if status.services.len() == 1 { id } else { asked };
+            let asked = if stack.specs_of(stack.latest()).count() == 1 { id } else { asked };
             status.outcome = self.confirm(success.clone(), id, asked);
         }
         let is_meant = |id: &str| asked.as_str() == id || asked.as_str() == status.id;
