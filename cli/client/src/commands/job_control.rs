@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::bail;
 use mesos_api::names::Object;
 use mesos_api::views::AgentRow;
-use mesos_batch_api::{Action, JobRef, Refusal, State};
+use mesos_batch_api::{Action, JobRef, JobRow, Refusal, State};
 
 use crate::change::ChangeFlags;
 use crate::commands::jobs::describe::overall_state;
@@ -36,7 +36,7 @@ pub(crate) fn apply(
     let timeout = timeout.filter(|_| action == Action::Cancel && !flags.dry_run);
     let outcome = queue.control(&jobs, action, flags.dry_run)?;
     crate::output::record("jobs", &outcome);
-    let (refused, mut unconfirmed) = (outcome.refused, Vec::new());
+    let refused = outcome.refused;
     for job in jobs.iter().filter(|job| refused.iter().all(|(id, _)| *id != job.id)) {
         if let Some(timeout) = timeout {
             let has_exited = || {
@@ -44,14 +44,17 @@ pub(crate) fn apply(
             };
             let why = format!("job {job} is cancelled, but has not exited yet; see `mesos why {job}`");
             poll::until(timeout, has_exited)?.ok_or(CommandError::TimedOut(why))?;
-            if let Some(host) = unreachable_host(&queue, job)? {
-                unconfirmed.push(format!(
-                    "job {job} is cancelled, but may still run on {host}, until its agent responds or an admin marks it as gone"
-                ));
-                continue;
-            }
         }
         outln!("{job}: {}{done}", if flags.dry_run { "will be " } else { "" });
+    }
+    // Also for a job that had ended, so that repeating the command repeats the answer.
+    let mut unconfirmed = Vec::new();
+    for job in jobs.iter().filter(|_| timeout.is_some()) {
+        unconfirmed.extend(unreachable_host(&queue, job)?.map(|host| {
+            format!(
+                "job {job} may still run on {host}, until its agent responds or an admin marks it as gone"
+            )
+        }));
     }
     let lines = refused.iter().map(|(id, why)| format!("job {id} cannot be {done}: {}", refusal(*why)));
     let why = lines.chain(unconfirmed).collect::<Vec<_>>().join("; ");
@@ -70,10 +73,12 @@ fn unreachable_host(queue: &QueueSession, job: &JobRef) -> anyhow::Result<Option
     if agents.is_empty() || queue.view(job.clone())?.job.spec.at_most_once {
         return Ok(None);
     }
-    let attempts = queue.attempts(job.clone())?.into_iter();
-    let mut nodes =
-        attempts.filter(|it| matches!(it.state, State::NodeFail | State::Cancelled)).flat_map(|it| it.nodes);
-    Ok(nodes.find(|node| agents.iter().any(|it| it.id == node.agent_id)).map(|it| it.host))
+    let given_up = |attempt: &JobRow| {
+        let ended_at = attempt.ended_at?.0 as f64 / 1000.0;
+        let was_away = |id: &str| agents.iter().any(|it| it.id == id && it.since < Some(ended_at + 1.0));
+        attempt.nodes.iter().find(|it| was_away(&it.agent_id)).map(|it| it.host.clone())
+    };
+    Ok(queue.attempts(job.clone())?.iter().find_map(given_up))
 }
 
 fn refusal(refusal: Refusal) -> &'static str {
