@@ -143,6 +143,16 @@ fn a_version_that_a_retry_has_discarded_is_not_in_place() {
 }
 
 #[test]
+fn a_deletion_is_saved_although_the_attempt_has_written_nothing() {
+    let output = run(r#"mkdir out; touch out/shipped
+        task='case ${SLURM_RESTART_COUNT:-0} in 0) rm out/shipped; false;; 1) echo has $(ls out); touch out/partial; false;; 2) rm out/partial; false;; 3) echo has $(ls out); touch out/whole;; esac'
+        mesos submit --name=a --output=out -- "$task" >&2 || true
+        for n in 1 2 3; do mesos retry -y a >&2; mesos wait a >&2 || true; done
+        cat a.results/1.out.attempt-2 a.results/1.out; ls out"#);
+    assert_eq!(output, "has\nhas\nwhole\n");
+}
+
+#[test]
 fn a_retry_deletes_nothing_that_another_node_has_saved() {
     let output = run(r#"mkdir out; echo old > out/1
         echo 'rm out/1; echo new > out/$SLURM_NODEID' > rank

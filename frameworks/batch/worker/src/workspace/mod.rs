@@ -264,14 +264,14 @@ impl Workspace {
             outcome.outputs.push(OutputStatus { path: path.clone(), is_written });
         }
         // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
-        if written.is_empty() && deleted.is_empty() && self.result.restarts == 0 {
+        if written.is_empty() && gone.is_empty() && self.result.restarts == 0 {
             return Ok(());
         }
         self.unreturned.insert(self.result.index, (self.result.restarts, written));
+        let saves = self.is_restored && !(declared.is_empty() && gone.is_empty());
         let deleted = Deletions { confirmed: deleted, ..self.pending(gone) };
         // First, so that a submitter who finds the result finds the final save too.
-        let saved =
-            if self.is_restored { self.save(&self.root.clone(), &declared, &deleted) } else { Ok(()) };
+        let saved = if saves { self.save(&self.root.clone(), &declared, &deleted) } else { Ok(()) };
         let mut left_out = others.remove_unshippable(&self.root, self.limit);
         let upload = |files: &Tree| self.remote().upload(&self.result.to_string(), &self.root, files);
         match upload(&others) {

@@ -141,7 +141,10 @@ impl Workspace {
         if snapshot.has_changed {
             let files = Tree::outputs(snapshot.directory(), &self.outputs)?;
             self.note_touched(&files);
-            self.save(snapshot.directory(), &files, &self.pending(gone))?;
+            // The job may be between removing its checkpoint and writing the next. Its end is saved in any case.
+            if !files.is_empty() {
+                self.save(snapshot.directory(), &files, &self.pending(gone))?;
+            }
             snapshot.has_changed = false;
         }
         Ok(())
@@ -149,10 +152,6 @@ impl Workspace {
 
     /// Stores all of `files` or nothing, because a save replaces the previous one.
     pub(super) fn save(&mut self, root: &Path, files: &Tree, deleted: &Deletions) -> Result<(), ShipError> {
-        // An attempt that has only removed its files must not cost the next one its checkpoint.
-        if files.is_empty() && deleted.confirmed.is_empty() {
-            return Ok(());
-        }
         let key = (self.result.index, self.result.node);
         let sequence = self.saves.get(&key).map_or(0, |it| it.sequence.saturating_add(1));
         let name = ArchiveName { kind: ArchiveKind::Save, sequence, ..self.result };
