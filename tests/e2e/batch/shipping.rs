@@ -191,6 +191,37 @@ fn the_nodes_and_tasks_of_a_job_may_each_clear_their_common_output() {
 }
 
 #[test]
+fn a_file_of_another_node_that_a_retry_has_renamed_does_not_come_back() {
+    let output = run(r#"echo 'mkdir -p out; echo $SLURM_NODEID > out/$1$SLURM_NODEID' > rank
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh rank a; srun sh rank b; false
+            else srun sh rank b; mv out/a1 out/renamed; rm out/a0 out/b1; fi'
+        mesos submit --name=a --nodes=2 --output=out -- "$task" >&2 || mesos retry -y a >&2
+        mesos wait a >&2; grep . out/*"#);
+    assert_eq!(output, "out/b0:0\nout/b1:1\nout/renamed:1\n", "the other node has written `b1` again");
+}
+
+#[test]
+fn no_array_task_finds_what_another_has_done_to_its_copy() {
+    let output = run(r#"echo input > config
+        sweep() { mesos submit --name=$1 --array=1-4 --at-once=1 --output="$1-{}" -- "echo \$(ls -A) \$(cat config) > $1-{}; $2" >&2; }
+        sweep adds 'touch ckpt; mkdir .git __pycache__'; cat adds-* | sort -u; mv adds* ..
+        sweep edits 'echo {} >> config'; cat edits-* | sort -u; mv edits* ..
+        sweep deletes 'rm config'; cat deletes-* | sort -u"#);
+    assert_eq!(
+        output,
+        "adds.results config input\nconfig edits.results input\nconfig deletes.results input\n"
+    );
+}
+
+#[test]
+fn a_temporary_file_that_was_saved_is_no_change_of_an_output() {
+    let output = run(r#"mkdir out; touch out/stale
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then touch out/tmp; false; else rm out/tmp; fi'
+        mesos submit --name=a --retries=1 --output=out -- "$task" 2>&1 | grep -om1 'has not written its output `out`'"#);
+    assert_eq!(output, "has not written its output `out`\n");
+}
+
+#[test]
 fn a_file_replaces_a_directory_in_an_output() {
     let output = run("mkdir -p out/d/e; echo old > out/d/e/f
         mesos submit --name=a --output=out -- 'rm -r out/d; echo new > out/d' >&2

@@ -285,11 +285,6 @@ impl Tree {
         self.0.contains_key(path)
     }
 
-    /// Removes an entry, but not the entries below it.
-    pub fn remove(&mut self, path: &Path) {
-        self.0.remove(path);
-    }
-
     /// Returns the sorted paths. A directory precedes its entries.
     pub fn paths(&self) -> impl ExactSizeIterator<Item = &Path> {
         self.0.keys().map(PathBuf::as_path)

@@ -227,6 +227,10 @@ impl Runner {
             let outcome = self.execute(&attempt, &endpoints);
             self.shared.attempts.lock().finish(outcome, now());
             self.shared.request_report();
+            if self.workspace.as_ref().is_some_and(|it| !it.reset()) {
+                self.shared.attempts.lock().decline_further();
+                self.shared.request_report();
+            }
         }
         self.steps.flush(FLUSH_TIMEOUT);
     }

@@ -107,6 +107,8 @@ pub struct Attempts {
     unstored: BTreeMap<u64, Outcome>,
     /// Signals for attempts that have not started, by sequence number.
     early_signals: BTreeMap<u64, Vec<Action>>,
+    /// Whether it returns each attempt at once. The queue then dismisses it, and starts a new worker.
+    declines: bool,
     is_closed: bool,
     /// How the worker's task ends, if an attempt has not completed. A failure counts more than a stop.
     setback: Option<(TaskState, String)>,
@@ -153,7 +155,8 @@ impl Attempts {
         message.stored.iter().for_each(|sequence| _ = self.unstored.remove(sequence));
         let terminated = message.terminations.iter().map(|(sequence, _)| *sequence);
         let recalled: BTreeSet<u64> = message.recalls.into_iter().chain(terminated).collect();
-        self.return_waiting(|attempt| recalled.contains(&attempt.sequence));
+        let declines = self.declines;
+        self.return_waiting(|attempt| declines || recalled.contains(&attempt.sequence));
         for signal in message.signals {
             if signal.id > self.last_signal {
                 self.last_signal = signal.id;
@@ -238,6 +241,12 @@ impl Attempts {
                 running.ending = Some(Ending { cause, kill_at });
             }
         }
+    }
+
+    /// Returns the waiting attempts, and all that the queue sends from now on.
+    pub(crate) fn decline_further(&mut self) {
+        self.declines = true;
+        self.return_waiting(|_| true);
     }
 
     /// Terminates the current attempt, returns the others, and takes no more.

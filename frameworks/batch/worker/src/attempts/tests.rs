@@ -56,6 +56,16 @@ fn a_recall_returns_only_waiting_attempts_and_is_reported_until_stored() {
 }
 
 #[test]
+fn a_worker_that_declines_returns_every_further_attempt() {
+    let mut attempts = running(|_| {});
+    attempts.finish(Outcome::default(), at(1));
+    attempts.decline_further();
+    assert!(attempts.receive(sending(&[3]), at(2)));
+    assert!(attempts.start_next(at(2), Timestamp(0)).is_none());
+    assert_eq!(outcomes(&mut attempts), [(1, State::Completed), (2, State::Pending), (3, State::Pending)]);
+}
+
+#[test]
 fn the_time_limit_warns_terminates_and_kills_even_if_the_script_exits_zero() {
     let mut attempts = warned(10);
     assert_eq!(attempts.take_actions(at(89)), []);

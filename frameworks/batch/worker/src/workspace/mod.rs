@@ -1,5 +1,9 @@
 //! Runs a job in a copy of the submitter's directory if this node does not share it, and returns the files that it writes.
+//!
+//! Every attempt starts with the input and the saves of its own task, and with nothing else. If the copy cannot be
+//! [reset](Workspace::reset) to the input, the worker takes no further attempt.
 
+mod baseline;
 mod link;
 mod saves;
 
@@ -20,6 +24,7 @@ use mesos_batch_shipping::{Deletions, Outputs, Remote, ShipError, Snapshot, Tree
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
+use self::baseline::Baseline;
 use self::link::QueueLink;
 use crate::clock::now;
 use crate::error::WorkerError;
@@ -32,13 +37,13 @@ const INPUT_TIMEOUT: Duration = Duration::from_secs(60);
 const SMALL_RESULT_BYTES: u64 = 1 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A copy of the submitter's directory in the sandbox. The tasks of an array use it one after another.
+/// A copy of the submitter's directory in the sandbox.
 pub(crate) struct Workspace {
     link: QueueLink,
     shipment: u64,
     root: PathBuf,
-    /// `NAME.results` in the copy, which has stdout and stderr.
-    results: PathBuf,
+    /// Only for an array.
+    baseline: Option<Baseline>,
     outputs: Outputs,
     /// The team's limit, in bytes.
     limit: u64,
@@ -52,12 +57,14 @@ pub(crate) struct Workspace {
     snapshot: Option<Snapshot>,
     /// The current task's declared outputs, with its values in place of the placeholders.
     declared: Vec<String>,
-    /// The files that the current attempt has not written.
+    /// The files that the task has not written on this node: the input, and the saves of the other nodes.
     known: Tree,
-    /// The files that exist only here, by the array index of their writer, with the number of restarts before its attempt.
-    unreturned: BTreeMap<u32, (u32, Tree)>,
-    /// The outputs that each task has restored, saved or deleted here, by array index, until it succeeds.
-    touched: BTreeMap<u32, BTreeSet<PathBuf>>,
+    /// The outputs that the current attempt has got from this node's save.
+    restored: Tree,
+    /// The outputs that the current attempt has saved.
+    saved: BTreeSet<PathBuf>,
+    /// Whether the copy has files that exist nowhere else.
+    has_unreturned_files: bool,
     /// The [`siblings`] of the copy before the current attempt.
     siblings: BTreeSet<String>,
 }
@@ -110,15 +117,16 @@ impl Workspace {
             link,
             shipment: shipment.id,
             root,
-            results,
+            baseline: None,
             outputs: Outputs::new(shipment.outputs.clone()),
             result: ArchiveName { worker, node: *node_index as u32, ..ArchiveName::default() },
             is_restored: false,
             snapshot: None,
             declared: Vec::new(),
             known: Tree::default(),
-            unreturned: BTreeMap::new(),
-            touched: BTreeMap::new(),
+            restored: Tree::default(),
+            saved: BTreeSet::new(),
+            has_unreturned_files: false,
             siblings: BTreeSet::new(),
         };
         if shipment.mode != ShipMode::OutputOnly {
@@ -131,8 +139,12 @@ impl Workspace {
             workspace.download(&shipment.after)?;
             relocate(program, &workspace.root);
         }
-        fs::create_dir_all(&workspace.results).map_err(WorkerError::file("create", &workspace.results))?;
-        program.output = Output::Directory(workspace.results.display().to_string());
+        fs::create_dir_all(&results).map_err(WorkerError::file("create", &results))?;
+        program.output = Output::Directory(results.display().to_string());
+        if job.spec.array.is_some() {
+            let root = &workspace.root;
+            workspace.baseline = Some(Baseline::of(root).map_err(WorkerError::file("list", root))?);
+        }
         workspace.scan()?;
         Ok(Some(workspace))
     }
@@ -168,14 +180,11 @@ impl Workspace {
         Ok(())
     }
 
-    /// Takes all files as known. Returns those that were not.
-    fn scan(&mut self) -> Result<Tree, ShipError> {
-        let earlier = std::mem::replace(&mut self.known, Tree::copy(&self.root, &self.outputs)?);
-        let written = self.known.changed_since(&earlier);
-        if !written.is_empty() {
-            wait_for_next_timestamp();
-        }
-        Ok(written)
+    /// Takes all files as known.
+    fn scan(&mut self) -> Result<(), ShipError> {
+        self.known = Tree::copy(&self.root, &self.outputs)?;
+        wait_for_next_timestamp();
+        Ok(())
     }
 
     /// Returns whether the current attempt has outputs to save.
@@ -193,14 +202,9 @@ impl Workspace {
         (self.result.index, self.result.restarts) = (attempt.index.unwrap_or(1), attempt.restarts);
         self.siblings = siblings(&self.root);
         self.is_restored = false;
+        self.saved.clear();
         if !self.outputs.is_empty() {
             self.restore()?;
-        }
-        // A retry may find the files of its failed attempt, and not write them again.
-        let unreturned =
-            self.unreturned.get(&self.result.index).into_iter().flat_map(|(_, files)| files.paths());
-        unreturned.for_each(|it| self.known.remove(it));
-        if !self.outputs.is_empty() {
             (self.snapshot, self.is_restored) = (Some(self.first_snapshot()?), true);
         }
         Ok(())
@@ -227,26 +231,26 @@ impl Workspace {
         has_succeeded: bool,
         outcome: &mut Outcome,
     ) -> Result<(), WorkerError> {
-        let ArchiveName { index, sequence, .. } = self.result;
+        let sequence = self.result.sequence;
+        self.has_unreturned_files = true;
         let uploaded = self.upload(has_succeeded, outcome).map_err(WorkerError::Upload);
         outcome.n_archives = self.result.sequence - sequence;
         uploaded.inspect_err(|error| outcome.message = error.to_string())?;
-        self.unreturned.remove(&index);
-        if has_succeeded {
-            self.touched.remove(&index);
-        }
-        for suffix in ["out", "err"] {
-            // Only keeps the scans of a large array short.
-            let _ = fs::remove_file(self.results.join(format!("{index}.{suffix}")));
-        }
+        self.has_unreturned_files = false;
         Ok(())
+    }
+
+    /// Undoes what the latest attempt has done to the copy. Returns false if another attempt cannot use it.
+    pub(crate) fn reset(&self) -> bool {
+        let reset = |baseline: &Baseline| baseline.reset(&self.root).unwrap_or(false);
+        !self.has_unreturned_files && self.baseline.as_ref().is_some_and(reset)
     }
 
     /// If a file cannot be shipped, uploads the result without it before it fails.
     fn upload(&mut self, has_succeeded: bool, outcome: &mut Outcome) -> Result<(), ShipError> {
-        self.unreturned.entry(self.result.index).or_default();
-        let gone = self.gone_outputs();
-        let written = self.scan()?;
+        self.adopt_deletions()?;
+        let (gone, files) = (self.gone_outputs(), Tree::copy(&self.root, &self.outputs)?);
+        let written = files.changed_since(&self.known);
         let (declared, mut others) = written.clone().split(&self.outputs);
         let stray =
             others.paths().find(|it| self.outputs.covers(it)).map(|it| ShipError::StrayLink(it.into()));
@@ -256,18 +260,18 @@ impl Workspace {
             let output = Outputs::new(Outputs::normalize(path));
             // A command that removes its old output and then fails must not cost the user that output.
             let is_file = |path: &Path| self.root.join(path).is_file();
-            if has_succeeded && self.known.paths().any(|it| output.covers(it) && is_file(it)) {
+            if has_succeeded && files.paths().any(|it| output.covers(it) && is_file(it)) {
                 deleted.extend(gone.iter().filter(|it| output.covers(it)).cloned());
             }
-            let is_written =
-                declared.paths().any(|it| output.covers(it)) || deleted.iter().any(|it| output.covers(it));
+            // A temporary file that has come and gone is no change.
+            let removed = deleted.iter().map(PathBuf::as_path).filter(|it| self.known.contains(it));
+            let is_written = declared.paths().chain(removed).any(|it| output.covers(it));
             outcome.outputs.push(OutputStatus { path: path.clone(), is_written });
         }
         // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
         if written.is_empty() && gone.is_empty() && self.result.restarts == 0 {
             return Ok(());
         }
-        self.unreturned.insert(self.result.index, (self.result.restarts, written));
         let saves = self.is_restored && !(declared.is_empty() && gone.is_empty());
         let deleted = Deletions { confirmed: deleted, ..self.pending(gone) };
         // First, so that a submitter who finds the result finds the final save too.
@@ -290,7 +294,7 @@ impl Workspace {
 impl Drop for Workspace {
     /// Deletes the copy, unless it has files that exist nowhere else.
     fn drop(&mut self) {
-        if self.unreturned.is_empty()
+        if !self.has_unreturned_files
             && !std::thread::panicking()
             && let Err(error) = fs::remove_dir_all(&self.root)
         {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName};
 use mesos_batch_shipping::{Deletions, EntryKind, ShipError, Snapshot, Tree};
 
-use super::Workspace;
+use super::{Workspace, wait_for_next_timestamp};
 use crate::clock::now;
 
 /// The name of the [`Snapshot`] in the sandbox.
@@ -40,15 +40,11 @@ impl Workspace {
         saves.iter().filter(|it| it.node == node).try_for_each(|it| self.unpack(it, &mut restored))
     }
 
-    /// Keeps the files that the previous attempt has left in this copy and could not return, which are newer. Deletes nothing that
-    /// is `restored` from another node's save.
+    /// Deletes nothing that is `restored` from another node's save.
     fn unpack(&self, save: &ArchiveName, restored: &mut BTreeSet<PathBuf>) -> Result<(), ShipError> {
-        let left =
-            self.unreturned.get(&save.index).filter(|(restarts, _)| restarts + 1 == self.result.restarts);
-        let is_newer = |path: &Path| left.is_some_and(|(_, files)| files.contains(path));
         let place = |path: &Path, kind| {
             let is_deletion = matches!(kind, EntryKind::Deletion | EntryKind::PendingDeletion);
-            if is_newer(path) || is_deletion && restored.contains(path) {
+            if is_deletion && restored.contains(path) {
                 return Vec::new();
             }
             restored.extend((!is_deletion).then(|| path.to_owned()));
@@ -57,29 +53,37 @@ impl Workspace {
         self.remote().download_to(&save.to_string(), &self.root, place)
     }
 
+    /// The first node has started with this node's save too, and has stored its final save by now. What its command has deleted
+    /// of those files goes here as well, unless this attempt has written it again.
+    pub(super) fn adopt_deletions(&self) -> Result<(), ShipError> {
+        let ArchiveName { index, node, restarts, .. } = self.result;
+        if node == 0 || self.restored.is_empty() {
+            return Ok(());
+        }
+        let saves = ArchiveName::latest_saves(self.remote().archives()?);
+        let Some(first) = saves.get(&(index, 0)).filter(|it| it.restarts == restarts) else { return Ok(()) };
+        let written = Tree::outputs(&self.root, &self.outputs)?.changed_since(&self.restored);
+        self.remote().download_to(&first.to_string(), &self.root, |path, kind| {
+            let applies =
+                kind == EntryKind::Deletion && self.restored.contains(path) && !written.contains(path);
+            if applies { vec![path.to_owned()] } else { Vec::new() }
+        })
+    }
+
     /// Returns the outputs that the task has written, and does not fail if a directory vanishes during the scan.
     fn written_outputs(&self) -> Option<Tree> {
         Some(Tree::outputs(&self.root, &self.outputs).ok()?.changed_since(&self.known))
     }
 
-    fn note_touched(&mut self, files: &Tree) {
-        self.touched.entry(self.result.index).or_default().extend(files.paths().map(Path::to_owned));
-    }
-
-    /// Returns the outputs that the current task has started with or saved, and that no longer exist. Call it before the scan.
-    pub(super) fn gone_outputs(&mut self) -> BTreeSet<PathBuf> {
-        if self.outputs.is_empty() {
-            return BTreeSet::new();
-        }
+    /// Returns the outputs that the current attempt has started with or saved, and that no longer exist.
+    pub(super) fn gone_outputs(&self) -> BTreeSet<PathBuf> {
         let is_gone = |path: &Path| {
             let file = self.root.join(path).symlink_metadata();
             file.is_err_and(|it| matches!(it.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
         };
-        let touched = self.touched.entry(self.result.index).or_default();
-        touched.extend(
-            self.known.paths().filter(|it| self.outputs.covers(it) && is_gone(it)).map(Path::to_owned),
-        );
-        touched.iter().filter(|it| is_gone(it)).cloned().collect()
+        let all =
+            self.known.paths().chain(self.restored.paths()).chain(self.saved.iter().map(PathBuf::as_path));
+        all.filter(|it| self.outputs.covers(it) && is_gone(it)).map(Path::to_owned).collect()
     }
 
     /// Only the first node learns whether the command has succeeded, so only its deletions count.
@@ -93,9 +97,11 @@ impl Workspace {
     /// Copies the restored outputs, before the job can rewrite them.
     pub(super) fn first_snapshot(&mut self) -> Result<Snapshot, ShipError> {
         let mut snapshot = Snapshot::new(self.root.clone(), self.root.with_file_name(SNAPSHOT));
-        let restored = self.written_outputs().unwrap_or_default();
-        snapshot.update(&restored)?;
-        self.note_touched(&restored);
+        self.restored = self.written_outputs().unwrap_or_default();
+        snapshot.update(&self.restored)?;
+        if !self.restored.is_empty() {
+            wait_for_next_timestamp();
+        }
         snapshot.has_changed = false;
         Ok(snapshot)
     }
@@ -140,7 +146,7 @@ impl Workspace {
         }
         if snapshot.has_changed {
             let files = Tree::outputs(snapshot.directory(), &self.outputs)?;
-            self.note_touched(&files);
+            self.saved.extend(files.paths().map(Path::to_owned));
             // The job may be between removing its checkpoint and writing the next. Its end is saved in any case.
             if !files.is_empty() {
                 self.save(snapshot.directory(), &files, &self.pending(gone))?;
