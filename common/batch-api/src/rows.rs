@@ -75,6 +75,21 @@ pub struct JobView {
     pub earlier_attempts: Vec<JobRow>,
     /// For an array, all its indices by state, whatever the query selected.
     pub indices: BTreeMap<State, IndexSet>,
+    /// Where an attempt of a selected task may still run, whatever the rows say.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lost_workers: Vec<LostWorker>,
+}
+
+/// A worker whose agent has become unreachable, and that is not known to have terminated. The queue has given up its attempts.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LostWorker {
+    /// Where it is.
+    pub node: NodeShare,
+    /// The tasks that it had not finished. A single job has the index 0.
+    pub indices: IndexSet,
+    /// Whether its agent has returned.
+    pub is_being_killed: bool,
 }
 
 /// A submitted job.

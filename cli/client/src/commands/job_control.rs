@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use anyhow::bail;
 use mesos_api::names::Object;
-use mesos_api::views::AgentRow;
-use mesos_batch_api::{Action, JobRef, JobRow, Refusal, State};
+use mesos_batch_api::{Action, JobRef, JobView, Refusal, State};
 
 use crate::change::ChangeFlags;
-use crate::commands::jobs::describe::overall_state;
+use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit;
 use crate::error::CommandError;
@@ -33,28 +32,20 @@ pub(crate) fn apply(
             submit::check_retry(&queue, &view)?;
         }
     }
-    let timeout = timeout.filter(|_| action == Action::Cancel && !flags.dry_run);
+    let stops = action == Action::Cancel && !flags.dry_run;
     let outcome = queue.control(&jobs, action, flags.dry_run)?;
     crate::output::record("jobs", &outcome);
-    let refused = outcome.refused;
-    for job in jobs.iter().filter(|job| refused.iter().all(|(id, _)| *id != job.id)) {
-        if let Some(timeout) = timeout {
-            let has_exited = || {
-                Ok(queue.view(job.clone())?.rows.iter().all(|it| it.state != State::Completing).then_some(()))
-            };
-            let why = format!("job {job} is cancelled, but has not exited yet; see `mesos why {job}`");
-            poll::until(timeout, has_exited)?.ok_or(CommandError::TimedOut(why))?;
+    let (refused, mut unconfirmed) = (outcome.refused, Vec::new());
+    for job in &jobs {
+        let refusal = refused.iter().find(|(id, _)| *id == job.id).map(|(_, why)| *why);
+        // Also for a job that had ended, so that repeating the command repeats the answer.
+        if stops && refusal.is_none_or(|it| it == Refusal::Ended) {
+            let view = wait_for_exit(&queue, job, timeout)?;
+            unconfirmed.extend(describe::lost_attempts(&view).map(|it| format!("job {job} {it}")));
         }
-        outln!("{job}: {}{done}", if flags.dry_run { "will be " } else { "" });
-    }
-    // Also for a job that had ended, so that repeating the command repeats the answer.
-    let mut unconfirmed = Vec::new();
-    for job in jobs.iter().filter(|_| timeout.is_some()) {
-        unconfirmed.extend(unreachable_host(&queue, job)?.map(|host| {
-            format!(
-                "job {job} may still run on {host}, until its agent responds or an admin marks it as gone"
-            )
-        }));
+        if refusal.is_none() {
+            outln!("{job}: {}{done}", if flags.dry_run { "will be " } else { "" });
+        }
     }
     let lines = refused.iter().map(|(id, why)| format!("job {id} cannot be {done}: {}", refusal(*why)));
     let why = lines.chain(unconfirmed).collect::<Vec<_>>().join("; ");
@@ -67,18 +58,17 @@ pub(crate) fn apply(
     }
 }
 
-/// Returns an unreachable machine on which the queue has given up an attempt that has no lease.
-fn unreachable_host(queue: &QueueSession, job: &JobRef) -> anyhow::Result<Option<String>> {
-    let agents = queue.master.rows::<AgentRow<'_>>("agents", "state:unreachable")?;
-    if agents.is_empty() || queue.view(job.clone())?.job.spec.at_most_once {
-        return Ok(None);
-    }
-    let given_up = |attempt: &JobRow| {
-        let ended_at = attempt.ended_at?.0 as f64 / 1000.0;
-        let was_away = |id: &str| agents.iter().any(|it| it.id == id && it.since < Some(ended_at + 1.0));
-        attempt.nodes.iter().find(|it| was_away(&it.agent_id)).map(|it| it.host.clone())
+/// Returns the job once it has no processes on any reachable machine, or at once without a `timeout`.
+fn wait_for_exit(queue: &QueueSession, job: &JobRef, timeout: Option<Duration>) -> anyhow::Result<JobView> {
+    let Some(timeout) = timeout else { return queue.view(job.clone()) };
+    let exited = || {
+        let view = queue.view(job.clone())?;
+        let is_exiting = view.rows.iter().any(|it| it.state == State::Completing)
+            || view.lost_workers.iter().any(|it| it.is_being_killed);
+        Ok((!is_exiting).then_some(view))
     };
-    Ok(queue.attempts(job.clone())?.iter().find_map(given_up))
+    let why = format!("job {job} is cancelled, but has not exited yet; see `mesos why {job}`");
+    Ok(poll::until(timeout, exited)?.ok_or(CommandError::TimedOut(why))?)
 }
 
 fn refusal(refusal: Refusal) -> &'static str {

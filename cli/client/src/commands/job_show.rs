@@ -124,6 +124,7 @@ pub(crate) fn show(queue: &QueueSession, selected: &JobRef, is_json: bool) -> an
     facts.extend(
         view.rows.iter().find(|it| it.state == State::Pending).map(|it| ("reason", describe::pending(it))),
     );
+    facts.extend(describe::lost_attempts(&view).map(|it| ("lost attempt", it)));
     let facts =
         facts.into_iter().filter(|(_, it)| !it.is_empty()).map(|(name, it)| vec![name.to_owned(), it]);
     print(&Rows::new(vec![("", false); 2], false).lines(&facts.collect::<Vec<_>>()));
@@ -180,7 +181,8 @@ pub(crate) fn explain(queue: &QueueSession, selected: &JobRef, is_json: bool) ->
     };
     let first_failed = indices.iter().next().filter(|_| !failed.is_empty());
     let (id, values) = (view.job.id, values(queue, view.job.id, indices)?);
-    let answer = format!("Job {selected} ({}) {status}.{failed}", view.job.spec.name);
+    let lost = describe::lost_attempts(&view).map(|it| format!(" A lost attempt {it}.")).unwrap_or_default();
+    let answer = format!("Job {selected} ({}) {status}.{failed}{lost}", view.job.spec.name);
     if is_json {
         let document = serde_json::json!({ "answer": answer, "job": view.job, "rows": view.rows, "values": values, "stderr": stderr });
         return Ok(format!("{document}\n"));

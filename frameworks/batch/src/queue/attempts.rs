@@ -71,6 +71,7 @@ impl Queue {
         use TaskState::*;
         let (task_id, agent_id) = (status.task_id.as_str(), status.agent_id.as_ref().map(|id| id.as_str()));
         let is_alive = matches!(status.state(), TaskStaging | TaskStarting | TaskRunning | TaskKilling);
+        self.track_lost(status);
         let Some((id, n)) = self.live_worker(task_id, agent_id) else {
             // The master would answer the kill of any other task with the same update, in an endless loop.
             if is_alive && let Some(agent_id) = agent_id {
@@ -81,7 +82,10 @@ impl Queue {
         if is_alive {
             return;
         }
-        // These updates come from the master. Unless the job has a lease, its processes may still be running.
+        if status.state() == TaskUnreachable {
+            self.store_lost(id, n);
+        }
+        // These updates come from the master, and have no last report.
         if matches!(status.state(), TaskUnreachable | TaskUnknown | TaskLost | TaskGoneByOperator)
             || status.reason() == Reason::AgentRemoved
         {
@@ -442,7 +446,7 @@ fn take_attempt(
     }
     match outcome.state {
         State::Pending if stop.is_some() && slot.has_passed_barrier => {}
-        // The worker is shutting down, or never became ready.
+        // The worker is shutting down, has declined the attempt, or never became ready.
         State::Pending | State::NodeFail => slot.is_reusable = false,
         _ => slot.observe_run_time(outcome.elapsed_ms),
     }

@@ -6,7 +6,7 @@
 //!
 //! A job consists of *tasks*: the indices of an array, or a single task. A *slot* is a gang of workers, one on each node,
 //! that runs attempts of one job. Every task is either pending, assigned to exactly one slot, or ended. A task leaves its
-//! slot only when each worker has reported its end, has terminated, or is lost with its agent. A lost worker may still be running,
+//! slot only when each worker has reported its end, has terminated, or is lost with its agent. A [lost] worker may still be running,
 //! unless its job has a [lease](mesos_api::lease), and its reports are discarded.
 //!
 //! `schedule.rs` opens slots where the planner places them, and `attempts.rs` ends or requeues their tasks.
@@ -18,6 +18,7 @@ mod clients;
 mod control;
 mod dependencies;
 mod error;
+mod lost;
 mod policy;
 mod programs;
 mod query;
@@ -41,7 +42,7 @@ use std::time::Duration;
 use mesos_api::Timestamp;
 use mesos_api::clock::ClockStep;
 use mesos_batch_api::protocol::{Launch, ToWorker};
-use mesos_batch_api::{IndexSet, Job, JobId, Program};
+use mesos_batch_api::{IndexSet, Job, JobId, LostWorker, Program};
 
 pub use self::clients::{Credential, LiveAttempt};
 use self::dependencies::DependencyIndex;
@@ -95,6 +96,8 @@ pub struct Queue {
     programs: Programs,
     jobs: BTreeMap<JobId, Box<Record>>,
     slots: BTreeMap<SlotId, Slot>,
+    /// By task ID.
+    lost: BTreeMap<String, LostWorker>,
     counters: Counters,
     cluster_name: String,
     agent_timeout: Duration,
@@ -174,7 +177,7 @@ impl Queue {
     /// Iterates over the task and agent IDs to reconcile.
     pub fn tasks(&self) -> impl Iterator<Item = (&str, &str)> {
         let workers = self.slots.values().flat_map(Slot::live_workers);
-        workers.map(|worker| (&*worker.node.task_id, &*worker.node.agent_id))
+        workers.map(|worker| (&*worker.node.task_id, &*worker.node.agent_id)).chain(self.lost_tasks())
     }
 
     /// Returns `*` and the roles of the jobs that have not ended.
@@ -184,7 +187,7 @@ impl Queue {
 
     /// Returns whether all jobs have ended and all workers have exited.
     pub fn is_empty(&self) -> bool {
-        self.jobs.is_empty() && self.slots.is_empty()
+        self.jobs.is_empty() && self.slots.is_empty() && self.lost.is_empty()
     }
 
     /// Returns a job that has not ended.

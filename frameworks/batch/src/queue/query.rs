@@ -118,7 +118,7 @@ impl Queue {
             }
             let (rows, next) = self.rows(&found, only.as_ref(), query, room, now);
             room = room.saturating_sub(rows.len());
-            listing.jobs.extend(self.view(&found, rows, query));
+            listing.jobs.extend(self.view(&found, only.as_ref(), rows, query));
             if next.is_some() {
                 return Listing { next, ..listing };
             }
@@ -127,7 +127,13 @@ impl Queue {
     }
 
     /// Returns `None` if nothing of the job matches the query.
-    fn view(&self, found: &Found<'_>, mut rows: Vec<JobRow>, query: &Query) -> Option<JobView> {
+    fn view(
+        &self,
+        found: &Found<'_>,
+        only: Option<&IndexSet>,
+        mut rows: Vec<JobRow>,
+        query: &Query,
+    ) -> Option<JobView> {
         let is_wanted = |state: &State| query.filter.states.is_empty() || query.filter.states.contains(state);
         let is_recent = |at| query.ended_since.is_some_and(|since| at >= since);
         rows.retain(|row| is_wanted(&row.state) && row.ended_at.is_none_or(is_recent));
@@ -145,7 +151,8 @@ impl Queue {
                 true => self.history.earlier_attempts(found.job().id, &rows),
                 false => Vec::new(),
             };
-            JobView { job: found.job().clone(), rows, earlier_attempts, indices }
+            let lost_workers = self.lost_workers(found.job().id, &found.selected(only));
+            JobView { job: found.job().clone(), rows, earlier_attempts, indices, lost_workers }
         })
     }
 

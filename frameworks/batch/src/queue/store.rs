@@ -1,6 +1,6 @@
 //! The queue's entries in the replicated store.
 //!
-//! Each job and each slot is one entry. The entry of an array with scattered failures can grow to megabytes, so the
+//! Each job, slot and lost worker is one entry. The entry of an array with scattered failures can grow to megabytes, so the
 //! progress of such an array is stored as patches, until these are as large as the entry itself.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,7 @@ use crate::plan::Planner;
 const COUNTERS_KEY: &str = "queue/counters";
 const JOB_KEY: &str = "queue/job/";
 const SLOT_KEY: &str = "queue/slot/";
+const LOST_KEY: &str = "queue/lost/";
 const PATCH_KEY: &str = "queue/patch/";
 /// A smaller job is rewritten instead of patched.
 const PATCHED_BYTES_MIN: usize = 2048;
@@ -44,6 +45,7 @@ pub(super) struct Counters {
 pub(super) struct Dirty {
     pub(super) jobs: BTreeSet<JobId>,
     pub(super) slots: BTreeSet<SlotId>,
+    pub(super) lost: BTreeSet<String>,
     /// The changes that a patch can express.
     pub(super) tasks: BTreeMap<JobId, IndexSet>,
     stored_counters: Counters,
@@ -129,6 +131,11 @@ impl Queue {
             slot.has_passed_barrier |= !queue.jobs.get(&slot.job).ok_or_else(missing)?.stores_barrier();
             queue.insert_slot(id, slot);
         }
+        for (task_id, value) in take_prefixed(entries, LOST_KEY) {
+            let corrupt = |source| LoadError::Corrupt { key: format!("{LOST_KEY}{task_id}"), source };
+            let worker = serde_json::from_str(&value).map_err(corrupt)?;
+            queue.lost.insert(task_id, worker);
+        }
         let latest: Vec<_> =
             queue.history.ended(0..=JobId::MAX, Timestamp(0)).rev().take(LOADED_KEYS_MAX).collect();
         latest.iter().rev().for_each(|ended| queue.remember_key(&ended.job, &ended.key));
@@ -178,6 +185,9 @@ impl Queue {
                 format!("{SLOT_KEY}{id}"),
                 self.slots.get(&id).filter(|slot| !slot.is_retired),
             ));
+        }
+        for task_id in take(&mut self.dirty.lost) {
+            entries.extend(entry(format!("{LOST_KEY}{task_id}"), self.lost.get(&task_id)));
         }
         entries.append(&mut self.history.take_dirty());
         entries.append(&mut self.planner.take_dirty());

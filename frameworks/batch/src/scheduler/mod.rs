@@ -39,6 +39,8 @@ use crate::scheduler::http::Requests;
 
 /// Ticks are aligned so that delayed jobs start on whole seconds.
 const TICK_MS: u64 = 1000;
+/// How often the master is asked about the lost workers.
+const LOST_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the master may take to report its agents.
 pub(crate) const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -193,6 +195,7 @@ impl Scheduler for JobScheduler {
         self.pending_writes.set_framework_id(Some(id));
         self.framework.id = Some(id.clone());
         self.tick(calls);
+        self.reconcile_lost(calls);
         Self::schedule_sweep(calls);
         self.publish_metrics(calls);
     }
@@ -380,6 +383,13 @@ impl JobScheduler {
         if !filtered.is_empty() {
             calls.revive(filtered);
         }
+    }
+
+    /// The master sends no update if an unreachable agent returns without a task.
+    fn reconcile_lost(&mut self, calls: &mut Calls<'_>) {
+        let lost = self.queue.lost_tasks().map(|(task, agent)| (task.into(), Some(agent.into())));
+        calls.reconcile_tasks(lost.collect());
+        calls.after(LOST_INTERVAL, Self::reconcile_lost);
     }
 
     fn tick(&mut self, calls: &mut Calls<'_>) {

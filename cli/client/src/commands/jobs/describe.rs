@@ -1,6 +1,6 @@
 //! Describes the jobs of the queue in words.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_batch_api::{Exit, JobRow, JobView, Reason, State, hostlist};
 
@@ -103,4 +103,14 @@ pub fn status(row: &JobRow) -> String {
         State::Cancelled => format!("was {}", failure(row)),
         _ => format!("failed: {}", failure(row)),
     }
+}
+
+/// Says where the job may still run, as the predicate of a sentence about it.
+pub(crate) fn lost_attempts(view: &JobView) -> Option<String> {
+    let hosts = BTreeSet::from_iter(view.lost_workers.iter().map(|it| it.node.host.as_str()));
+    let until = match view.lost_workers.iter().all(|it| it.is_being_killed) {
+        true => "where it is being killed",
+        false => "until its agent responds or an admin marks it as gone",
+    };
+    (!hosts.is_empty()).then(|| format!("may still run on {}, {until}", Vec::from_iter(hosts).join(", ")))
 }

@@ -115,14 +115,6 @@ impl QueueSession {
         Ok(self.at_least(usize::MAX, query)?.into_iter().flat_map(|it| it.rows).collect())
     }
 
-    /// Like [`rows`](Self::rows), with the earlier attempts.
-    pub(crate) fn attempts(&self, job: JobRef) -> anyhow::Result<Vec<JobRow>> {
-        let filter = Filter { jobs: vec![job], ..Filter::default() };
-        let query = Query { is_summary: false, has_earlier_attempts: true, ..with_history(filter) };
-        let views = self.at_least(usize::MAX, query)?.into_iter();
-        Ok(views.flat_map(|it| [it.rows, it.earlier_attempts]).flatten().collect())
-    }
-
     /// Like [`find`](Self::find), but an unknown job is an error.
     pub(crate) fn view(&self, job: JobRef) -> anyhow::Result<JobView> {
         let hint = if job.indices.is_some() {

@@ -22,7 +22,7 @@ pub(super) struct Worker {
     pub(super) signals: Vec<i32>,
     pub(super) is_stopped: bool,
     report: Report,
-    attempts: VecDeque<Attempt>,
+    pub(super) attempts: VecDeque<Attempt>,
     /// The run time of the first attempt, once it has started.
     elapsed_ms: Option<u64>,
 }

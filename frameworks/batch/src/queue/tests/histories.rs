@@ -66,6 +66,14 @@ fn check_tasks(cluster: &Cluster) {
     }
 }
 
+/// The queue knows every worker that has an attempt and no lease.
+fn check_workers(cluster: &Cluster) {
+    let stored = Queue::load(&mut cluster.store.clone()).unwrap();
+    for (task, worker) in cluster.workers.iter().filter(|(_, it)| !it.launch.job.spec.at_most_once) {
+        assert!(worker.attempts.is_empty() || stored.tasks().any(|(it, _)| it == task), "{task}");
+    }
+}
+
 /// Every task has one result, which is true.
 fn check_results(cluster: &Cluster, id: JobId) {
     let job = cluster.queue.find(id).unwrap().job().clone();
@@ -111,6 +119,7 @@ fn no_task_is_lost_and_none_with_a_lease_runs_twice_at_once() {
             disturb(&mut cluster, &mut jobs);
             (0..cluster.below(6)).for_each(|_| cluster.step());
             check_tasks(&cluster);
+            check_workers(&cluster);
         }
         cluster.partitioned.clear();
         jobs.iter().for_each(|id| _ = cluster.control(id, Action::Release));

@@ -63,6 +63,32 @@ fn a_gang_is_requeued_when_a_node_becomes_unreachable() {
 }
 
 #[test]
+fn a_cancelled_job_names_its_unreachable_node_until_that_has_killed_it() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(with(array(job(600_000, 0), "1-9"), |spec| spec.request.nodes = Some(3)));
+    cluster.run(1);
+    let agent = cluster.row(format!("{id}_1")).nodes[1].agent_id.clone();
+    cluster.partitioned.insert(agent.clone());
+    cluster.control(id, Action::Cancel);
+    cluster.run(15);
+    cluster.fail_over();
+    let lost = |cluster: &Cluster, tasks: &str| {
+        let query = Query {
+            filter: filter(format!("{id}{tasks}")),
+            ended_since: Some(Timestamp(0)),
+            ..Query::default()
+        };
+        let view = cluster.queue.query(&query, &ANYONE, cluster.now).jobs.remove(0);
+        Vec::from_iter(view.lost_workers.into_iter().map(|it| it.node.agent_id))
+    };
+    assert!(cluster.queue.job(id).is_none());
+    assert_eq!([lost(&cluster, "_1"), lost(&cluster, "_9")], [vec![agent], vec![]]);
+    cluster.partitioned.clear();
+    cluster.drain();
+    assert!(lost(&cluster, "").is_empty());
+}
+
+#[test]
 fn a_restored_queue_repeats_no_id_and_waits_for_an_unreachable_orphan() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(with(job(60_000, 0), |spec| spec.is_held = true));

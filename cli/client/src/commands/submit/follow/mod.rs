@@ -194,6 +194,9 @@ impl<'a> Follower<'a> {
                 "warning: job {id} could not return its last files; `mesos cp {id}:work DIR` copies them"
             );
         }
+        if let Some(lost) = describe::lost_attempts(&view) {
+            eprintln!("warning: a lost attempt of job {} {lost}", self.job.id);
+        }
         mention_foreign(self.job);
         fetcher.map(|it| it.finish(&view)).transpose()?;
         Ok(view)
