@@ -202,9 +202,9 @@ fn a_file_of_another_node_that_a_retry_has_renamed_does_not_come_back() {
 
 #[test]
 fn no_array_task_finds_what_another_has_done_to_its_copy() {
-    let output = run(r#"echo input > config
-        sweep() { mesos submit --name=$1 --array=1-4 --at-once=1 --output="$1-{}" -- "echo \$(ls -A) \$(cat config) > $1-{}; $2" >&2; }
-        sweep adds 'touch ckpt; mkdir .git __pycache__'; cat adds-* | sort -u; mv adds* ..
+    let output = run(r#"echo input > config; unset TMPDIR
+        sweep() { mesos submit --name=$1 --array=1-4 --at-once=1 --output="$1-{}" -- "echo \$(ls -A; ls \$TMPDIR; cat config) > $1-{}; $2" >&2; }
+        sweep adds 'touch ckpt $TMPDIR/ckpt; mkdir .git __pycache__'; cat adds-* | sort -u; mv adds* ..
         sweep edits 'echo {} >> config'; cat edits-* | sort -u; mv edits* ..
         sweep deletes 'rm config'; cat deletes-* | sort -u"#);
     assert_eq!(
@@ -216,8 +216,8 @@ fn no_array_task_finds_what_another_has_done_to_its_copy() {
 #[test]
 fn a_temporary_file_that_was_saved_is_no_change_of_an_output() {
     let output = run(r#"mkdir out; touch out/stale
-        task='if [ -z "$SLURM_RESTART_COUNT" ]; then touch out/tmp; false; else rm out/tmp; fi'
-        mesos submit --name=a --retries=1 --output=out -- "$task" 2>&1 | grep -om1 'has not written its output `out`'"#);
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh -c "touch out/tmp\$SLURM_NODEID"; false; else rm out/tmp*; fi'
+        mesos submit --name=a --nodes=2 --retries=1 --output=out -- "$task" 2>&1 | grep -om1 'has not written its output `out`'"#);
     assert_eq!(output, "has not written its output `out`\n");
 }
 

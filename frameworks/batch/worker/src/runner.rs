@@ -157,7 +157,7 @@ struct Runner {
     program: Option<MainProgram>,
     logs: Logs,
     workspace: Option<Workspace>,
-    _scratch: Option<Scratch>,
+    scratch: Option<Scratch>,
 }
 
 /// The processes of the current attempt.
@@ -216,7 +216,7 @@ impl Runner {
             program,
             workspace,
             logs,
-            _scratch: scratch,
+            scratch,
         })
     }
 
@@ -227,12 +227,17 @@ impl Runner {
             let outcome = self.execute(&attempt, &endpoints);
             self.shared.attempts.lock().finish(outcome, now());
             self.shared.request_report();
-            if self.workspace.as_ref().is_some_and(|it| !it.reset()) {
-                self.shared.attempts.lock().decline_further();
+            if !self.reset() && self.shared.attempts.lock().decline_further() {
                 self.shared.request_report();
             }
         }
         self.steps.flush(FLUSH_TIMEOUT);
+    }
+
+    /// Removes the files that an attempt has left. Returns whether this worker can run another.
+    fn reset(&self) -> bool {
+        let is_reusable = self.launch.job.spec.array.is_some() && self.launch.nodes.len() == 1;
+        is_reusable && self.workspace.iter().all(Workspace::reset) && self.scratch.iter().all(Scratch::reset)
     }
 
     /// Returns the next attempt and the step servers of its gang, or `None` if the worker has to exit.
@@ -261,9 +266,9 @@ impl Runner {
 
     fn execute(&mut self, attempt: &Attempt, endpoints: &[Endpoint]) -> Outcome {
         let mut execution = Execution::default();
-        let is_prepared = self.write_token(attempt).and_then(|()| {
-            self.workspace.iter_mut().try_for_each(|it| it.begin_attempt(&self.launch, attempt))
-        });
+        // First, so that the workspace returns no files in the name of the previous attempt.
+        let begun = self.workspace.iter_mut().try_for_each(|it| it.begin_attempt(&self.launch, attempt));
+        let is_prepared = begun.and_then(|()| self.write_token(attempt));
         let oom_kills = OomKills::now();
         self.steps.begin(attempt, endpoints);
         if let Err(error) = is_prepared.and_then(|()| self.start_main(attempt, &mut execution)) {
@@ -293,11 +298,8 @@ impl Runner {
         self.workspace = workspace;
         let mut outcome = Outcome::default();
         if let Some(workspace) = &mut self.workspace {
-            // The other nodes are told only that the command has ended, and not how.
-            let knows_outcome = self.launch.node_index == 0;
-            let has_succeeded =
-                knows_outcome && out_of_memory.is_none() && self.shared.attempts.lock().has_succeeded();
-            self.shared.fail_on_error(workspace.return_files(has_succeeded, &mut outcome));
+            let has_completed = out_of_memory.is_none() && self.shared.attempts.lock().has_succeeded();
+            self.shared.fail_on_error(workspace.return_files(has_completed, &mut outcome));
             // The message of a failure is its cause.
             if self.shared.attempts.lock().has_succeeded() {
                 outcome.message = workspace.warning().unwrap_or_default();

@@ -57,6 +57,12 @@ impl Scratch {
         create().map(Some).map_err(WorkerError::file("create", &path))
     }
 
+    /// Empties `tmp/`. Returns false if that fails.
+    pub(crate) fn reset(&self) -> bool {
+        let tmp = self.path.join(TMP);
+        fs::remove_dir_all(&tmp).and_then(|()| create_private(&tmp)).is_ok()
+    }
+
     /// Replaces the variables that name directories which this node lacks.
     pub(crate) fn apply(&self, env: &mut BTreeMap<String, String>, launch: &Launch, has_copy: bool) {
         let path = |name| self.path.join(name).display().to_string();

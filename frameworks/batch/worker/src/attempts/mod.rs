@@ -243,10 +243,12 @@ impl Attempts {
         }
     }
 
-    /// Returns the waiting attempts, and all that the queue sends from now on.
-    pub(crate) fn decline_further(&mut self) {
+    /// Returns the waiting attempts, and all that the queue sends from now on. Says whether any was waiting.
+    pub(crate) fn decline_further(&mut self) -> bool {
+        let has_waiting = !self.waiting.is_empty();
         self.declines = true;
         self.return_waiting(|_| true);
+        has_waiting
     }
 
     /// Terminates the current attempt, returns the others, and takes no more.

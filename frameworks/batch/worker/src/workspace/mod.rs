@@ -1,6 +1,6 @@
 //! Runs a job in a copy of the submitter's directory if this node does not share it, and returns the files that it writes.
 //!
-//! Every attempt starts with the input and the saves of its own task, and with nothing else. If the copy cannot be
+//! At the start of an attempt, the copy has the input and the saves of that task, and nothing else. If it cannot be
 //! [reset](Workspace::reset) to the input, the worker takes no further attempt.
 
 mod baseline;
@@ -57,6 +57,8 @@ pub(crate) struct Workspace {
     snapshot: Option<Snapshot>,
     /// The current task's declared outputs, with its values in place of the placeholders.
     declared: Vec<String>,
+    /// The outputs from before the job.
+    input: Tree,
     /// The files that the task has not written on this node: the input, and the saves of the other nodes.
     known: Tree,
     /// The outputs that the current attempt has got from this node's save.
@@ -123,6 +125,7 @@ impl Workspace {
             is_restored: false,
             snapshot: None,
             declared: Vec::new(),
+            input: Tree::default(),
             known: Tree::default(),
             restored: Tree::default(),
             saved: BTreeSet::new(),
@@ -146,6 +149,7 @@ impl Workspace {
             workspace.baseline = Some(Baseline::of(root).map_err(WorkerError::file("list", root))?);
         }
         workspace.scan()?;
+        workspace.input = Tree::outputs(&workspace.root, &workspace.outputs)?;
         Ok(Some(workspace))
     }
 
@@ -201,8 +205,7 @@ impl Workspace {
         self.declared = launch.job.spec.shipment.iter().flat_map(|it| &it.outputs).map(expand).collect();
         (self.result.index, self.result.restarts) = (attempt.index.unwrap_or(1), attempt.restarts);
         self.siblings = siblings(&self.root);
-        self.is_restored = false;
-        self.saved.clear();
+        (self.is_restored, self.restored, self.saved) = Default::default();
         if !self.outputs.is_empty() {
             self.restore()?;
             (self.snapshot, self.is_restored) = (Some(self.first_snapshot()?), true);
@@ -228,12 +231,12 @@ impl Workspace {
     /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
     pub(crate) fn return_files(
         &mut self,
-        has_succeeded: bool,
+        has_completed: bool,
         outcome: &mut Outcome,
     ) -> Result<(), WorkerError> {
         let sequence = self.result.sequence;
         self.has_unreturned_files = true;
-        let uploaded = self.upload(has_succeeded, outcome).map_err(WorkerError::Upload);
+        let uploaded = self.upload(has_completed, outcome).map_err(WorkerError::Upload);
         outcome.n_archives = self.result.sequence - sequence;
         uploaded.inspect_err(|error| outcome.message = error.to_string())?;
         self.has_unreturned_files = false;
@@ -247,8 +250,11 @@ impl Workspace {
     }
 
     /// If a file cannot be shipped, uploads the result without it before it fails.
-    fn upload(&mut self, has_succeeded: bool, outcome: &mut Outcome) -> Result<(), ShipError> {
-        self.adopt_deletions()?;
+    fn upload(&mut self, has_completed: bool, outcome: &mut Outcome) -> Result<(), ShipError> {
+        // The other nodes are told only that the command has ended, and not how.
+        let is_first = self.result.node == 0;
+        let adopted = if has_completed && !is_first { self.adopt_deletions() } else { Ok(()) };
+        let has_succeeded = has_completed && is_first;
         let (gone, files) = (self.gone_outputs(), Tree::copy(&self.root, &self.outputs)?);
         let written = files.changed_since(&self.known);
         let (declared, mut others) = written.clone().split(&self.outputs);
@@ -264,7 +270,7 @@ impl Workspace {
                 deleted.extend(gone.iter().filter(|it| output.covers(it)).cloned());
             }
             // A temporary file that has come and gone is no change.
-            let removed = deleted.iter().map(PathBuf::as_path).filter(|it| self.known.contains(it));
+            let removed = deleted.iter().map(PathBuf::as_path).filter(|it| self.input.contains(it));
             let is_written = declared.paths().chain(removed).any(|it| output.covers(it));
             outcome.outputs.push(OutputStatus { path: path.clone(), is_written });
         }
@@ -287,7 +293,7 @@ impl Workspace {
             uploaded => uploaded?,
         };
         self.result.sequence += 1;
-        left_out.into_iter().chain(stray).next().map_or(saved, Err)
+        left_out.into_iter().chain(stray).next().map_or(saved.and(adopted), Err)
     }
 }
 

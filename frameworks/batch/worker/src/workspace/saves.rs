@@ -53,11 +53,11 @@ impl Workspace {
         self.remote().download_to(&save.to_string(), &self.root, place)
     }
 
-    /// The first node has started with this node's save too, and has stored its final save by now. What its command has deleted
-    /// of those files goes here as well, unless this attempt has written it again.
+    /// The first node has started with this node's save too, and stores its final save before the other nodes complete. What its
+    /// command has deleted of those files goes here as well, unless this attempt has written it again.
     pub(super) fn adopt_deletions(&self) -> Result<(), ShipError> {
-        let ArchiveName { index, node, restarts, .. } = self.result;
-        if node == 0 || self.restored.is_empty() {
+        let ArchiveName { index, restarts, .. } = self.result;
+        if self.restored.is_empty() {
             return Ok(());
         }
         let saves = ArchiveName::latest_saves(self.remote().archives()?);
