@@ -32,14 +32,16 @@ pub(crate) fn apply(
             submit::check_retry(&queue, &view)?;
         }
     }
-    let stops = action == Action::Cancel && !flags.dry_run;
+    let timeout = timeout.filter(|_| action == Action::Cancel && !flags.dry_run);
     let outcome = queue.control(&jobs, action, flags.dry_run)?;
     crate::output::record("jobs", &outcome);
     let (refused, mut unconfirmed) = (outcome.refused, Vec::new());
     for job in &jobs {
         let refusal = refused.iter().find(|(id, _)| *id == job.id).map(|(_, why)| *why);
         // Also for a job that had ended, so that repeating the command repeats the answer.
-        if stops && refusal.is_none_or(|it| it == Refusal::Ended) {
+        if let Some(timeout) = timeout
+            && refusal.is_none_or(|it| it == Refusal::Ended)
+        {
             let view = wait_for_exit(&queue, job, timeout)?;
             unconfirmed.extend(describe::lost_attempts(&view).map(|it| format!("job {job} {it}")));
         }
@@ -58,11 +60,10 @@ pub(crate) fn apply(
     }
 }
 
-/// Returns the job once it has no processes on any reachable machine, or at once without a `timeout`.
-fn wait_for_exit(queue: &QueueSession, job: &JobRef, timeout: Option<Duration>) -> anyhow::Result<JobView> {
-    let Some(timeout) = timeout else { return queue.view(job.clone()) };
+/// Returns the job once it has no processes on any reachable machine.
+fn wait_for_exit(queue: &QueueSession, job: &JobRef, timeout: Duration) -> anyhow::Result<JobView> {
     let exited = || {
-        let view = queue.view(job.clone())?;
+        let Some(view) = queue.summary(job.clone())? else { return Ok(Some(JobView::default())) };
         let is_exiting = view.rows.iter().any(|it| it.state == State::Completing)
             || view.lost_workers.iter().any(|it| it.is_being_killed);
         Ok((!is_exiting).then_some(view))

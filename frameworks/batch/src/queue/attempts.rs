@@ -109,7 +109,7 @@ impl Queue {
 
     fn kill_orphan(&mut self, task_id: &str, agent_id: &str, now: Timestamp) {
         if self.live_worker(task_id, None).is_none() {
-            self.extend_fence(task_id, now);
+            self.extend_fence(task_id, agent_id, now);
             self.effects.push(Effect::Kill { task_id: task_id.to_owned(), agent_id: agent_id.to_owned() });
         }
     }

@@ -1,10 +1,14 @@
 //! The workers that may still run an attempt which the queue has given up.
 //!
 //! An unreachable agent keeps its tasks, unless they have a [lease](mesos_api::lease). Their slot and their job move on or end
-//! meanwhile. So such a worker is stored apart from both, until the master says that it has terminated.
+//! meanwhile. So such a worker is stored apart from both, until the master says that it has terminated, or forgets its agent.
+//!
+//! A queue from a backup learns of later workers only from their agents, so it misses those on unreachable agents.
+
+use std::collections::btree_map::Entry;
 
 use mesos_api::v1::{TaskState, TaskStatus};
-use mesos_batch_api::{IndexSet, JobId, LostWorker};
+use mesos_batch_api::{IndexSet, JobId, LostWorker, NodeShare};
 
 use super::slot::SlotId;
 use super::{Queue, WORKER_PREFIX};
@@ -19,9 +23,21 @@ impl Queue {
         if indices.is_empty() || self.job(slot.job).is_none_or(|it| it.spec.at_most_once) {
             return;
         }
-        let (task_id, node) = (worker.node.task_id.clone(), worker.node.clone());
-        self.lost.insert(task_id.clone(), LostWorker { node, indices, is_being_killed: false });
-        self.dirty.lost.insert(task_id);
+        self.insert_lost(LostWorker { node: worker.node.clone(), indices, is_being_killed: false });
+    }
+
+    /// Stores a worker that is newer than the restored backup. It may have any task of its job.
+    pub(super) fn store_orphan(&mut self, task_id: &str, agent_id: &str) {
+        let (task_id, agent_id) = (task_id.to_owned(), agent_id.to_owned());
+        let node = NodeShare { task_id, host: agent_id.clone(), agent_id, ..NodeShare::default() };
+        self.insert_lost(LostWorker { node, indices: (0..=u32::MAX).into(), is_being_killed: true });
+    }
+
+    fn insert_lost(&mut self, worker: LostWorker) {
+        if let Entry::Vacant(entry) = self.lost.entry(worker.node.task_id.clone()) {
+            self.dirty.lost.insert(entry.key().clone());
+            entry.insert(worker);
+        }
     }
 
     /// Follows a stored worker through a status update.

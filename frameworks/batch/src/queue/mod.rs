@@ -174,10 +174,10 @@ impl Queue {
         std::mem::take(&mut self.changed)
     }
 
-    /// Iterates over the task and agent IDs to reconcile.
+    /// Iterates over the task and agent IDs of the live workers.
     pub fn tasks(&self) -> impl Iterator<Item = (&str, &str)> {
         let workers = self.slots.values().flat_map(Slot::live_workers);
-        workers.map(|worker| (&*worker.node.task_id, &*worker.node.agent_id)).chain(self.lost_tasks())
+        workers.map(|worker| (&*worker.node.task_id, &*worker.node.agent_id))
     }
 
     /// Returns `*` and the roles of the jobs that have not ended.

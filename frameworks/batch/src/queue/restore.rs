@@ -74,9 +74,10 @@ impl Queue {
     }
 
     /// Notes that an orphan is alive. It runs until the end of its grace period.
-    pub(super) fn extend_fence(&mut self, task_id: &str, now: Timestamp) {
+    pub(super) fn extend_fence(&mut self, task_id: &str, agent_id: &str, now: Timestamp) {
         if parse_worker_id(task_id).is_some_and(|(job, _)| job <= self.counters.fenced_job) {
             self.fenced_since = now;
+            self.store_orphan(task_id, agent_id);
         }
     }
 

@@ -40,7 +40,7 @@ use crate::scheduler::http::Requests;
 /// Ticks are aligned so that delayed jobs start on whole seconds.
 const TICK_MS: u64 = 1000;
 /// How often the master is asked about the lost workers.
-const LOST_INTERVAL: Duration = Duration::from_secs(2);
+const LOST_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the master may take to report its agents.
 pub(crate) const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
 

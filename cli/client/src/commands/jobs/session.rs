@@ -108,6 +108,11 @@ impl QueueSession {
         Ok(self.at_least(1, query)?.pop())
     }
 
+    /// Like [`find`](Self::find), without rows for the ended tasks of an array. Those could push the active rows off the page.
+    pub(crate) fn summary(&self, job: JobRef) -> anyhow::Result<Option<JobView>> {
+        Ok(self.at_least(1, with_history(Filter { jobs: vec![job], ..Filter::default() }))?.pop())
+    }
+
     /// Returns the rows of the selected tasks from all pages.
     pub(crate) fn rows(&self, job: JobRef) -> anyhow::Result<Vec<JobRow>> {
         let query =

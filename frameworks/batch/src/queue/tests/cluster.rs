@@ -273,11 +273,13 @@ impl Cluster {
     }
 
     fn reconcile(&mut self) {
-        let updates = self.queue.tasks().map(|(task, agent)| match self.workers.contains_key(task) {
-            _ if self.is_unreachable(agent) => status(task, agent, TaskState::TaskUnreachable),
-            _ if self.partitioned.contains(agent) => status(task, agent, TaskState::TaskRunning),
-            true => status(task, agent, TaskState::TaskRunning),
-            false => status(task, agent, TaskState::TaskGone),
+        let updates = self.queue.tasks().chain(self.queue.lost_tasks()).map(|(task, agent)| {
+            match self.workers.contains_key(task) {
+                _ if self.is_unreachable(agent) => status(task, agent, TaskState::TaskUnreachable),
+                _ if self.partitioned.contains(agent) => status(task, agent, TaskState::TaskRunning),
+                true => status(task, agent, TaskState::TaskRunning),
+                false => status(task, agent, TaskState::TaskGone),
+            }
         });
         updates.collect::<Vec<_>>().iter().for_each(|update| self.queue.status(update, self.now));
     }

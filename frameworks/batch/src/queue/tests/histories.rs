@@ -70,7 +70,10 @@ fn check_tasks(cluster: &Cluster) {
 fn check_workers(cluster: &Cluster) {
     let stored = Queue::load(&mut cluster.store.clone()).unwrap();
     for (task, worker) in cluster.workers.iter().filter(|(_, it)| !it.launch.job.spec.at_most_once) {
-        assert!(worker.attempts.is_empty() || stored.tasks().any(|(it, _)| it == task), "{task}");
+        assert!(
+            worker.attempts.is_empty() || stored.tasks().chain(stored.lost_tasks()).any(|(it, _)| it == task),
+            "{task}"
+        );
     }
 }
 

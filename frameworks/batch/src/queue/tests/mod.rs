@@ -89,6 +89,21 @@ fn a_cancelled_job_names_its_unreachable_node_until_that_has_killed_it() {
 }
 
 #[test]
+fn a_restored_queue_lists_an_orphan_until_it_is_killed() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(with(job(60_000, 0), |spec| spec.is_held = true));
+    let backup = cluster.store.clone();
+    cluster.control(id, Action::Release);
+    cluster.run(2);
+    cluster.restore(backup);
+    let n_lost = |cluster: &Cluster| cluster.queue.lost_workers(id, &tasks::one(tasks::SINGLE)).len();
+    cluster.step();
+    assert_eq!(n_lost(&cluster), 1);
+    cluster.step();
+    assert_eq!(n_lost(&cluster), 0);
+}
+
+#[test]
 fn a_restored_queue_repeats_no_id_and_waits_for_an_unreachable_orphan() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(with(job(60_000, 0), |spec| spec.is_held = true));
