@@ -17,8 +17,8 @@
 //! 6. The exit of a checkpointed container is kept until an agent acknowledges it.
 //! 7. The supervisor serves one agent at a time. It exits if it has no agent and no running container, and leaves the
 //!    unacknowledged exits in a file for its successor.
-//! 8. Deadlines hold while the agent is down: the SIGKILL after a grace period, a time limit, the timeout for the
-//!    agent, and the lease of the containers that run at most once.
+//! 8. Deadlines hold while the agent is down or the supervisor is stopped: the SIGKILL after a grace period, a time limit,
+//!    the timeout for the agent, and the lease of the containers that run at most once.
 //! 9. For an agent with another binary, the supervisor executes that binary in place, and so remains the parent.
 //!
 //! `table` has the rules as a pure state machine, `server` makes the system calls, and [`Client`] is the agent's end.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mesos_testkit::{Cluster, output_of, processes_in};
+use mesos_testkit::{Cluster, output_of, processes_in, processes_with};
 use nix::libc;
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
@@ -99,6 +99,17 @@ fn the_agent_and_the_worker_are_stopped() {
 #[ignore = "needs root: cargo xtask machines"]
 fn the_agent_and_the_worker_are_killed() {
     Job::start("--at-most-once").lose_node(Signal::SIGKILL, |worker| signal_all(&[worker], Signal::SIGKILL));
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn the_agent_and_the_supervisor_are_stopped() {
+    let job = Job::start("--at-most-once");
+    let [supervisor] = processes_with(&format!("supervisor {}", job.cluster.machines[0].dir.display()))[..]
+    else {
+        panic!("the agent has one supervisor");
+    };
+    job.lose_node(Signal::SIGSTOP, |_| signal_all(&[supervisor], Signal::SIGSTOP));
 }
 
 /// SIGCONT does not continue a thread that a debugger has stopped.

@@ -19,8 +19,9 @@ use std::time::{Duration, Instant};
 use mesos_process_tree::{adopt_orphans, descendants, kill_tree, own_children, signal_by_number};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl::set_name;
-use nix::sys::signal::{SigHandler, SigSet, Signal, signal};
+use nix::sys::signal::{SigEvent, SigHandler, SigSet, SigevNotify, Signal, signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::time::{ClockId, clock_gettime};
 use rustix::process::{WaitOptions, wait};
 
@@ -38,6 +39,9 @@ use crate::table::{Effect, Table};
 const LINGER: Duration = Duration::from_secs(5);
 /// How often the supervisor wakes up while an exit lingers, or the disk is full.
 const TICK: Duration = Duration::from_millis(250);
+
+/// Keeps a tenant's grace period within the range of a `timespec`.
+const WATCHDOG_MAX: Duration = Duration::from_secs(86_400);
 
 /// What the supervisor holds for a container until it has exited.
 struct Held {
@@ -59,6 +63,8 @@ struct Server {
     orphans: BTreeMap<u32, BTreeSet<String>>,
     /// The containers whose first process has been reaped, and when.
     exiting: BTreeMap<String, Instant>,
+    /// Sends SIGCONT at the next deadline, which so holds even if the supervisor has been stopped. See timer_create(2).
+    watchdog: Timer,
 }
 
 /// `mesos containerizer supervisor`: runs until it has no agent and no running container.
@@ -84,8 +90,20 @@ fn run() -> io::Result<()> {
     let is_exiting = |name: &&String| matches!(table.state(name), Some(State::Exiting(_)));
     let exiting = held.keys().filter(is_exiting).map(|name| (name.clone(), Instant::now())).collect();
     let (socket, orphans) = (identity(directory.join(SOCKET)), BTreeMap::new());
-    let mut server =
-        Server { table, held, directory, listener, socket, agent: None, fork_server: None, orphans, exiting };
+    let continues = SigEvent::new(SigevNotify::SigevSignal { signal: Signal::SIGCONT, si_value: 0 });
+    let watchdog = Timer::new(ClockId::CLOCK_MONOTONIC, continues)?;
+    let mut server = Server {
+        table,
+        held,
+        directory,
+        listener,
+        socket,
+        agent: None,
+        fork_server: None,
+        orphans,
+        exiting,
+        watchdog,
+    };
     server.reap(Some(server.exiting.keys().cloned().collect()));
     loop {
         while wakeups.read_signal()?.is_some() {}
@@ -103,6 +121,11 @@ impl Server {
     /// Waits for the next event, and handles the launchers that have set up their containers.
     fn wait(&mut self, wakeups: &SignalFd) {
         let deadline = self.table.enforce(now()).map(|at| at.saturating_sub(now()));
+        if let Some(delay) = deadline {
+            // It fires after the poll's timeout, so it is still armed if the supervisor is stopped just then.
+            let delay = delay.min(WATCHDOG_MAX) + TICK;
+            let _ = self.watchdog.set(Expiration::OneShot(delay.into()), TimerSetTimeFlags::empty());
+        }
         self.perform();
         // A launcher that has failed is about to exit.
         let starting = (self.held.iter()).filter(|(name, it)| {
