@@ -6,7 +6,7 @@
 //!
 //! A job consists of *tasks*: the indices of an array, or a single task. A *slot* is a gang of workers, one on each node,
 //! that runs attempts of one job. Every task is either pending, assigned to exactly one slot, or ended. A task leaves its
-//! slot only when each worker has reported its end, has terminated, or is lost with its agent. A [lost] worker may still be running,
+//! slot only when each worker has reported its end, has terminated, or is lost with its agent. A lost worker may still be running,
 //! unless its job has a [lease](mesos_api::lease), and its reports are discarded.
 //!
 //! `schedule.rs` opens slots where the planner places them, and `attempts.rs` ends or requeues their tasks.

@@ -260,6 +260,7 @@ impl Workspace {
         let (declared, mut others) = written.clone().split(&self.outputs);
         let stray =
             others.paths().find(|it| self.outputs.covers(it)).map(|it| ShipError::StrayLink(it.into()));
+        let is_directory = |path: &Path| self.root.join(path).symlink_metadata().is_ok_and(|it| it.is_dir());
         let mut deleted = BTreeSet::new();
         for path in &self.declared {
             // A value may begin with `./`.
@@ -269,9 +270,10 @@ impl Workspace {
             if has_succeeded && files.paths().any(|it| output.covers(it) && is_file(it)) {
                 deleted.extend(gone.iter().filter(|it| output.covers(it)).cloned());
             }
-            // A temporary file that has come and gone is no change.
+            // An empty directory is no change, nor is a temporary file that has come and gone.
             let removed = deleted.iter().map(PathBuf::as_path).filter(|it| self.input.contains(it));
-            let is_written = declared.paths().chain(removed).any(|it| output.covers(it));
+            let is_written =
+                declared.paths().filter(|it| !is_directory(it)).chain(removed).any(|it| output.covers(it));
             outcome.outputs.push(OutputStatus { path: path.clone(), is_written });
         }
         // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
@@ -279,6 +281,9 @@ impl Workspace {
             return Ok(());
         }
         let saves = self.is_restored && !(declared.is_empty() && gone.is_empty());
+        if has_succeeded {
+            deleted.extend(self.taken_over(&declared).into_iter().filter(|it| !is_directory(it)));
+        }
         let deleted = Deletions { confirmed: deleted, ..self.pending(gone) };
         // First, so that a submitter who finds the result finds the final save too.
         let saved = if saves { self.save(&self.root.clone(), &declared, &deleted) } else { Ok(()) };

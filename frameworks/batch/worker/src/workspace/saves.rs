@@ -53,6 +53,13 @@ impl Workspace {
         self.remote().download_to(&save.to_string(), &self.root, place)
     }
 
+    /// Returns the `written` outputs with which this attempt has replaced those from another node's save. They are stored as deleted
+    /// and written again, so that the other node [gives up](Self::adopt_deletions) its versions.
+    pub(super) fn taken_over(&self, written: &Tree) -> Vec<PathBuf> {
+        let (of_others, now) = (self.known.changed_since(&self.input), written.changed_since(&self.restored));
+        now.paths().filter(|it| of_others.contains(it)).map(Path::to_owned).collect()
+    }
+
     /// The first node has started with this node's save too, and stores its final save before the other nodes complete. What its
     /// command has deleted of those files goes here as well, unless this attempt has written it again.
     pub(super) fn adopt_deletions(&self) -> Result<(), ShipError> {
