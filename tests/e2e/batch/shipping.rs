@@ -191,13 +191,16 @@ fn the_nodes_and_tasks_of_a_job_may_each_clear_their_common_output() {
 }
 
 #[test]
-fn a_file_of_another_node_that_a_retry_has_renamed_does_not_come_back() {
+fn a_file_of_another_node_that_a_retry_has_renamed_or_replaced_does_not_come_back() {
     let output = run(r#"echo 'mkdir -p out; echo $SLURM_NODEID > out/$1$SLURM_NODEID' > rank
-        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh rank a; srun sh rank b; false
-            else srun sh rank b; mv out/a1 out/renamed; rm out/a0 out/b1; fi'
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh rank a; srun sh rank b; srun sh rank c; false
+            else srun sh rank b; mv out/a1 out/renamed; rm out/a0 out/b1; echo new > out/c1; fi'
         mesos submit --name=a --nodes=2 --output=out -- "$task" >&2 || mesos retry -y a >&2
         mesos wait a >&2; grep . out/*"#);
-    assert_eq!(output, "out/b0:0\nout/b1:1\nout/renamed:1\n", "the other node has written `b1` again");
+    assert_eq!(
+        output, "out/b0:0\nout/b1:1\nout/c0:0\nout/c1:new\nout/renamed:1\n",
+        "the other node has written `b1` again"
+    );
 }
 
 #[test]
@@ -219,6 +222,38 @@ fn a_temporary_file_that_was_saved_is_no_change_of_an_output() {
         task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh -c "touch out/tmp\$SLURM_NODEID"; false; else rm out/tmp*; fi'
         mesos submit --name=a --nodes=2 --retries=1 --output=out -- "$task" 2>&1 | grep -om1 'has not written its output `out`'"#);
     assert_eq!(output, "has not written its output `out`\n");
+}
+
+#[test]
+fn an_empty_directory_is_no_output() {
+    let output =
+        run("mesos submit --output=out -- mkdir -p out/run 2>&1 | grep -om1 'has not written its output'");
+    assert_eq!(output, "has not written its output\n");
+}
+
+#[test]
+fn a_single_job_is_no_task_of_an_array_and_keeps_its_output() {
+    let output = run("job() { mesos submit --ship=always $1 -- 'echo seed {}' >&2; }
+        job; job --array=1-2; job; job '--name=echo --array=1' || echo refused; grep seed echo-2.results/*.out echo.results/1.out echo.results/1.out.*");
+    let expected = [
+        "refused",
+        "echo-2.results/1.out:seed 1",
+        "echo-2.results/2.out:seed 2",
+        "echo.results/1.out:seed {}",
+        "echo.results/1.out.job-1:seed {}",
+    ];
+    assert_eq!(Vec::from_iter(output.lines()), expected);
+}
+
+#[test]
+fn a_job_gets_all_results_of_its_dependency_or_none() {
+    let output = run(r#"gate=$PWD/../gate
+        mesos submit -d --ship=always --name=a --array=1-2 -- "echo {}; [ {} = 1 ] || until [ -e $gate ]; do sleep 0.1; done" >&2
+        until [ -e a.results/1.out ]; do mesos cp a >&2 || sleep 0.1; done
+        mesos submit -d --ship=always --name=early --after=a -- 'echo a.results/*.out' >&2
+        touch $gate; mesos wait a early >&2; cat early.results/1.out
+        mesos submit --ship=always --name=late --after=a -- 'echo a.results/*.out'"#);
+    assert_eq!(output, "a.results/*.out\na.results/1.out a.results/2.out\n");
 }
 
 #[test]

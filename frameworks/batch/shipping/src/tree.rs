@@ -148,13 +148,20 @@ pub struct Tree(BTreeMap<PathBuf, Stamp>);
 
 impl Tree {
     /// Lists the input of a job: the outputs, and what else is below the absolute path `root` and is not ignored. Leaves out
-    /// credentials, Git repositories, and the relative path `excluded`.
+    /// credentials, Git repositories, and the relative paths `excluded`.
     ///
     /// # Errors
     /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if `root` or a file of rules is unreadable.
-    pub fn input(root: &Path, outputs: &Outputs, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
+    pub fn input(
+        root: &Path,
+        outputs: &Outputs,
+        excluded: &[PathBuf],
+        limit: u64,
+    ) -> Result<Tree, ShipError> {
         let is_private = |it: &Path| is_credential(it) || is_git_directory(it);
-        let is_excluded = |it: &Path| it == excluded || is_staging_file(it) || is_private(&root.join(it));
+        let is_excluded = |it: &Path| {
+            excluded.iter().any(|path| path == it) || is_staging_file(it) || is_private(&root.join(it))
+        };
         Tree::scan(root, Selection::Unignored(Rules::above(root)?), outputs, &is_excluded, limit)
     }
 

@@ -31,7 +31,7 @@ const SCRIPT_HEAD_BYTES: u64 = 16 << 10;
   mesos submit --array=1-10000 -- ./process {}
   mesos submit --lines=files.txt -- 'gzip < {} > {}.gz'
   mesos submit --grid=rate=0.1,0.01 --grid=seed=1,2,3 --env=SEED={seed} -- python train.py --rate={rate}
-  mesos submit --after=process -- ./merge                 after all tasks of `process` have succeeded
+  mesos submit --after=process -- ./merge                 once `process` has succeeded, and with its --output
   mesos submit --nodes=2 -- mesos slurm srun hostname
 
 The job runs as you, with your environment, in this directory. An agent that does not share the directory gets a copy. Each task adds a
@@ -188,6 +188,7 @@ impl SubmitFlags {
             chdir: self.chdir.clone(),
             flags,
             parameters: program.sweep.parameters.clone(),
+            is_array: spec.array.is_some(),
         };
         Ok((Submission { spec, program, user: self.tenancy.user.clone(), ..Submission::default() }, inputs))
     }

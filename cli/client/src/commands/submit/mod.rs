@@ -53,9 +53,8 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let indices = submission.spec.array.as_ref().map_or_else(|| (1..=1).into(), |it| it.indices.clone());
     let request = digest(&flags, &submission, &inputs);
     let earlier = resume(&queue, &mut results, &inputs, &request, flags.detach)?;
-    let is_single = submission.spec.array.is_none() && results.journal.succeeded.last() <= Some(1);
     // A journal that `mesos wait` has recreated does not say which command has succeeded.
-    let starts_over = earlier.is_none() && (is_single || results.journal.inputs().is_none());
+    let starts_over = earlier.is_none() && (!inputs.is_array || results.journal.inputs().is_none());
     let rest = if starts_over { indices.clone() } else { indices.difference(&results.journal.succeeded) };
     if earlier.is_none() && !rest.is_empty() {
         stages::check(&queue, &submission.spec, &flags.after)
@@ -177,22 +176,6 @@ fn refuse_missing_outputs(directory: &Path, skipped: &IndexSet) -> anyhow::Resul
     Ok(())
 }
 
-/// Only the submitter writes the journal, so a dependent job cannot rely on it for the parameters of a sweep.
-fn warn_of_incomplete_journal(queue: &QueueSession, dependency: &str) {
-    let view = queue.resolve(dependency).and_then(|job| queue.view(job));
-    if let Some(directory) = view.ok().and_then(|view| results::local_directory(&view.job))
-        && let Ok(journal) = Journal::read(&directory)
-        && journal.inputs().is_some_and(|it| !it.parameters.is_empty())
-        && journal.indices().is_some_and(|it| !it.difference(&journal.succeeded).is_empty())
-    {
-        eprintln!(
-            "warning: {} is not complete yet; if this job reads the files there, \
-             run `mesos wait {dependency}` before you submit it",
-            directory.display()
-        );
-    }
-}
-
 fn array_tasks(n: u64) -> String {
     counted(n as f64, "array task")
 }
@@ -272,10 +255,7 @@ fn resume(
 fn complete(queue: &QueueSession, flags: &SubmitFlags, submission: &mut Submission) -> anyhow::Result<()> {
     submission.spec.role = flags.tenancy.role_of_job();
     for word in &flags.after {
-        if let Some(dependency) = dependency(queue, word)? {
-            warn_of_incomplete_journal(queue, word);
-            submission.spec.dependencies.push(dependency);
-        }
+        submission.spec.dependencies.extend(dependency(queue, word)?);
     }
     Ok(())
 }

@@ -40,6 +40,9 @@ pub(super) struct Inputs {
     pub(super) flags: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) parameters: Vec<Parameter>,
+    /// A single job is recorded as task 1, but has neither that task's placeholders nor its variables.
+    #[serde(default)]
+    pub(super) is_array: bool,
 }
 
 impl std::fmt::Display for Inputs {
@@ -49,7 +52,8 @@ impl std::fmt::Display for Inputs {
             name => format!("--grid={name}={}", it.values.join(",")),
         });
         let chdir = self.chdir.iter().map(|it| format!("--chdir={it}"));
-        let flags: Vec<_> = chdir.chain(self.flags.clone()).chain(parameters).collect();
+        let array = (self.is_array && self.parameters.is_empty()).then(|| "--array=…".to_owned());
+        let flags: Vec<_> = chdir.chain(self.flags.clone()).chain(array).chain(parameters).collect();
         if !flags.is_empty() {
             write!(f, "{} -- ", flags.join(" "))?;
         }
@@ -327,38 +331,33 @@ impl Results {
         Ok(())
     }
 
-    /// Forgets the outcome and output of a single job, before it runs again.
+    /// Forgets the outcome of a single job and sets its output aside, before it runs again.
     pub(super) fn clear(&mut self) -> anyhow::Result<()> {
-        self.remove_output(|index| index == 1)?;
+        self.set_aside(|index| index == 1)?;
         self.journal = Journal::default();
         Ok(self.file.set_len(0)?)
     }
 
-    /// Removes the output of the failed tasks among `indices`, before they run again. A silent task would not replace it.
+    /// Sets aside the output of the failed tasks among `indices`, before they run again. A silent task would not replace it.
     pub(super) fn clear_failed(&self, indices: &IndexSet) -> anyhow::Result<()> {
         let failed: IndexSet = self.journal.failures.iter().map(|(index, _)| *index).collect();
         match failed.intersection(indices) {
             again if again.is_empty() => Ok(()),
-            again => self.remove_output(|index| again.contains(index)),
+            again => self.set_aside(|index| again.contains(index)),
         }
     }
 
-    /// Removes the stdout and stderr of all attempts of the selected tasks. Their files may be the only copies, and get the
-    /// suffix `.job-ID`.
-    fn remove_output(&self, is_selected: impl Fn(u32) -> bool) -> anyhow::Result<()> {
-        let failed = || format!("cannot remove the earlier output in {}", self.directory.display());
+    /// Appends `.job-ID` to the output and the files of all attempts of the selected tasks, which may be the only copies.
+    fn set_aside(&self, is_selected: impl Fn(u32) -> bool) -> anyhow::Result<()> {
+        let failed = || format!("cannot rename the earlier output in {}", self.directory.display());
         let job = Receipt::read(&self.directory)?.and_then(|it| it.id).unwrap_or_default();
         for entry in fs::read_dir(&self.directory).with_context(failed)? {
             let entry = entry.with_context(failed)?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            if !index_of_output(&name).is_some_and(&is_selected) {
-                continue;
+            if index_of_output(&name).is_some_and(&is_selected) {
+                fs::rename(entry.path(), self.directory.join(format!("{name}.job-{job}")))
+                    .with_context(failed)?;
             }
-            let removed = match entry.file_type()?.is_dir() {
-                true => fs::rename(entry.path(), self.directory.join(format!("{name}.job-{job}"))),
-                false => fs::remove_file(entry.path()),
-            };
-            removed.with_context(failed)?;
         }
         Ok(())
     }
@@ -449,7 +448,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_failed_tasks_that_run_again_lose_their_output() {
+    fn only_the_output_of_failed_tasks_that_run_again_is_set_aside() {
         let directory = tempfile::tempdir().unwrap();
         let path = |index| directory.path().join(format!("{index}.err"));
         let mut results = Results::lock(directory.path()).unwrap().unwrap();
@@ -482,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_output_of_attempts_is_removed() {
+    fn only_the_output_of_attempts_has_an_index() {
         let names = [
             "7",
             "7.node-1.attempt-1",

@@ -38,6 +38,18 @@ pub(super) fn lineage(root: &Path, words: &[String]) -> anyhow::Result<Vec<Stage
     Ok(stages)
 }
 
+/// Returns the stages of a [`lineage`] that have tasks whose success has not been fetched.
+pub(super) fn incomplete(root: &Path, words: &[String]) -> anyhow::Result<Vec<Stage>> {
+    let mut stages = Vec::new();
+    for stage in lineage(root, words)? {
+        let journal = Journal::read(&root.join(results_directory(&stage.name)))?;
+        if journal.indices().is_none_or(|it| !it.difference(&journal.succeeded).is_empty()) {
+            stages.push(stage);
+        }
+    }
+    Ok(stages)
+}
+
 /// Returns all stages in `root`. A receipt that cannot be read is another user's, or is no receipt.
 pub(super) fn all(root: &Path) -> anyhow::Result<Vec<Stage>> {
     let entries = std::fs::read_dir(root.join("."))?.flatten().map(|it| PathBuf::from(it.file_name()));

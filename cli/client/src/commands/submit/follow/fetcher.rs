@@ -300,8 +300,9 @@ impl<'a> Fetcher<'a> {
         if matches!(shipment.mode, ShipMode::Auto | ShipMode::Always) {
             let (root, results) = (fetcher.to.root.clone(), fetcher.to.results.clone());
             let outputs = fetcher.marker.shipped_outputs.clone();
-            let upload =
-                Upload { shipment: shipment.id, role: job.spec.role.clone(), root, results, outputs };
+            let after = Receipt::read(&root.join(&results))?.unwrap_or_default().after;
+            let (role, incomplete) = (job.spec.role.clone(), Upload::incomplete_results(&root, &after)?);
+            let upload = Upload { shipment: shipment.id, role, root, results, incomplete, outputs };
             fetcher._upload = Some(upload.on_demand(queue.clone(), shipment.is_uploaded)?);
         }
         Ok(Some(fetcher))

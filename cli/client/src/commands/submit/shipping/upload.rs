@@ -17,6 +17,7 @@ use super::{Marker, progress};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::flags::{ShipFlags, SubmitFlags, When};
 use crate::commands::submit::results::results_directory;
+use crate::commands::submit::stages::{self, Stage};
 use crate::error::CommandError;
 use crate::output::{counted, outln};
 
@@ -71,7 +72,18 @@ fn plan(
         after: inherited.shipments,
         ..Shipment::default()
     };
+    let after = stages::names(queue, &flags.after)?;
+    // A stage with outputs passes its files on by those.
+    for Stage { name, .. } in
+        stages::incomplete(&root, &after)?.iter().filter(|it| it.receipt.outputs.is_empty())
+    {
+        eprintln!(
+            "warning: {name}.results is not complete yet, so it is not shipped. If this job reads the files there, run \
+             `mesos wait {name}` before you submit it, or give `{name}` an --output"
+        );
+    }
     let upload = Upload {
+        incomplete: Upload::incomplete_results(&root, &after)?,
         shipment: shipment.id,
         role: submission.spec.role.clone(),
         root,
@@ -170,11 +182,18 @@ pub(crate) struct Upload {
     pub(crate) root: PathBuf,
     /// The results directory, relative to `root`. It is not shipped.
     pub(crate) results: PathBuf,
+    /// The results directories of dependencies that are not shipped either, because a job would take a part for the whole.
+    pub(crate) incomplete: Vec<PathBuf>,
     /// They are shipped even if they are ignored.
     pub(crate) outputs: Outputs,
 }
 
 impl Upload {
+    /// `after` names the stages of `--after`.
+    pub(crate) fn incomplete_results(root: &Path, after: &[String]) -> anyhow::Result<Vec<PathBuf>> {
+        Ok(stages::incomplete(root, after)?.iter().map(|it| results_directory(&it.name)).collect())
+    }
+
     fn remote<'a>(&'a self, queue: &'a QueueSession) -> Remote<'a> {
         Remote::new(queue, self.shipment).with_role(&self.role)
     }
@@ -202,7 +221,8 @@ impl Upload {
     }
 
     fn scan(&self, limit: u64) -> Result<Tree, ShipError> {
-        let tree = Tree::input(&self.root, &self.outputs, &self.results, limit)?;
+        let excluded = [&self.incomplete[..], std::slice::from_ref(&self.results)].concat();
+        let tree = Tree::input(&self.root, &self.outputs, &excluded, limit)?;
         let is_output = |real: PathBuf| real.strip_prefix(&self.root).is_ok_and(|it| self.outputs.covers(it));
         let leads_elsewhere = |link: PathBuf| link.is_symlink() && !link.canonicalize().is_ok_and(is_output);
         let link = tree
