@@ -41,7 +41,7 @@ const LINGER: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(250);
 
 /// Keeps a tenant's grace period within the range of a `timespec`.
-const WATCHDOG_MAX: Duration = Duration::from_secs(86_400);
+const WAIT_MAX: Duration = Duration::from_secs(86_400);
 
 /// What the supervisor holds for a container until it has exited.
 struct Held {
@@ -120,11 +120,10 @@ fn run() -> io::Result<()> {
 impl Server {
     /// Waits for the next event, and handles the launchers that have set up their containers.
     fn wait(&mut self, wakeups: &SignalFd) {
-        let deadline = self.table.enforce(now()).map(|at| at.saturating_sub(now()));
+        let deadline = self.table.enforce(now()).map(|at| at.saturating_sub(now()).min(WAIT_MAX));
         if let Some(delay) = deadline {
             // It fires after the poll's timeout, so it is still armed if the supervisor is stopped just then.
-            let delay = delay.min(WATCHDOG_MAX) + TICK;
-            let _ = self.watchdog.set(Expiration::OneShot(delay.into()), TimerSetTimeFlags::empty());
+            let _ = self.watchdog.set(Expiration::OneShot((delay + TICK).into()), TimerSetTimeFlags::empty());
         }
         self.perform();
         // A launcher that has failed is about to exit.
