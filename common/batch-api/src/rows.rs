@@ -80,7 +80,7 @@ pub struct JobView {
     pub lost_workers: Vec<LostWorker>,
 }
 
-/// A worker whose agent has become unreachable, and that is not known to have terminated. The queue has given up its attempts.
+/// A worker that the queue has given up, because its agent was unreachable or after a restore, and that may not have terminated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LostWorker {
@@ -88,7 +88,7 @@ pub struct LostWorker {
     pub node: NodeShare,
     /// The tasks that it had not finished. A single job has the index 0.
     pub indices: IndexSet,
-    /// Whether its agent has returned.
+    /// False while its agent is unreachable.
     pub is_being_killed: bool,
 }
 

@@ -331,9 +331,9 @@ impl Results {
         Ok(())
     }
 
-    /// Forgets the outcome of a single job and sets its output aside, before it runs again.
+    /// Forgets all outcomes and sets all output aside, before a job starts over.
     pub(super) fn clear(&mut self) -> anyhow::Result<()> {
-        self.set_aside(|index| index == 1)?;
+        self.set_aside(|_| true)?;
         self.journal = Journal::default();
         Ok(self.file.set_len(0)?)
     }

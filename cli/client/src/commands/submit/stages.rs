@@ -38,16 +38,17 @@ pub(super) fn lineage(root: &Path, words: &[String]) -> anyhow::Result<Vec<Stage
     Ok(stages)
 }
 
-/// Returns the stages of a [`lineage`] that have tasks whose success has not been fetched.
-pub(super) fn incomplete(root: &Path, words: &[String]) -> anyhow::Result<Vec<Stage>> {
-    let mut stages = Vec::new();
-    for stage in lineage(root, words)? {
-        let journal = Journal::read(&root.join(results_directory(&stage.name)))?;
-        if journal.indices().is_none_or(|it| !it.difference(&journal.succeeded).is_empty()) {
-            stages.push(stage);
-        }
+/// Returns the results directories of a [`lineage`] that lack the success of some task, relative to `root`.
+pub(super) fn incomplete_results(root: &Path, words: &[String]) -> anyhow::Result<Vec<PathBuf>> {
+    let mut directories = Vec::new();
+    for Stage { name, receipt } in lineage(root, words)? {
+        let journal = Journal::read(&root.join(results_directory(&name)))?;
+        // A journal that `mesos wait` has recreated does not list the tasks.
+        let is_complete =
+            journal.indices().map_or(receipt.is_collected, |it| it.difference(&journal.succeeded).is_empty());
+        directories.extend((!is_complete).then(|| results_directory(&name)));
     }
-    Ok(stages)
+    Ok(directories)
 }
 
 /// Returns all stages in `root`. A receipt that cannot be read is another user's, or is no receipt.

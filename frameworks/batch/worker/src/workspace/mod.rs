@@ -281,7 +281,7 @@ impl Workspace {
             return Ok(());
         }
         let saves = self.is_restored && !(declared.is_empty() && gone.is_empty());
-        if has_succeeded {
+        if is_first {
             deleted.extend(self.taken_over(&declared).into_iter().filter(|it| !is_directory(it)));
         }
         let deleted = Deletions { confirmed: deleted, ..self.pending(gone) };

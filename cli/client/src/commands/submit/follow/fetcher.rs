@@ -29,7 +29,7 @@ use crate::commands::submit::results::{ChangeTime, LOST, Receipt, describe_loss,
 use crate::commands::submit::shipping::{
     Marker, OnDemand, Upload, ancestors, discard, progress, repair_shipments,
 };
-use crate::commands::submit::stages::why_outputs_not_in_place;
+use crate::commands::submit::stages::{incomplete_results, why_outputs_not_in_place};
 use crate::error::CommandError;
 use crate::output::counted;
 
@@ -301,7 +301,7 @@ impl<'a> Fetcher<'a> {
             let (root, results) = (fetcher.to.root.clone(), fetcher.to.results.clone());
             let outputs = fetcher.marker.shipped_outputs.clone();
             let after = Receipt::read(&root.join(&results))?.unwrap_or_default().after;
-            let (role, incomplete) = (job.spec.role.clone(), Upload::incomplete_results(&root, &after)?);
+            let (role, incomplete) = (job.spec.role.clone(), incomplete_results(&root, &after)?);
             let upload = Upload { shipment: shipment.id, role, root, results, incomplete, outputs };
             fetcher._upload = Some(upload.on_demand(queue.clone(), shipment.is_uploaded)?);
         }

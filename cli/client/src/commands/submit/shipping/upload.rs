@@ -17,7 +17,7 @@ use super::{Marker, progress};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::flags::{ShipFlags, SubmitFlags, When};
 use crate::commands::submit::results::results_directory;
-use crate::commands::submit::stages::{self, Stage};
+use crate::commands::submit::stages;
 use crate::error::CommandError;
 use crate::output::{counted, outln};
 
@@ -72,18 +72,16 @@ fn plan(
         after: inherited.shipments,
         ..Shipment::default()
     };
-    let after = stages::names(queue, &flags.after)?;
-    // A stage with outputs passes its files on by those.
-    for Stage { name, .. } in
-        stages::incomplete(&root, &after)?.iter().filter(|it| it.receipt.outputs.is_empty())
-    {
+    let incomplete = stages::incomplete_results(&root, &stages::names(queue, &flags.after)?)?;
+    for directory in &incomplete {
         eprintln!(
-            "warning: {name}.results is not complete yet, so it is not shipped. If this job reads the files there, run \
-             `mesos wait {name}` before you submit it, or give `{name}` an --output"
+            "warning: {} is not complete yet, so no copy of this directory will have it. If this job reads the files there, \
+             submit it once `mesos wait` has succeeded for that job",
+            directory.display()
         );
     }
     let upload = Upload {
-        incomplete: Upload::incomplete_results(&root, &after)?,
+        incomplete,
         shipment: shipment.id,
         role: submission.spec.role.clone(),
         root,
@@ -189,11 +187,6 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    /// `after` names the stages of `--after`.
-    pub(crate) fn incomplete_results(root: &Path, after: &[String]) -> anyhow::Result<Vec<PathBuf>> {
-        Ok(stages::incomplete(root, after)?.iter().map(|it| results_directory(&it.name)).collect())
-    }
-
     fn remote<'a>(&'a self, queue: &'a QueueSession) -> Remote<'a> {
         Remote::new(queue, self.shipment).with_role(&self.role)
     }
