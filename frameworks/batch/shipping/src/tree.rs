@@ -178,12 +178,13 @@ impl Tree {
     /// Lists the outputs.
     ///
     /// # Errors
-    /// `File` if `root` is unreadable.
+    /// `File` if `root` is unreadable; `Unreadable` if an output or a directory above it is, because the list would be incomplete.
     pub fn outputs(root: &Path, outputs: &Outputs) -> Result<Tree, ShipError> {
-        Ok(Tree::scan(root, Selection::Nothing, outputs, &|_| false, u64::MAX)?
-            .resolve_links(root, outputs)
-            .split(outputs)
-            .0)
+        let tree = Tree::scan(root, Selection::Nothing, outputs, &|_| false, u64::MAX)?;
+        if let Some(path) = tree.paths().find(|it| is_unreadable(&root.join(it))) {
+            return Err(ShipError::Unreadable(path.to_owned()));
+        }
+        Ok(tree.resolve_links(root, outputs).split(outputs).0)
     }
 
     fn resolve_links(mut self, root: &Path, outputs: &Outputs) -> Tree {

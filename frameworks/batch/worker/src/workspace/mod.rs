@@ -286,7 +286,12 @@ impl Workspace {
         }
         let deleted = Deletions { confirmed: deleted, ..self.pending(gone) };
         // First, so that a submitter who finds the result finds the final save too.
-        let saved = if saves { self.save(&self.root.clone(), &declared, &deleted) } else { Ok(()) };
+        let root = self.root.clone();
+        let saved = if saves {
+            self.written_outputs().and_then(|it| self.save(&root, &it, &deleted))
+        } else {
+            Ok(())
+        };
         let mut left_out = others.remove_unshippable(&self.root, self.limit);
         let upload = |files: &Tree| self.remote().upload(&self.result.to_string(), &self.root, files);
         match upload(&others) {

@@ -77,9 +77,9 @@ impl Workspace {
         })
     }
 
-    /// Returns the outputs that the task has written, and does not fail if a directory vanishes during the scan.
-    fn written_outputs(&self) -> Option<Tree> {
-        Some(Tree::outputs(&self.root, &self.outputs).ok()?.changed_since(&self.known))
+    /// Returns the outputs that the task has written. Fails with `File` if a directory vanishes during the scan.
+    pub(super) fn written_outputs(&self) -> Result<Tree, ShipError> {
+        Ok(Tree::outputs(&self.root, &self.outputs)?.changed_since(&self.known))
     }
 
     /// Returns the outputs that the current attempt has started with or saved, and that no longer exist.
@@ -104,7 +104,7 @@ impl Workspace {
     /// Copies the restored outputs, before the job can rewrite them.
     pub(super) fn first_snapshot(&mut self) -> Result<Snapshot, ShipError> {
         let mut snapshot = Snapshot::new(self.root.clone(), self.root.with_file_name(SNAPSHOT));
-        self.restored = self.written_outputs().unwrap_or_default();
+        self.restored = self.written_outputs()?;
         snapshot.update(&self.restored)?;
         if !self.restored.is_empty() {
             wait_for_next_timestamp();
@@ -136,7 +136,10 @@ impl Workspace {
     fn save_now(&mut self, snapshot: &mut Snapshot, may_wait: bool) -> Result<(), ShipError> {
         let mut gone = BTreeSet::new();
         for pass in 1.. {
-            let Some(files) = self.written_outputs() else { return Ok(()) };
+            let files = match self.written_outputs() {
+                Err(ShipError::File { .. }) => return Ok(()),
+                files => files?,
+            };
             let processes = || mesos_process_tree::descendants(std::process::id());
             if may_wait && let Some(path) = snapshot.rewritten(&files, &self.known, processes) {
                 return Err(ShipError::Rewritten(path.to_owned()));
