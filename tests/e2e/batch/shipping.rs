@@ -225,6 +225,32 @@ fn a_temporary_file_that_was_saved_is_no_change_of_an_output() {
 }
 
 #[test]
+fn an_unreadable_directory_in_an_output_fails_the_job_and_replaces_no_save() {
+    let output = run(
+        r#"task='if [ -z "$SLURM_RESTART_COUNT" ]; then mkdir -p ck/sub; echo kept > ck/sub/w; false; else touch ck/log; chmod 644 ck/*; fi'
+        mesos submit --retries=1 --output=ck -- "$task" 2>&1 | grep -om1 '`ck/sub` is not readable'; cat ck/sub/w"#,
+    );
+    assert_eq!(output, "`ck/sub` is not readable\nkept\n");
+}
+
+#[test]
+fn braces_in_an_output_are_placeholders_or_are_refused() {
+    let output = run("for flags in '--output={a,b}' '--output=o{}' '--grid=seed=1 --output={sed}' '--grid=seed=1 --output=o{seed}{#}'; do
+            mesos submit $flags -- 'touch o1{#} {seed}' >&2 && echo 0 || echo $?
+        done");
+    assert_eq!(output, "2\n2\n2\n0\n");
+}
+
+#[test]
+fn a_job_whose_results_a_later_job_has_taken_over_has_no_outputs_in_place() {
+    let output = run(
+        "for n in 0 1; do N=$n mesos submit --name=a --output=o -- 'echo $N > o; exit $N' >&2 || true; done
+        mesos wait 1 >&2 || echo $?",
+    );
+    assert_eq!(output, "9\n");
+}
+
+#[test]
 fn an_empty_directory_is_no_output() {
     let output =
         run("mesos submit --output=out -- mkdir -p out/run 2>&1 | grep -om1 'has not written its output'");

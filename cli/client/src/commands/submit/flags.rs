@@ -157,6 +157,20 @@ pub(crate) fn whole_secs(duration: mesos_api::flag::Duration) -> u64 {
     duration.as_secs_f64().ceil() as u64
 }
 
+/// Braces that no task replaces would match any name, as those of a placeholder do before it has a value.
+fn check_placeholders(output: &str, spec: &JobSpec, sweep: &Sweep) -> Result<(), CommandError> {
+    let is_known = |it: &String| spec.array.is_some() && sweep.path(it, 1) != *it;
+    let mut braces =
+        output.split('{').skip(1).filter_map(|it| Some(format!("{{{}}}", it.split_once('}')?.0)));
+    match braces.find(|it| !is_known(it)) {
+        None => Ok(()),
+        Some(unknown) => Err(CommandError::Usage(format!(
+            "--output={output}: `{unknown}` is no placeholder of this job; use a name from --grid, `{{#}}` in an array, `*`, or one \
+             --output for each file"
+        ))),
+    }
+}
+
 impl SubmitFlags {
     /// Returns the job without its name, role, dependencies and output, and what its results depend on.
     pub(super) fn job(&self) -> anyhow::Result<(Submission, Inputs)> {
@@ -177,6 +191,7 @@ impl SubmitFlags {
         let env = program.sweep.env.iter().map(|(name, value)| format!("--env={name}={value}"));
         let mounts =
             program.volumes.iter().map(|it| format!("--volume={}:{}", it.host_path(), it.container_path));
+        self.shipping.outputs.iter().try_for_each(|it| check_placeholders(it, &spec, &program.sweep))?;
         let outputs = self.shipping.outputs.iter().map(|it| format!("--output={it}"));
         let flags = env
             .chain(mounts)

@@ -19,7 +19,7 @@ use self::fetcher::Fetcher;
 use super::output::LiveOutput;
 use super::results::{Journal, Receipt, Results, local_directory};
 use super::shipping::{
-    mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
+    is_superseded, mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
 };
 use super::stages::{self, why_outputs_not_in_place};
 use super::{array_tasks, interrupt, job_of};
@@ -145,6 +145,14 @@ impl<'a> Follower<'a> {
             if let Some(why) = loss.or(why_outputs_not_in_place(directory, is_selected)?) {
                 bail!(CommandError::OutputIncomplete(why));
             }
+        } else if exit_code(view) == 0
+            && self.job.spec.shipment.as_ref().is_some_and(|it| it.id != 0 && !it.outputs.is_empty())
+            && is_superseded(self.job)
+        {
+            let (id, name) = (self.job.id, &self.job.spec.name);
+            bail!(CommandError::OutputIncomplete(format!(
+                "a later job has taken over {name}.results, and may have replaced the outputs of job {id}; `mesos wait {name}` checks its own"
+            )));
         }
         Ok(exit_code(view))
     }

@@ -43,6 +43,12 @@ pub(crate) fn mention_old_copy(queue: &QueueSession, job: &Job) {
     }
 }
 
+/// Returns whether the job's results directory is on this machine, and belongs to a later job.
+pub(crate) fn is_superseded(job: &Job) -> bool {
+    let Output::Directory(name) = &job.output else { return false };
+    matches!(Receipt::read(&Path::new(&job.directory).join(name)), Ok(Some(it)) if !it.is_of(job))
+}
+
 /// Fails if a job that has ended could not start again, or could not return its files. Otherwise says which directory it uses.
 pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Result<()> {
     let (job, id) = (&view.job, view.job.id);
@@ -52,11 +58,10 @@ pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Resul
     {
         let (remote, original) = (Remote::new(queue, shipment.id), Path::new(&job.directory).join(name));
         let has_marker = [Path::new(name), &original].iter().any(|it| shipment.marker(it).exists());
-        let is_replaced = !has_marker && matches!(Receipt::read(&original), Ok(Some(it)) if !it.is_of(job));
         let is_lost = shipment.is_uploaded && !remote.has(INPUT)?;
         let refusal =
             |why| CommandError::Conflict(format!("job {id} cannot be requeued: {why}; submit it again"));
-        if is_replaced {
+        if !has_marker && is_superseded(job) {
             bail!(refusal(format!("a later job has taken over `{name}`")));
         } else if is_lost && !has_marker {
             bail!(refusal(LOST.to_owned()));
