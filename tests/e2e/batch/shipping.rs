@@ -243,11 +243,20 @@ fn braces_in_an_output_are_placeholders_or_are_refused() {
 
 #[test]
 fn a_job_whose_results_a_later_job_has_taken_over_has_no_outputs_in_place() {
-    let output = run(
-        "for n in 0 1; do N=$n mesos submit --name=a --output=o -- 'echo $N > o; exit $N' >&2 || true; done
-        mesos wait 1 >&2 || echo $?",
-    );
-    assert_eq!(output, "9\n");
+    let output = run("job() { N=$1 mesos submit $2 --name=a --output=o -- 'echo $N > o; exit $N' >&2; }
+        job 0; job 1 || true; cd ..; mv project moved; cd moved; mesos wait 1 >&2 || echo $?
+        job 0 -d; mesos wait 1 3 >&2 || cat o");
+    assert_eq!(output, "9\n0\n");
+}
+
+#[test]
+fn recreated_results_are_shipped_only_if_they_are_complete() {
+    let output = run(r#"for last in 1 2; do
+            mesos submit -d --ship=always --name=a$last --array=1-$last -- 'echo {}; [ {} = 1 -o -n "$SLURM_RESTART_COUNT" ]' >&2
+            rm -r a$last.results; mesos wait a$last >&2 || mesos retry -y a$last >&2
+            mesos submit --ship=always --name=b$last --after=a$last -- "echo a$last.results/*.out"
+        done"#);
+    assert_eq!(output, "a1.results/1.out\na2.results/*.out\n");
 }
 
 #[test]

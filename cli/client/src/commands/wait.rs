@@ -68,8 +68,9 @@ fn wait(flags: &WaitFlags) -> anyhow::Result<ExitCode> {
         }
         views.push(queue.view(job)?);
     }
-    let codes: Vec<u8> =
-        views.iter().map(|it| submit::wait(&queue, &it.job)).collect::<anyhow::Result<_>>()?;
+    // An error of one job must not keep the files of the next from being fetched.
+    let outcomes = Vec::from_iter(views.iter().map(|it| submit::wait(&queue, &it.job)));
+    let codes = outcomes.into_iter().collect::<anyhow::Result<Vec<u8>>>()?;
     if captured().is_some() {
         record(
             "jobs",

@@ -390,7 +390,7 @@ pub(crate) fn is_hidden_in_home(path: &Path) -> bool {
 fn is_unreadable(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|file| {
         let needed = if file.is_dir() { Access::READ_OK | Access::EXEC_OK } else { Access::READ_OK };
-        !file.is_symlink() && access(path, needed).is_err()
+        !file.is_symlink() && access(path, needed).is_err_and(|it| it != rustix::io::Errno::NOENT)
     })
 }
 

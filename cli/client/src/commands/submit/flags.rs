@@ -159,16 +159,14 @@ pub(crate) fn whole_secs(duration: mesos_api::flag::Duration) -> u64 {
 
 /// Braces that no task replaces would match any name, as those of a placeholder do before it has a value.
 fn check_placeholders(output: &str, spec: &JobSpec, sweep: &Sweep) -> Result<(), CommandError> {
-    let is_known = |it: &String| spec.array.is_some() && sweep.path(it, 1) != *it;
-    let mut braces =
-        output.split('{').skip(1).filter_map(|it| Some(format!("{{{}}}", it.split_once('}')?.0)));
-    match braces.find(|it| !is_known(it)) {
-        None => Ok(()),
-        Some(unknown) => Err(CommandError::Usage(format!(
-            "--output={output}: `{unknown}` is no placeholder of this job; use a name from --grid, `{{#}}` in an array, `*`, or one \
-             --output for each file"
-        ))),
+    let path = if spec.array.is_some() { sweep.path(output, 1) } else { output.to_owned() };
+    if !path.contains('{') {
+        return Ok(());
     }
+    Err(CommandError::Usage(format!(
+        "--output={output}: braces are only for the placeholders of an array, which are `{{}}`, `{{#}}` and the names of --grid; use `*`, or \
+         one --output for each file"
+    )))
 }
 
 impl SubmitFlags {

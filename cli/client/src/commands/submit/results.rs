@@ -123,10 +123,10 @@ pub(super) struct Receipt {
     /// The tasks that had succeeded by then, but whose files the masters had lost.
     #[serde(default, skip_serializing_if = "IndexSet::is_empty")]
     pub(super) lost: IndexSet,
-    /// Whether `mesos wait` has written it from the queue's record. Another job may have submitted that job with any outputs, so
-    /// none is copied into place.
-    #[serde(default)]
-    pub(super) is_recreated: bool,
+    /// The job's tasks, if `mesos wait` has written it from the queue's record. Another job may have submitted that job with any
+    /// outputs, so none is copied into place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) recreated: Option<IndexSet>,
     /// Whether the job was submitted with `--detach`.
     pub(super) is_detached: bool,
     /// The paths of `--output`.
@@ -200,12 +200,25 @@ impl Receipt {
     }
 }
 
+/// Returns where on this machine the results of a job may be, with the receipts that are there.
+fn receipts(job: &Job) -> impl Iterator<Item = (PathBuf, Receipt)> {
+    let paths = match &job.output {
+        Output::Directory(name) => vec![PathBuf::from(name), Path::new(&job.directory).join(name)],
+        _ => Vec::new(),
+    };
+    paths.into_iter().filter_map(|path| Receipt::read(&path).ok()?.map(|it| (path, it)))
+}
+
 /// Returns the results directory of a job, if it is on this machine and no later job has taken it over.
 pub(super) fn local_directory(job: &Job) -> Option<PathBuf> {
-    let Output::Directory(name) = &job.output else { return None };
-    let has_receipt =
-        |it: &PathBuf| Receipt::read(it).ok().flatten().is_some_and(|receipt| receipt.is_of(job));
-    [PathBuf::from(name), Path::new(&job.directory).join(name)].into_iter().find(has_receipt)
+    receipts(job).find(|(_, it)| it.is_of(job)).map(|(path, _)| path)
+}
+
+/// Returns whether a later job has taken over the results directory of a job on this machine.
+pub(super) fn is_superseded(job: &Job) -> bool {
+    // The receipt of an unanswered submission has no time.
+    let is_later = |it: &Receipt| it.id.is_none() || it.submitted_at > job.submitted_at;
+    local_directory(job).is_none() && receipts(job).any(|(_, it)| is_later(&it))
 }
 
 pub(super) fn results_directory(name: &str) -> PathBuf {

@@ -43,9 +43,10 @@ pub(super) fn incomplete_results(root: &Path, words: &[String]) -> anyhow::Resul
     let mut directories = Vec::new();
     for Stage { name, receipt } in lineage(root, words)? {
         let journal = Journal::read(&root.join(results_directory(&name)))?;
-        // A journal that `mesos wait` has recreated does not list the tasks.
-        let is_complete =
-            journal.indices().map_or(receipt.is_collected, |it| it.difference(&journal.succeeded).is_empty());
+        let is_complete = journal
+            .indices()
+            .or(receipt.recreated)
+            .is_some_and(|it| it.difference(&journal.succeeded).is_empty());
         directories.extend((!is_complete).then(|| results_directory(&name)));
     }
     Ok(directories)

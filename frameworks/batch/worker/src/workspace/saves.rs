@@ -77,7 +77,8 @@ impl Workspace {
         })
     }
 
-    /// Returns the outputs that the task has written. Fails with `File` if a directory vanishes during the scan.
+    /// Returns the outputs that the task has written. Fails with `Unreadable` rather than miss one, and with `File` if a
+    /// directory vanishes during the scan.
     pub(super) fn written_outputs(&self) -> Result<Tree, ShipError> {
         Ok(Tree::outputs(&self.root, &self.outputs)?.changed_since(&self.known))
     }

@@ -17,9 +17,9 @@ use mesos_driver::run::ProgressObserver;
 pub(crate) use self::cp::fetch;
 use self::fetcher::Fetcher;
 use super::output::LiveOutput;
-use super::results::{Journal, Receipt, Results, local_directory};
+use super::results::{Journal, Receipt, Results, is_superseded, local_directory};
 use super::shipping::{
-    is_superseded, mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
+    mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
 };
 use super::stages::{self, why_outputs_not_in_place};
 use super::{array_tasks, interrupt, job_of};

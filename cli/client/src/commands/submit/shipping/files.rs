@@ -10,7 +10,7 @@ use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 
 use super::Marker;
 use crate::commands::jobs::session::QueueSession;
-use crate::commands::submit::results::{LOST, Receipt, Results};
+use crate::commands::submit::results::{LOST, Receipt, Results, is_superseded};
 use crate::error::CommandError;
 
 pub(super) fn has_stored_files(queue: &QueueSession, shipment: &Shipment) -> Result<bool, ShipError> {
@@ -41,12 +41,6 @@ pub(crate) fn mention_old_copy(queue: &QueueSession, job: &Job) {
     if runs_in_copy(queue, job) {
         eprintln!("job {} uses the directory as it was shipped; only a new job sees later edits", job.id);
     }
-}
-
-/// Returns whether the job's results directory is on this machine, and belongs to a later job.
-pub(crate) fn is_superseded(job: &Job) -> bool {
-    let Output::Directory(name) = &job.output else { return false };
-    matches!(Receipt::read(&Path::new(&job.directory).join(name)), Ok(Some(it)) if !it.is_of(job))
 }
 
 /// Fails if a job that has ended could not start again, or could not return its files. Otherwise says which directory it uses.
@@ -110,7 +104,8 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
         );
         Marker::default().write(&shipment.marker(directory))?;
         let (id, outputs) = (Some(job.id), shipment.outputs.clone());
-        Receipt { id, submitted_at: job.submitted_at, outputs, is_recreated: true, ..Receipt::new() }
+        let recreated = Some(job.spec.array.as_ref().map_or_else(|| (1..=1).into(), |it| it.indices.clone()));
+        Receipt { id, submitted_at: job.submitted_at, outputs, recreated, ..Receipt::new() }
             .write(directory)?;
     }
     Ok(())

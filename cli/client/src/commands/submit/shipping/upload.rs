@@ -75,7 +75,7 @@ fn plan(
     let incomplete = stages::incomplete_results(&root, &stages::names(queue, &flags.after)?)?;
     for directory in &incomplete {
         eprintln!(
-            "warning: {} is not complete yet, so no copy of this directory will have it. If this job reads the files there, \
+            "warning: {} is not complete yet, so it is not shipped to nodes that need a copy. If this job reads the files there, \
              submit it once `mesos wait` has succeeded for that job",
             directory.display()
         );
