@@ -260,6 +260,18 @@ fn recreated_results_are_shipped_only_if_they_are_complete() {
 }
 
 #[test]
+fn a_refused_submission_changes_nothing_for_the_earlier_job() {
+    let output = run(
+        r#"job() { mesos submit $1 --name=a --output=o -- 'echo job | tee o; test -n "$SLURM_RESTART_COUNT"' >&2; }
+        job || cp -r a.results ../before
+        for flag in --cpus=99 --ship=never; do job $flag || diff -r ../before a.results; done
+        mesos retry -y a >&2; mesos wait a >&2; rm o
+        job --cpus=99 || mesos wait a >&2 || echo $?"#,
+    );
+    assert_eq!(output, "9\n");
+}
+
+#[test]
 fn an_empty_directory_is_no_output() {
     let output =
         run("mesos submit --output=out -- mkdir -p out/run 2>&1 | grep -om1 'has not written its output'");

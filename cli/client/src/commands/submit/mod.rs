@@ -60,9 +60,6 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         stages::check(&queue, &submission.spec, &flags.after)
             .inspect_err(|_| clean_up(&queue, &directory, is_new))?;
     }
-    if starts_over {
-        results.clear()?;
-    }
     let all = array_tasks(indices.len());
     if rest != indices || earlier.is_some() {
         refuse_stale_results(&queue, &flags, &directory, earlier.as_ref())?;
@@ -105,8 +102,17 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
             if let Some(array) = &mut submission.spec.array {
                 array.indices = rest;
             }
-            results.begin(inputs, &indices)?;
-            submit(&queue, &flags, submission, request, &results)
+            let prepared = prepare(&queue, &flags, submission, &directory).and_then(|prepared| {
+                // Only now does anything change for the earlier job.
+                if starts_over {
+                    results.clear()?;
+                }
+                results.begin(inputs, &indices).map(|()| prepared)
+            });
+            prepared
+                .and_then(|(submission, shipped_at)| {
+                    submit(&queue, &flags, submission, shipped_at, request, &results)
+                })
                 .inspect_err(|_| clean_up(&queue, &directory, is_new))?
         }
     };
@@ -260,14 +266,17 @@ fn complete(queue: &QueueSession, flags: &SubmitFlags, submission: &mut Submissi
     Ok(())
 }
 
-fn submit(
+/// Does all that can be refused before the job replaces an earlier one. Returns the submission, and when the directory was shipped.
+fn prepare(
     queue: &QueueSession,
     flags: &SubmitFlags,
     mut submission: Submission,
-    request: String,
-    results: &Results,
-) -> anyhow::Result<JobView> {
+    directory: &Path,
+) -> anyhow::Result<(Submission, ChangeTime)> {
     complete(queue, flags, &mut submission)?;
+    if Receipt::read(directory)?.is_some_and(|it| it.id.is_some()) {
+        queue.submit(Submission { dry_run: true, ..submission.clone() })?;
+    }
     if let Some(script) = flags.sbatch_script() {
         eprintln!(
             "warning: the #SBATCH lines of {script} are ignored; pass them as flags, or use `mesos slurm sbatch`"
@@ -279,17 +288,28 @@ fn submit(
         eprintln!("warning: `{path}` is at $MESOS_SANDBOX/{path}, not in the job's working directory");
     }
     follow::fetch_predecessors(queue, &submission.spec.name, &flags.shipping.outputs)?;
-    submission.program.output = Output::Directory(results.directory.display().to_string());
+    submission.program.output = Output::Directory(directory.display().to_string());
     let shipment = shipping::prepare(queue, flags, &submission)?;
     // The marker is written just before the directory is read.
-    let shipped_at = ChangeTime::of(&shipment.marker(&results.directory).metadata()?);
+    let shipped_at = ChangeTime::of(&shipment.marker(directory).metadata()?);
     submission.spec.shipment = Some(shipment);
+    Ok((submission, shipped_at))
+}
+
+fn submit(
+    queue: &QueueSession,
+    flags: &SubmitFlags,
+    mut submission: Submission,
+    shipped_at: ChangeTime,
+    request: String,
+    results: &Results,
+) -> anyhow::Result<JobView> {
     submission.spec.array.iter().try_for_each(|it| results.clear_failed(&it.indices))?;
     let previous = Receipt::read(&results.directory)?;
     let resumed = previous.as_ref().filter(|_| !results.journal.succeeded.is_empty());
     let script =
         resumed.map_or_else(|| results.journal.inputs().and_then(Script::of), |it| it.script.clone());
-    let unanswered = previous.filter(|it| it.id.is_none());
+    let unanswered = previous.clone().filter(|it| it.id.is_none());
     let is_first_try = unanswered.is_none();
     let receipt = unanswered.unwrap_or_else(|| Receipt { script, ..Receipt::new() });
     // The unanswered submission may have created the job, with the directory of that time.
@@ -308,7 +328,10 @@ fn submit(
     }
     let submitted = queue.submit(submission);
     if is_first_try && submitted.as_ref().is_err_and(|it| !crate::queue::is_unavailable(it)) {
-        std::fs::remove_file(results.directory.join(RECEIPT))?;
+        match previous {
+            Some(previous) => previous.write(&results.directory)?,
+            None => std::fs::remove_file(results.directory.join(RECEIPT))?,
+        }
     }
     let submitted = submitted?;
     if !flags.detach {

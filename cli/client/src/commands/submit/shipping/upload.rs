@@ -75,8 +75,8 @@ fn plan(
     let incomplete = stages::incomplete_results(&root, &stages::names(queue, &flags.after)?)?;
     for directory in &incomplete {
         eprintln!(
-            "warning: {} is not complete yet, so it is not shipped to nodes that need a copy. If this job reads the files there, \
-             submit it once `mesos wait` has succeeded for that job",
+            "warning: {} is not complete yet, so a copy of this directory gets nothing from that job but its --output. If this job \
+             reads its results or other files, submit it once `mesos wait` has succeeded for that job",
             directory.display()
         );
     }
