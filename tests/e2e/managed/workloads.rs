@@ -233,7 +233,9 @@ fn stopping_a_job_fails_while_it_may_run_on_an_unreachable_machine() {
     // The first command returns when the agent is unreachable, so the second finds its job requeued.
     let stops = ["early", "late"].map(|name| mia.run(&["stop", name, "--yes"]));
     let repeated = mia.run(&["stop", "1", "--yes"]);
+    let why = mia.run(&["why", "1"]);
     cluster.agents[0].signal("-CONT");
+    assert!(why.stdout.contains("may still run on"), "{why:?}");
     assert!(repeated.code == Some(6) && repeated.stderr.contains("may still run on"), "{repeated:?}");
     assert!(stops.iter().all(|it| it.code == Some(1) && it.stderr.contains("may still run on")), "{stops:?}");
     eventually(2 * SOON, "both are killed", || mesos_testkit::sleepers(&sleep).is_empty());

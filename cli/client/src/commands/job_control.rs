@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use mesos_api::names::Object;
-use mesos_batch_api::{Action, JobRef, JobView, Refusal, State};
+use mesos_batch_api::{Action, JobId, JobRef, JobView, Refusal, State};
 
 use crate::change::ChangeFlags;
 use crate::commands::jobs::describe::{self, overall_state};
@@ -49,7 +49,9 @@ pub(crate) fn apply(
             outln!("{job}: {}{done}", if flags.dry_run { "will be " } else { "" });
         }
     }
-    let lines = refused.iter().map(|(id, why)| format!("job {id} cannot be {done}: {}", refusal(*why)));
+    let named = |id: &JobId| jobs.iter().find(|it| it.id == *id).map_or(id.to_string(), ToString::to_string);
+    let lines =
+        refused.iter().map(|(id, why)| format!("job {} cannot be {done}: {}", named(id), refusal(*why)));
     let why = lines.chain(unconfirmed).collect::<Vec<_>>().join("; ");
     match refused.first() {
         None if flags.dry_run => bail!(CommandError::DryRun),

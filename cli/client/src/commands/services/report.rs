@@ -17,15 +17,25 @@ use crate::problems::stderr_of;
 /// The maximum number of endpoints in the summary of a service.
 const ENDPOINTS_SHOWN_MAX: usize = 3;
 
+/// Says where unreachable instances may still run, whatever the state of their services is.
+pub(super) fn unreachable(status: &StackStatus) -> Option<String> {
+    let machines = Vec::from_iter(status.unreachable_machines.iter().map(String::as_str)).join(", ");
+    (!machines.is_empty()).then(|| {
+        format!(
+            "earlier instances of {} may still run and answer on {machines}, which the master cannot reach",
+            status.id
+        )
+    })
+}
+
 /// Prints the services that `plan` names, or fails with a report.
 pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatus) -> anyhow::Result<()> {
     let (id, revision) = (&status.id, plan.revision);
     let report = |failure: &Failure| report(services, failure);
-    if !status.unreachable_machines.is_empty() && !matches!(status.outcome, Some(Outcome::Unconfirmed(_))) {
-        let machines = Vec::from_iter(status.unreachable_machines.iter().map(String::as_str)).join(", ");
-        eprintln!(
-            "warning: earlier instances of {id} may still run and answer on {machines}, which the master cannot reach"
-        );
+    if let Some(warning) =
+        unreachable(status).filter(|_| !matches!(status.outcome, Some(Outcome::Unconfirmed(_))))
+    {
+        eprintln!("warning: {warning}");
     }
     match &status.outcome {
         Some(Outcome::Good | Outcome::AwaitingPromotion) | None => {

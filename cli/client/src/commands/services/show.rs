@@ -51,6 +51,7 @@ pub(crate) fn stack(services: &Services, stack: &Object, is_json: bool) -> anyho
     } else {
         let members = lines_of(&SERVICES, &services.members(stack)?, &OutputFlags::default());
         print(&format!("{members}\n{}", history::table(&status, usize::MAX)));
+        report::unreachable(&status).iter().for_each(|warning| eprintln!("warning: {warning}"));
     }
     Ok(())
 }
@@ -123,6 +124,7 @@ fn facts(row: &ServiceRow, stack: &StackStatus, last_failure: Option<String>) ->
     if let Some(Outcome::Failed { failure, kept }) = &stack.outcome {
         facts.push(("next", report::way_out(stack, failure, kept)));
     }
+    facts.extend(report::unreachable(stack).map(|it| ("warning", it)));
     facts.extend(last_failure.map(|it| ("last failure", it)));
     let rows: Vec<_> = facts.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
     Rows::new(vec![("", false), ("", false)], false).lines(&rows)

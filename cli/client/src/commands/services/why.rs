@@ -13,8 +13,9 @@ use crate::problems::{Problem, conditions_of, describe, facts};
 /// Returns the full text and a one-line summary.
 pub(crate) fn explain(services: &Services, id: &str, is_json: bool) -> anyhow::Result<(String, String)> {
     let (detail, stack) = (services.detail(id)?, services.stack(id, None)?);
+    let unreachable = report::unreachable(&stack).map(|it| format!(" Note that {it}.")).unwrap_or_default();
     let (answer, mut problems) = (
-        answer(&detail, &stack) + &rollback(id, &stack).unwrap_or_default(),
+        answer(&detail, &stack) + &rollback(id, &stack).unwrap_or_default() + &unreachable,
         conditions_of(&services.client, id)?,
     );
     // A stopped instance waits for the agent that has its volumes.

@@ -303,6 +303,13 @@ impl VolumeArgs {
     fn find(&mut self) -> anyhow::Result<(Client, Agent, Resource)> {
         let (client, agent) = self.on.find()?;
         let there = resources_of(&client, &agent.id)?;
+        ensure!(
+            !there.is_empty(),
+            CommandError::Conflict(format!(
+                "{} is {}, so its volumes are not known; see `mesos agents`",
+                agent.host, agent.state
+            ))
+        );
         // An ID is unique only within a role.
         let has_role = |it: &Resource| self.role.is_none() || role_of(it) == self.role.as_deref();
         let mut found = Vec::from_iter(there.into_iter().filter(has_role));
