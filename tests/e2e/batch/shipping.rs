@@ -250,13 +250,11 @@ fn a_job_whose_results_a_later_job_has_taken_over_has_no_outputs_in_place() {
 }
 
 #[test]
-fn recreated_results_are_shipped_only_if_they_are_complete() {
-    let output = run(r#"for last in 1 2; do
-            mesos submit -d --ship=always --name=a$last --array=1-$last -- 'echo {}; [ {} = 1 -o -n "$SLURM_RESTART_COUNT" ]' >&2
-            rm -r a$last.results; mesos wait a$last >&2 || mesos retry -y a$last >&2
-            mesos submit --ship=always --name=b$last --after=a$last -- "echo a$last.results/*.out"
-        done"#);
-    assert_eq!(output, "a1.results/1.out\na2.results/*.out\n");
+fn recreated_results_are_not_taken_for_complete() {
+    let output = run("sweep() { mesos submit $1 --ship=always --name=a -- 'echo {}' >&2; }
+        sweep --array=1; sweep '-d --array=1-2'; rm -r a.results; mesos wait a >&2
+        mesos submit --ship=always --name=b --after=a -- 'echo a.results/*.out'");
+    assert_eq!(output, "a.results/*.out\n");
 }
 
 #[test]
@@ -264,7 +262,7 @@ fn a_refused_submission_changes_nothing_for_the_earlier_job() {
     let output = run(
         r#"job() { mesos submit $1 --name=a --output=o -- 'echo job | tee o; test -n "$SLURM_RESTART_COUNT"' >&2; }
         job || cp -r a.results ../before
-        for flag in --cpus=99 --ship=never; do job $flag || diff -r ../before a.results; done
+        for flag in --cpus=99 --ship=never "$(seq -f --output=%g 200)"; do job "$flag" || diff -r ../before a.results; done
         mesos retry -y a >&2; mesos wait a >&2; rm o
         job --cpus=99 || mesos wait a >&2 || echo $?"#,
     );

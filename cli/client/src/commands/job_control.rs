@@ -49,7 +49,9 @@ pub(crate) fn apply(
             outln!("{job}: {}{done}", if flags.dry_run { "will be " } else { "" });
         }
     }
-    let named = |id: &JobId| jobs.iter().find(|it| it.id == *id).map_or(id.to_string(), ToString::to_string);
+    let named = |id: &JobId| {
+        Vec::from_iter(jobs.iter().filter(|it| it.id == *id).map(ToString::to_string)).join(", ")
+    };
     let lines =
         refused.iter().map(|(id, why)| format!("job {} cannot be {done}: {}", named(id), refusal(*why)));
     let why = lines.chain(unconfirmed).collect::<Vec<_>>().join("; ");

@@ -69,8 +69,15 @@ fn wait(flags: &WaitFlags) -> anyhow::Result<ExitCode> {
         views.push(queue.view(job)?);
     }
     // An error of one job must not keep the files of the next from being fetched.
-    let outcomes = Vec::from_iter(views.iter().map(|it| submit::wait(&queue, &it.job)));
-    let codes = outcomes.into_iter().collect::<anyhow::Result<Vec<u8>>>()?;
+    let (mut codes, mut first_error) = (Vec::new(), None);
+    for view in &views {
+        match submit::wait(&queue, &view.job) {
+            Ok(code) => codes.push(code),
+            Err(error) if first_error.is_some() => eprintln!("mesos: {error:#}"),
+            Err(error) => first_error = Some(error),
+        }
+    }
+    first_error.map_or(Ok(()), Err)?;
     if captured().is_some() {
         record(
             "jobs",

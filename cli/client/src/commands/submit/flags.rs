@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{ArgAction, Args, ValueEnum};
 use mesos_batch_api::{
-    Array, Command, Gpus, JobSpec, Memory, Program, Request, Submission, Sweep, Warning, hostlist,
+    Array, Command, Gpus, JobSpec, Memory, Parameter, Program, Request, Submission, Sweep, Warning, hostlist,
 };
 use mesos_batch_shipping::Outputs;
 
@@ -159,12 +159,14 @@ pub(crate) fn whole_secs(duration: mesos_api::flag::Duration) -> u64 {
 
 /// Braces that no task replaces would match any name, as those of a placeholder do before it has a value.
 fn check_placeholders(output: &str, spec: &JobSpec, sweep: &Sweep) -> Result<(), CommandError> {
+    let blank = |it: &Parameter| Parameter { name: it.name.clone(), values: vec![String::new()] };
+    let sweep = Sweep { parameters: sweep.parameters.iter().map(blank).collect(), ..Sweep::default() };
     let path = if spec.array.is_some() { sweep.path(output, 1) } else { output.to_owned() };
     if !path.contains('{') {
         return Ok(());
     }
     Err(CommandError::Usage(format!(
-        "--output={output}: braces are only for the placeholders of an array, which are `{{}}`, `{{#}}` and the names of --grid; use `*`, or \
+        "--output={output}: braces are only for the placeholders of an array, which are `{{#}}`, and either `{{}}` or the names of --grid; use `*`, or \
          one --output for each file"
     )))
 }

@@ -266,7 +266,7 @@ fn complete(queue: &QueueSession, flags: &SubmitFlags, submission: &mut Submissi
     Ok(())
 }
 
-/// Does all that can be refused before the job replaces an earlier one. Returns the submission, and when the directory was shipped.
+/// Checks and uploads the job, and changes nothing for an earlier job of its name. Returns the submission, and when the directory was shipped.
 fn prepare(
     queue: &QueueSession,
     flags: &SubmitFlags,
@@ -274,9 +274,6 @@ fn prepare(
     directory: &Path,
 ) -> anyhow::Result<(Submission, ChangeTime)> {
     complete(queue, flags, &mut submission)?;
-    if Receipt::read(directory)?.is_some_and(|it| it.id.is_some()) {
-        queue.submit(Submission { dry_run: true, ..submission.clone() })?;
-    }
     if let Some(script) = flags.sbatch_script() {
         eprintln!(
             "warning: the #SBATCH lines of {script} are ignored; pass them as flags, or use `mesos slurm sbatch`"
@@ -309,7 +306,7 @@ fn submit(
     let resumed = previous.as_ref().filter(|_| !results.journal.succeeded.is_empty());
     let script =
         resumed.map_or_else(|| results.journal.inputs().and_then(Script::of), |it| it.script.clone());
-    let unanswered = previous.clone().filter(|it| it.id.is_none());
+    let unanswered = previous.filter(|it| it.id.is_none());
     let is_first_try = unanswered.is_none();
     let receipt = unanswered.unwrap_or_else(|| Receipt { script, ..Receipt::new() });
     // The unanswered submission may have created the job, with the directory of that time.
@@ -328,10 +325,7 @@ fn submit(
     }
     let submitted = queue.submit(submission);
     if is_first_try && submitted.as_ref().is_err_and(|it| !crate::queue::is_unavailable(it)) {
-        match previous {
-            Some(previous) => previous.write(&results.directory)?,
-            None => std::fs::remove_file(results.directory.join(RECEIPT))?,
-        }
+        std::fs::remove_file(results.directory.join(RECEIPT))?;
     }
     let submitted = submitted?;
     if !flags.detach {

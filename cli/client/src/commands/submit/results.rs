@@ -15,6 +15,7 @@ use mesos_batch_api::{IndexSet, Job, JobId, JobRow, Output, Parameter, State, Sw
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::manifest::Manifest;
 use crate::commands::jobs::describe::{elapsed_secs, failure};
 use crate::output_file::write_durably;
 
@@ -123,10 +124,10 @@ pub(super) struct Receipt {
     /// The tasks that had succeeded by then, but whose files the masters had lost.
     #[serde(default, skip_serializing_if = "IndexSet::is_empty")]
     pub(super) lost: IndexSet,
-    /// The job's tasks, if `mesos wait` has written it from the queue's record. Another job may have submitted that job with any
-    /// outputs, so none is copied into place.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) recreated: Option<IndexSet>,
+    /// Whether `mesos wait` has written it from the queue's record. Another job may have submitted that job with any outputs, so
+    /// none is copied into place.
+    #[serde(default)]
+    pub(super) is_recreated: bool,
     /// Whether the job was submitted with `--detach`.
     pub(super) is_detached: bool,
     /// The paths of `--output`.
@@ -214,11 +215,12 @@ pub(super) fn local_directory(job: &Job) -> Option<PathBuf> {
     receipts(job).find(|(_, it)| it.is_of(job)).map(|(path, _)| path)
 }
 
-/// Returns whether a later job has taken over the results directory of a job on this machine.
+/// Returns whether another job has taken over the results directory of a job on this machine.
 pub(super) fn is_superseded(job: &Job) -> bool {
-    // The receipt of an unanswered submission has no time.
-    let is_later = |it: &Receipt| it.id.is_none() || it.submitted_at > job.submitted_at;
-    local_directory(job).is_none() && receipts(job).any(|(_, it)| is_later(&it))
+    // The current directory may be the job's under a new name, or an unrelated one.
+    let has_outputs =
+        |it: &Path| Manifest::read(it).is_ok_and(|it| it.entries.iter().any(|it| it.writer.job == job.id));
+    local_directory(job).is_none() && receipts(job).any(|(path, _)| path.is_absolute() || has_outputs(&path))
 }
 
 pub(super) fn results_directory(name: &str) -> PathBuf {

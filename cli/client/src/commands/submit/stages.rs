@@ -41,12 +41,10 @@ pub(super) fn lineage(root: &Path, words: &[String]) -> anyhow::Result<Vec<Stage
 /// Returns the results directories of a [`lineage`] that lack the success of some task, relative to `root`.
 pub(super) fn incomplete_results(root: &Path, words: &[String]) -> anyhow::Result<Vec<PathBuf>> {
     let mut directories = Vec::new();
-    for Stage { name, receipt } in lineage(root, words)? {
+    for Stage { name, .. } in lineage(root, words)? {
         let journal = Journal::read(&root.join(results_directory(&name)))?;
-        let is_complete = journal
-            .indices()
-            .or(receipt.recreated)
-            .is_some_and(|it| it.difference(&journal.succeeded).is_empty());
+        // A journal that `mesos wait` has recreated lacks the tasks of earlier jobs, and does not list them.
+        let is_complete = journal.indices().is_some_and(|it| it.difference(&journal.succeeded).is_empty());
         directories.extend((!is_complete).then(|| results_directory(&name)));
     }
     Ok(directories)

@@ -96,7 +96,7 @@ struct Destination {
     /// The results directory, relative to `root`.
     results: PathBuf,
     outputs: Outputs,
-    /// See [`Receipt::recreated`].
+    /// See [`Receipt::is_recreated`].
     keeps_all: bool,
     /// What needs an fsync, relative to `root`.
     dirty: BTreeSet<PathBuf>,
@@ -330,7 +330,7 @@ impl<'a> Fetcher<'a> {
                 root: root.to_owned(),
                 results: name.into(),
                 outputs: Outputs::new(receipt.outputs),
-                keeps_all: receipt.recreated.is_some(),
+                keeps_all: receipt.is_recreated,
                 dirty: BTreeSet::new(),
                 n_files: 0,
                 deliveries,

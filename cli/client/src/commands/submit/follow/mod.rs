@@ -151,7 +151,7 @@ impl<'a> Follower<'a> {
         {
             let (id, name) = (self.job.id, &self.job.spec.name);
             bail!(CommandError::OutputIncomplete(format!(
-                "a later job has taken over {name}.results, and may have replaced the outputs of job {id}; `mesos wait {name}` checks its own"
+                "another job has taken over {name}.results, and may have replaced the outputs of job {id}; `mesos wait {name}` checks its own"
             )));
         }
         Ok(exit_code(view))

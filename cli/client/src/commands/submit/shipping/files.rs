@@ -104,8 +104,7 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
         );
         Marker::default().write(&shipment.marker(directory))?;
         let (id, outputs) = (Some(job.id), shipment.outputs.clone());
-        let recreated = Some(job.spec.array.as_ref().map_or_else(|| (1..=1).into(), |it| it.indices.clone()));
-        Receipt { id, submitted_at: job.submitted_at, outputs, recreated, ..Receipt::new() }
+        Receipt { id, submitted_at: job.submitted_at, outputs, is_recreated: true, ..Receipt::new() }
             .write(directory)?;
     }
     Ok(())

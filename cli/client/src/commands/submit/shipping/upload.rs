@@ -16,7 +16,7 @@ use super::dependencies::Inherited;
 use super::{Marker, progress};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::flags::{ShipFlags, SubmitFlags, When};
-use crate::commands::submit::results::results_directory;
+use crate::commands::submit::results::{Receipt, results_directory};
 use crate::commands::submit::stages;
 use crate::error::CommandError;
 use crate::output::{counted, outln};
@@ -126,6 +126,12 @@ pub(crate) fn prepare(
     submission: &Submission,
 ) -> anyhow::Result<Shipment> {
     let (mut shipment, upload) = plan(queue, flags, submission)?;
+    // The caller is about to retire the results of that job, which a refusal could not undo.
+    if Receipt::read(&upload.results)?.is_some_and(|it| it.id.is_some()) {
+        let mut checked = Submission { dry_run: true, ..submission.clone() };
+        checked.spec.shipment = Some(shipment.clone());
+        queue.submit(checked)?;
+    }
     Marker { shipped_outputs: upload.outputs.clone(), ..Marker::default() }
         .write(&shipment.marker(&upload.results))?;
     let may_share = shipment.mode == ShipMode::Auto && submission.program.image.is_none();
