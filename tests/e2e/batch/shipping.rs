@@ -817,6 +817,15 @@ fn a_stale_stage_is_also_refused_by_its_id_and_without_its_results() {
 }
 
 #[test]
+fn a_sweep_keeps_its_dependencies_and_checks_them_although_it_has_finished() {
+    let output = run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=$1 -- "date > $1" >&2; }
+        sweep() { mesos submit --name=s "$@" -- true >&2 && echo 0 || echo refused; }
+        stage a; stage b a; sweep --array=1 --after=b; sweep --array=1-2; sweep --array=1 --after=a
+        sweep --array=1 --after=b; stage a; sweep --array=1 --after=b"#);
+    assert_eq!(output, "0\nrefused\nrefused\n0\nrefused\n");
+}
+
+#[test]
 fn stages_can_run_in_a_loop() {
     let output =
         run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=log -- "echo $1 >> log" >&2; }

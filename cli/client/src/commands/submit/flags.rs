@@ -1,5 +1,6 @@
 //! The flags of `mesos submit`, and the job that they describe.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -193,7 +194,10 @@ impl SubmitFlags {
             program.volumes.iter().map(|it| format!("--volume={}:{}", it.host_path(), it.container_path));
         self.shipping.outputs.iter().try_for_each(|it| check_placeholders(it, &spec, &program.sweep))?;
         let outputs = self.shipping.outputs.iter().map(|it| format!("--output={it}"));
+        // A single job starts over, whereas an array would mix the tasks from different dependencies.
+        let after = self.after.iter().filter(|_| spec.array.is_some()).map(|it| format!("--after={it}"));
         let flags = env
+            .chain(BTreeSet::from_iter(after))
             .chain(mounts)
             .chain(outputs)
             .chain(self.image.iter().map(|it| format!("--image={it}")))

@@ -56,7 +56,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     // A journal that `mesos wait` has recreated does not say which command has succeeded.
     let starts_over = earlier.is_none() && (!inputs.is_array || results.journal.inputs().is_none());
     let rest = if starts_over { indices.clone() } else { indices.difference(&results.journal.succeeded) };
-    if earlier.is_none() && !rest.is_empty() {
+    if earlier.is_none() {
         stages::check(&queue, &submission.spec, &flags.after)
             .inspect_err(|_| clean_up(&queue, &directory, is_new))?;
     }

@@ -36,7 +36,7 @@ pub(super) struct Inputs {
     pub(super) command: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) chdir: Option<String>,
-    /// The `--env`, `--volume`, `--output` and `--image` flags.
+    /// The `--env`, `--volume`, `--output` and `--image` flags, and an array's `--after`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) flags: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
