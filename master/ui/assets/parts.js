@@ -93,7 +93,8 @@ const keys = new Map()
 export function useKey(key, act) {
   const latest = useRef()
   latest.current = act
-  useEffect(() => {
+  // An ordinary effect runs after the paint, so a key that is pressed at once would miss the new page.
+  useLayoutEffect(() => {
     if (!latest.current) return
     const call = event => latest.current(event)
     keys.set(key, [...keys.get(key) ?? [], call])
