@@ -158,7 +158,7 @@ pub(crate) fn whole_secs(duration: mesos_api::flag::Duration) -> u64 {
     duration.as_secs_f64().ceil() as u64
 }
 
-/// Braces that no task replaces would match any name, as those of a placeholder do before it has a value.
+/// Refuses braces that are not a placeholder of this job. [`Outputs`] would treat them as a wildcard.
 fn check_placeholders(output: &str, spec: &JobSpec, sweep: &Sweep) -> Result<(), CommandError> {
     let blank = |it: &Parameter| Parameter { name: it.name.clone(), values: vec![String::new()] };
     let sweep = Sweep { parameters: sweep.parameters.iter().map(blank).collect(), ..Sweep::default() };
