@@ -25,7 +25,10 @@ pub struct Shipment {
     /// The declared outputs: paths below the directory, in which `*` stands for any part of a name.
     #[serde(skip_serializing_if = "is_default")]
     pub outputs: Vec<String>,
-    /// The shipments of the job's dependencies, oldest first. A copy starts with their declared outputs.
+    /// The declared outputs of its dependencies, which a copy has even if they are ignored.
+    #[serde(skip_serializing_if = "is_default")]
+    pub inherited_outputs: Vec<String>,
+    /// The shipments of the dependencies whose files were not in the directory yet, oldest first.
     #[serde(skip_serializing_if = "is_default")]
     pub after: Vec<InheritedShipment>,
     /// Whether the directory was uploaded before the submission.
@@ -37,10 +40,16 @@ pub struct Shipment {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct InheritedShipment {
-    /// The shipment's ID.
+    /// The shipment's ID. 0 for a job without one, such as a job of `sbatch`, which runs in the submitter's directory.
     pub id: u64,
     /// The dependency.
     pub job: JobId,
+    /// Its `NAME.results`, if the later job gets that beside the outputs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub results: Option<String>,
+    /// See [`Shipment::is_uploaded`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_uploaded: bool,
     /// The positions in the same list of the jobs that it depends on, directly or not. It may replace only their outputs.
     #[serde(skip_serializing_if = "is_default")]
     pub follows: IndexSet,

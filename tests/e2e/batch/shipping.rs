@@ -253,8 +253,8 @@ fn a_job_whose_results_a_later_job_has_taken_over_has_no_outputs_in_place() {
 fn recreated_results_are_not_taken_for_complete() {
     let output = run("sweep() { mesos submit $1 --ship=always --name=a -- 'echo {}' >&2; }
         sweep --array=1; sweep '-d --array=1-2'; rm -r a.results; mesos wait a >&2
-        mesos submit --ship=always --name=b --after=a -- 'echo a.results/*.out'");
-    assert_eq!(output, "a.results/*.out\n");
+        mesos submit --name=b --after=a -- true 2>&1 | grep -o 'were removed'");
+    assert_eq!(output, "were removed\n");
 }
 
 #[test]
@@ -291,14 +291,51 @@ fn a_single_job_is_no_task_of_an_array_and_keeps_its_output() {
 }
 
 #[test]
-fn a_job_gets_all_results_of_its_dependency_or_none() {
-    let output = run(r#"gate=$PWD/../gate
-        mesos submit -d --ship=always --name=a --array=1-2 -- "echo {}; [ {} = 1 ] || until [ -e $gate ]; do sleep 0.1; done" >&2
-        until [ -e a.results/1.out ]; do mesos cp a >&2 || sleep 0.1; done
-        mesos submit -d --ship=always --name=early --after=a -- 'echo a.results/*.out' >&2
-        touch $gate; mesos wait a early >&2; cat early.results/1.out
-        mesos submit --ship=always --name=late --after=a -- 'echo a.results/*.out'"#);
-    assert_eq!(output, "a.results/*.out\na.results/1.out a.results/2.out\n");
+fn a_job_gets_the_results_that_a_wait_for_its_dependency_would_fetch() {
+    let output = run(r#"top=$PWD/..
+        task="echo out {}\$SLURM_RESTART_COUNT; echo {} | tee f o{} >/dev/null; [ {} = 1 -o -e $top/fixed ] || { touch old; echo old >&2; false; }"
+        sweep() { mesos submit $1 --name=a --output='o{}' --array=1-2 -- "$task" >&2; }
+        list() { mesos submit $2 --name=$1 --after=a -- 'grep -r . a.results/?/ a.results/?.??? | sort; ls a.results/?' >&2; }
+        sweep || sweep || touch $top/fixed; mesos retry -y a >&2; list early -d
+        mesos wait early >&2; list late; diff early.results/1.out late.results/1.out; grep : early.results/1.out"#);
+    let expected = "1.out:out 1\n1/f:1\n1/o1:1\n2.out:out 21\n2/f:2\n2/o2:2\n1:\n2:\n";
+    assert_eq!(output.replace("a.results/", ""), expected);
+}
+
+#[test]
+fn a_job_gets_the_files_of_its_dependencies_wherever_they_have_run() {
+    // A job may have a private `/tmp`, and would then never share its directory.
+    let output = run("cd $(mktemp -dp /var/tmp); trap \"rm -r $PWD\" EXIT; chmod 777 .
+        for ship in auto always; do for flag in --ship=auto --output=o; do
+            rm -rf data *.results; mesos submit -d --hold --ship=$ship --name=a -- 'echo out; echo file > data' >&2
+            mesos submit -d $flag --name=b --after=a -- 'touch o; echo $(cat a.results/1.out data a.results/1/data)' >&2
+            mesos promote a >&2; mesos wait b >&2; echo $(cat b.results/1.out; ls data b.results/1/o); rm -f o
+        done; done");
+    let expected =
+        ["out file data", "out file b.results/1/o data", "out file b.results/1/o", "out file b.results/1/o"];
+    assert_eq!(Vec::from_iter(output.lines()), expected);
+}
+
+#[test]
+fn a_job_that_cannot_get_the_files_of_its_dependency_fails() {
+    let output = run(
+        "chmod 777 .; pair() { rm -rf *.results; mesos submit -d --hold --ship=$1 --name=a -- echo >&2
+            mesos submit -d --ship=$2 --name=b --after=a -- true >&2; }
+        pair always never; mesos promote a >&2; mesos wait b 2>&1 | grep -om1 'lacks results of job 1'
+        pair never always; mv b.results ..; mesos promote a >&2; mesos wait b 2>&1 | grep -om1 'cannot reach'",
+    );
+    assert_eq!(output, "lacks results of job 1\ncannot reach\n");
+}
+
+#[test]
+fn a_copy_has_no_incomplete_journal_and_no_ignored_results() {
+    let output =
+        run("for ignored in nothing '*.results'; do echo \"$ignored\" > .gitignore; rm -rf *.results
+            mesos submit -d --hold --ship=always --name=a -- echo >&2
+            mesos submit -d --ship=always --name=b --after=a -- 'echo a.results/*.out a.results/*.jsonl' >&2
+            mesos promote a >&2; mesos wait b >&2; cat b.results/1.out
+        done");
+    assert_eq!(output, "a.results/1.out a.results/*.jsonl\na.results/*.out a.results/*.jsonl\n");
 }
 
 #[test]

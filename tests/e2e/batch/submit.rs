@@ -92,7 +92,7 @@ fn submit_says_what_a_job_will_not_get() {
     shell.expect("submit -- sh job.sh", 0, "the #SBATCH lines of job.sh are ignored");
     shell.expect("submit --array=1-3%2 -- true", 2, "--array=1-3 --at-once=2");
     shell.expect("submit --detach --hold --name=s --grid=rate=1,2 -- echo {rate}", 0, "2");
-    shell.expect("submit --detach --after=s -- true", 0, "s.results is not complete yet");
+    shell.expect("submit --detach --after=s -- true", 0, "3");
     shell.expect("submit --detach --name=half --array=0-1 -- exit {}", 0, "4");
     eventually(SOON, "the array has ended", || {
         let (_, text) = capture(&mut shell.command("show half")).into_trimmed();

@@ -44,6 +44,14 @@ impl Rules {
     }
 }
 
+/// Returns whether an input leaves out the directory `name` in `root`, an absolute path.
+///
+/// # Errors
+/// `File` if a file of rules is unreadable.
+pub fn is_ignored_directory(root: &Path, name: &Path) -> Result<bool, ShipError> {
+    Ok(Rules::above(root)?.enter(root)?.ignores(&root.join(name), true))
+}
+
 /// Returns whether `path` is named `.git`, or is the repository that a `.git` file beside it refers to.
 pub fn is_git_directory(path: &Path) -> bool {
     let is_linked = || {

@@ -42,6 +42,9 @@ fn is_staging_file(path: &Path) -> bool {
     name.is_some_and(|it| it.starts_with(".mesos-") && it.ends_with(".part"))
 }
 
+/// The file in `NAME.results` in which the submitter records the outcome of each task.
+pub const JOURNAL: &str = "results.jsonl";
+
 /// Returns whether a relative path has the form `NAME.results`.
 pub fn is_results_directory(path: &Path) -> bool {
     path.file_name() == Some(path.as_os_str()) && path.extension().is_some_and(|it| it == "results")

@@ -34,6 +34,14 @@ impl Writer {
             node => format!("{}.node-{node}", self.index),
         }
     }
+
+    /// Returns its [directory](Self::directory) in `results`, and then its stdout and stderr, which only the first node has.
+    /// A result has the streams at these paths.
+    pub fn paths(self, results: &Path) -> Vec<PathBuf> {
+        let streams = ["out", "err"].into_iter().filter(|_| self.node == 0);
+        let names = [self.directory()].into_iter().chain(streams.map(|it| format!("{}.{it}", self.index)));
+        names.map(|it| results.join(it)).collect()
+    }
 }
 
 /// Notices if two tasks have written different versions of one output, and neither has started with the other's.

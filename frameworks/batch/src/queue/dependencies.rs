@@ -189,11 +189,11 @@ impl Queue {
 
     /// Refuses a job that would get the files of a job in another role. Its code could read and replace them.
     pub(crate) fn check_inherited_files(&self, spec: &JobSpec) -> Result<(), QueueError> {
-        if spec.shipment.as_ref().is_none_or(|shipment| shipment.after.is_empty()) {
-            return Ok(());
-        }
+        let inherited = spec.shipment.as_ref().map_or(&[][..], |it| &it.after);
+        let is_foreign =
+            |job: &Job| job.spec.role != spec.role && inherited.iter().any(|it| it.job == job.id);
         for target in spec.dependencies.iter().take(DEPENDENCIES_MAX).filter_map(target_of) {
-            if self.resolve(target).is_some_and(|(found, _)| found.job().spec.role != spec.role) {
+            if self.resolve(target).is_some_and(|(found, _)| is_foreign(found.job())) {
                 return Err(InvalidRequest::FilesOfOtherRole(target.id).into());
             }
         }

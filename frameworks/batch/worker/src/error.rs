@@ -4,6 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Why a worker or an attempt has failed. The text includes the cause, because it becomes the job's message.
+use mesos_batch_api::JobId;
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WorkerError {
     #[error("cannot use the key of the worker: {0}")]
@@ -29,8 +31,18 @@ pub(crate) enum WorkerError {
         path.display()
     )]
     Directory { path: PathBuf, cause: io::Error },
-    #[error("the masters no longer have the outputs of the job's dependencies; submit it again")]
+    #[error("the masters no longer have the files of the job's dependencies; submit it again")]
     DependencyFilesGone,
+    #[error(
+        "job {0} has run in the submitter's directory itself, which this job cannot reach, and its copy is from before that; \
+         submit it again. To submit both at once, give the earlier job an --output or --ship=always"
+    )]
+    DependencyNotShared(JobId),
+    #[error(
+        "this job needs the submitter's directory, which lacks results of job {0}; run `mesos wait {0}`, and submit it again. \
+         To submit both at once, give both --ship=always"
+    )]
+    DependencyNotFetched(JobId),
     #[error("the agent cannot run the job as `{0}`: that requires root and --switch_user")]
     WrongUser(String),
     #[error("cannot copy the submitter's directory: {0}")]
@@ -50,7 +62,10 @@ pub(crate) enum WorkerError {
 impl WorkerError {
     /// Returns whether another worker on this node would fail in the same way.
     pub(crate) fn rules_out_node(&self) -> bool {
-        matches!(self, Self::NotShared(_) | Self::InputGone | Self::WrongUser(_))
+        matches!(
+            self,
+            Self::NotShared(_) | Self::DependencyNotShared(_) | Self::InputGone | Self::WrongUser(_)
+        )
     }
 
     pub(crate) fn file(

@@ -32,7 +32,7 @@ const SCRIPT_HEAD_BYTES: u64 = 16 << 10;
   mesos submit --array=1-10000 -- ./process {}
   mesos submit --lines=files.txt -- 'gzip < {} > {}.gz'
   mesos submit --grid=rate=0.1,0.01 --grid=seed=1,2,3 --env=SEED={seed} -- python train.py --rate={rate}
-  mesos submit --after=process -- ./merge                 once `process` has succeeded, and with its --output
+  mesos submit --after=process -- ./merge                 once `process` has succeeded, and with its results
   mesos submit --nodes=2 -- mesos slurm srun hostname
 
 The job runs as you, with your environment, in this directory. An agent that does not share the directory gets a copy. Each task adds a
@@ -61,7 +61,7 @@ pub(crate) struct SubmitFlags {
     /// Maximum number of array tasks running concurrently.
     #[arg(long = "at-once", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     at_once: Option<u32>,
-    /// Start after these jobs, given by ID or name, have succeeded. In their directory, it starts with the latest version of their --output files. If one of them fails, this job is cancelled.
+    /// Start after these jobs, given by ID or name, have succeeded. In their directory, it starts with their --output files and NAME.results. If one of them fails, this job is cancelled.
     #[arg(long = "after", value_name = "JOB,…", value_delimiter = ',', action = ArgAction::Set)]
     pub(super) after: Vec<String>,
     /// Do not start until `mesos promote`.

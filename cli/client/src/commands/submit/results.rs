@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use mesos_api::Timestamp;
 use mesos_batch_api::{IndexSet, Job, JobId, JobRow, Output, Parameter, State, Sweep};
+use mesos_batch_shipping::JOURNAL;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -21,7 +22,6 @@ use crate::output_file::write_durably;
 
 /// `S_ISVTX`, whose type differs between systems.
 const STICKY: u32 = 0o1000;
-pub(super) const JOURNAL: &str = "results.jsonl";
 pub(super) const RECEIPT: &str = "job.json";
 pub(super) const LOST: &str =
     "the masters no longer have its files: they were released, have expired, or were lost in a restore";

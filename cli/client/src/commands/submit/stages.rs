@@ -38,18 +38,6 @@ pub(super) fn lineage(root: &Path, words: &[String]) -> anyhow::Result<Vec<Stage
     Ok(stages)
 }
 
-/// Returns the results directories of a [`lineage`] that lack the success of some task, relative to `root`.
-pub(super) fn incomplete_results(root: &Path, words: &[String]) -> anyhow::Result<Vec<PathBuf>> {
-    let mut directories = Vec::new();
-    for Stage { name, .. } in lineage(root, words)? {
-        let journal = Journal::read(&root.join(results_directory(&name)))?;
-        // A journal that `mesos wait` has recreated lacks the tasks of earlier jobs, and does not list them.
-        let is_complete = journal.indices().is_some_and(|it| it.difference(&journal.succeeded).is_empty());
-        directories.extend((!is_complete).then(|| results_directory(&name)));
-    }
-    Ok(directories)
-}
-
 /// Returns all stages in `root`. A receipt that cannot be read is another user's, or is no receipt.
 pub(super) fn all(root: &Path) -> anyhow::Result<Vec<Stage>> {
     let entries = std::fs::read_dir(root.join("."))?.flatten().map(|it| PathBuf::from(it.file_name()));
@@ -93,7 +81,7 @@ pub(super) fn why_outputs_not_in_place(
 
 /// Returns the stages that the words of `--after` stand for. A word may also be a job's ID, or the name of a job from elsewhere.
 ///
-/// Fails for a job whose outputs were fetched here and are no longer recorded, because nothing could tell whether they are current.
+/// Fails for a job whose results were here and are no longer recorded, if nothing could tell whether they are complete and current.
 pub(super) fn names(queue: &QueueSession, words: &[String]) -> anyhow::Result<Vec<String>> {
     let mut names = Vec::new();
     for word in words {
@@ -102,19 +90,20 @@ pub(super) fn names(queue: &QueueSession, words: &[String]) -> anyhow::Result<Ve
             continue;
         }
         let job = queue.view(queue.resolve(word)?)?.job;
-        if local_directory(&job).is_some_and(|it| it.is_relative()) {
-            names.push(job.spec.name);
-        } else if let Some(shipment) =
-            job.spec.shipment.as_ref().filter(|it| it.id != 0 && !it.outputs.is_empty())
+        let is_local = local_directory(&job).is_some_and(|it| it.is_relative());
+        if let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id != 0)
             && Path::new(&job.directory) == std::env::current_dir()?
             && let remote = Remote::new(queue, shipment.id)
-            && (remote.has(DISCARDED)? || !remote.has(INPUT)?)
+            // The job may have run only the rest of its sweep.
+            && (job.spec.array.is_some() && Journal::read(&results_directory(&job.spec.name))?.indices().is_none()
+                || !is_local && !shipment.outputs.is_empty() && (remote.has(DISCARDED)? || !remote.has(INPUT)?))
         {
             bail!(CommandError::Conflict(format!(
                 "the results of job {} were removed, or replaced by a later job. Submit `{}` again, or omit --after to use the directory as it is",
                 job.id, job.spec.name
             )));
         }
+        names.extend(is_local.then_some(job.spec.name));
     }
     Ok(names)
 }

@@ -4,6 +4,7 @@
 //! [reset](Workspace::reset) to the input, the worker takes no further attempt.
 
 mod baseline;
+mod dependencies;
 mod link;
 mod saves;
 
@@ -16,15 +17,16 @@ use std::time::{Duration, UNIX_EPOCH};
 use libprocess::Deferred;
 use mesos_api::try_eprintln;
 use mesos_batch_api::protocol::{Attempt, Launch, Outcome, OutputStatus};
-use mesos_batch_api::{InheritedShipment, Output, Program, ShipMode, Shipment};
+use mesos_batch_api::{Output, Program, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{
     ArchiveName, DISCARDED, INPUT, SHARED, StoreError, WANTED, WITHHELD, worker_id,
 };
-use mesos_batch_shipping::{Deletions, Outputs, Remote, ShipError, Snapshot, Tree, Writer, Writers};
+use mesos_batch_shipping::{Deletions, Outputs, Remote, ShipError, Snapshot, Tree};
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
 use self::baseline::Baseline;
+use self::dependencies::Dependencies;
 use self::link::QueueLink;
 use crate::clock::now;
 use crate::error::WorkerError;
@@ -35,6 +37,8 @@ use crate::scratch::HOME;
 const INPUT_TIMEOUT: Duration = Duration::from_secs(60);
 /// What is tried of a result for which the masters have no room, so that the job's errors come back.
 const SMALL_RESULT_BYTES: u64 = 1 << 20;
+/// How often a shared directory is listed, if files change while they are copied.
+const COPY_PASSES_MAX: usize = 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A copy of the submitter's directory in the sandbox.
@@ -85,12 +89,19 @@ impl Workspace {
         let (root, link) = (sandbox.join(Shipment::COPY), QueueLink::new(events));
         let (original, remote) =
             (Path::new(&program.submit_directory).join(results), Remote::new(&link, shipment.id));
-        if shipment.mode != ShipMode::Always && shipment.outputs.is_empty() && is_shared(shipment, &original)
-        {
+        let dependencies = Dependencies::list(&link, &shipment.after)?;
+        let is_shared = is_shared(shipment, &original);
+        if let Some(job) = dependencies.in_place().filter(|_| !is_shared) {
+            return Err(WorkerError::DependencyNotShared(job));
+        } else if let Some(job) = dependencies.on_masters().filter(|_| shipment.mode == ShipMode::Never) {
+            return Err(WorkerError::DependencyNotFetched(job));
+        }
+        let needs_copy = shipment.mode == ShipMode::Always
+            || !shipment.outputs.is_empty()
+            || dependencies.on_masters().is_some();
+        if is_shared && !needs_copy {
             // Masters without disk space must not stop a job that needs none.
-            if shipment.is_uploaded
-                && let Err(error) = remote.mark(SHARED)
-            {
+            if let Err(error) = remote.mark(SHARED) {
                 try_eprintln!("cannot record that the job runs in the submitter's directory: {error}");
             }
             program.output = Output::Directory(original.display().to_string());
@@ -133,13 +144,16 @@ impl Workspace {
             siblings: BTreeSet::new(),
         };
         if shipment.mode != ShipMode::OutputOnly {
-            if shipment.mode == ShipMode::Never || !wait_for_input(workspace.remote())? {
-                return Err(match shipment.is_uploaded {
-                    true => WorkerError::InputGone,
-                    false => WorkerError::NotShared(program.submit_directory.clone()),
-                });
+            if is_shared && (dependencies.in_place().is_some() || !shipment.is_uploaded) {
+                workspace.copy(&original, shipment)?;
+            } else if shipment.mode != ShipMode::Never && wait_for_input(workspace.remote())? {
+                workspace.remote().download(INPUT, &workspace.root)?;
+            } else if shipment.is_uploaded {
+                return Err(WorkerError::InputGone);
+            } else {
+                return Err(WorkerError::NotShared(program.submit_directory.clone()));
             }
-            workspace.download(&shipment.after)?;
+            dependencies.unpack(&workspace.link, &workspace.root)?;
             relocate(program, &workspace.root);
         }
         fs::create_dir_all(&results).map_err(WorkerError::file("create", &results))?;
@@ -157,30 +171,21 @@ impl Workspace {
         Remote::new(&self.link, self.shipment)
     }
 
-    /// Unpacks the input, and over it the outputs of the dependencies.
-    fn download(&self, dependencies: &[InheritedShipment]) -> Result<(), WorkerError> {
-        self.remote().download(INPUT, &self.root)?;
-        let mut writers = Writers::default();
-        for dependency in dependencies {
-            let remote = Remote::new(&self.link, dependency.id);
-            if !remote.has(INPUT)? {
-                return Err(WorkerError::DependencyFilesGone);
+    /// Copies the submitter's directory as it is now, in place of the input. `results` is the job's own directory in it.
+    fn copy(&self, results: &Path, shipment: &Shipment) -> Result<(), ShipError> {
+        let (source, name) = (results.parent().unwrap_or(results), results.file_name().unwrap_or_default());
+        let outputs = Outputs::new([&shipment.outputs[..], &shipment.inherited_outputs].concat());
+        let mut snapshot = Snapshot::new(source.to_owned(), self.root.clone());
+        for pass in 1.. {
+            match Tree::input(source, &outputs, &[name.into()], self.limit)
+                .and_then(|it| snapshot.update(&it))
+            {
+                Err(ShipError::Rewritten(_)) if pass < COPY_PASSES_MAX => sleep(RETRY_INTERVAL),
+                Err(error) => return Err(error),
+                Ok(()) => break,
             }
-            for (path, job) in &dependency.rivals {
-                writers.assume(self.root.join(path), *job);
-            }
-            let followed = (0..).zip(dependencies).filter(|(n, _)| dependency.follows.contains(*n));
-            let predecessors = Vec::from_iter(followed.map(|(_, it)| it.job));
-            for save in ArchiveName::latest_saves(remote.archives()?).values().rev() {
-                let writer = Writer::of(dependency.job, save);
-                remote.download_to(&save.to_string(), &self.root, |path, kind| {
-                    let applies = writers.add(self.root.join(path), kind, writer, &predecessors);
-                    if applies { vec![path.to_owned()] } else { Vec::new() }
-                })?;
-                writers.check(&self.root)?;
-            }
-            writers.forget(&dependency.rivals.values().copied().collect());
         }
+        snapshot.keep();
         Ok(())
     }
 

@@ -29,7 +29,7 @@ use crate::commands::submit::results::{ChangeTime, LOST, Receipt, describe_loss,
 use crate::commands::submit::shipping::{
     Marker, OnDemand, Upload, ancestors, discard, progress, repair_shipments,
 };
-use crate::commands::submit::stages::{incomplete_results, why_outputs_not_in_place};
+use crate::commands::submit::stages::why_outputs_not_in_place;
 use crate::error::CommandError;
 use crate::output::counted;
 
@@ -106,13 +106,8 @@ struct Destination {
 }
 
 impl Destination {
-    /// Returns the directory for an archive's files, its stdout and its stderr. Only the first node has the streams.
     fn paths(&self, archive: &ArchiveName) -> Vec<PathBuf> {
-        let mut names = vec![Writer::of(self.job, archive).directory()];
-        if archive.node == 0 {
-            names.extend(["out", "err"].map(|it| format!("{}.{it}", archive.index)));
-        }
-        names.iter().map(|it| self.results.join(it)).collect()
+        Writer::of(self.job, archive).paths(&self.results)
     }
 
     /// Gives what is at the paths of `result` the first of these attempts' names that is free.
@@ -300,9 +295,8 @@ impl<'a> Fetcher<'a> {
         if matches!(shipment.mode, ShipMode::Auto | ShipMode::Always) {
             let (root, results) = (fetcher.to.root.clone(), fetcher.to.results.clone());
             let outputs = fetcher.marker.shipped_outputs.clone();
-            let after = Receipt::read(&root.join(&results))?.unwrap_or_default().after;
-            let (role, incomplete) = (job.spec.role.clone(), incomplete_results(&root, &after)?);
-            let upload = Upload { shipment: shipment.id, role, root, results, incomplete, outputs };
+            let upload =
+                Upload { shipment: shipment.id, role: job.spec.role.clone(), root, results, outputs };
             fetcher._upload = Some(upload.on_demand(queue.clone(), shipment.is_uploaded)?);
         }
         Ok(Some(fetcher))

@@ -1,32 +1,36 @@
-//! Passes the declared outputs of a job's dependencies on to it.
+//! Passes the files of a job's dependencies on to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use mesos_batch_api::{
-    Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobSpec, JobView, Shipment, State,
+    Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobSpec, JobView, Output, Shipment, State,
 };
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
-use mesos_batch_shipping::{Outputs, Remote};
+use mesos_batch_shipping::{Outputs, Remote, is_ignored_directory};
 
 use super::files::{has_stored_files, recreate_results};
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::deliveries::Deliveries;
-use crate::commands::submit::results::{ChangeTime, Receipt, local_directory, results_directory};
+use crate::commands::submit::results::{
+    ChangeTime, Receipt, is_superseded, local_directory, results_directory,
+};
 use crate::commands::submit::stages::{self, Stage};
 use crate::error::CommandError;
 
 /// The most files in [`InheritedShipment::rivals`], which the queue stores with the job.
 const RIVALS_MAX: usize = 1000;
 
-/// The declared outputs of the jobs before a new job.
+/// The files of the jobs before a new job.
 #[derive(Default)]
 pub(super) struct Inherited {
-    pub(super) outputs: Vec<String>,
-    /// The shipments that have them, oldest first. The outputs of the other jobs have been copied into place.
+    pub(super) outputs: BTreeSet<String>,
+    /// The jobs whose files are not all in the directory yet, oldest first.
     pub(super) shipments: Vec<InheritedShipment>,
+    /// Whether one of them has outputs.
+    pub(super) has_unfetched_outputs: bool,
 }
 
 impl Inherited {
@@ -42,7 +46,8 @@ impl Inherited {
         // The jobs before each job, directly or not.
         let mut lineages = BTreeMap::<JobId, BTreeSet<JobId>>::new();
         let (mut fetched, mut unfetched) = (Deliveries::new(root, ChangeTime::default()), Vec::new());
-        for JobView { job, .. } in ancestors(queue, spec, root)? {
+        for view in ancestors(queue, spec, root)? {
+            let (has_ended, job) = (overall_state(&view).is_terminal(), view.job);
             let mut lineage = BTreeSet::new();
             for parent in parents(&job.spec) {
                 // An ID that no job has may be the raw ID of an array's task.
@@ -54,39 +59,50 @@ impl Inherited {
                 lineage.extend(id.and_then(|it| lineages.get(&it)).into_iter().flatten());
             }
             lineages.insert(job.id, lineage);
-            let Some(shipment) = job.spec.shipment.as_ref().filter(|it| !it.outputs.is_empty()) else {
+            let Some(shipment) = &job.spec.shipment else {
+                if !has_ended && Path::new(&job.directory) == root {
+                    unfetched.push((job.id, Shipment::default(), None, ChangeTime::default()));
+                }
                 continue;
             };
-            let (id, results) = (job.id, local_directory(&job));
-            ensure!(
-                shipment.id != 0,
-                CommandError::Conflict(format!(
-                    "the outputs of job {id} belong to its submitter, {}; get them from there, and submit without --after once \
-                     `mesos wait {id}` has returned",
-                    shipment.namespace
-                ))
-            );
+            let (id, results, has_outputs) = (job.id, local_directory(&job), !shipment.outputs.is_empty());
             let directory = copy_of(id, root).unwrap_or(Path::new(&job.directory));
             // A relative path means that the job is from here, even if the directory has been renamed.
-            if directory != root && !results.as_ref().is_some_and(|it| it.is_relative()) {
-                bail!(CommandError::Conflict(format!(
-                    "the outputs of job {id} belong to {}; submit both jobs from one directory, or without --after once \
-                     `mesos wait {id}` has returned",
-                    directory.display()
-                )));
-            }
-            let remote = Remote::new(queue, shipment.id);
-            if remote.has(INPUT)? && !remote.has(DISCARDED)? {
-                let receipt = results.map(|it| Receipt::read(&it)).transpose()?.flatten();
-                unfetched.push((id, shipment.clone(), receipt.map(|it| it.shipped_at).unwrap_or_default()));
-            } else if let Some(results) = results {
+            let is_from_here = directory == root || results.as_ref().is_some_and(|it| it.is_relative());
+            if shipment.id == 0 || !is_from_here {
+                let (owner, advice) = match shipment.id {
+                    0 => {
+                        (format!("its submitter, {}", shipment.namespace), "get them from there, and submit")
+                    }
+                    _ => (directory.display().to_string(), "submit both jobs from one directory, or"),
+                };
                 ensure!(
-                    !shipment.marker(&results).exists(),
+                    !has_outputs,
                     CommandError::Conflict(format!(
-                        "the masters no longer have the outputs of job {id}; submit it again"
+                        "the outputs of job {id} belong to {owner}; {advice} without --after once `mesos wait {id}` has returned"
                     ))
                 );
-                fetched.load(id, &std::path::absolute(results)?)?;
+                continue;
+            }
+            let remote = Remote::new(queue, shipment.id);
+            let is_stored = remote.has(INPUT)? && !remote.has(DISCARDED)?;
+            let is_awaited = results.as_ref().is_some_and(|it| shipment.marker(it).exists());
+            ensure!(
+                is_stored || !is_awaited || !shipment.is_uploaded,
+                CommandError::Conflict(format!(
+                    "the masters no longer have the files of job {id}; submit it again, unless `mesos wait {id}` succeeds"
+                ))
+            );
+            if !is_stored && !is_awaited {
+                results.iter().try_for_each(|it| fetched.load(id, &std::path::absolute(it)?))?;
+            } else if has_outputs || !has_ended || has_stored_files(queue, shipment)? {
+                let shipped_at = results
+                    .map(|it| Receipt::read(&it))
+                    .transpose()?
+                    .flatten()
+                    .unwrap_or_default()
+                    .shipped_at;
+                unfetched.push((id, shipment.clone(), shipped_results(&job, spec, root)?, shipped_at));
             }
             inherited.outputs.extend(shipment.outputs.iter().cloned());
         }
@@ -98,8 +114,9 @@ impl Inherited {
             }
         }
         let mut n_rivals = 0;
-        for (job, shipment, shipped_at) in unfetched {
+        for (job, Shipment { id, outputs, is_uploaded, .. }, results, shipped_at) in unfetched {
             let lineage = lineages.remove(&job).unwrap_or_default();
+            inherited.has_unfetched_outputs |= !outputs.is_empty();
             let mut follows = IndexSet::default();
             for (position, earlier) in (0..).zip(&inherited.shipments) {
                 if lineage.contains(&earlier.job) {
@@ -107,7 +124,7 @@ impl Inherited {
                 }
             }
             // A job may replace the files that it has started with.
-            let (outputs, mut rivals) = (Outputs::new(shipment.outputs), fetched.delivered_after(shipped_at));
+            let (outputs, mut rivals) = (Outputs::new(outputs), fetched.delivered_after(shipped_at));
             rivals.retain(|path, writer| !lineage.contains(writer) && outputs.covers(Path::new(path)));
             n_rivals += rivals.len();
             ensure!(
@@ -116,10 +133,17 @@ impl Inherited {
                     "job {job} may replace over {RIVALS_MAX} outputs of the other dependencies; run `mesos wait {job}` first"
                 ))
             );
-            inherited.shipments.push(InheritedShipment { id: shipment.id, job, follows, rivals });
+            inherited.shipments.push(InheritedShipment { id, job, results, is_uploaded, follows, rivals });
         }
         Ok(inherited)
     }
+}
+
+/// Returns the results directory of `job`, unless it is ignored, or is another job's by the time the job `spec` starts.
+fn shipped_results(job: &Job, spec: &JobSpec, root: &Path) -> anyhow::Result<Option<String>> {
+    let Output::Directory(name) = &job.output else { return Ok(None) };
+    let is_taken = job.spec.name == spec.name || is_superseded(job);
+    Ok((!is_taken && !is_ignored_directory(root, Path::new(name))?).then(|| name.clone()))
 }
 
 fn parents(spec: &JobSpec) -> Vec<JobRef> {

@@ -17,7 +17,6 @@ use super::{Marker, progress};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::flags::{ShipFlags, SubmitFlags, When};
 use crate::commands::submit::results::{Receipt, results_directory};
-use crate::commands::submit::stages;
 use crate::error::CommandError;
 use crate::output::{counted, outln};
 
@@ -52,7 +51,7 @@ fn plan(
     } else if !outputs.is_empty() {
         Some("it has --output")
     } else {
-        (!inherited.shipments.is_empty()).then_some("the outputs of a dependency are not here yet")
+        inherited.has_unfetched_outputs.then_some("the outputs of a dependency are not here yet")
     };
     let refusal = |why, flag| {
         CommandError::Usage(format!("the job needs a copy of this directory, because {why}; omit {flag}"))
@@ -69,19 +68,11 @@ fn plan(
         id: rand::random_range(1..1 << 53),
         mode,
         outputs: outputs.clone(),
-        after: inherited.shipments,
+        inherited_outputs: Vec::from_iter(inherited.outputs.iter().cloned()),
+        after: if mode == ShipMode::OutputOnly { Vec::new() } else { inherited.shipments },
         ..Shipment::default()
     };
-    let incomplete = stages::incomplete_results(&root, &stages::names(queue, &flags.after)?)?;
-    for directory in &incomplete {
-        eprintln!(
-            "warning: {} is not complete yet, so a copy of this directory gets nothing from that job but its --output. If this job \
-             reads its results or other files, submit it once `mesos wait` has succeeded for that job",
-            directory.display()
-        );
-    }
     let upload = Upload {
-        incomplete,
         shipment: shipment.id,
         role: submission.spec.role.clone(),
         root,
@@ -186,8 +177,6 @@ pub(crate) struct Upload {
     pub(crate) root: PathBuf,
     /// The results directory, relative to `root`. It is not shipped.
     pub(crate) results: PathBuf,
-    /// The results directories of dependencies that are not shipped either, because a job would take a part for the whole.
-    pub(crate) incomplete: Vec<PathBuf>,
     /// They are shipped even if they are ignored.
     pub(crate) outputs: Outputs,
 }
@@ -220,8 +209,7 @@ impl Upload {
     }
 
     fn scan(&self, limit: u64) -> Result<Tree, ShipError> {
-        let excluded = [&self.incomplete[..], std::slice::from_ref(&self.results)].concat();
-        let tree = Tree::input(&self.root, &self.outputs, &excluded, limit)?;
+        let tree = Tree::input(&self.root, &self.outputs, std::slice::from_ref(&self.results), limit)?;
         let is_output = |real: PathBuf| real.strip_prefix(&self.root).is_ok_and(|it| self.outputs.covers(it));
         let leads_elsewhere = |link: PathBuf| link.is_symlink() && !link.canonicalize().is_ok_and(is_output);
         let link = tree
