@@ -44,9 +44,13 @@ pub struct InheritedShipment {
     pub id: u64,
     /// The dependency.
     pub job: JobId,
-    /// Its `NAME.results`, if the later job gets that beside the outputs.
+    /// Its `NAME.results`.
+    pub results: String,
+    /// Whether a copy gets that directory beside the outputs.
+    pub ships_results: bool,
+    /// See [`Shipment::mode`].
     #[serde(skip_serializing_if = "is_default")]
-    pub results: Option<String>,
+    pub mode: ShipMode,
     /// See [`Shipment::is_uploaded`].
     #[serde(skip_serializing_if = "is_default")]
     pub is_uploaded: bool,

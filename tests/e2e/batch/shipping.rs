@@ -322,7 +322,8 @@ fn a_job_that_cannot_get_the_files_of_its_dependency_fails() {
         "chmod 777 .; pair() { rm -rf *.results; mesos submit -d --hold --ship=$1 --name=a -- echo >&2
             mesos submit -d --ship=$2 --name=b --after=a -- true >&2; }
         pair always never; mesos promote a >&2; mesos wait b 2>&1 | grep -om1 'lacks results of job 1'
-        pair never always; mv b.results ..; mesos promote a >&2; mesos wait b 2>&1 | grep -om1 'cannot reach'",
+        mesos wait a >&2; mesos retry -y b >&2; mesos wait b >&2
+        pair never always; rm b.results/.shipment-*; mesos promote a >&2; mesos wait b 2>&1 | grep -om1 'cannot reach'",
     );
     assert_eq!(output, "lacks results of job 1\ncannot reach\n");
 }

@@ -9,21 +9,24 @@ use std::rc::Rc;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
 use crate::ShipError;
-use crate::tree::is_hidden_in_home;
 
 /// The rules that apply in a directory, by file. Within each list, the last rule that matches decides.
 #[derive(Clone, Default)]
 pub(crate) struct Rules {
     git: Vec<Rc<Gitignore>>,
     mesos: Vec<Rc<Gitignore>>,
+    /// The submitter's home directory, without symlinks.
+    home: Option<Rc<Path>>,
 }
 
 impl Rules {
     /// Reads the rules of the ancestors of `directory` within its Git repository.
-    pub(crate) fn above(directory: &Path) -> Result<Rules, ShipError> {
+    pub(crate) fn above(directory: &Path, home: Option<&Path>) -> Result<Rules, ShipError> {
         let ancestors: Vec<_> = directory.ancestors().collect();
         let depth = ancestors.iter().position(|it| it.join(".git").exists()).unwrap_or(0);
-        ancestors.iter().skip(1).take(depth).rev().try_fold(Rules::default(), |rules, it| rules.enter(it))
+        let home = home.map(Path::to_owned).or_else(std::env::home_dir).and_then(|it| it.canonicalize().ok());
+        let empty = Rules { home: home.map(Rc::from), ..Rules::default() };
+        ancestors.iter().skip(1).take(depth).rev().try_fold(empty, |rules, it| rules.enter(it))
     }
 
     /// Adds the rules of `directory`.
@@ -40,7 +43,15 @@ impl Rules {
             let mut matches = files.iter().rev().map(|file| file.matched(path, is_directory));
             matches.find(|it| !it.is_none()).map(|it| it.is_ignore())
         };
-        verdict(&self.mesos).unwrap_or_else(|| is_hidden_in_home(path) || verdict(&self.git) == Some(true))
+        verdict(&self.mesos)
+            .unwrap_or_else(|| self.is_hidden_in_home(path) || verdict(&self.git) == Some(true))
+    }
+
+    /// Programs keep tokens and startup files in such entries.
+    fn is_hidden_in_home(&self, path: &Path) -> bool {
+        let parent = || Path::new(".").join(path).parent()?.canonicalize().ok();
+        path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"."))
+            && self.home.as_deref().is_some_and(|home| parent().as_deref() == Some(home))
     }
 }
 
@@ -49,7 +60,7 @@ impl Rules {
 /// # Errors
 /// `File` if a file of rules is unreadable.
 pub fn is_ignored_directory(root: &Path, name: &Path) -> Result<bool, ShipError> {
-    Ok(Rules::above(root)?.enter(root)?.ignores(&root.join(name), true))
+    Ok(Rules::above(root, None)?.enter(root)?.ignores(&root.join(name), true))
 }
 
 /// Returns whether `path` is named `.git`, or is the repository that a `.git` file beside it refers to.

@@ -151,12 +151,13 @@ pub struct Tree(BTreeMap<PathBuf, Stamp>);
 
 impl Tree {
     /// Lists the input of a job: the outputs, and what else is below the absolute path `root` and is not ignored. Leaves out
-    /// credentials, Git repositories, and the relative paths `excluded`.
+    /// credentials, Git repositories, and the relative paths `excluded`. `home` is the submitter's, by default this user's.
     ///
     /// # Errors
     /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if `root` or a file of rules is unreadable.
     pub fn input(
         root: &Path,
+        home: Option<&Path>,
         outputs: &Outputs,
         excluded: &[PathBuf],
         limit: u64,
@@ -165,7 +166,7 @@ impl Tree {
         let is_excluded = |it: &Path| {
             excluded.iter().any(|path| path == it) || is_staging_file(it) || is_private(&root.join(it))
         };
-        Tree::scan(root, Selection::Unignored(Rules::above(root)?), outputs, &is_excluded, limit)
+        Tree::scan(root, Selection::Unignored(Rules::above(root, home)?), outputs, &is_excluded, limit)
     }
 
     /// Lists what could come back from a job's copy: the outputs, and what else is not in a cache, a virtualenv or a Git repository.
@@ -381,14 +382,6 @@ static RESOLVED_CREDENTIALS: LazyLock<BTreeSet<PathBuf>> = LazyLock::new(|| {
         places.flat_map(WalkDir::new).flatten().filter(|it| it.depth() == 0 || it.path_is_symlink());
     entries.filter_map(|it| it.path().canonicalize().ok()).collect()
 });
-
-/// Returns whether `path` is a hidden entry directly in the user's home directory, where programs keep tokens and startup files.
-pub(crate) fn is_hidden_in_home(path: &Path) -> bool {
-    path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"."))
-        && std::env::home_dir().and_then(|it| it.canonicalize().ok()).is_some_and(|home| {
-            Path::new(".").join(path).parent().and_then(|it| it.canonicalize().ok()) == Some(home)
-        })
-}
 
 fn is_unreadable(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|file| {

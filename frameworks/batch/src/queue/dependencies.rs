@@ -189,12 +189,12 @@ impl Queue {
 
     /// Refuses a job that would get the files of a job in another role. Its code could read and replace them.
     pub(crate) fn check_inherited_files(&self, spec: &JobSpec) -> Result<(), QueueError> {
-        let inherited = spec.shipment.as_ref().map_or(&[][..], |it| &it.after);
-        let is_foreign =
-            |job: &Job| job.spec.role != spec.role && inherited.iter().any(|it| it.job == job.id);
-        for target in spec.dependencies.iter().take(DEPENDENCIES_MAX).filter_map(target_of) {
-            if self.resolve(target).is_some_and(|(found, _)| is_foreign(found.job())) {
-                return Err(InvalidRequest::FilesOfOtherRole(target.id).into());
+        for inherited in spec.shipment.iter().flat_map(|it| &it.after) {
+            let is_foreign = |other: &JobSpec| {
+                other.role != spec.role && other.shipment.as_ref().is_some_and(|it| it.id == inherited.id)
+            };
+            if self.resolve(&inherited.job.into()).is_some_and(|(found, _)| is_foreign(&found.job().spec)) {
+                return Err(InvalidRequest::FilesOfOtherRole(inherited.job).into());
             }
         }
         Ok(())

@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why a worker or an attempt has failed. The text includes the cause, because it becomes the job's message.
 use mesos_batch_api::JobId;
 
+/// Why a worker or an attempt has failed. The text includes the cause, because it becomes the job's message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WorkerError {
     #[error("cannot use the key of the worker: {0}")]
@@ -31,17 +31,12 @@ pub(crate) enum WorkerError {
         path.display()
     )]
     Directory { path: PathBuf, cause: io::Error },
-    #[error("the masters no longer have the files of the job's dependencies; submit it again")]
-    DependencyFilesGone,
     #[error(
-        "job {0} has run in the submitter's directory itself, which this job cannot reach, and its copy is from before that; \
-         submit it again. To submit both at once, give the earlier job an --output or --ship=always"
+        "the masters do not have all files of job {0}, and this job cannot reach the submitter's directory; run `mesos wait {0}`, \
+         and submit it again. To submit both at once, give the earlier job --ship=always"
     )]
     DependencyNotShared(JobId),
-    #[error(
-        "this job needs the submitter's directory, which lacks results of job {0}; run `mesos wait {0}`, and submit it again. \
-         To submit both at once, give both --ship=always"
-    )]
+    #[error("the submitter's directory lacks results of job {0}; run `mesos wait {0}`, and retry this job")]
     DependencyNotFetched(JobId),
     #[error("the agent cannot run the job as `{0}`: that requires root and --switch_user")]
     WrongUser(String),

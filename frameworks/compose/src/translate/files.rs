@@ -49,11 +49,12 @@ pub(super) fn read(
     };
     let mut paths = vec![root.clone()];
     if root.is_dir() {
-        let tree =
-            Tree::input(&root, &Outputs::default(), &[], ARCHIVE_BYTES_MAX).map_err(|error| match error {
+        let tree = Tree::input(&root, None, &Outputs::default(), &[], ARCHIVE_BYTES_MAX).map_err(
+            |error| match error {
                 ShipError::TooLarge { .. } => too_large(),
                 error => node.diagnostic(error),
-            })?;
+            },
+        )?;
         paths.extend(tree.paths().map(|it| root.join(it)).filter(|it| !secrets.contains(it)));
         let left_out =
             fs::read_dir(&root).into_iter().flatten().flatten().filter(|it| !paths.contains(&it.path()));

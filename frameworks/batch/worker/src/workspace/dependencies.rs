@@ -1,14 +1,14 @@
 //! Gives a job the directory as `mesos wait` for the jobs before it would leave it.
 //!
-//! A dependency that has run in a copy has left its files on the masters, so the job needs a copy too. One that has run in the
-//! submitter's directory has left them there, so the job needs a node that shares it.
+//! The files of each dependency come from one place. If it has run only in copies, that is the masters, and the job needs a copy too.
+//! Otherwise it is the submitter's directory, which the node has to share.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use mesos_batch_api::{InheritedShipment, JobId};
+use mesos_batch_api::{InheritedShipment, JobId, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT, SHARED};
 use mesos_batch_shipping::{EntryKind, JOURNAL, Remote, Transport, Writer, Writers};
 
@@ -19,63 +19,63 @@ pub(super) struct Dependencies<'a>(Vec<Dependency<'a>>);
 
 struct Dependency<'a> {
     shipment: &'a InheritedShipment,
-    archives: Vec<ArchiveName>,
-    /// Whether a task has run in the submitter's directory.
-    ran_in_place: bool,
-    /// Whether a task has run in a copy, and the next job gets its results.
-    needs_copy: bool,
+    /// `None` if its files are in the submitter's directory.
+    archives: Option<Vec<ArchiveName>>,
 }
 
 impl<'a> Dependencies<'a> {
-    pub(super) fn list(
+    /// `shared` is the submitter's directory, if this node shares it. Fails if the files of a dependency are out of reach.
+    pub(super) fn locate(
         link: &dyn Transport,
-        shipments: &'a [InheritedShipment],
+        own: &'a Shipment,
+        shared: Option<&Path>,
     ) -> Result<Dependencies<'a>, WorkerError> {
-        let mut all = Vec::new();
-        for shipment in shipments {
-            let records = match shipment.id {
-                0 => vec![SHARED.to_owned()],
-                id => Remote::new(link, id).records()?,
-            };
-            let [has_input, ran_in_place] = [INPUT, SHARED].map(|name| records.iter().any(|it| it == name));
+        let locate = |shipment: &'a InheritedShipment| {
+            let InheritedShipment { id, job, mode, is_uploaded, ref results, .. } = *shipment;
+            let records = if id == 0 { Vec::new() } else { Remote::new(link, id).records()? };
+            let [has_input, has_shared] = [INPUT, SHARED].map(|name| records.iter().any(|it| it == name));
             let mut archives = Vec::from_iter(records.iter().filter_map(|it| ArchiveName::parse(it)));
-            archives.sort_unstable();
-            let ran_in_copy = !archives.is_empty() || has_input && !ran_in_place;
-            let needs_copy = ran_in_copy && shipment.results.is_some();
-            if shipment.is_uploaded && !has_input {
-                return Err(WorkerError::DependencyFilesGone);
-            } else if ran_in_place && needs_copy {
-                // Only the queue knows whether an archive is from an attempt that was repeated in place.
-                return Err(WorkerError::DependencyNotFetched(shipment.job));
+            let ran_only_in_copies = !has_shared && (has_input || mode == ShipMode::OutputOnly);
+            if ran_only_in_copies && matches!(own.mode, ShipMode::Auto | ShipMode::Always) {
+                archives.sort_unstable();
+                return Ok(Dependency { shipment, archives: Some(archives) });
             }
-            all.push(Dependency { shipment, archives, ran_in_place, needs_copy });
-        }
-        Ok(Dependencies(all))
+            let directory = shared.ok_or(WorkerError::DependencyNotShared(job))?;
+            let ran_only_in_place = archives.is_empty() && (has_shared || !is_uploaded);
+            // The submitter removes the marker once it has fetched everything.
+            let marker = Shipment { id, ..Shipment::default() }.marker(&directory.join(results));
+            if !ran_only_in_place && marker.exists() {
+                return Err(WorkerError::DependencyNotFetched(job));
+            }
+            Ok(Dependency { shipment, archives: None })
+        };
+        own.after.iter().map(locate).collect::<Result<_, _>>().map(Dependencies)
     }
 
-    /// Returns a job whose files are only in the submitter's directory.
-    pub(super) fn in_place(&self) -> Option<JobId> {
-        self.0.iter().find(|it| it.ran_in_place).map(|it| it.shipment.job)
+    /// Returns whether a copy must be taken from the submitter's directory, because the input is too old.
+    pub(super) fn any_in_directory(&self) -> bool {
+        self.0.iter().any(|it| it.archives.is_none())
     }
 
-    /// Returns a job whose results are only on the masters.
-    pub(super) fn on_masters(&self) -> Option<JobId> {
-        self.0.iter().find(|it| it.needs_copy).map(|it| it.shipment.job)
+    pub(super) fn any_on_masters(&self) -> bool {
+        self.0.iter().any(|it| it.archives.is_some())
     }
 
     /// Unpacks the outputs and the results into the copy at `root`.
     pub(super) fn unpack(&self, link: &dyn Transport, root: &Path) -> Result<(), WorkerError> {
         let mut writers = Writers::default();
-        for dependency in &self.0 {
-            let InheritedShipment { id, job, follows, rivals, results, .. } = dependency.shipment;
-            let (remote, results) = (Remote::new(link, *id), results.as_deref().map(Path::new));
-            results.iter().try_for_each(|it| dependency.unpack_results(remote, root, it))?;
+        for Dependency { shipment, archives } in &self.0 {
+            let Some(archives) = archives else { continue };
+            let InheritedShipment { id, job, follows, rivals, .. } = shipment;
+            let (remote, results) =
+                (Remote::new(link, *id), shipment.ships_results.then(|| Path::new(&shipment.results)));
+            results.iter().try_for_each(|it| unpack_results(remote, *job, archives, root, it))?;
             for (path, rival) in rivals {
                 writers.assume(root.join(path), *rival);
             }
             let followed = (0..).zip(&self.0).filter(|(n, _)| follows.contains(*n));
             let predecessors = Vec::from_iter(followed.map(|(_, it)| it.shipment.job));
-            for save in ArchiveName::latest_saves(dependency.archives.clone()).values().rev() {
+            for save in ArchiveName::latest_saves(archives.clone()).values().rev() {
                 let writer = Writer::of(*job, save);
                 remote.download_to(&save.to_string(), root, |path, kind| {
                     let applies = writers.add(root.join(path), kind, writer, &predecessors);
@@ -91,25 +91,26 @@ impl<'a> Dependencies<'a> {
     }
 }
 
-impl Dependency<'_> {
-    /// Replaces what the input has of the job's tasks, which may be from earlier attempts, with their last results.
-    fn unpack_results(&self, remote: Remote<'_>, root: &Path, results: &Path) -> Result<(), WorkerError> {
-        // Only the submitter completes the journal, and a program would take a part of it for the whole.
-        remove(root, &results.join(JOURNAL))?;
-        let all = self.archives.iter().filter(|it| it.kind == ArchiveKind::Result);
-        for (writer, result) in BTreeMap::from_iter(all.map(|it| (Writer::of(self.shipment.job, it), it))) {
-            let paths = writer.paths(results);
-            paths.iter().try_for_each(|it| remove(root, it))?;
-            remote.download_to(&result.to_string(), root, |path, _| {
-                vec![if paths[1..].iter().any(|it| it == path) {
-                    path.to_owned()
-                } else {
-                    paths[0].join(path)
-                }]
-            })?;
-        }
-        Ok(())
+/// Replaces what the copy has of a job's tasks, which may be from earlier attempts, with their last results.
+fn unpack_results(
+    remote: Remote<'_>,
+    job: JobId,
+    archives: &[ArchiveName],
+    root: &Path,
+    results: &Path,
+) -> Result<(), WorkerError> {
+    // Only the submitter completes the journal, and a program would take a part of it for the whole.
+    remove(root, &results.join(JOURNAL))?;
+    let all = archives.iter().filter(|it| it.kind == ArchiveKind::Result);
+    for (writer, result) in BTreeMap::from_iter(all.map(|it| (Writer::of(job, it), it))) {
+        let paths = writer.paths(results);
+        paths.iter().try_for_each(|it| remove(root, it))?;
+        remote.download_to(&result.to_string(), root, |path, _| {
+            let is_stream = paths[1..].iter().any(|it| it == path);
+            vec![if is_stream { path.to_owned() } else { paths[0].join(path) }]
+        })?;
     }
+    Ok(())
 }
 
 /// Removes an entry of a results directory, unless that is a symlink, which may lead out of the copy.

@@ -89,16 +89,11 @@ impl Workspace {
         let (root, link) = (sandbox.join(Shipment::COPY), QueueLink::new(events));
         let (original, remote) =
             (Path::new(&program.submit_directory).join(results), Remote::new(&link, shipment.id));
-        let dependencies = Dependencies::list(&link, &shipment.after)?;
         let is_shared = is_shared(shipment, &original);
-        if let Some(job) = dependencies.in_place().filter(|_| !is_shared) {
-            return Err(WorkerError::DependencyNotShared(job));
-        } else if let Some(job) = dependencies.on_masters().filter(|_| shipment.mode == ShipMode::Never) {
-            return Err(WorkerError::DependencyNotFetched(job));
-        }
+        let dependencies = Dependencies::locate(&link, shipment, original.parent().filter(|_| is_shared))?;
         let needs_copy = shipment.mode == ShipMode::Always
             || !shipment.outputs.is_empty()
-            || dependencies.on_masters().is_some();
+            || dependencies.any_on_masters();
         if is_shared && !needs_copy {
             // Masters without disk space must not stop a job that needs none.
             if let Err(error) = remote.mark(SHARED) {
@@ -144,8 +139,8 @@ impl Workspace {
             siblings: BTreeSet::new(),
         };
         if shipment.mode != ShipMode::OutputOnly {
-            if is_shared && (dependencies.in_place().is_some() || !shipment.is_uploaded) {
-                workspace.copy(&original, shipment)?;
+            if dependencies.any_in_directory() || is_shared && !shipment.is_uploaded {
+                workspace.copy(&original, program.env.get("HOME").map(Path::new), shipment)?;
             } else if shipment.mode != ShipMode::Never && wait_for_input(workspace.remote())? {
                 workspace.remote().download(INPUT, &workspace.root)?;
             } else if shipment.is_uploaded {
@@ -172,12 +167,12 @@ impl Workspace {
     }
 
     /// Copies the submitter's directory as it is now, in place of the input. `results` is the job's own directory in it.
-    fn copy(&self, results: &Path, shipment: &Shipment) -> Result<(), ShipError> {
+    fn copy(&self, results: &Path, home: Option<&Path>, shipment: &Shipment) -> Result<(), ShipError> {
         let (source, name) = (results.parent().unwrap_or(results), results.file_name().unwrap_or_default());
         let outputs = Outputs::new([&shipment.outputs[..], &shipment.inherited_outputs].concat());
         let mut snapshot = Snapshot::new(source.to_owned(), self.root.clone());
         for pass in 1.. {
-            match Tree::input(source, &outputs, &[name.into()], self.limit)
+            match Tree::input(source, home, &outputs, &[name.into()], self.limit)
                 .and_then(|it| snapshot.update(&it))
             {
                 Err(ShipError::Rewritten(_)) if pass < COPY_PASSES_MAX => sleep(RETRY_INTERVAL),

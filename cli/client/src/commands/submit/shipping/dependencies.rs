@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::ensure;
 use mesos_batch_api::{
-    Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobSpec, JobView, Output, Shipment, State,
+    Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobSpec, JobView, Shipment, State,
 };
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
 use mesos_batch_shipping::{Outputs, Remote, is_ignored_directory};
@@ -61,7 +61,7 @@ impl Inherited {
             lineages.insert(job.id, lineage);
             let Some(shipment) = &job.spec.shipment else {
                 if !has_ended && Path::new(&job.directory) == root {
-                    unfetched.push((job.id, Shipment::default(), None, ChangeTime::default()));
+                    unfetched.push((job, ChangeTime::default()));
                 }
                 continue;
             };
@@ -96,13 +96,8 @@ impl Inherited {
             if !is_stored && !is_awaited {
                 results.iter().try_for_each(|it| fetched.load(id, &std::path::absolute(it)?))?;
             } else if has_outputs || !has_ended || has_stored_files(queue, shipment)? {
-                let shipped_at = results
-                    .map(|it| Receipt::read(&it))
-                    .transpose()?
-                    .flatten()
-                    .unwrap_or_default()
-                    .shipped_at;
-                unfetched.push((id, shipment.clone(), shipped_results(&job, spec, root)?, shipped_at));
+                let receipt = results.map(|it| Receipt::read(&it)).transpose()?.flatten();
+                unfetched.push((job.clone(), receipt.unwrap_or_default().shipped_at));
             }
             inherited.outputs.extend(shipment.outputs.iter().cloned());
         }
@@ -114,7 +109,12 @@ impl Inherited {
             }
         }
         let mut n_rivals = 0;
-        for (job, Shipment { id, outputs, is_uploaded, .. }, results, shipped_at) in unfetched {
+        for (earlier, shipped_at) in unfetched {
+            let (job, results) = (earlier.id, results_directory(&earlier.spec.name));
+            // The directory may be another job's by the time the new job starts.
+            let is_taken = earlier.spec.name == spec.name || is_superseded(&earlier);
+            let ships_results = !is_taken && !is_ignored_directory(root, &results)?;
+            let Shipment { id, mode, outputs, is_uploaded, .. } = earlier.spec.shipment.unwrap_or_default();
             let lineage = lineages.remove(&job).unwrap_or_default();
             inherited.has_unfetched_outputs |= !outputs.is_empty();
             let mut follows = IndexSet::default();
@@ -133,17 +133,20 @@ impl Inherited {
                     "job {job} may replace over {RIVALS_MAX} outputs of the other dependencies; run `mesos wait {job}` first"
                 ))
             );
-            inherited.shipments.push(InheritedShipment { id, job, results, is_uploaded, follows, rivals });
+            let results = results.display().to_string();
+            inherited.shipments.push(InheritedShipment {
+                id,
+                job,
+                results,
+                ships_results,
+                mode,
+                is_uploaded,
+                follows,
+                rivals,
+            });
         }
         Ok(inherited)
     }
-}
-
-/// Returns the results directory of `job`, unless it is ignored, or is another job's by the time the job `spec` starts.
-fn shipped_results(job: &Job, spec: &JobSpec, root: &Path) -> anyhow::Result<Option<String>> {
-    let Output::Directory(name) = &job.output else { return Ok(None) };
-    let is_taken = job.spec.name == spec.name || is_superseded(job);
-    Ok((!is_taken && !is_ignored_directory(root, Path::new(name))?).then(|| name.clone()))
 }
 
 fn parents(spec: &JobSpec) -> Vec<JobRef> {

@@ -64,12 +64,13 @@ fn plan(
         (None, When::Never) => ShipMode::Never,
         (Some(_), _) | (None, When::Always) => ShipMode::Always,
     };
+    let is_elsewhere = flags.chdir.as_ref().is_some_and(|it| !root.join(it).starts_with(&root));
     let shipment = Shipment {
         id: rand::random_range(1..1 << 53),
         mode,
         outputs: outputs.clone(),
         inherited_outputs: Vec::from_iter(inherited.outputs.iter().cloned()),
-        after: if mode == ShipMode::OutputOnly { Vec::new() } else { inherited.shipments },
+        after: if is_elsewhere { Vec::new() } else { inherited.shipments },
         ..Shipment::default()
     };
     let upload = Upload {
@@ -209,7 +210,7 @@ impl Upload {
     }
 
     fn scan(&self, limit: u64) -> Result<Tree, ShipError> {
-        let tree = Tree::input(&self.root, &self.outputs, std::slice::from_ref(&self.results), limit)?;
+        let tree = Tree::input(&self.root, None, &self.outputs, std::slice::from_ref(&self.results), limit)?;
         let is_output = |real: PathBuf| real.strip_prefix(&self.root).is_ok_and(|it| self.outputs.covers(it));
         let leads_elsewhere = |link: PathBuf| link.is_symlink() && !link.canonicalize().is_ok_and(is_output);
         let link = tree
