@@ -53,7 +53,7 @@ impl Agent {
         let layout = self.workload.settings.layout.clone();
         Arc::new(move |client, path, place| {
             if let Some(grant) = Grant::of(client) {
-                return is_granted(&layout, &grant, path);
+                return is_granted(&layout, &grant, path, place);
             }
             let permissions = security.permissions(client.cloned());
             if !permissions.are_limited() {
@@ -69,12 +69,13 @@ impl Agent {
     }
 }
 
-/// Returns whether `grant` covers a virtual path. The resolver keeps `..` from leaving the sandbox.
-fn is_granted(layout: &Layout, grant: &Grant, path: &str) -> bool {
+/// Returns whether `grant` covers a virtual path that leads to `place`. The resolver keeps `..` from leaving the sandbox.
+fn is_granted(layout: &Layout, grant: &Grant, path: &str, place: &ConfinedPath) -> bool {
     let path = Path::new(path);
     match grant {
         Grant::Log => path == Path::new(LOG),
-        Grant::Sandbox { framework_id, executor_id } => {
+        Grant::Sandbox { volumes: false, .. } if place.root.starts_with(layout.volumes()) => false,
+        Grant::Sandbox { framework_id, executor_id, .. } => {
             // The first component is the agent ID of a real path, or else the root.
             let parts = path.strip_prefix(layout.work_dir().join("slaves")).unwrap_or(path).iter().skip(1);
             parts.take(4).eq(["frameworks", framework_id.as_str(), "executors", executor_id.as_str()])
@@ -136,7 +137,8 @@ mod tests {
 
     #[test]
     fn a_grant_covers_one_executor() {
-        let grant = Grant::Sandbox { framework_id: "F".into(), executor_id: "e".into() };
+        let grant = Grant::Sandbox { framework_id: "F".into(), executor_id: "e".into(), volumes: false };
+        let place = ConfinedPath { root: "/sandbox".into(), path: "/sandbox/stdout".into() };
         for (path, expected) in [
             ("/frameworks/F/executors/e/runs/latest/stdout", true),
             ("/var/lib/mesos/slaves/S0/frameworks/F/executors/e/runs/c", true),
@@ -145,7 +147,7 @@ mod tests {
             (LOG, false),
         ] {
             assert_eq!(
-                is_granted(&Layout::new(Path::new("/var/lib/mesos")), &grant, path),
+                is_granted(&Layout::new(Path::new("/var/lib/mesos")), &grant, path, &place),
                 expected,
                 "{path}"
             );

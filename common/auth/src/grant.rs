@@ -24,8 +24,8 @@ const EXPIRY: &str = "exp";
 pub enum Grant {
     /// Read the agent's log.
     Log,
-    /// Read the sandboxes of one executor.
-    Sandbox { framework_id: String, executor_id: String },
+    /// Read the sandboxes of one executor, and with `volumes` the persistent volumes that are mounted in them.
+    Sandbox { framework_id: String, executor_id: String, volumes: bool },
     /// Run commands in one task's container, and attach to its terminal.
     Exec { framework_id: String, task_id: String },
     /// Launch and manage a team's standalone containers, with the team's users and privileges.

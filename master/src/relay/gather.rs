@@ -65,7 +65,7 @@ impl Relay {
             let path = encode(&format!("/frameworks/{framework_id}/executors/{executor_id}/runs/latest"));
             let mut outgoing =
                 Outgoing::get(format!("/files/search?{}&path={path}", call.request.query_string));
-            match self.sign(Some(Grant::Sandbox { framework_id, executor_id }), agent, ctx) {
+            match self.sign(Some(Grant::Sandbox { framework_id, executor_id, volumes: false }), agent, ctx) {
                 Some(token) => token.add_to(&mut outgoing),
                 None => self.add_authorization(&call.request, &mut outgoing.headers, ctx),
             }

@@ -110,11 +110,19 @@ impl Relay {
         }
         let path = request.query.get("path").map_or("", String::as_str);
         // The agent also strips trailing slashes.
-        let grant = if path.trim_end_matches('/') == LOG { Some(Grant::Log) } else { sandbox_of(path) };
+        let grant = match sandbox_of(path) {
+            _ if path.trim_end_matches('/') == LOG => Some(Grant::Log),
+            Some((framework, executor)) => {
+                let role = role_of_executor(&cluster, &id, framework, executor).unwrap_or_default();
+                let volumes = permissions.has_level(role.split('/').next().unwrap_or(role), Level::Member);
+                Some(Grant::Sandbox { framework_id: framework.into(), executor_id: executor.into(), volumes })
+            }
+            None => None,
+        };
         let may_read = match &grant {
             Some(Grant::Log) => permissions.allow(Action::AccessLog, None),
             _ if !permissions.are_limited() => true,
-            Some(Grant::Sandbox { framework_id, executor_id }) => {
+            Some(Grant::Sandbox { framework_id, executor_id, .. }) => {
                 allows(&permissions, Action::AccessSandbox, &cluster, &id, framework_id, executor_id)
             }
             _ => permissions.allow(Action::AccessSandbox, None),
@@ -437,16 +445,16 @@ fn token_response(token: Option<AgentToken>, agent: &Agent, request: &Request) -
     request.json(body.to_string()).header("Cache-Control", "no-store")
 }
 
-/// The grant that covers a sandbox path: `/frameworks/F/executors/E/…`, optionally after `…/slaves/AGENT`. Empty and
+/// The framework and the executor of a sandbox path: `/frameworks/F/executors/E/…`, optionally after `…/slaves/AGENT`. Empty and
 /// `.` components are ignored, as on the agent.
-fn sandbox_of(path: &str) -> Option<Grant> {
+fn sandbox_of(path: &str) -> Option<(&str, &str)> {
     let parts: Vec<_> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let from = match parts.first() {
         Some(&"frameworks") => 0,
         _ => parts.iter().position(|part| *part == "slaves")? + 2,
     };
     let &["frameworks", framework, "executors", executor, ..] = parts.get(from..)? else { return None };
-    Some(Grant::Sandbox { framework_id: framework.to_owned(), executor_id: executor.to_owned() })
+    Some((framework, executor))
 }
 
 /// Builds a `READ_FILE` call, which unlike `/files/read` is binary-safe.

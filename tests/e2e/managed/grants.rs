@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use libprocess::Tls;
 use mesos_client::HttpClient;
-use mesos_testkit::{Cluster, SOON, eventually};
+use mesos_testkit::{Cluster, SOON, capture, eventually};
 use serde_json::{Value, json};
 
 #[test]
@@ -59,6 +59,27 @@ fn a_token_opens_one_object_of_one_agent() {
         [files, exec, format!("/relay/agents/{agent}/metrics"), format!("/relay/agents/{agent}/state")]
     {
         assert_eq!([master(&path, &admin.token).0, master(&path, &outsider.token).0], [200, 403], "{path}");
+    }
+}
+
+#[test]
+fn a_viewer_reads_a_sandbox_but_not_its_volumes() {
+    let (cluster, directory) = (Cluster::start(), tempfile::tempdir().unwrap());
+    let user = capture(std::process::Command::new("id").arg("-un")).stdout;
+    cluster.admin().ok(&["admin", "teams", "add", "eng", "--user", user.trim(), "--yes"]);
+    let [member, viewer] = ["member", "viewer"].map(|level| cluster.add_person(level, "eng", level));
+    let command = ["sh", "-c", "echo rows > data/f; echo started; exec sleep 1000"];
+    let db = json!({"command": command, "volumes": ["v:data"]});
+    let file = json!({"name": "s", "services": {"db": db}, "volumes": {"v": {}}});
+    std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
+    member.ok(&["deploy", directory.path().to_str().unwrap(), "--yes"]);
+    eventually(SOON, "the viewer reads the log", || {
+        viewer.run(&["files", "s/db:stdout"]).stdout.contains("started")
+    });
+    assert_eq!(member.ok(&["files", "s/db:.volumes/v/f"]), "rows");
+    for path in ["s/db:.volumes/v", "s/db:.volumes/v/f", "s/db:x/../.volumes/v/f", "s/db:data/f"] {
+        let (code, text) = viewer.run(&["files", path]).into_trimmed();
+        assert!(code != 0 && !text.contains("rows"), "{path}: {text}");
     }
 }
 
