@@ -402,6 +402,7 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     apps.check(&["rm", "/s/migrate", "--yes"], 2, "/s/server waits for /s/migrate");
     apps.check(&["rollback", "/s", "--dry-run"], 8, "does not run, because it has completed");
     apps.check(&["restart", "/s/migrate", "--dry-run"], 8, "runs once");
+    assert!(!apps.check(&["restart", "/s", "--dry-run"], 8, "/s/server").contains("runs once"));
     apps.check(&["rollback", "/s", "--yes"], 0, "/s/server: 1 running");
     assert_eq!(tasks(), before, "neither the migration nor the server has started again");
     let history = apps.check(&["show", "/s"], 0, "rollback");
@@ -416,6 +417,23 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     assert!(piped.code == Some(2) && piped.stderr.contains("would not get this input"), "{piped:?}");
     apps.check(&["run", "--one-off", "/s/server", "--", "sh", "-c", "exit 9"], 9, "");
     assert_eq!(apps.check(&["ps", "-o", "name"], 0, ""), "/s/migrate\n/s/server");
+
+    deploy("exit 2", "exec sleep 1003", 1, "may have changed data");
+    apps.check(&["stop", "/s", "--yes"], 1, "instances: 1 → 0");
+    eventually(SOON, "the server stops", || !apps.run(&["tasks", "state:running"]).1.contains("server"));
+}
+
+#[test]
+fn the_logs_of_a_one_off_service_have_all_its_replicas() {
+    let (apps, directory) = (AppsFixture::open(&[], &[NO_ISOLATION]), tempfile::tempdir().unwrap());
+    for word in ["first", "second"] {
+        let job = json!({"command": ["echo", word], "deploy": {"mode": "replicated-job", "replicas": 3}});
+        let file = json!({"name": "s", "services": {"job": job}});
+        std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
+        apps.check(&["deploy", directory.path().to_str().unwrap(), "--yes"], 0, "");
+        let logs = apps.check(&["logs", "/s/job", "--stdout"], 0, word);
+        assert_eq!((logs.matches(word).count(), logs.lines().count()), (3, 3), "{logs}");
+    }
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl Selection {
         &self,
         objects: &[Object],
         verb: &str,
-        applies: fn(&ServiceRow) -> bool,
+        applies: impl Fn(&ServiceRow) -> bool,
     ) -> anyhow::Result<Vec<String>> {
         let (services, mut ids) = (self.go.services()?, Vec::new());
         for object in objects {
@@ -126,7 +126,8 @@ pub(crate) fn stop(StopFlags { hold, selection }: StopFlags) -> anyhow::Result<E
         Selected::Jobs(jobs) if hold => selection.control(&jobs, Action::Hold, "held"),
         Selected::Jobs(jobs) => selection.control(&jobs, Action::Cancel, "cancelled"),
         Selected::Services(objects) => {
-            let ids = selection.services(&objects, "stop", |it| it.state != "finished")?;
+            let has_run = |it: &ServiceRow| it.state == "finished" || it.runs_once && it.state == "failed";
+            let ids = selection.services(&objects, "stop", |it| !has_run(it))?;
             apply(&selection.go, Change::Scale(ids.into_iter().map(|id| (id, 0)).collect()))
         }
     }
@@ -137,8 +138,9 @@ pub(crate) fn restart(selection: Selection) -> anyhow::Result<ExitCode> {
         Selected::Jobs(jobs) => selection.control(&jobs, Action::Requeue, "requeued"),
         Selected::Services(objects) => {
             // A migration or a backup runs again only if it is named.
-            let is_long_running =
-                |it: &ServiceRow| it.instances > 0 && it.schedule.is_none() && it.state != "finished";
+            let is_long_running = |it: &ServiceRow| {
+                it.instances > 0 && it.schedule.is_none() && !it.runs_once && it.state != "finished"
+            };
             apply(&selection.go, Change::Restart(selection.services(&objects, "restart", is_long_running)?))
         }
     }

@@ -24,7 +24,7 @@ use crate::names;
 use crate::output::outln;
 use crate::poll::{INTERVAL, retry_during_outage};
 use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES, merge, timestamp};
-use crate::task_io::sandbox::{ROWS, Sandbox, Task, crashed, is_workload, tasks};
+use crate::task_io::sandbox::{ROWS, Sandbox, Task, crashed, ended, is_workload, tasks};
 
 /// How long denied reads are retried. A new leader denies them until the task's agent has reregistered.
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -150,7 +150,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             )),
         };
     }
-    let (filter, found, is_of_services) = loop {
+    let (filter, mut found, is_of_services) = loop {
         let look = || {
             let objects = objects()?;
             let filter = match &objects[..] {
@@ -187,6 +187,9 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             _ => std::thread::sleep(INTERVAL),
         }
     };
+    if is_of_services {
+        found.extend(ended_replicas(&client, &filter, &found)?);
+    }
     if found.len() >= ROWS {
         eprintln!("warning: only the latest {ROWS} tasks are shown");
     }
@@ -283,6 +286,20 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         bail!(CommandError::NotFound(why));
     }
     failure.map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// Returns the instances of one-off services that have ended, and are missing from `found`.
+fn ended_replicas(client: &Client, filter: &str, found: &[Task]) -> anyhow::Result<Vec<Task>> {
+    let mut tasks = Vec::new();
+    for row in Services::of(client).rows(&filter.replacen("service:", "id:", 1))? {
+        let n_active =
+            found.iter().filter(|it| it.service.as_ref() == Some(&row.id) && !it.has_ended()).count();
+        if row.runs_once && row.instances > n_active.max(1) {
+            tasks.extend(ended(client, &row.id, row.instances - n_active)?);
+        }
+    }
+    tasks.retain(|task| !found.iter().any(|it| it.key() == task.key()));
+    Ok(tasks)
 }
 
 /// Prints the whole output of one task, or else asks the nodes for the end of theirs.

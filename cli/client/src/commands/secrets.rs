@@ -83,7 +83,7 @@ pub(crate) fn run(flags: SecretsFlags) -> anyhow::Result<ExitCode> {
                 if users.is_empty() { "that use it".to_owned() } else { format!("of {}", ids(&users)) };
             change.confirm(&format!("{name} will be removed, and new tasks {users} will fail"), true)?;
             client.request("DELETE", &format!("/secrets/{name}"), &())?;
-            outln!("{name}: removed");
+            outln!("{name}: removed; new tasks {users} will fail");
         }
     }
     Ok(ExitCode::SUCCESS)

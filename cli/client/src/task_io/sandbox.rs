@@ -103,6 +103,11 @@ fn without_duplicates(mut tasks: Vec<Task>) -> Vec<Task> {
     tasks
 }
 
+/// Returns the last `n` tasks of a service that have ended.
+pub(crate) fn ended(client: &Client, service: &str, n: usize) -> anyhow::Result<Vec<Task>> {
+    latest(client, &format!("service:{service} state:{TERMINAL_STATES}"), n.min(ROWS))
+}
+
 /// Returns the latest failed tasks that match.
 pub(crate) fn crashed(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> {
     latest(client, &format!("{filter} state:failed"), CRASHES_MAX)

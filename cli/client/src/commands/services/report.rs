@@ -101,7 +101,9 @@ fn print_services(plan: &StackPlan, status: &StackStatus, down: &BTreeSet<String
             progress(service),
             advice(id, &service.phase).map(|it| format!("; {it}")).unwrap_or_default()
         );
-        if let Some(ports) = service.addresses.as_ref().and_then(published_ports) {
+        if let Some(ports) =
+            service.addresses.as_ref().and_then(published_ports).filter(|_| service.wanted > 0)
+        {
             outln!("{id}: published at {ports}");
         }
     }

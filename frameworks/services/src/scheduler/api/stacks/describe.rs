@@ -92,7 +92,7 @@ fn service(id: &PathId, Edit { effect: action, base, new, turnover, one_off, .. 
             let volumes = &old.effective(id).template.volumes;
             let kept = volumes
                 .iter()
-                .map(|(path, it)| format!("its data at {path} stays in the volume `{}`", it.name));
+                .map(|(path, it)| format!("this does not destroy the volume `{}` at {path}", it.name));
             (format!("removed, with {}", instances(&old.written)), deleted.into_iter().chain(kept).collect())
         }
         (None, None) => ("is being removed".to_owned(), Vec::new()),
