@@ -377,7 +377,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     let guarded_port = flags.security.http.managed.is_some().then_some(address.port());
     let features = mesos_containerizer::isolators::features::of(&flags.isolation);
     let mut prepared = prepare(address, flags, host)?;
-    prepared.agent.fingerprint = Fingerprint::detect(&layout);
+    prepared.agent.recovered.fingerprint = Fingerprint::detect(&layout);
     prepared.agent.features = Some(features);
     let kernel = isolators.iter().find_map(|isolator| isolator.service_backend());
     let stacks = isolators.iter().find_map(|isolator| isolator.stack_backend());

@@ -55,7 +55,7 @@ use self::registration::Registration;
 pub(crate) use self::registration::capabilities;
 use crate::flags::{Flags, Security};
 use crate::health::{Evictor, HealthMonitor, Links};
-use crate::identity::{Fingerprint, Identity};
+use crate::identity::IdentityManager;
 use crate::recovery::RecoveredState;
 use crate::resources::Machine;
 use crate::router::{Router, Routes};
@@ -149,6 +149,7 @@ struct Helpers {
     evictor: Pid<Evictor>,
     monitor: Pid<HealthMonitor>,
     routes: Pid<Routes>,
+    identity: Pid<IdentityManager>,
 }
 
 /// The agent actor: registers with the master, launches executors and forwards their status updates.
@@ -196,9 +197,6 @@ pub struct Agent {
     pub(crate) oversubscription: Oversubscription,
     /// State recovered from checkpoints. Consumed at startup.
     pub(crate) recovered: RecoveredState,
-    identity: Identity,
-    /// Empty on a simulated host.
-    pub(crate) fingerprint: Fingerprint,
     /// Applies in the state `Terminating`.
     exit_mode: ExitMode,
     /// The reason for a shutdown that waits for the end of recovery.
@@ -256,8 +254,6 @@ impl Agent {
             operations: Operations::default(),
             oversubscription: setup.oversubscription,
             recovered: setup.recovered,
-            identity: Identity::default(),
-            fingerprint: Fingerprint::default(),
             pending_shutdown: None,
             exit_mode: ExitMode::DiscardId,
             has_shut_down: Arc::default(),
@@ -385,6 +381,14 @@ impl Agent {
         let collector = ctx.spawn(Id::prefix("gc"), collector)?;
         let evictor = Evictor::new(containerizer.clone(), collector.clone(), self.flags.gc_disk_headroom);
         let evictor = ctx.spawn(Id::prefix("evictor"), evictor)?;
+        let identity = IdentityManager::new(
+            self.recovered.identity.clone(),
+            self.recovered.fingerprint.clone(),
+            self.workload.settings.layout.clone(),
+            disk.clone(),
+            ctx.defer(|agent, reason, ctx| agent.disk_failed(reason, ctx)),
+        );
+        let identity = ctx.spawn(Id::prefix("identity"), identity)?;
         let monitor = HealthMonitor::new(Links {
             agent: ctx.defer(Self::health_event),
             disk,
@@ -402,7 +406,7 @@ impl Agent {
         let routes = Routes::new(router, info, containerizer.clone(), ctx.defer(Self::report_routes));
         let (monitor, routes) =
             (ctx.spawn(Id::prefix("health"), monitor)?, ctx.spawn(Id::prefix("routes"), routes)?);
-        Ok(Helpers { containerizer, updates, collector, evictor, monitor, routes })
+        Ok(Helpers { containerizer, updates, collector, evictor, monitor, routes, identity })
     }
 }
 
@@ -493,7 +497,7 @@ impl Process for Agent {
 }
 
 impl Helpers {
-    fn upids(&self) -> [&Upid; 6] {
+    fn upids(&self) -> [&Upid; 7] {
         [
             self.containerizer.upid(),
             self.updates.as_ref(),
@@ -501,6 +505,7 @@ impl Helpers {
             self.evictor.as_ref(),
             self.monitor.as_ref(),
             self.routes.as_ref(),
+            self.identity.as_ref(),
         ]
     }
 }

@@ -24,9 +24,9 @@ impl Agent {
         self.operations.recover(std::mem::take(&mut recovered.operations));
         self.recover_standalone(std::mem::take(&mut recovered.standalone), ctx);
         let (over, write_error) = (recovered.over.clone(), recovered.write_error.take());
-        self.identity = std::mem::take(&mut recovered.identity);
+        let has_moved = recovered.identity.had_other_address(&self.workload.settings.ip);
         let updates = self.workload.recover(recovered);
-        if self.identity.had_other_address(&self.workload.settings.ip) {
+        if has_moved {
             self.workload.address_changed();
         }
         if let Some(helpers) = &self.helpers {

@@ -17,7 +17,7 @@ use mesos_checkpoint::journal;
 use mesos_detector::{Follower, Lineage, Masters};
 
 use super::{Agent, AgentState};
-use crate::identity::Current;
+use crate::identity::{Claim, Current, IdentityManager};
 use crate::workload::{ExecutorState, Workload};
 
 /// The default ping timeout. The master may send a different one.
@@ -185,7 +185,22 @@ impl Agent {
         }
     }
 
-    fn register(&mut self, mut backoff: Backoff, ctx: &mut Context<Self>) {
+    /// Asks who the agent was, then makes an attempt.
+    fn register(&mut self, backoff: Backoff, ctx: &mut Context<Self>) {
+        let Some(helpers) = &self.helpers else { return };
+        let (current, asked) = (self.current(), self.current());
+        let claim = ctx.dispatch(&helpers.identity, move |identity, _| identity.claim(&asked));
+        ctx.then(claim, move |agent, claim, ctx| {
+            let (Ok(claim), AgentState::Disconnected) = (claim, agent.state) else { return };
+            if agent.current() == current {
+                agent.register_with(claim, backoff, ctx);
+            } else {
+                agent.register(backoff, ctx);
+            }
+        });
+    }
+
+    fn register_with(&mut self, claim: Claim, mut backoff: Backoff, ctx: &mut Context<Self>) {
         let Some(master) = self.registration.leader().cloned() else { return };
         if self.registration.awaits_lineage() {
             return tracing::info!(%master, "the cluster was restored; waiting for the master to report its lineage");
@@ -213,8 +228,8 @@ impl Agent {
                 checkpointed_resources: self.workload.checkpointed_resources.clone(),
                 version,
                 agent_capabilities: capabilities(),
-                last_registration: self.identity.outdated_registration(&self.current()),
-                epoch: self.identity.epoch(&self.current()),
+                last_registration: claim.last_registration,
+                epoch: claim.epoch,
                 allocated_ids: self.registration.allocated_ids,
                 conditions: self.conditions().to_vec(),
                 resource_version_uuid,
@@ -226,8 +241,8 @@ impl Agent {
             let mut message = self.workload.reregistration();
             message.version = version;
             message.conditions = self.conditions().to_vec();
-            message.last_registration = self.identity.outdated_registration(&self.current());
-            message.epoch = self.identity.epoch(&self.current());
+            message.last_registration = claim.last_registration;
+            message.epoch = claim.epoch;
             message.allocated_ids = self.registration.allocated_ids;
             message.agent_capabilities = capabilities();
             message.resource_version_uuid = resource_version_uuid;
@@ -396,24 +411,21 @@ impl Agent {
         self.retry_operations(ctx);
     }
 
-    fn current(&self) -> Current<'_> {
+    fn current(&self) -> Current {
         let (hostname, ip) =
             (Some(self.workload.info.hostname.clone()), Some(self.workload.settings.ip.clone()));
         let mut disks = self.workload.checkpointed_resources.iter().filter_map(|it| it.disk.as_ref());
         let has_volumes = disks.any(|disk| disk.persistence.is_some());
-        Current {
-            id: self.id(),
-            machine: MachineId { hostname, ip },
-            has_volumes,
-            fingerprint: &self.fingerprint,
-        }
+        Current { id: self.id().cloned(), machine: MachineId { hostname, ip }, has_volumes }
     }
 
     /// Checkpoints the registration that the master has just confirmed.
     fn checkpoint_registration(&mut self, ctx: &mut Context<Self>) {
-        let (identity, writes) = self.identity.confirmed(&self.current(), &self.workload.settings.layout);
-        self.identity = identity;
-        writes.into_iter().for_each(|write| self.write(write));
+        let Some(identity) = self.helpers.as_ref().map(|it| it.identity.clone()) else { return };
+        let current = self.current();
+        identity.call(move |identity, _| identity.confirm(&current));
+        // After the agent's ID, and before its first task: recovery expects a task log only from an agent that has registered.
+        journal::wait(self, move |_, ctx| ctx.dispatch(&identity, IdentityManager::store).flatten());
         journal::run(self, ctx);
     }
 

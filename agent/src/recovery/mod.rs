@@ -14,7 +14,7 @@ use mesos_detector::Lineage;
 
 pub(crate) use self::read::read;
 pub(crate) use self::reconfigured::reconfigured;
-use crate::identity::Identity;
+use crate::identity::{Fingerprint, Identity};
 use crate::task_log::record::{ContainerCheckpoint, ExecutorCheckpoint};
 
 /// The state read from the previous agent's checkpoints.
@@ -23,6 +23,8 @@ pub(crate) struct RecoveredState {
     /// The checkpointed `AgentInfo`, including the ID. `None` if the agent never registered.
     pub(crate) info: Option<AgentInfo>,
     pub(crate) identity: Identity,
+    /// The work directory's fingerprint now. Empty on a simulated host.
+    pub(crate) fingerprint: Fingerprint,
     /// Why the task log may lack tasks that have run: the machine has rebooted, or the log was damaged.
     pub(crate) lost: Option<String>,
     /// The newest restored lineage that the agent has seen.
