@@ -97,7 +97,7 @@ pub enum StartError {
     )]
     ApacheTasksRunning(PathBuf),
     /// The containers of the previous agent cannot be listed.
-    #[error("cannot reach the supervisor in `{directory}`")]
+    #[error("cannot take over from the supervisor in `{directory}`")]
     Supervisor {
         /// The supervisor's directory.
         directory: PathBuf,

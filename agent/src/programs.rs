@@ -18,13 +18,13 @@ use crate::workload::{BATCH_WORKER_ARGUMENTS, DEFAULT_EXECUTOR_ARGUMENTS, EXECUT
 ///
 /// The binary passes the entry point of its batch worker, so that the agent does not depend on a framework.
 pub fn fork_server(batch_worker: Option<BuiltIn>) -> ExitCode {
-    fork_server::main(|is_in_cgroup| launch(is_in_cgroup, batch_worker))
+    fork_server::main(|inheritance| launch(inheritance, batch_worker))
 }
 
 /// Executes the plan on stdin. Returns after an error, after a fetch, or when a built-in executor exits.
-fn launch(is_in_cgroup: bool, batch_worker: Option<BuiltIn>) -> ExitCode {
+fn launch(inheritance: fork_server::Inheritance, batch_worker: Option<BuiltIn>) -> ExitCode {
     // The built-in executors are part of this binary. Calling them directly is faster than `exec`.
-    launcher::main(is_in_cgroup, |program| {
+    launcher::main(inheritance, |program| {
         let built_in: [(_, BuiltIn); 3] = [
             (EXECUTOR_ARGUMENTS, executors::docker::main),
             (DEFAULT_EXECUTOR_ARGUMENTS, executors::default::main),

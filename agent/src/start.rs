@@ -169,7 +169,9 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     let _lock = lock(&flags.work_dir)?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     let layout = Layout::new(&flags.work_dir);
-    let mut n_ended = take_over(&supervisor(&flags), &flags, &mut RecoveredState::default())?.1;
+    let supervisor = supervisor(&flags);
+    let mut n_ended = take_over(&supervisor, &flags, &mut RecoveredState::default())?.1;
+    supervisor.wait_for_orphans().map_err(no_supervisor(&flags.work_dir))?;
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
@@ -196,13 +198,7 @@ fn take_over(
     flags: &Flags,
     recovered: &mut RecoveredState,
 ) -> Result<(Vec<ContainerId>, usize), StartError> {
-    let layout = Layout::new(&flags.work_dir);
-    let attached = supervisor.attach();
-    let n_strays =
-        match attached.map_err(|source| StartError::Supervisor { directory: layout.supervisor(), source })? {
-            true => 0,
-            false => supervision::kill_strays(&layout, &flags.sandbox_directory, &layout.all_sandboxes()),
-        };
+    supervisor.attach().map_err(no_supervisor(&flags.work_dir))?;
     let states = supervisor.states();
     let state = |id: &ContainerId| states.get(&id.to_string());
     recovered.retain_nested(|id| state(id).is_some_and(State::was_started));
@@ -211,7 +207,12 @@ fn take_over(
     // A killed process that is blocked in the kernel keeps its cgroups and volumes too.
     let is_left = |state: &State| !matches!(state, State::Exited(_));
     let running = recovered.containers().filter(|id| state(id).is_some_and(is_left));
-    Ok((running.cloned().collect(), n_strays + n_unknown))
+    Ok((running.cloned().collect(), n_unknown))
+}
+
+fn no_supervisor(work_dir: &Path) -> impl FnOnce(mesos_supervisor::Error) -> StartError + use<> {
+    let directory = Layout::new(work_dir).supervisor();
+    |source| StartError::Supervisor { directory, source }
 }
 
 fn unusable(path: &Path, source: io::Error) -> StartError {
@@ -395,6 +396,8 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     }
     let docker = docker.iter().flat_map(|docker| docker.iter());
     isolators.iter().chain(docker).try_for_each(|isolator| isolator.recover(&running))?;
+    // After the isolators, which thaw and kill the cgroups that are left.
+    supervisor.wait_for_orphans().map_err(no_supervisor(layout.work_dir()))?;
     Ok((prepared, isolators))
 }
 

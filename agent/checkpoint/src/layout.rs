@@ -194,14 +194,9 @@ impl Layout {
         self.disk(resource).join("volumes/destroyed")
     }
 
-    /// The supervisor's directory, with its socket.
+    /// The supervisor's directory, with its socket and lock.
     pub fn supervisor(&self) -> PathBuf {
         self.work_dir.join("supervisor")
-    }
-
-    /// The parents of all sandboxes.
-    pub fn all_sandboxes(&self) -> [PathBuf; 2] {
-        ["slaves", "containers"].map(|part| self.work_dir.join(part))
     }
 
     /// The directory from which a container's TTY is served.

@@ -12,19 +12,21 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::channel::{self, Inbox, encode};
 use crate::protocol::{Delivery, Event, Exit, Lease, Refusal, Request, Spec, State, Status, VERSION};
 use crate::server::{Program, now};
-use crate::{EXITS, SOCKET};
+use crate::{EXITS, SOCKET, lock};
 
 /// How long a supervisor may take to answer a new connection.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(60);
 /// A supervisor closes a new connection if it is exiting or upgrading itself.
 const CONNECT_ATTEMPTS: usize = 4;
-/// How long [`Client::kill_and_wait`] waits. A first process that takes longer is blocked in the kernel.
+/// How long a killed container may take to exit. One that takes longer is blocked in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often a held lock is tried.
+const LOCK_POLL: Duration = Duration::from_millis(5);
 
 /// Where a supervisor runs, and what it executes.
 pub struct Settings {
@@ -56,6 +58,13 @@ pub enum Error {
     /// The supervisor has exited before it answered.
     #[error("the supervisor has exited")]
     Lost,
+    /// A supervisor that does not answer, or one of its containers, still holds the lock at this path.
+    #[error(
+        "a container of the previous supervisor has not exited; `fuser -v {}` shows it, and `ps ax` shows whether one of its \
+         processes is blocked in the state D",
+        .0.display()
+    )]
+    Locked(PathBuf),
     /// The supervisor cannot be started or reached.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -77,7 +86,8 @@ pub struct Files {
 pub struct Watcher {
     /// Called when the program has been executed. Dropped if the container exits first.
     pub running: Box<dyn FnOnce() + Send>,
-    /// Called when nothing is left of the container. Dropped if the supervisor dies; processes may then be left.
+    /// Called when nothing is left of the container. Dropped if the supervisor dies; see
+    /// [`Client::wait_for_orphans`].
     pub exited: Box<dyn FnOnce(Exit) + Send>,
 }
 
@@ -136,8 +146,7 @@ impl Client {
         }
     }
 
-    /// Learns the containers of earlier agents. Returns false if no supervisor was running: then no container has an
-    /// owner. Blocks.
+    /// Learns the containers of earlier agents. Returns whether a supervisor was running. Blocks.
     ///
     /// # Errors
     ///
@@ -148,6 +157,30 @@ impl Client {
             self.connect(true)?;
         }
         Ok(was_running)
+    }
+
+    /// Blocks until the containers of a supervisor that has died are gone. They kill themselves.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Locked`] after 15 seconds, or the I/O error of trying the lock.
+    pub fn wait_for_orphans(&self) -> Result<(), Error> {
+        // A successor has started only after them.
+        let has_successor = || self.shared.lock().requests.is_some();
+        self.poll_lock(|| Ok((has_successor() || !lock::is_held(&self.directory)?).then_some(())))
+    }
+
+    fn poll_lock<T>(&self, attempt: impl Fn() -> io::Result<Option<T>>) -> Result<T, Error> {
+        let deadline = Instant::now() + KILL_TIMEOUT;
+        loop {
+            match attempt()? {
+                Some(result) => return Ok(result),
+                None if Instant::now() > deadline => {
+                    return Err(Error::Locked(self.directory.join(lock::FILE)));
+                }
+                None => std::thread::sleep(LOCK_POLL),
+            }
+        }
     }
 
     /// Returns the states of all containers whose exit has not been passed to a watcher or acknowledged.
@@ -180,7 +213,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], [`Error::Lost`], or the errors of [`Client::attach`].
+    /// [`Error::Refused`], [`Error::Lost`], [`Error::Locked`], or the errors of [`Client::attach`].
     pub fn create(&self, spec: Spec, files: Files, watcher: Watcher) -> Result<u32, Error> {
         self.connect(true)?;
         if spec.is_leased {
@@ -313,8 +346,9 @@ impl Client {
     }
 
     /// Starts a supervisor, and returns a connection that waits for it.
-    fn spawn(&self) -> io::Result<UnixStream> {
+    fn spawn(&self) -> Result<UnixStream, Error> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        let lock = self.poll_lock(|| lock::acquire(&self.directory))?;
         let _ = fs::remove_file(self.directory.join(SOCKET));
         let listener = self.with_socket_path(UnixListener::bind)?;
         let socket = self.with_socket_path(UnixStream::connect)?;
@@ -323,8 +357,7 @@ impl Client {
         // Ctrl-C must not reach it before it has left the agent's session.
         // SAFETY: setsid(2) is async-signal-safe.
         unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) };
-        let child =
-            command.stdin(OwnedFd::from(listener)).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        let child = command.stdin(OwnedFd::from(listener)).stdout(lock).stderr(Stdio::null()).spawn()?;
         let pid = child.id();
         spawn_thread(move || reap(child))?;
         if let Some(cgroup) = &self.cgroup {

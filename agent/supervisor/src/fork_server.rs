@@ -7,12 +7,13 @@
 //!
 //! A launcher inherits the server's memory, which is why the supervisor does not fork them itself: it has the
 //! output and the secrets of all containers. The server never reads a plan, and never generates random numbers, which
-//! would repeat. It is single-threaded and has no open files except the supervisor's socket.
+//! would repeat. It is single-threaded and has no open files except the supervisor's socket and lock.
 
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::parent_id;
 use std::process::{Child, Command, ExitCode};
 use std::time::Duration;
 
@@ -87,11 +88,33 @@ impl ForkServer {
     }
 }
 
-/// `mesos containerizer fork-server`: runs `launch` in each forked launcher, with all signals blocked. Its argument is whether
-/// the launcher was created in [its cgroup](crate::Files::cgroup). Exits when the supervisor closes its socket.
-pub fn main(launch: impl FnOnce(bool) -> ExitCode) -> ExitCode {
+/// What a launcher gets from the fork server.
+pub struct Inheritance {
+    /// Whether the launcher was created in [its cgroup](crate::Files::cgroup).
+    pub is_in_cgroup: bool,
+    /// The launcher's parent.
+    pub supervisor: Supervisor,
+}
+
+/// A first process's tie to its supervisor. The process must keep it until it exits, and must kill its container if the
+/// supervisor dies: the container counts as gone once this is dropped.
+pub struct Supervisor {
+    pid: u32,
+    _lock: OwnedFd,
+}
+
+impl Supervisor {
+    /// Returns whether this process has got another parent.
+    pub fn has_died(&self) -> bool {
+        parent_id() != self.pid
+    }
+}
+
+/// `mesos containerizer fork-server`: runs `launch` in each forked launcher, with all signals blocked. Exits when the
+/// supervisor closes its socket.
+pub fn main(launch: impl FnOnce(Inheritance) -> ExitCode) -> ExitCode {
     match serve() {
-        Ok(Role::Launcher { is_in_cgroup }) => launch(is_in_cgroup),
+        Ok(Role::Launcher(inheritance)) => launch(inheritance),
         Ok(Role::Server) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }
@@ -100,16 +123,18 @@ pub fn main(launch: impl FnOnce(bool) -> ExitCode) -> ExitCode {
 /// The role of the process in which `serve` returns.
 enum Role {
     Server,
-    Launcher { is_in_cgroup: bool },
+    Launcher(Inheritance),
 }
 
 fn serve() -> io::Result<Role> {
     // It was executed through a file descriptor, whose number is now the process name.
     let _ = set_name(c"mesos");
-    let (supervisor, title) = (io::stdin(), ProcessTitle::find()?);
+    let (socket, title) = (io::stdin(), ProcessTitle::find()?);
+    // If the supervisor has died already, no launcher is started.
+    let supervisor = Supervisor { pid: parent_id(), _lock: crate::lock::inherit()? };
     let mut text = vec![0; ARGUMENTS_BYTES + 2 * SANDBOX_BYTES];
     loop {
-        let (length, files) = receive(&supervisor, &mut text)?;
+        let (length, files) = receive(&socket, &mut text)?;
         let Some([input, output, errors, cgroup @ ..]) = files.as_deref() else { return Ok(Role::Server) };
         // If this fails, the launcher moves itself into the cgroup, and reports any error to the task's owner.
         let cloned = cgroup.first().and_then(|cgroup| fork_into(cgroup).ok());
@@ -120,11 +145,11 @@ fn serve() -> io::Result<Role> {
             dup2_stdout(output)?;
             dup2_stderr(errors)?;
             title.replace(&text[..length]);
-            return Ok(Role::Launcher { is_in_cgroup: cloned.is_some() });
+            return Ok(Role::Launcher(Inheritance { is_in_cgroup: cloned.is_some(), supervisor }));
         }
         drop(files);
         let answer = forked.unwrap_or_else(|error| -error.raw_os_error().unwrap_or(libc::EIO));
-        send(&supervisor, &answer.to_ne_bytes(), &[])?;
+        send(&socket, &answer.to_ne_bytes(), &[])?;
     }
 }
 

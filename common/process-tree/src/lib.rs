@@ -2,6 +2,8 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test waits with a deadline"))]
 
+mod group;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read as _};
@@ -10,6 +12,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use procfs::FromRead;
 use rustix::process::{WaitId, WaitIdOptions, waitid};
+
+pub use self::group::ProcessGroup;
 
 /// Makes this process a subreaper, so that orphaned descendants become its children.
 ///
@@ -51,11 +55,6 @@ fn pids_in(directory: &str) -> Vec<u32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
-/// Returns the pids of all processes.
-pub fn all() -> Vec<u32> {
-    pids_in("/proc")
-}
-
 /// The children of `pid`, zombies included.
 pub fn children(pid: u32) -> Vec<u32> {
     let mut found = Vec::new();
@@ -66,7 +65,7 @@ pub fn children(pid: u32) -> Vec<u32> {
             // This kernel has no `children` files, so scan all processes.
             Err(_) => {
                 let is_child = |child: &u32| Stat::of(*child).is_some_and(|stat| stat.parent == pid);
-                return all().into_iter().filter(is_child).collect();
+                return pids_in("/proc").into_iter().filter(is_child).collect();
             }
         }
     }

@@ -41,6 +41,56 @@ fn the_tasks_of_a_killed_supervisor_are_killed_and_the_next_task_gets_a_new_one(
 }
 
 #[test]
+fn a_task_dies_with_its_supervisor_although_no_agent_runs_and_its_init_is_stopped_or_killed() {
+    // Nothing finds a process in another process group if its init is killed too, unless it has a cgroup.
+    for (to_init, prefix) in [("-STOP", "setsid"), ("-KILL", "")] {
+        let (mut it, sleep) = (Restarting::start(), unique_sleep());
+        let framework = Framework::start(it.cluster.port);
+        framework.launch("t", &format!("env -i {prefix} {sleep} & exec env -i {sleep}"));
+        let (init, supervisor) = (first_process(&framework, "t"), supervisor_of(&framework, "t"));
+        eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
+        it.stop_agent("-KILL");
+        signal(supervisor, "-STOP");
+        signal(init, to_init);
+        signal(supervisor, "-KILL");
+        eventually(SOON, "the task is gone", || processes_with(&sleep).is_empty());
+        it.start_agent();
+        framework.until("t", "TASK_FAILED");
+    }
+}
+
+#[test]
+fn an_agent_does_not_start_while_a_container_of_a_dead_supervisor_is_left() {
+    let mut it = Restarting::start();
+    let framework = Framework::start(it.cluster.port);
+    framework.launch("t", "true");
+    framework.until("t", "TASK_FINISHED");
+    it.stop_agent("-KILL");
+    // Stands for a first process that waits for a blocked write.
+    let lock = fs::File::open(it.cluster.dir.path().join("agent/supervisor/lock")).expect("the lock");
+    eventually(SOON, "the supervisor has exited", || lock.try_lock().is_ok());
+    let refused = it.agent_command().output().expect("it runs");
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && error.contains("agent/supervisor/lock"), "{error}");
+    lock.unlock().expect("unlocked");
+    it.start_agent();
+    it.until_registered();
+}
+
+#[test]
+fn a_supervisor_kills_its_tasks_if_its_directory_is_deleted_while_no_agent_runs() {
+    let (mut it, sleep) = (Restarting::start(), unique_sleep());
+    let framework = Framework::start(it.cluster.port);
+    framework.launch("t", &format!("env -i setsid {sleep} & exec env -i {sleep}"));
+    let supervisor = supervisor_of(&framework, "t");
+    eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
+    it.stop_agent("-KILL");
+    fs::remove_dir_all(it.cluster.dir.path().join("agent/supervisor")).expect("removed");
+    eventually(SOON, "the supervisor has exited", || has_exited(supervisor));
+    assert_eq!(processes_with(&sleep), [0; 0]);
+}
+
+#[test]
 fn a_stopped_supervisor_makes_its_agent_unhealthy_until_it_continues() {
     let it = Restarting::start();
     let framework = Framework::start(it.cluster.port);

@@ -1,25 +1,28 @@
 //! The processes that stay with a program: its init, and the launcher outside its PID namespace.
 //!
-//! An init starts the program, reaps the container's orphans and kills the processes that the program leaves behind. If the
-//! supervisor dies, both kill the container, so that no program runs without an owner.
+//! An init starts the program, reaps the container's orphans and kills the processes that the program leaves behind. No program
+//! runs without an owner: a first process kills its container if the supervisor dies, and the kernel kills the program if its
+//! init is killed too.
 //!
 //! A container's orphans stay in its process tree. This init or `agent/executors/src/reaper.rs` adopts them,
 //! or in an image the command itself, as process 1.
 
 use std::io::{self, IsTerminal, PipeReader, PipeWriter, Read, Write};
-use std::os::fd::OwnedFd;
-use std::os::unix::process::{CommandExt, parent_id};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
-use mesos_process_tree::{adopt_orphans, kill_descendants};
+use mesos_process_tree::{ProcessGroup, adopt_orphans, kill_descendants};
+use mesos_supervisor::fork_server::Supervisor;
 use mesos_supervisor::{WAIT_FOR_ALL, confirm};
 use nix::errno::Errno;
 use nix::libc;
-use nix::sys::prctl::set_pdeathsig;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::prctl::{set_name, set_pdeathsig};
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
 use nix::sys::wait::waitpid;
-use nix::unistd::{ForkResult, Pid, getpid, setpgid, setsid, tcsetpgrp};
+use nix::unistd::{ForkResult, Pid, getpgid, getpid, setpgid, setsid, tcsetpgrp};
 use rustix::process::{WaitOptions, wait};
 
 /// Signals that init ignores because they are meant for the program. The container itself is destroyed with
@@ -45,9 +48,12 @@ pub(super) struct FirstChild {
     pipe: PipeReader,
 }
 
-/// The pipe to the launcher outside the PID namespace, if there is one. It is closed on exec.
-#[derive(Default)]
-pub(super) struct Parent(Option<PipeWriter>);
+/// The parent of this process.
+pub(super) enum Parent {
+    Supervisor(Supervisor),
+    /// The pipe to the launcher outside the PID namespace. It is closed on exec.
+    Launcher(PipeWriter),
+}
 
 pub(super) fn fork() -> io::Result<Forked> {
     let (pipe, to_parent) = io::pipe()?;
@@ -57,7 +63,7 @@ pub(super) fn fork() -> io::Result<Forked> {
         ForkResult::Child => {
             // A child does not inherit this. In a shared PID namespace, orphans would outlive their container.
             adopt_orphans()?;
-            Ok(Forked::Inside(Parent(Some(to_parent))))
+            Ok(Forked::Inside(Parent::Launcher(to_parent)))
         }
     }
 }
@@ -65,9 +71,8 @@ pub(super) fn fork() -> io::Result<Forked> {
 impl FirstChild {
     /// Waits for the child, which only its parent can do, and exits with the program's status. An init sends that status,
     /// because process 1 cannot terminate itself with a signal. See pid_namespaces(7).
-    pub(super) fn follow(mut self, control: OwnedFd, is_init: bool) -> io::Result<ExitCode> {
-        handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
-        let reaper = Reaper::new()?;
+    pub(super) fn follow(mut self, control: OwnedFd, is_init: bool, parent: &Parent) -> io::Result<ExitCode> {
+        let reaper = Reaper::new(parent)?;
         if is_init {
             // The init answers the supervisor itself.
             drop(control);
@@ -90,18 +95,35 @@ impl FirstChild {
 }
 
 impl Parent {
+    /// Makes the kernel kill this process when its parent dies. A change of credentials undoes that, so call it after the
+    /// last one. See PR_SET_PDEATHSIG(2const).
+    pub(super) fn die_with(&self) -> io::Result<()> {
+        set_pdeathsig(Signal::SIGKILL)?;
+        if self.has_died() { Err(Errno::ESRCH.into()) } else { Ok(()) }
+    }
+
+    fn has_died(&self) -> bool {
+        match self {
+            Parent::Supervisor(supervisor) => supervisor.has_died(),
+            // getppid(2) returns 0 for a parent in another PID namespace. A pipe without a reader has `POLLERR`.
+            Parent::Launcher(pipe) => {
+                poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::empty())], PollTimeout::ZERO) == Ok(1)
+            }
+        }
+    }
+
     /// Calls `exec`, which returns only if it fails, and lets the parent know the outcome.
-    pub(super) fn around_exec(&mut self, exec: impl FnOnce() -> io::Error) -> io::Error {
-        // In case the parent is killed along with the supervisor.
-        let _ = set_pdeathsig(Signal::SIGKILL);
+    pub(super) fn around_exec(&self, exec: impl FnOnce() -> io::Error) -> io::Error {
         self.send(EXECUTING);
-        let error = exec();
+        let error = self.die_with().err().unwrap_or_else(exec);
         self.send(EXECUTING);
         error
     }
 
-    fn send(&mut self, text: &str) {
-        self.0.iter_mut().for_each(|pipe| _ = pipe.write_all(text.as_bytes()));
+    fn send(&self, text: &str) {
+        if let Parent::Launcher(pipe) = self {
+            let _ = (&*pipe).write_all(text.as_bytes());
+        }
     }
 }
 
@@ -155,10 +177,12 @@ pub(super) fn spawn(command: &mut Command) -> io::Result<Pid> {
 
 /// Waits for the program, sends its wait status to `parent`, and exits with the same status. Confirms the launch on
 /// `control` once the container can receive signals.
-pub(super) fn run(program: Pid, control: OwnedFd, mut parent: Parent) -> io::Result<ExitCode> {
-    handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
+pub(super) fn run(program: Pid, control: OwnedFd, parent: &Parent) -> io::Result<ExitCode> {
     SigSet::from(WAIT_FOR_ALL).thread_block()?;
-    let reaper = Reaper::new()?;
+    let reaper = Reaper::new(parent)?;
+    // The death of process 1 kills its whole namespace.
+    let group = (std::process::id() != 1).then(|| ProcessGroup::start(|| Ok(getpgid(Some(program))?)));
+    let group = group.transpose()?;
     confirm(&control);
     let ended = reaper.reap_until(Some(program.as_raw()))?;
     confirm(control);
@@ -167,23 +191,31 @@ pub(super) fn run(program: Pid, control: OwnedFd, mut parent: Parent) -> io::Res
     }
     // This ends with ECHILD.
     let _ = reaper.reap_until(None);
+    drop(group);
     parent.send(&ended.to_string());
     Ok(exit_with_status(ended))
 }
 
-/// Waits for this process's children, and for the death of its parent.
-struct Reaper {
-    parent: u32,
+/// Waits for this process's children, and kills them if its parent dies.
+struct Reaper<'a> {
+    parent: &'a Parent,
+    wakeups: SigSet,
 }
 
-impl Reaper {
-    /// Call it after the last change of credentials, which would clear the parent-death signal. See
-    /// PR_SET_PDEATHSIG(2const).
-    fn new() -> io::Result<Reaper> {
-        SigSet::from(Signal::SIGCHLD).thread_block()?;
-        let parent = parent_id();
-        set_pdeathsig(Signal::SIGCHLD)?;
-        Ok(Reaper { parent })
+impl Reaper<'_> {
+    /// Call it after the last change of credentials.
+    fn new(parent: &Parent) -> io::Result<Reaper<'_>> {
+        // `pkill -9 mesos` would leave nobody to find the container's processes.
+        set_name(c"container-init")?;
+        handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
+        let wakeups = Signal::SIGCHLD | Signal::SIGCONT;
+        wakeups.thread_block()?;
+        match parent {
+            // This signal also wakes a process that has been stopped.
+            Parent::Supervisor(_) => set_pdeathsig(Signal::SIGCONT)?,
+            Parent::Launcher(_) => parent.die_with()?,
+        }
+        Ok(Reaper { parent, wakeups })
     }
 
     /// Reaps children until `child` exits, and returns its raw wait status. See waitpid(2). The `nix` wrapper fails for
@@ -195,10 +227,10 @@ impl Reaper {
                     return Ok(status.as_raw());
                 }
             }
-            if parent_id() != self.parent {
+            if self.parent.has_died() {
                 kill_descendants();
             }
-            SigSet::from(Signal::SIGCHLD).wait()?;
+            self.wakeups.wait()?;
         }
     }
 }

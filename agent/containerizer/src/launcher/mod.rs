@@ -27,6 +27,7 @@ use std::process::{ExitCode, Stdio};
 use mesos_api::error::with_causes;
 use mesos_api::try_eprintln;
 use mesos_process_tree::adopt_orphans;
+use mesos_supervisor::fork_server::Inheritance;
 use mesos_supervisor::{Failure, confirm};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{geteuid, setsid};
@@ -45,9 +46,9 @@ use crate::sandbox::archive;
 pub type BuiltIn = fn() -> ExitCode;
 
 /// Executes the plan from stdin and runs its program, in this process if `built_in` provides it. Returns when the program
-/// has exited. `is_in_cgroup` says whether this process was created in the plan's v2 cgroup.
-pub fn main(is_in_cgroup: bool, built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> ExitCode {
-    launch(is_in_cgroup, built_in).unwrap_or_else(|error| {
+/// has exited.
+pub fn main(inheritance: Inheritance, built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> ExitCode {
+    launch(inheritance, built_in).unwrap_or_else(|error| {
         let why = with_causes(&error);
         try_eprintln!("{why}");
         // For the task's status update. This fails once stdin has been replaced with the program's.
@@ -57,7 +58,7 @@ pub fn main(is_in_cgroup: bool, built_in: impl FnOnce(&Program) -> Option<BuiltI
 }
 
 fn launch(
-    is_in_cgroup: bool,
+    Inheritance { is_in_cgroup, supervisor }: Inheritance,
     built_in: impl FnOnce(&Program) -> Option<BuiltIn>,
 ) -> Result<ExitCode, LaunchError> {
     // 1. Become the container's first process, and wait until the agent has isolated it.
@@ -88,14 +89,14 @@ fn launch(
     // 3. Enter the namespaces. A PID namespace applies only to children, so this process then stays outside and waits.
     let joins_pids = namespaces::join_parent(&plan)?;
     let executor_address = if plan.is_rootless { rootless::enter(&plan)? } else { None };
-    let mut parent = Parent::default();
+    let mut parent = Parent::Supervisor(supervisor);
     if namespaces::unshare_pids(&plan)? || joins_pids {
         match init::fork().map_err(step("start the first process"))? {
             Forked::Inside(outside) => parent = outside,
             Forked::Outside(child) => {
                 drop((view, user_namespace));
                 let control = input.replace_stdin()?;
-                return child.follow(control, plan.has_init).map_err(step("wait for the container"));
+                return child.follow(control, plan.has_init, &parent).map_err(step("wait for the container"));
             }
         }
     }
@@ -141,8 +142,8 @@ fn launch(
     let detaches = (matches!(plan.run, Run::Task(_)) || !plan.has_init) && !input.defers_terminal();
     let control = input.in_root(&plan).replace_stdin()?;
     match (&plan.run, built_in) {
-        (Run::Fetch(request), _) => call(|| fetcher::main(request), &filters, control),
-        (_, Some(main)) => call(main, &filters, control),
+        (Run::Fetch(request), _) => call(|| fetcher::main(request), &filters, control, &parent),
+        (_, Some(main)) => call(main, &filters, control, &parent),
         (Run::Program(program) | Run::Task(program), None) => {
             let mut command = program.command();
             if detaches {
@@ -152,7 +153,7 @@ fn launch(
             let error = if plan.has_init {
                 match init::spawn(&mut command) {
                     Ok(child) => {
-                        return init::run(child, control, parent).map_err(step("wait for the program"));
+                        return init::run(child, control, &parent).map_err(step("wait for the program"));
                     }
                     Err(error) => error,
                 }
@@ -225,7 +226,9 @@ fn call(
     main: impl FnOnce() -> ExitCode,
     filters: &[Filters],
     control: OwnedFd,
+    parent: &Parent,
 ) -> Result<ExitCode, LaunchError> {
+    parent.die_with().map_err(step("watch the supervisor"))?;
     filters.iter().try_for_each(Filters::install).map_err(step("limit the system calls"))?;
     confirm(control);
     Ok(main())

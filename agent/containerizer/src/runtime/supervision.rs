@@ -1,25 +1,15 @@
 //! The containerizer's use of its supervisor.
 //!
-//! The agent has no pid files, and learns of containers from the supervisor alone. It searches `/proc` only
-//! if no supervisor answers.
+//! The agent has no pid files, and learns of containers from the supervisor alone.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
 
 use libprocess::{Future, Promise};
 use mesos_checkpoint::Layout;
-use mesos_process_tree::Stat;
 use mesos_supervisor::{Client, Exit, Watcher};
-
-/// How long to wait for killed processes to exit. A process that takes longer is blocked in the kernel and
-/// runs no more user code.
-const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(5);
 
 /// What the supervisor reports about one container. Both futures are abandoned if the supervisor dies.
 pub(crate) struct Events {
@@ -68,44 +58,6 @@ pub fn kill_unknown(supervisor: &Client, is_known: impl Fn(&str) -> bool) -> Res
     Ok(n_processes)
 }
 
-/// Kills the processes whose `MESOS_DIRECTORY` is at or below one of `sandboxes`, with their descendants. Blocks until
-/// they are gone, and returns their number. `in_image` is the sandbox's path inside containers with an image.
-///
-/// This searches all of `/proc`, and is the last resort after a supervisor has died: nothing else ties a process without a
-/// cgroup to its container.
-#[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
-pub fn kill_strays(layout: &Layout, in_image: &Path, sandboxes: &[PathBuf]) -> usize {
-    // Compare inodes, because in another mount namespace the same path may be a different directory.
-    let sees = |pid: u32, ours: &Path, theirs: &Path| {
-        let place = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
-        let theirs = Path::new(&format!("/proc/{pid}/root")).join(theirs.strip_prefix("/").unwrap_or(theirs));
-        place(ours).is_some_and(|ours| place(&theirs) == Some(ours))
-    };
-    let own = std::process::id();
-    let is_stray = |&pid: &u32| {
-        sandbox_of(pid).is_some_and(|sandbox| {
-            sandboxes.iter().any(|all| sandbox.starts_with(all))
-                && (sees(pid, layout.work_dir(), layout.work_dir()) || sees(pid, &sandbox, in_image))
-        }) && pid != own
-            && !mesos_process_tree::descendants(pid).contains(&own)
-    };
-    let deadline = Instant::now() + KILL_TIMEOUT;
-    let mut killed = BTreeSet::new();
-    loop {
-        let left = mesos_process_tree::all().into_iter().filter(is_stray).chain(killed.iter().copied());
-        let left: Vec<u32> = left.filter(|pid| Stat::of(*pid).is_some_and(|it| it.state != 'Z')).collect();
-        if left.is_empty() {
-            return killed.len();
-        }
-        if Instant::now() > deadline {
-            tracing::error!(?left, "processes without a supervisor survived SIGKILL");
-            return killed.len();
-        }
-        killed.extend(left.into_iter().flat_map(mesos_process_tree::kill_tree));
-        std::thread::sleep(PAUSE);
-    }
-}
-
 /// Returns whether containers of an Apache Mesos agent are running in this `work_dir`. Only that agent writes pid files.
 pub fn has_apache_containers(layout: &Layout, boot_id: &str) -> bool {
     let is_inside = |pid: u32| sandbox_of(pid).is_some_and(|sandbox| sandbox.starts_with(layout.work_dir()));
@@ -139,17 +91,18 @@ fn sandbox_of(pid: u32) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
     use std::process::{Child, Command};
 
     use mesos_checkpoint::Write;
-    use mesos_testkit::eventually;
+    use mesos_testkit::{SOON, eventually};
 
     use super::*;
 
     fn sleeper(sandbox: &Path) -> Child {
         let child = Command::new("sleep").arg("1000").env("MESOS_DIRECTORY", sandbox).spawn().unwrap();
         // Its environment reads as empty during the `exec`.
-        eventually(KILL_TIMEOUT, "the child runs `sleep`", || sandbox_of(child.id()).is_some());
+        eventually(SOON, "the child runs `sleep`", || sandbox_of(child.id()).is_some());
         child
     }
 
@@ -166,18 +119,5 @@ mod tests {
         assert!(!has_apache_containers(&layout, "another"));
         child.kill().unwrap();
         child.wait().unwrap();
-    }
-
-    #[test]
-    fn only_the_strays_of_these_sandboxes_are_killed() {
-        let directory = tempfile::tempdir().unwrap();
-        let (layout, sandboxes) = (Layout::new(directory.path()), [directory.path().join("slaves")]);
-        let mut inside = sleeper(&sandboxes[0].join("S0/frameworks/G"));
-        let mut elsewhere = sleeper(Path::new("/w/slaves/S0/frameworks/G"));
-        assert_eq!(kill_strays(&layout, Path::new("/mnt"), &sandboxes), 1);
-        assert!(!inside.wait().unwrap().success());
-        assert!(elsewhere.try_wait().unwrap().is_none(), "it does not belong to the agent");
-        elsewhere.kill().unwrap();
-        elsewhere.wait().unwrap();
     }
 }

@@ -1,10 +1,11 @@
 //! The supervisor's main thread: applies requests and exits to the [`Table`], and executes its effects.
 //!
-//! Its last argument is the supervisor's directory, and its stdin is the listening socket.
+//! Its last argument is the supervisor's directory, its stdin is the listening socket, and its stdout is [the lock](lock).
 //!
 //! This thread never waits for a tenant, an agent or a sandbox's disk.
 
 mod agent;
+mod children;
 mod handover;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,28 +17,28 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mesos_process_tree::{adopt_orphans, descendants, kill_tree, own_children, signal_by_number};
+use mesos_process_tree::adopt_orphans;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl::set_name;
 use nix::sys::signal::{SigEvent, SigHandler, SigSet, SigevNotify, Signal, signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::time::{ClockId, clock_gettime};
-use rustix::process::{WaitOptions, wait};
 
 use self::agent::Agent;
 pub(crate) use self::agent::Program;
-use crate::SOCKET;
+use self::children::{Children, Reaped};
 use crate::control::{self, Failure, Progress};
-use crate::descriptors::{Inherited, identity};
+use crate::descriptors::Inherited;
 use crate::fork_server::ForkServer;
 use crate::output::{Output, Sink};
-use crate::protocol::{Cause, Delivery, Event, Refusal, Request, Spec, State, Title, VERSION};
+use crate::protocol::{Cause, Event, Refusal, Request, Spec, State, VERSION};
 use crate::table::{Effect, Table};
+use crate::{SOCKET, lock};
 
 /// How long an exit waits for output that a hung disk does not take.
 const LINGER: Duration = Duration::from_secs(5);
-/// How often the supervisor wakes up while an exit lingers, or the disk is full.
+/// How often the supervisor wakes up while an exit lingers, or it has no agent.
 const TICK: Duration = Duration::from_millis(250);
 
 /// Keeps a tenant's grace period within the range of a `timespec`.
@@ -55,12 +56,9 @@ struct Server {
     held: BTreeMap<String, Held>,
     directory: PathBuf,
     listener: UnixListener,
-    /// The identity of the socket's file. Another supervisor may have taken its path.
-    socket: Option<(u64, u64)>,
     agent: Option<Agent>,
     fork_server: Option<ForkServer>,
-    /// The killed processes that containers have left behind, each with the containers that it may be from.
-    orphans: BTreeMap<u32, BTreeSet<String>>,
+    children: Children,
     /// The containers whose first process has been reaped, and when.
     exiting: BTreeMap<String, Instant>,
     /// Sends SIGCONT at the next deadline, which so holds even if the supervisor has been stopped. See timer_create(2).
@@ -89,7 +87,8 @@ fn run() -> io::Result<()> {
     let (table, held) = handover::take_over(&directory)?;
     let is_exiting = |name: &&String| matches!(table.state(name), Some(State::Exiting(_)));
     let exiting = held.keys().filter(is_exiting).map(|name| (name.clone(), Instant::now())).collect();
-    let (socket, orphans) = (identity(directory.join(SOCKET)), BTreeMap::new());
+    let mut children = Children::default();
+    table.first_processes().try_for_each(|(pid, name)| children.add(name, pid))?;
     let continues = SigEvent::new(SigevNotify::SigevSignal { signal: Signal::SIGCONT, si_value: 0 });
     let watchdog = Timer::new(ClockId::CLOCK_MONOTONIC, continues)?;
     let mut server = Server {
@@ -97,10 +96,9 @@ fn run() -> io::Result<()> {
         held,
         directory,
         listener,
-        socket,
         agent: None,
         fork_server: None,
-        orphans,
+        children,
         exiting,
         watchdog,
     };
@@ -110,7 +108,7 @@ fn run() -> io::Result<()> {
         server.reap(None);
         server.serve();
         server.report_exits();
-        if server.agent.is_none() && server.table.have_all_exited() && server.retire() {
+        if server.agent.is_none() && server.retire() {
             return Ok(());
         }
         server.wait(&wakeups);
@@ -137,7 +135,7 @@ impl Server {
             Some(agent) => agent.interest(),
             None => PollFd::new(self.listener.as_fd(), PollFlags::POLLIN),
         });
-        let is_patient = self.exiting.is_empty() && (self.agent.is_some() || !self.table.have_all_exited());
+        let is_patient = self.exiting.is_empty() && self.agent.is_some();
         let timeout = deadline.into_iter().chain((!is_patient).then_some(TICK)).min();
         // poll(2) counts whole milliseconds.
         let rounded = |it: Duration| PollTimeout::try_from(it.as_millis() + 1).unwrap_or(PollTimeout::MAX);
@@ -154,11 +152,8 @@ impl Server {
         for effect in self.table.take_effects() {
             match effect {
                 Effect::Start(name) => self.held.get(&name).iter().for_each(|it| control::start(&it.control)),
-                Effect::Deliver(pid, Delivery::Stop(stop)) => stop.request(pid),
-                Effect::Deliver(pid, Delivery::All(number)) => {
-                    std::iter::once(pid).chain(descendants(pid)).for_each(|it| signal_by_number(it, number));
-                }
-                Effect::Kill(pid) => drop(kill_tree(pid)),
+                Effect::Deliver(pid, delivery) => self.children.deliver(pid, delivery),
+                Effect::Kill(pid) => self.children.kill(pid),
                 Effect::Send(event) => self.send(&event),
             }
         }
@@ -242,14 +237,14 @@ impl Server {
         let files =
             [&input, &stdout, &stderr].into_iter().chain(&cgroup).map(AsFd::as_fd).collect::<Vec<_>>();
         // The fork server may have been killed since the last launch.
-        let pid = self.fork(&spec.title, &files).or_else(|_| self.fork(&spec.title, &files));
+        let pid = self.fork(&spec, &files).or_else(|_| self.fork(&spec, &files));
         let pid = pid.map_err(failed)?;
         self.held.insert(spec.name.clone(), Held { control: Inherited(control), output });
         self.table.created(spec, pid);
         Ok(pid)
     }
 
-    fn fork(&mut self, title: &Title, files: &[BorrowedFd<'_>]) -> io::Result<u32> {
+    fn fork(&mut self, spec: &Spec, files: &[BorrowedFd<'_>]) -> io::Result<u32> {
         let server = match self.fork_server.take() {
             Some(server) => server,
             None => {
@@ -257,65 +252,33 @@ impl Server {
                 ForkServer::start(program.ok_or(io::ErrorKind::NotConnected)?.command())?
             }
         };
-        let forked = server.fork(title, files);
+        let forked =
+            server.fork(&spec.title, files).and_then(|pid| self.children.add(&spec.name, pid).map(|()| pid));
         self.fork_server = forked.is_ok().then_some(server);
         if forked.is_err() {
-            // A launcher whose pid was not reported would read the plan.
+            // A launcher that is not listed would read the plan.
             self.reap(Some(BTreeSet::new()));
         }
         forked
     }
 
-    /// Reaps the children that have exited, and kills the orphans that this process has adopted from them. With `suspects`,
-    /// looks for orphans of those containers even if no child has exited.
-    fn reap(&mut self, mut suspects: Option<BTreeSet<String>>) {
-        let mut adopted = BTreeSet::new();
-        self.reap_into(&mut suspects);
-        // A process is a zombie by the time its children are adopted, so a last empty round leaves no parent unknown.
-        while suspects.is_some() {
-            let first = self.table.first_processes().map(|(pid, _)| pid);
-            let known: BTreeSet<u32> = first.chain(self.fork_server.as_ref().map(ForkServer::pid)).collect();
-            for pid in own_children() {
-                if !known.contains(&pid) && !self.orphans.contains_key(&pid) {
-                    kill_tree(pid);
-                    self.orphans.insert(pid, BTreeSet::new());
-                    adopted.insert(pid);
-                }
-            }
-            if !self.reap_into(&mut suspects) {
-                break;
-            }
-        }
-        for (_, owners) in self.orphans.iter_mut().filter(|(pid, _)| adopted.contains(pid)) {
-            *owners = suspects.clone().unwrap_or_default();
-        }
-    }
-
-    /// Reaps children, and adds the containers that they were or may have been from. Returns whether there were any.
-    fn reap_into(&mut self, suspects: &mut Option<BTreeSet<String>>) -> bool {
-        let mut has_reaped = false;
-        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
-            let (pid, suspects) =
-                (pid.as_raw_nonzero().get().cast_unsigned(), suspects.get_or_insert_default());
-            has_reaped = true;
+    /// See [`Children::reap`].
+    fn reap(&mut self, suspects: Option<BTreeSet<String>>) {
+        let fork_server = self.fork_server.as_ref().map(ForkServer::pid);
+        for Reaped { pid, container, status } in self.children.reap(suspects, fork_server) {
             self.fork_server.take_if(|it| it.pid() == pid);
-            suspects.extend(self.orphans.remove(&pid).into_iter().flatten());
-            let name = self.table.first_processes().find(|(first, _)| *first == pid).map(|it| it.1.clone());
-            let Some(name) = name else { continue };
+            let Some(name) = container else { continue };
             let failure = match self.held.get(&name).map(Held::progress) {
                 // An init ends with its program's signal, so the status alone does not say which of them was killed.
                 Some(Progress::Reaped) => None,
-                Some(Progress::Executed) if status.as_raw() != Signal::SIGKILL as i32 => None,
+                Some(Progress::Executed) if status != Signal::SIGKILL as i32 => None,
                 Some(Progress::Failed(error)) => Some(error),
                 _ => Some(Failure::Killed),
             };
-            self.table.reaped(&name, status.as_raw(), failure);
-            self.exiting.insert(name.clone(), Instant::now());
-            suspects.insert(name);
-            // The pids in the effects are safe only until the next process is reaped.
-            self.perform();
+            self.table.reaped(&name, status, failure);
+            self.exiting.insert(name, Instant::now());
         }
-        has_reaped
+        self.perform();
     }
 
     /// Reports the containers of which nothing is left. A killed process that is blocked in the kernel delays that for as long
@@ -328,7 +291,7 @@ impl Server {
         for (name, since) in &self.exiting {
             let output = self.held.get(name).and_then(|it| it.output.as_ref());
             let is_written = output.is_none_or(|it| it.is_complete()) || since.elapsed() > LINGER;
-            if is_written && !self.orphans.values().any(|owners| owners.contains(name)) {
+            if is_written && !self.children.has_orphans_of(name) {
                 self.table.set_lost_bytes(name, output.map_or(0, |it| it.lost_bytes()));
                 quiet.insert(name.clone());
             }
@@ -340,16 +303,17 @@ impl Server {
         self.perform();
     }
 
-    /// Prepares to exit. Returns false if the unacknowledged exits would be lost.
+    /// Prepares to exit. Returns false if a container is left, or if the unacknowledged exits would be lost.
     fn retire(&self) -> bool {
-        let socket = self.directory.join(SOCKET);
-        if identity(&socket) != self.socket {
-            // The directory was removed, so no agent can ask for them.
-            return true;
+        if lock::is_deleted() {
+            // No agent can ask for the containers, and the directory may be another supervisor's by now.
+            self.table.first_processes().for_each(|(pid, _)| self.children.kill(pid));
+            return self.table.have_all_exited();
         }
-        let is_saved = handover::save_exits(&self.directory, &self.table).is_ok();
+        let is_saved =
+            self.table.have_all_exited() && handover::save_exits(&self.directory, &self.table).is_ok();
         if is_saved {
-            let _ = std::fs::remove_file(socket);
+            let _ = std::fs::remove_file(self.directory.join(SOCKET));
         }
         is_saved
     }

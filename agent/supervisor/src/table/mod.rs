@@ -18,7 +18,7 @@ const HELD_MAX: usize = 64;
 /// The grace period after a time limit. Without it, SIGKILL could overtake the stop signal.
 const LAST_GRACE: Duration = Duration::from_millis(100);
 
-/// An action for the server. Its pids belong to unreaped children, so they have not been reused.
+/// An action for the server. A pid names a container by its first process.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// Let the container's launcher go on.

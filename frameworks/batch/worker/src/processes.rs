@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use mesos_batch_api::{Exit, Usage};
-use mesos_process_tree::{Stat, ticks_per_second};
+use mesos_process_tree::{ProcessGroup, Stat, ticks_per_second};
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::resource::{UsageWho, getrusage};
@@ -22,8 +22,6 @@ use parking_lot::Mutex;
 
 use crate::environment::STEP_VARIABLE;
 
-/// See F_SETSIG(2const). The `libc` crate lacks it for glibc.
-const F_SETSIG: libc::c_int = 10;
 /// See [`terminate_all`].
 const SIGCONT_LEAD: Duration = Duration::from_millis(100);
 /// The kernel counts resident pages per CPU, and sums them up lazily.
@@ -37,70 +35,25 @@ pub(crate) fn become_reaper() -> nix::Result<()> {
     SigSet::from(Signal::SIGCHLD).thread_block()
 }
 
-/// A process group that the kernel kills if the worker dies. The agent does that too, but may have been killed with it.
-///
-/// When one end of a pipe closes, the owner of the other end gets the signal for asynchronous I/O, which here is SIGKILL. Both
-/// ends are armed, because a dying process closes them in no defined order. See F_SETOWN(2const).
-pub(crate) struct ProcessGroup {
-    leader: Pid,
-    pipe: [OwnedFd; 2],
+pub(crate) fn signal_leader(group: &ProcessGroup, signal: i32) {
+    mesos_process_tree::signal_by_number(group.leader().as_raw().cast_unsigned(), signal);
 }
 
-impl ProcessGroup {
-    /// Calls `spawn`, which returns the leader of a new process group.
-    pub(crate) fn start(spawn: impl FnOnce() -> io::Result<Pid>) -> io::Result<ProcessGroup> {
-        let (reader, writer) = io::pipe()?;
-        let group = ProcessGroup { pipe: [reader.into(), writer.into()], leader: spawn()? };
-        group.fcntl(libc::F_SETOWN, -group.leader.as_raw());
-        group.fcntl(F_SETSIG, libc::SIGKILL);
-        group.fcntl(libc::F_SETFL, libc::O_ASYNC);
-        Ok(group)
-    }
-
-    /// Ignores errors, after which only the agent cleans up.
-    fn fcntl(&self, operation: libc::c_int, value: libc::c_int) {
-        for end in &self.pipe {
-            // SAFETY: the descriptor is open, and all operations in this file take an integer.
-            unsafe { libc::fcntl(end.as_raw_fd(), operation, value) };
+/// Signals the outermost processes that have a handler, or else the leader. A shell would die of the signal, and not forward it.
+pub(crate) fn signal_handlers(group: &ProcessGroup, signal: i32) {
+    let (mut pending, mut handlers) = (vec![group.leader().as_raw().cast_unsigned()], BTreeSet::new());
+    while let Some(pid) = pending.pop() {
+        if catches(pid, signal) {
+            handlers.insert(pid);
+        } else {
+            pending.extend(mesos_process_tree::children(pid));
         }
     }
-
-    pub(crate) fn leader(&self) -> Pid {
-        self.leader
+    if handlers.is_empty() {
+        signal_leader(group, signal);
     }
-
-    pub(crate) fn signal_leader(&self, signal: i32) {
-        mesos_process_tree::signal_by_number(self.leader.as_raw().cast_unsigned(), signal);
-    }
-
-    /// Signals the outermost processes that have a handler, or else the leader. A shell would die of the signal, and not forward it.
-    pub(crate) fn signal_handlers(&self, signal: i32) {
-        let (mut pending, mut handlers) = (vec![self.leader.as_raw().cast_unsigned()], BTreeSet::new());
-        while let Some(pid) = pending.pop() {
-            if catches(pid, signal) {
-                handlers.insert(pid);
-            } else {
-                pending.extend(mesos_process_tree::children(pid));
-            }
-        }
-        if handlers.is_empty() {
-            self.signal_leader(signal);
-        }
-        for pid in handlers {
-            mesos_process_tree::signal_by_number(pid, signal);
-        }
-    }
-
-    pub(crate) fn signal(&self, signal: i32) {
-        // SAFETY: killpg(3) takes no pointers. nix has no names for real-time signals.
-        unsafe { libc::killpg(self.leader.as_raw(), signal) };
-    }
-}
-
-impl Drop for ProcessGroup {
-    /// Disarms the pipe, because the rest of the group may be in its grace period.
-    fn drop(&mut self) {
-        self.fcntl(libc::F_SETFL, 0);
+    for pid in handlers {
+        mesos_process_tree::signal_by_number(pid, signal);
     }
 }
 
@@ -129,7 +82,7 @@ impl Children {
         unsafe { command.pre_exec(move || Ok(SigSet::empty().thread_set_mask()?)) };
         let mut ranks = self.ranks.lock();
         let group = ProcessGroup::start(|| Ok(Pid::from_raw(command.spawn()?.id().cast_signed())))?;
-        let pid = group.leader;
+        let pid = group.leader();
         ranks.insert(pid, (group, on_exit));
         Ok(pid)
     }

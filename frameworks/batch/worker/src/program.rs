@@ -11,12 +11,12 @@ use std::path::Path;
 
 use mesos_batch_api::protocol::{Attempt, Launch};
 use mesos_batch_api::{Command, Origin};
+use mesos_process_tree::ProcessGroup;
 use nix::libc::{ENOENT, ENOEXEC};
 use nix::unistd::{AccessFlags, User, access, geteuid};
 
 use crate::environment;
 use crate::error::WorkerError;
-use crate::processes::ProcessGroup;
 use crate::spawn::{Limits, Spawner};
 
 /// What the main processes of all attempts have in common.

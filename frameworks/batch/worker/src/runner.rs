@@ -16,6 +16,7 @@ use mesos_api::Timestamp;
 use mesos_batch_api::protocol::{Attempt, AttemptId, Endpoint, Launch, Outcome, Report, Termination};
 use mesos_batch_api::{Exit, Origin, SignalTarget, State, Usage};
 use mesos_batch_shipping::ShipError;
+use mesos_process_tree::ProcessGroup;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::stat::{Mode, umask};
@@ -30,7 +31,7 @@ use crate::event::Event;
 use crate::logs::Logs;
 use crate::oom::OomKills;
 use crate::output::Streams;
-use crate::processes::{self, Children, OnExit, ProcessGroup};
+use crate::processes::{self, Children, OnExit};
 use crate::program::MainProgram;
 use crate::scratch::Scratch;
 use crate::spawn::Limits;
@@ -381,10 +382,10 @@ impl Runner {
                 if self.launch.job.spec.origin == Origin::Submit
                     && self.launch.program.warning.as_ref().is_some_and(|it| it.signal == signal) =>
             {
-                execution.main.iter().for_each(|it| it.signal_handlers(signal))
+                execution.main.iter().for_each(|it| processes::signal_handlers(it, signal))
             }
             Action::Signal(signal, SignalTarget::Main) => {
-                execution.main.iter().for_each(|it| it.signal_leader(signal))
+                execution.main.iter().for_each(|it| processes::signal_leader(it, signal))
             }
             Action::Signal(signal, SignalTarget::All) => {
                 execution.main.iter().for_each(|main| main.signal(signal));

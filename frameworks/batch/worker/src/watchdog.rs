@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesos_api::try_eprintln;
+use mesos_process_tree::ProcessGroup;
 use nix::sys::signal::{SigEvent, SigevNotify, Signal};
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::time::ClockId;
 use nix::unistd::{Pid, getpgid, getpgrp};
 
-use crate::processes::{self, ProcessGroup};
+use crate::processes;
 
 /// How long a worker can stay stopped.
 const CONTINUE_AFTER: Duration = Duration::from_millis(1500);

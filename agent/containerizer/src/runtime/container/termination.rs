@@ -16,12 +16,13 @@ use crate::plan::Limitation;
 use crate::runtime::metrics;
 use crate::runtime::report::{ProgramEnd, ReportKind, Termination};
 use crate::runtime::start::LaunchFailure;
-use crate::runtime::supervision::kill_strays;
 use crate::sandbox::SandboxError;
 use mesos_api::wait_status;
 
 /// How long the init of a killed session has to exit.
 const REAP_TIME: Duration = Duration::from_millis(500);
+/// The pause between two waits for the containers of a dead supervisor.
+const ORPHANS_RETRY: Duration = Duration::from_secs(1);
 
 impl Container {
     pub(in crate::runtime) fn limited(&mut self, limit: Limitation, ctx: &mut Context<Self>) {
@@ -75,13 +76,24 @@ impl Container {
             return self.finish(Some(exit), None, ctx);
         }
         tracing::error!(container = %self.config.id, "the supervisor has died; destroying the container");
-        let killed = self.spawn_blocking(ctx, |settings, config, isolation| {
+        self.wait_for_orphans(ctx);
+    }
+
+    /// Finishes once the containers of a dead supervisor are gone. One that is blocked in the kernel may still write to a volume.
+    fn wait_for_orphans(&mut self, ctx: &mut Context<Self>) {
+        let gone = self.spawn_blocking(ctx, |settings, _, isolation| {
             isolation.kill();
-            kill_strays(&settings.layout, &settings.sandbox_directory, std::slice::from_ref(&config.sandbox))
+            settings.supervisor.wait_for_orphans()
         });
-        let message = "the agent's supervisor died, so the container was killed".to_owned();
-        let failure = Termination { message, ..Default::default() };
-        ctx.then(killed, |container, _, ctx| container.finish(None, Some(failure), ctx));
+        ctx.then(gone, |container, gone, ctx| {
+            if let Ok(Err(error)) = gone {
+                tracing::warn!(container = %container.config.id, %error, "cannot report the container's end yet");
+                ctx.delay(ORPHANS_RETRY, Self::wait_for_orphans);
+                return;
+            }
+            let message = "the agent's supervisor died, so the container was killed".to_owned();
+            container.finish(None, Some(Termination { message, ..Default::default() }), ctx);
+        });
     }
 
     /// Cleans up and reports the termination. `exit` is `None` if the launch has failed, or no supervisor knows it.
