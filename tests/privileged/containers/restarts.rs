@@ -5,9 +5,10 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use mesos_agent::Stat;
 use mesos_testkit::{
-    Daemon, SOON, agent_command_at, eventually, eventually_is, get, is_blocked_by_fsfreeze, mesos,
-    processes_with, unique_sleep,
+    Cluster, Daemon, SOON, agent_command_at, eventually, eventually_is, get, get_json,
+    is_blocked_by_fsfreeze, mesos, processes_with, sleepers, unique_sleep,
 };
 use serde_json::json;
 
@@ -43,7 +44,7 @@ fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
         &format!("--seccomp_config_dir={here}"),
         &format!("--docker_registry={here}"),
     ];
-    let (mut cluster, port) = cluster(test, &flags);
+    let (mut cluster, _) = cluster(test, &flags);
     let framework = Framework::start(cluster.port);
     let image = json!({ "type": "DOCKER", "docker": { "name": "test:1" } });
     let container = described(json!({ "mesos": { "image": image }, "network_infos": [{ "name": "own" }],
@@ -80,15 +81,13 @@ fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
             Some(step) => eventually(SOON, "it is being launched", || things()[step] == 2),
             None => drop(framework.until(&id, "TASK_RUNNING")),
         }
-        cluster.agents[0].signal("-KILL");
-        cluster.agents[0].wait(SOON);
-        fs::write(directory.path().join(&id), "").expect("written");
-        // Simulate an agent that was killed while the cgroups were frozen.
-        for group in groups(test).iter().filter(|it| step.is_none() && it.contains("freezer")) {
-            fs::write(format!("{group}/freezer.state"), "FROZEN").expect("frozen");
-        }
-        let mut next = agent_command_at(port, cluster.port, cluster.dir.path());
-        cluster.agents[0] = Daemon::start(next.args(flags).arg(format!("--cgroups_root={}", root_of(test))));
+        restart_agent(test, &mut cluster, &flags, || {
+            fs::write(directory.path().join(&id), "").expect("written");
+            // Simulate an agent that was killed while the cgroups were frozen.
+            for group in groups(test).iter().filter(|it| step.is_none() && it.contains("freezer")) {
+                fs::write(format!("{group}/freezer.state"), "FROZEN").expect("frozen");
+            }
+        });
         framework.until_it(&id, "has ended", |status| match step {
             Some(_) => status.state().is_terminal(),
             None => status.state().as_str_name() == "TASK_FINISHED",
@@ -111,6 +110,87 @@ fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
     assert!(!mounts.contains(&work_dir.display().to_string()), "{mounts}");
     remove_roots(test);
     ip(&["link", "del", BRIDGE]);
+}
+
+/// Kills the agent, and starts the next one with `flags`. `meanwhile` runs in between.
+fn restart_agent(test: &str, cluster: &mut Cluster, flags: &[&str], meanwhile: impl FnOnce()) {
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
+    meanwhile();
+    let mut next = agent_command_at(cluster.agent_port, cluster.port, cluster.dir.path());
+    cluster.agents[0] = Daemon::start(next.args(flags).arg(format!("--cgroups_root={}", root_of(test))));
+}
+
+fn until_registered(cluster: &Cluster) {
+    eventually(SOON, "the agent is registered", || {
+        get_json(cluster.agent_port, "/metrics/snapshot")["slave/registered"].as_f64() == Some(1.0)
+    });
+}
+
+/// `AGENT_KILLS=100` makes it 1,000 launches.
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn kills_of_the_agent_lose_no_isolated_task_and_leave_no_cgroup() {
+    const TASKS_PER_KILL: usize = 10;
+    let (test, flags) = ("kills_of_the_agent", ["--isolation=auto"]);
+    let n_kills: usize = std::env::var("AGENT_KILLS").map_or(4, |n| n.parse().expect("a number"));
+    let (mut cluster, _) = cluster(test, &flags);
+    let framework = Framework::start(cluster.port);
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::set_permissions(directory.path(), Permissions::from_mode(0o777)).expect("opened");
+    let mut n_finished = 0;
+    for round in 0..n_kills {
+        let ids: Vec<_> = (0..TASKS_PER_KILL).map(|n| format!("task-{round}-{n}")).collect();
+        let n_runs = |id: &String| fs::read(directory.path().join(id)).map_or(0, |it| it.len());
+        ids.iter()
+            .for_each(|id| framework.launch(id, &format!("echo >> {}/{id}", directory.path().display())));
+        let n_before_kill = (round * 7) % TASKS_PER_KILL;
+        eventually(SOON, "some tasks have run", || ids.iter().map(n_runs).sum::<usize>() >= n_before_kill);
+        restart_agent(test, &mut cluster, &flags, || ());
+        until_registered(&cluster);
+        for id in &ids {
+            let ended = framework.until_it(id, "has ended", |status| status.state().is_terminal());
+            let outcome = (ended.state().as_str_name(), n_runs(id));
+            assert!(matches!(outcome, ("TASK_FINISHED", 1) | ("TASK_DROPPED", 0)), "{outcome:?}: {ended:?}");
+        }
+        n_finished += ids.iter().map(n_runs).sum::<usize>();
+    }
+    println!("{n_finished} of {} tasks have finished, and the others were dropped", n_kills * TASKS_PER_KILL);
+    assert!(n_finished > 0);
+    eventually_is(SOON, "no cgroup is left", Vec::<String>::new(), || groups(test));
+    drop(cluster);
+    remove_roots(test);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_frozen_cgroup_of_a_dead_supervisor_is_killed_before_the_agent_registers() {
+    let (test, flags) = ("a_frozen_cgroup_of_a_dead_supervisor", ["--isolation=cgroups/cpu"]);
+    require("/sys/fs/cgroup/freezer");
+    let ((mut cluster, _), sleep) = (cluster(test, &flags), unique_sleep());
+    let framework = Framework::start(cluster.port);
+    framework.launch("t", &format!("env -i setsid {sleep} & {sleep}"));
+    let status = framework.until("t", "TASK_RUNNING").container_status.expect("a status");
+    let supervisor = Stat::of(status.executor_pid()).expect("it runs").parent;
+    eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
+    restart_agent(test, &mut cluster, &flags, || {
+        for group in groups(test).iter().filter(|it| it.contains("freezer")) {
+            fs::write(format!("{group}/freezer.state"), "FROZEN").expect("frozen");
+        }
+        assert!(
+            Command::new("kill")
+                .args(["-KILL", &supervisor.to_string()])
+                .status()
+                .expect("it runs")
+                .success()
+        );
+        eventually(SOON, "it has exited", || Stat::of(supervisor).is_none_or(|it| it.state == 'Z'));
+    });
+    until_registered(&cluster);
+    assert_eq!(processes_with(&sleep), [0; 0]);
+    framework.until("t", "TASK_FAILED");
+    drop(cluster);
+    remove_roots(test);
 }
 
 #[test]
