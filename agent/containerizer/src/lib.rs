@@ -33,7 +33,7 @@ pub mod runtime;
 pub mod sandbox;
 
 pub use mesos_process_tree::Stat;
-pub use mesos_supervisor::Cause;
+pub use mesos_supervisor::{Captured, Cause};
 
 pub use self::isolators::Usage;
 pub use self::plan::{ContainerConfig, ResourceLimits, Stdio, TaskConfig};

@@ -15,9 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesos_api::v1::task_status::{Reason, Source};
-use mesos_api::v1::{ContainerId, ContainerInfo, KillPolicy, Task, TaskInfo, TaskState, TaskStatus};
+use mesos_api::v1::{ContainerId, ContainerInfo, KillPolicy, Labels, Task, TaskInfo, TaskState, TaskStatus};
+use mesos_api::{empty_output, lost_output};
 use mesos_containerizer::docker::is_for_docker;
-use mesos_containerizer::{Cause, ProgramEnd, TaskConfig, Termination};
+use mesos_containerizer::{Captured, Cause, ProgramEnd, TaskConfig, Termination};
 use mesos_executors::kill::{KillReason, SHUTDOWN_SLACK, grace, terminal_state};
 use mesos_executors::{reports_health_details, supports_killing};
 
@@ -159,14 +160,21 @@ impl Workload {
                 }
             }
         };
-        let message = match termination.lost_bytes {
-            0 => message,
-            n => format!(
-                "{message}; {n} bytes of its output are lost: the disk was full, or the task has removed the file"
+        let framework = self.command_in(container_id).and_then(|task| self.framework(&task.framework_id));
+        let (message, label) = match termination.output {
+            Captured::Lost(n) => (
+                format!(
+                    "{message}; {n} bytes of its output are lost: the disk was full, or the task has removed the file"
+                ),
+                Some(lost_output::label(n)),
             ),
+            Captured::Empty if framework.is_some_and(|it| empty_output::is_requested(&it.info)) => {
+                (message, Some(empty_output::label()))
+            }
+            Captured::Empty | Captured::Complete => (message, None),
         };
         self.report_starting(container_id, results.clone());
-        let labels = mesos_api::lost_output::labels(termination.lost_bytes);
+        let labels = label.map(|label| Labels { labels: vec![label] });
         let status = TaskStatus { reason: reason.map(Into::into), message: Some(message), labels, ..results };
         self.report_command(container_id, state, status);
     }

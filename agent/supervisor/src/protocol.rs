@@ -11,7 +11,7 @@ use crate::{Capture, Failure, Stop};
 /// The version of these messages, and of the state that a supervisor passes to its successor. A release that changes it
 /// must first greet with the previous version, and read that version's state. [`Request::Hello`] and [`Event::Unsupported`]
 /// never change.
-pub(crate) const VERSION: u32 = 3;
+pub(crate) const VERSION: u32 = 4;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -193,6 +193,18 @@ pub struct Exit {
     pub cause: Option<Cause>,
     /// Set if the status is not the program's.
     pub failure: Option<Failure>,
-    /// How much of its output could not be written, as on a full disk.
-    pub lost_bytes: u64,
+    /// What has become of its output.
+    pub output: Captured,
+}
+
+/// The result of [`Spec::capture`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Captured {
+    /// Nothing is known to be missing from the files.
+    #[default]
+    Complete,
+    /// The container has printed nothing, and both files are empty.
+    Empty,
+    /// This many bytes could not be written, as on a full disk.
+    Lost(u64),
 }

@@ -29,6 +29,7 @@ pub mod byte_size;
 #[cfg(feature = "timestamp")]
 pub mod clock;
 pub mod duration;
+pub mod empty_output;
 pub mod error;
 pub mod expiry;
 pub mod filter;

@@ -2,7 +2,7 @@
 
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, NetworkInfo, Resource, TaskState, TaskStatus};
-use mesos_supervisor::Cause;
+use mesos_supervisor::{Captured, Cause};
 
 /// A container lifecycle event, sent by the containerizer to the agent.
 #[derive(Debug, Clone)]
@@ -57,8 +57,8 @@ pub struct Termination {
     pub message: String,
     /// The resources whose limits the container exceeded.
     pub limited_resources: Vec<Resource>,
-    /// How much of its output could not be written to the sandbox, in bytes.
-    pub lost_bytes: u64,
+    /// What has become of its output.
+    pub output: Captured,
     /// Set if the container ended with its program. `None` if it could not be set up, or was destroyed.
     pub program: Option<ProgramEnd>,
 }

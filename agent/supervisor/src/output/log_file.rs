@@ -51,6 +51,11 @@ impl LogFile {
         is_displaced.then_some(own.st_size as u64)
     }
 
+    /// Returns whether the sandbox has an empty file with this name.
+    pub(super) fn is_empty(&self, sandbox: BorrowedFd<'_>) -> bool {
+        statat(sandbox, &self.name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|it| it.st_size == 0)
+    }
+
     /// Returns how many bytes are lost: those that could not be written, and those in a displaced file.
     pub(super) fn write(&mut self, sandbox: BorrowedFd<'_>, mut bytes: &[u8], time: u64) -> u64 {
         let displaced = self.displaced_bytes(sandbox);

@@ -12,8 +12,7 @@ mod log_file;
 
 use std::io::{self, PipeReader, PipeWriter, Read};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use nix::libc;
@@ -25,6 +24,7 @@ use serde::{Deserialize, Serialize};
 pub use self::log_file::Limit;
 use self::log_file::LogFile;
 use crate::descriptors::Inherited;
+use crate::protocol::Captured;
 
 /// The copy buffer size: the default capacity of a pipe.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -88,10 +88,15 @@ impl Sink {
         }
     }
 
-    /// Counts the files that the container has removed after their last write.
-    fn finish(&mut self) {
-        let displaced = self.files.iter().filter_map(|it| it.displaced_bytes(self.sandbox.as_fd()));
-        self.lost_bytes += displaced.sum::<u64>();
+    /// Counts the files that the container has removed after their last write as lost.
+    fn finish(&self) -> Captured {
+        let sandbox = self.sandbox.as_fd();
+        let displaced: u64 = self.files.iter().filter_map(|it| it.displaced_bytes(sandbox)).sum();
+        match self.lost_bytes + displaced {
+            0 if self.marked.is_none() && self.files.iter().all(|it| it.is_empty(sandbox)) => Captured::Empty,
+            0 => Captured::Complete,
+            n_bytes => Captured::Lost(n_bytes),
+        }
     }
 }
 
@@ -100,7 +105,8 @@ pub(crate) struct Output {
     pub(crate) pipes: [Inherited; 2],
     /// Locked while a chunk is being copied.
     sink: Mutex<Sink>,
-    is_complete: AtomicBool,
+    /// Set when the thread has finished.
+    captured: OnceLock<Captured>,
 }
 
 impl Output {
@@ -108,12 +114,11 @@ impl Output {
     pub(crate) fn start(pipes: [Inherited; 2], sink: Sink) -> io::Result<Arc<Output>> {
         // A container can open its own pipe for reading, and empty it between two calls.
         pipes.iter().try_for_each(|pipe| rustix::io::ioctl_fionbio(pipe, true))?;
-        let output = Arc::new(Output { pipes, sink: Mutex::new(sink), is_complete: AtomicBool::new(false) });
+        let output = Arc::new(Output { pipes, sink: Mutex::new(sink), captured: OnceLock::new() });
         let own = output.clone();
         std::thread::Builder::new().name("output".to_owned()).stack_size(STACK_BYTES).spawn(move || {
             own.copy_all();
-            own.sink().finish();
-            own.is_complete.store(true, Ordering::Release);
+            let _ = own.captured.set(own.sink().finish());
             // Wakes the main thread.
             let _ = kill(getpid(), Signal::SIGCHLD);
         })?;
@@ -121,13 +126,17 @@ impl Output {
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        self.is_complete.load(Ordering::Acquire)
+        self.captured.get().is_some()
     }
 
-    /// Returns how many bytes are not in the files. While a hung disk blocks the thread, those are the bytes in the pipes.
-    pub(crate) fn lost_bytes(&self) -> u64 {
-        let unread = || self.pipes.iter().filter_map(|pipe| rustix::io::ioctl_fionread(pipe).ok()).sum();
-        if self.is_complete() { self.sink().lost_bytes } else { unread() }
+    /// While a hung disk blocks the thread, the bytes in the pipes count as lost.
+    pub(crate) fn captured(&self) -> Captured {
+        self.captured.get().copied().unwrap_or_else(|| {
+            match self.pipes.iter().filter_map(|pipe| rustix::io::ioctl_fionread(pipe).ok()).sum() {
+                0 => Captured::Complete,
+                n_bytes => Captured::Lost(n_bytes),
+            }
+        })
     }
 
     /// Pauses the thread between two chunks. Returns `None` if it is still writing at `deadline`.
@@ -302,8 +311,20 @@ mod tests {
             assert_eq!((fs::read_to_string(&stdout).unwrap().as_str(), sink.lost_bytes), (text, n_lost));
         }
         fs::rename(&stdout, sandbox.path().join("moved")).unwrap();
-        sink.finish();
-        assert_eq!(sink.lost_bytes, 7);
+        assert_eq!(sink.finish(), Captured::Lost(7));
+    }
+
+    #[test]
+    fn output_is_empty_only_if_nothing_was_printed_or_put_into_the_files() {
+        let sandbox = tempfile::tempdir().unwrap();
+        let (mut sink, stderr) =
+            (sink(sandbox.path(), Limit { bytes: 4096, kept: 1 }), sandbox.path().join("stderr"));
+        assert_eq!(sink.finish(), Captured::Empty);
+        fs::write(&stderr, "fetched").unwrap();
+        assert_eq!(sink.finish(), Captured::Complete);
+        sink.write(1, b"printed", 1);
+        fs::write(&stderr, "").unwrap();
+        assert_eq!(sink.finish(), Captured::Complete);
     }
 
     #[test]

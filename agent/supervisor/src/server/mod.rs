@@ -292,7 +292,7 @@ impl Server {
             let output = self.held.get(name).and_then(|it| it.output.as_ref());
             let is_written = output.is_none_or(|it| it.is_complete()) || since.elapsed() > LINGER;
             if is_written && !self.children.has_orphans_of(name) {
-                self.table.set_lost_bytes(name, output.map_or(0, |it| it.lost_bytes()));
+                self.table.set_output(name, output.map(|it| it.captured()).unwrap_or_default());
                 quiet.insert(name.clone());
             }
         }

@@ -11,7 +11,9 @@ use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
-use crate::protocol::{Cause, Deadlines, Delivery, Event, Exit, Lease, Refusal, Spec, State, Status};
+use crate::protocol::{
+    Captured, Cause, Deadlines, Delivery, Event, Exit, Lease, Refusal, Spec, State, Status,
+};
 
 /// The most signals that wait for a container's program.
 const HELD_MAX: usize = 64;
@@ -215,15 +217,15 @@ impl Table {
             was_started: container.status.state.was_started(),
             cause: container.cause,
             failure,
-            lost_bytes: 0,
+            output: Captured::default(),
         };
         (container.status.state, container.status.record) = (State::Exiting(exit), String::new());
         self.nested(name).iter().for_each(|nested| self.kill(nested));
     }
 
-    pub(crate) fn set_lost_bytes(&mut self, name: &str, n_bytes: u64) {
+    pub(crate) fn set_output(&mut self, name: &str, output: Captured) {
         if let Some(State::Exiting(exit)) = self.containers.get_mut(name).map(|it| &mut it.status.state) {
-            exit.lost_bytes = n_bytes;
+            exit.output = output;
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use mesos_api::v1::{TaskState, TaskStatus};
-use mesos_api::{lost_output, pull_progress};
+use mesos_api::{empty_output, lost_output, pull_progress};
 use mesos_batch::execute::Event;
 
 use crate::client::Client;
@@ -34,7 +34,10 @@ pub(super) struct EventPrinter {
     /// Whether to attach this terminal to the task.
     has_terminal: bool,
     framework: String,
+    /// The tasks that may have no sandbox yet.
     launched: BTreeMap<String, Task>,
+    /// The tasks that run, and whose output has not been opened.
+    started: BTreeMap<String, Task>,
     running: BTreeMap<String, Output>,
     /// The agents that the master relays to.
     relayed: BTreeSet<String>,
@@ -56,6 +59,7 @@ impl EventPrinter {
             has_terminal,
             framework: String::new(),
             launched: BTreeMap::new(),
+            started: BTreeMap::new(),
             running: BTreeMap::new(),
             relayed: BTreeSet::new(),
             incomplete: None,
@@ -73,6 +77,13 @@ impl EventPrinter {
                 Err(RecvTimeoutError::Timeout) => {
                     if let Some((why, _)) = self.attach_refusal.take_if(|(_, due)| *due < now()) {
                         eprintln!("input is not forwarded to the task: {why}");
+                    }
+                    for (id, task) in std::mem::take(&mut self.started) {
+                        match self.open(&id, &task) {
+                            Ok(output) => drop(self.running.insert(id, output)),
+                            // The master may be failing over.
+                            Err(_) => drop(self.started.insert(id, task)),
+                        }
                     }
                     for output in self.running.values_mut() {
                         // The agent may be restarting. Only an error in the final read is reported.
@@ -112,48 +123,54 @@ impl EventPrinter {
     }
 
     fn on_update(&mut self, status: &TaskStatus) {
-        let (id, has_ended) = (status.task_id.as_str(), status.state().is_terminal());
-        let runs = status.state() == TaskState::TaskRunning;
+        let id = status.task_id.as_str();
         let message = status.message.as_deref().map(|text| format!(": {text}")).unwrap_or_default();
         let who = if self.is_one { String::new() } else { format!("{id}: ") };
-        let text = format!("{who}{}{message}", status.state().as_str_name());
-        // Print non-terminal updates before the output, and the terminal update after it.
-        if !has_ended {
-            eprintln!("{text}");
+        // A terminal update follows the output, and the others precede it.
+        if status.state().is_terminal() {
+            self.finish(id, status);
         }
+        eprintln!("{who}{}{message}", status.state().as_str_name());
+        if status.state() == TaskState::TaskRunning
+            && let Some(task) = self.launched.remove(id)
+        {
+            match self.has_terminal.then(|| self.open(id, &task)) {
+                Some(Ok(output)) => self.join(id, &task, output),
+                _ => drop(self.started.insert(id.to_owned(), task)),
+            }
+        }
+    }
+
+    fn open(&mut self, id: &str, task: &Task) -> anyhow::Result<Output> {
+        let sandbox = task.sandbox_with(&self.client, &mut self.relayed)?;
+        let mut output = Output::new(sandbox, &TASK_OUTPUT_FILES).fail_on_closed_pipe();
+        output.label = (!self.is_one).then(|| id.to_owned());
+        Ok(output)
+    }
+
+    /// Prints the rest of a terminated task's output.
+    fn finish(&mut self, id: &str, status: &TaskStatus) {
         // No later read would make up for a failed one. Do not wait for a lost agent, or once for each task.
         let has_exited =
             matches!(status.state(), TaskState::TaskFinished | TaskState::TaskFailed | TaskState::TaskKilled);
         let should_retry = has_exited && self.problem.is_none();
-        // The sandbox may not exist until the task is running, and a rejected task never has one.
-        if (runs || has_ended && status.state() != TaskState::TaskError)
-            && let Some(task) = self.launched.remove(id)
-        {
-            match retry_if(should_retry, || task.sandbox_with(&self.client, &mut self.relayed)) {
-                Ok(sandbox) => {
-                    let mut output = Output::new(sandbox, &TASK_OUTPUT_FILES).fail_on_closed_pipe();
-                    output.label = (!self.is_one).then(|| id.to_owned());
-                    if self.has_terminal && runs {
-                        return self.join(id, &task, output);
-                    }
-                    self.running.insert(id.to_owned(), output);
-                }
-                Err(error) if has_ended => self.problem = Some(format!("{error:#}")),
-                // The master may be failing over. Try again with the next update.
-                Err(_) => drop(self.launched.insert(id.to_owned(), task)),
+        // A rejected task never has a sandbox.
+        let has_output = status.state() != TaskState::TaskError && !empty_output::is_reported(status);
+        let unopened = self.launched.remove(id).or(self.started.remove(id)).filter(|_| has_output);
+        let opened = unopened.map(|task| retry_if(should_retry, || self.open(id, &task)));
+        let mut has_gap = lost_output::is_reported(status);
+        if let Some(output) = opened.or(self.running.remove(id).map(Ok)) {
+            let read = output.and_then(|mut output| {
+                retry_if(should_retry, || read_rest(&mut output, status))?;
+                Ok(output.has_gap())
+            });
+            match read {
+                Ok(has_missed) => has_gap |= has_missed,
+                Err(error) => self.problem = Some(format!("{error:#}")),
             }
         }
-        if has_ended {
-            let mut output = self.running.remove(id);
-            if let Some(output) = &mut output
-                && let Err(error) = retry_if(should_retry, || read_rest(output, status))
-            {
-                self.problem = Some(format!("{error:#}"));
-            }
-            if lost_output::is_reported(status) || output.is_some_and(|it| it.has_gap()) {
-                self.incomplete = Some(id.to_owned());
-            }
-            eprintln!("{text}");
+        if has_gap {
+            self.incomplete = Some(id.to_owned());
         }
     }
 

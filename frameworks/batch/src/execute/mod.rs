@@ -154,7 +154,9 @@ pub fn run(
         capabilities: capabilities.into_iter().map(|it| Capability { r#type: Some(it as i32) }).collect(),
         // Tasks survive agent restarts.
         checkpoint: Some(true),
-        labels: Some(Labels { labels: vec![mesos_api::pull_progress::label()] }),
+        labels: Some(Labels {
+            labels: vec![mesos_api::pull_progress::label(), mesos_api::empty_output::label()],
+        }),
         failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
         ..Default::default()
     };

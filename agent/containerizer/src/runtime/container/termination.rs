@@ -110,11 +110,10 @@ impl Container {
         };
         self.permit = None;
         let status = exit.as_ref().map(|it| it.status).or(was_killed.then_some(Signal::SIGKILL as i32));
-        let lost_bytes = exit.as_ref().map_or(0, |it| it.lost_bytes);
+        let output = exit.as_ref().map(|it| it.output).unwrap_or_default();
         // A program that has exited before its container was destroyed keeps its outcome.
         let exit = exit.filter(|exit| !was_killed || exit.status != Signal::SIGKILL as i32);
-        let ended =
-            Termination { status, lost_bytes, ..failure.unwrap_or_else(|| self.describe(exit, status)) };
+        let ended = Termination { status, output, ..failure.unwrap_or_else(|| self.describe(exit, status)) };
         if !was_running && matches!(ended.program, Some(ProgramEnd::Exited { .. })) {
             self.report_running();
         }
