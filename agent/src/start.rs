@@ -171,10 +171,10 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     let layout = Layout::new(&flags.work_dir);
     let supervisor = supervisor(&flags);
     let mut n_ended = take_over(&supervisor, &flags, &mut RecoveredState::default())?.1;
-    supervisor.wait_for_orphans().map_err(no_supervisor(&flags.work_dir))?;
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
+    supervisor.wait_for_orphans().map_err(no_supervisor(&flags.work_dir))?;
     cni::clean_up(&flags.isolators().cni);
     agent_port::release(&flags.work_dir);
     Write::Remove { path: layout.latest_agent() }.durable().perform()?;

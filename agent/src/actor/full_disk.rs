@@ -98,6 +98,9 @@ impl Agent {
     }
 
     fn disk_recovered(&mut self) {
+        if let Some(helpers) = &self.helpers {
+            helpers.identity.call(|identity, ctx| drop(identity.store(ctx)));
+        }
         if self.checkpoints.refusal.take().is_some() {
             tracing::info!("checkpoints can be written again");
         }

@@ -8,7 +8,6 @@ use mesos_checkpoint::journal::{Journal, Journaled};
 use mesos_checkpoint::{CheckpointError, Disk, Layout, Write, journal};
 
 use super::{Claim, Current, Fingerprint, Identity};
-use crate::task_log::RETRY_INTERVAL;
 
 /// Says who the agent was, and checkpoints who it has become.
 pub(crate) struct IdentityManager {
@@ -47,7 +46,7 @@ impl IdentityManager {
         self.identity = confirmed;
     }
 
-    /// Checkpoints the confirmed identity. The future resolves after the first try, and a failed write is repeated.
+    /// Checkpoints the confirmed identity. After a failed write, the next call tries again.
     pub(crate) fn store(&mut self, ctx: &mut Context<Self>) -> Future<()> {
         if !std::mem::replace(&mut self.is_stored, true) {
             self.identity.writes(&self.layout).into_iter().for_each(|write| journal::write(self, write));
@@ -66,11 +65,9 @@ impl Journaled for IdentityManager {
         &mut self.journal
     }
 
-    fn write_failed(&mut self, _: Write, error: &CheckpointError, ctx: &mut Context<Self>) {
+    fn write_failed(&mut self, _: Write, error: &CheckpointError, _: &mut Context<Self>) {
+        self.is_stored = false;
         self.on_write_error.call(with_causes(error));
-        if std::mem::replace(&mut self.is_stored, false) {
-            ctx.delay(RETRY_INTERVAL, |manager, ctx| drop(manager.store(ctx)));
-        }
     }
 
     fn write_panicked(&mut self, ctx: &mut Context<Self>) {

@@ -17,7 +17,7 @@ pub(crate) use self::reconfigured::reconfigured;
 use crate::identity::{Fingerprint, Identity};
 use crate::task_log::record::{ContainerCheckpoint, ExecutorCheckpoint};
 
-/// The state read from the previous agent's checkpoints.
+/// What the agent has found in its work directory: mostly the previous agent's checkpoints.
 #[derive(Debug, Default)]
 pub(crate) struct RecoveredState {
     /// The checkpointed `AgentInfo`, including the ID. `None` if the agent never registered.

@@ -60,8 +60,8 @@ pub enum Error {
     Lost,
     /// A supervisor that does not answer, or one of its containers, still holds the lock at this path.
     #[error(
-        "a container of the previous supervisor has not exited; `fuser -v {}` shows it, and `ps ax` shows whether one of its \
-         processes is blocked in the state D",
+        "a container of the previous supervisor has not exited. `fuser -v {}` shows its init; kill the processes below that, or \
+         find out which disk blocks them",
         .0.display()
     )]
     Locked(PathBuf),
@@ -87,7 +87,7 @@ pub struct Watcher {
     /// Called when the program has been executed. Dropped if the container exits first.
     pub running: Box<dyn FnOnce() + Send>,
     /// Called when nothing is left of the container. Dropped if the supervisor dies; see
-    /// [`Client::wait_for_orphans`].
+    /// [`Client::has_orphans`].
     pub exited: Box<dyn FnOnce(Exit) + Send>,
 }
 
@@ -146,36 +146,43 @@ impl Client {
         }
     }
 
-    /// Learns the containers of earlier agents. Returns whether a supervisor was running. Blocks.
+    /// Learns the containers of earlier agents. Blocks.
     ///
     /// # Errors
     ///
     /// [`Error::Version`], [`Error::Timeout`], or the I/O error of reaching or starting a supervisor.
-    pub fn attach(&self) -> Result<bool, Error> {
-        let was_running = self.connect(false)?;
-        if !was_running && self.directory.join(EXITS).exists() {
+    pub fn attach(&self) -> Result<(), Error> {
+        if !self.connect(false)? && self.directory.join(EXITS).exists() {
             self.connect(true)?;
         }
-        Ok(was_running)
+        Ok(())
     }
 
-    /// Blocks until the containers of a supervisor that has died are gone. They kill themselves.
+    /// Returns whether containers of a supervisor that has died are left. They kill themselves. Blocks on the disk.
+    ///
+    /// # Errors
+    ///
+    /// The I/O error of trying the lock.
+    pub fn has_orphans(&self) -> io::Result<bool> {
+        // A successor starts only after them.
+        let has_successor = self.shared.lock().requests.is_some();
+        Ok(!has_successor && lock::is_held(&self.directory)?)
+    }
+
+    /// Blocks until [`Client::has_orphans`] is false.
     ///
     /// # Errors
     ///
     /// [`Error::Locked`] after 15 seconds, or the I/O error of trying the lock.
     pub fn wait_for_orphans(&self) -> Result<(), Error> {
-        // A successor has started only after them.
-        let has_successor = || self.shared.lock().requests.is_some();
-        self.poll_lock(|| Ok((has_successor() || !lock::is_held(&self.directory)?).then_some(())))
+        self.poll_lock(Instant::now(), || Ok((!self.has_orphans()?).then_some(())))
     }
 
-    fn poll_lock<T>(&self, attempt: impl Fn() -> io::Result<Option<T>>) -> Result<T, Error> {
-        let deadline = Instant::now() + KILL_TIMEOUT;
+    fn poll_lock<T>(&self, since: Instant, attempt: impl Fn() -> io::Result<Option<T>>) -> Result<T, Error> {
         loop {
             match attempt()? {
                 Some(result) => return Ok(result),
-                None if Instant::now() > deadline => {
+                None if since.elapsed() > KILL_TIMEOUT => {
                     return Err(Error::Locked(self.directory.join(lock::FILE)));
                 }
                 None => std::thread::sleep(LOCK_POLL),
@@ -316,6 +323,8 @@ impl Client {
         use io::ErrorKind::{
             BrokenPipe, ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof, WouldBlock,
         };
+        // Threads that queue here share one timeout.
+        let since = Instant::now();
         let _connecting = self.connecting.lock().unwrap_or_else(PoisonError::into_inner);
         if self.shared.lock().requests.is_some() {
             return Ok(true);
@@ -326,7 +335,7 @@ impl Client {
                 Err(error) if !matches!(error.kind(), NotFound | ConnectionRefused) => {
                     return Err(error.into());
                 }
-                Err(_) if starts => self.spawn()?,
+                Err(_) if starts => self.spawn(since)?,
                 Err(_) => return Ok(false),
             };
             match self.greet(socket) {
@@ -346,9 +355,9 @@ impl Client {
     }
 
     /// Starts a supervisor, and returns a connection that waits for it.
-    fn spawn(&self) -> Result<UnixStream, Error> {
+    fn spawn(&self, since: Instant) -> Result<UnixStream, Error> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
-        let lock = self.poll_lock(|| lock::acquire(&self.directory))?;
+        let lock = self.poll_lock(since, || lock::acquire(&self.directory))?;
         let _ = fs::remove_file(self.directory.join(SOCKET));
         let listener = self.with_socket_path(UnixListener::bind)?;
         let socket = self.with_socket_path(UnixStream::connect)?;

@@ -21,7 +21,7 @@
 //!    the timeout for the agent, and the lease of the containers that run at most once.
 //! 9. For an agent with another binary, the supervisor executes that binary in place, and so remains the parent.
 //! 10. Containers die with their supervisor. Until they have, their end is not reported, and no successor starts.
-//! 11. A supervisor whose directory is deleted kills its containers once its agent is gone, because no other can reach it.
+//! 11. A supervisor whose socket is deleted or moved kills its containers once its agent is gone, because no other can reach it.
 //!
 //! `table` has the rules as a pure state machine, `server` makes the system calls, and [`Client`] is the agent's end.
 

@@ -2,15 +2,14 @@
 //!
 //! The supervisor's stdout is the locked file. The fork server and each container's first process inherit that open file, and
 //! programs do not. A first process exits last, and kills its container if the supervisor dies. So the lock is free once the
-//! supervisor and all its containers are gone, and nobody has to search for them.
+//! supervisor and all its containers are gone, and nobody has to search for them. A built-in program is its own first process:
+//! the kernel kills it, and at the same moment the processes that it has started.
 
 use std::fs::{File, TryLockError};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-
-use rustix::fs::{AtFlags, StatxFlags, statx};
 
 /// The file, in the supervisor's directory.
 pub(crate) const FILE: &str = "lock";
@@ -43,10 +42,4 @@ pub(crate) fn is_held(directory: &Path) -> io::Result<bool> {
 /// In the fork server: returns a descriptor that keeps the lock until its process exits or executes a program.
 pub(crate) fn inherit() -> io::Result<OwnedFd> {
     io::stdout().as_fd().try_clone_to_owned()
-}
-
-/// In the supervisor: returns whether the file has been deleted, as with the whole work directory. Does not wait for a disk.
-pub(crate) fn is_deleted() -> bool {
-    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-    statx(io::stdout(), "", flags, StatxFlags::NLINK).is_ok_and(|it| it.stx_nlink == 0)
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Capture, Failure, Stop};
 
-/// The version of these messages, and of the state that a supervisor passes to its successor. A release that changes it
-/// must first greet with the previous version, and read that version's state. [`Request::Hello`] and [`Event::Unsupported`]
+/// The version of these messages, and of the state that a supervisor passes to its successor. From 1.0.0 on, a release
+/// that changes it must first greet with the previous version, and read that version's state. [`Request::Hello`] and [`Event::Unsupported`]
 /// never change.
 pub(crate) const VERSION: u32 = 4;
 

@@ -85,7 +85,8 @@ impl Fixture {
     /// Launches the container `c`, or recovers it if there is no script.
     fn start(directory: &Path, script: Option<&str>, isolators: Vec<Arc<dyn Isolator>>) -> Fixture {
         let settings = settings(directory, isolators);
-        assert_eq!(settings.supervisor.attach().unwrap(), script.is_none());
+        settings.supervisor.attach().unwrap();
+        assert_eq!(settings.supervisor.states().contains_key("c"), script.is_none());
         let config = ContainerConfig {
             id: "c".into(),
             command: CommandInfo { value: script.map(str::to_owned), ..Default::default() },

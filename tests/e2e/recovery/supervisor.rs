@@ -78,14 +78,14 @@ fn an_agent_does_not_start_while_a_container_of_a_dead_supervisor_is_left() {
 }
 
 #[test]
-fn a_supervisor_kills_its_tasks_if_its_directory_is_deleted_while_no_agent_runs() {
+fn a_supervisor_kills_its_tasks_if_its_directory_is_moved_while_no_agent_runs() {
     let (mut it, sleep) = (Restarting::start(), unique_sleep());
     let framework = Framework::start(it.cluster.port);
     framework.launch("t", &format!("env -i setsid {sleep} & exec env -i {sleep}"));
     let supervisor = supervisor_of(&framework, "t");
     eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
     it.stop_agent("-KILL");
-    fs::remove_dir_all(it.cluster.dir.path().join("agent/supervisor")).expect("removed");
+    fs::rename(it.cluster.dir.path().join("agent"), it.cluster.dir.path().join("moved")).expect("moved");
     eventually(SOON, "the supervisor has exited", || has_exited(supervisor));
     assert_eq!(processes_with(&sleep), [0; 0]);
 }

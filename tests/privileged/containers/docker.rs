@@ -19,11 +19,11 @@ use mesos_api::v1::{
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
     Cluster, Daemon, SOON, agent_command, agent_command_at, eventually, eventually_is, eventually_ok,
-    free_port, get, get_json, master_command, post,
+    free_port, get, get_json, master_command, post, sleepers, unique_sleep,
 };
 use serde_json::{Value, json};
 
-use super::{cluster, root_of};
+use super::{cluster, kill_supervisor, root_of};
 
 /// The environment variable that passes the test's directory to the re-executed test process.
 const INSIDE: &str = "DOCKER_TEST_DIRECTORY";
@@ -307,8 +307,20 @@ fn tasks_run_in_docker_containers() {
     framework.kill("serves");
     framework.until("serves", "TASK_KILLED");
     eventually(SOON, "all containers are removed", || engine.containers().is_empty());
+    die_with_the_supervisor(&mut cluster, &framework, plain());
     drop((framework, cluster));
     write_to_a_persistent_volume(&directory.join("marathon"), &[flags[0], &socket]);
+}
+
+/// The engine, not the supervisor, is the parent of the task's process.
+fn die_with_the_supervisor(cluster: &mut Cluster, framework: &Framework, container: Option<ContainerInfo>) {
+    let sleep = unique_sleep();
+    framework.launch_in(container, "unowned", &format!("exec {sleep}"));
+    eventually(SOON, "it runs", || sleepers(&sleep).len() == 1);
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
+    kill_supervisor(cluster);
+    eventually(SOON, "it is killed although no agent runs", || sleepers(&sleep).is_empty());
 }
 
 /// Marathon's recipe for a database: a relative `hostPath` names the persistent volume.

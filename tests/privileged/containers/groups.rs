@@ -6,7 +6,7 @@ use mesos_testkit::framework::task;
 use serde_json::json;
 
 use super::escapes::CAPABILITIES;
-use super::{Framework, TestImage, cluster, container, described, until_end};
+use super::{Framework, TestImage, cluster, container, described, kill_supervisor, until_end};
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
@@ -57,6 +57,9 @@ fn a_task_of_a_group_can_hide_its_processes_and_cannot_write_below_a_read_only_v
         described(json!({ "linux_info": { "share_pid_namespace": false }, "volumes": [volume] }));
     framework.launch_group(vec![member]);
     assert_eq!(until_end(&cluster, "own"), "1\nkept\nend\n");
+    // Its first process sees the executor's `/proc`, in which it has no children.
+    kill_supervisor(&cluster);
+    framework.until("own", "TASK_FAILED");
 }
 
 #[test]

@@ -64,6 +64,16 @@ fn cluster_with(test: &str, change: &dyn Fn(&mut Command)) -> (Cluster, u16) {
     (cluster, port)
 }
 
+/// Kills the supervisor of the cluster's agent, and waits until it has exited.
+fn kill_supervisor(cluster: &Cluster) {
+    let words = format!("containerizer supervisor {}", cluster.dir.path().display());
+    let [supervisor] = mesos_testkit::processes_with(&words)[..] else { panic!("not one supervisor") };
+    assert!(
+        Command::new("kill").args(["-KILL", &supervisor.to_string()]).status().expect("it runs").success()
+    );
+    eventually(SOON, "it has exited", || mesos_agent::Stat::of(supervisor).is_none_or(|it| it.state == 'Z'));
+}
+
 /// Returns a test's own `--cgroups_root`, because an agent removes unknown cgroups under its root.
 fn root_of(test: &str) -> String {
     format!("mesos-tests-{}-{test}", std::process::id())

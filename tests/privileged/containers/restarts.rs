@@ -5,7 +5,6 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use mesos_agent::Stat;
 use mesos_testkit::{
     Cluster, Daemon, SOON, agent_command_at, eventually, eventually_is, get, get_json,
     is_blocked_by_fsfreeze, mesos, processes_with, sleepers, unique_sleep,
@@ -13,8 +12,8 @@ use mesos_testkit::{
 use serde_json::json;
 
 use super::{
-    Address, Framework, TestImage, cluster, container, described, groups, ip, remove_roots, require, root_of,
-    until_end,
+    Address, Framework, TestImage, cluster, container, described, groups, ip, kill_supervisor, remove_roots,
+    require, root_of, until_end,
 };
 
 const BRIDGE: &str = "mesostest4";
@@ -81,7 +80,7 @@ fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
             Some(step) => eventually(SOON, "it is being launched", || things()[step] == 2),
             None => drop(framework.until(&id, "TASK_RUNNING")),
         }
-        restart_agent(test, &mut cluster, &flags, || {
+        restart_agent(test, &mut cluster, &flags, |_| {
             fs::write(directory.path().join(&id), "").expect("written");
             // Simulate an agent that was killed while the cgroups were frozen.
             for group in groups(test).iter().filter(|it| step.is_none() && it.contains("freezer")) {
@@ -113,10 +112,10 @@ fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
 }
 
 /// Kills the agent, and starts the next one with `flags`. `meanwhile` runs in between.
-fn restart_agent(test: &str, cluster: &mut Cluster, flags: &[&str], meanwhile: impl FnOnce()) {
+fn restart_agent(test: &str, cluster: &mut Cluster, flags: &[&str], meanwhile: impl FnOnce(&Cluster)) {
     cluster.agents[0].signal("-KILL");
     cluster.agents[0].wait(SOON);
-    meanwhile();
+    meanwhile(cluster);
     let mut next = agent_command_at(cluster.agent_port, cluster.port, cluster.dir.path());
     cluster.agents[0] = Daemon::start(next.args(flags).arg(format!("--cgroups_root={}", root_of(test))));
 }
@@ -146,7 +145,7 @@ fn kills_of_the_agent_lose_no_isolated_task_and_leave_no_cgroup() {
             .for_each(|id| framework.launch(id, &format!("echo >> {}/{id}", directory.path().display())));
         let n_before_kill = (round * 7) % TASKS_PER_KILL;
         eventually(SOON, "some tasks have run", || ids.iter().map(n_runs).sum::<usize>() >= n_before_kill);
-        restart_agent(test, &mut cluster, &flags, || ());
+        restart_agent(test, &mut cluster, &flags, |_| ());
         until_registered(&cluster);
         for id in &ids {
             let ended = framework.until_it(id, "has ended", |status| status.state().is_terminal());
@@ -170,21 +169,13 @@ fn a_frozen_cgroup_of_a_dead_supervisor_is_killed_before_the_agent_registers() {
     let ((mut cluster, _), sleep) = (cluster(test, &flags), unique_sleep());
     let framework = Framework::start(cluster.port);
     framework.launch("t", &format!("env -i setsid {sleep} & {sleep}"));
-    let status = framework.until("t", "TASK_RUNNING").container_status.expect("a status");
-    let supervisor = Stat::of(status.executor_pid()).expect("it runs").parent;
+    framework.until("t", "TASK_RUNNING");
     eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
-    restart_agent(test, &mut cluster, &flags, || {
+    restart_agent(test, &mut cluster, &flags, |cluster| {
         for group in groups(test).iter().filter(|it| it.contains("freezer")) {
             fs::write(format!("{group}/freezer.state"), "FROZEN").expect("frozen");
         }
-        assert!(
-            Command::new("kill")
-                .args(["-KILL", &supervisor.to_string()])
-                .status()
-                .expect("it runs")
-                .success()
-        );
-        eventually(SOON, "it has exited", || Stat::of(supervisor).is_none_or(|it| it.state == 'Z'));
+        kill_supervisor(cluster);
     });
     until_registered(&cluster);
     assert_eq!(processes_with(&sleep), [0; 0]);

@@ -1,6 +1,6 @@
 //! The shim: the host process that starts a Docker container and waits for it.
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use mesos_api::error::with_causes;
 use mesos_api::try_eprintln;
+use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal};
 use serde::{Deserialize, Serialize};
 
@@ -80,6 +81,25 @@ impl Shim {
     /// Sends SIGKILL to the container, or cancels its start. Errors are printed to stderr.
     pub fn kill(&self) {
         self.stop_with(Container::kill);
+    }
+
+    /// Kills the container and exits if the supervisor dies, because the engine would keep the container running. Call it
+    /// before any other thread is started.
+    ///
+    /// # Errors
+    ///
+    /// The errors of prctl(2), and of starting a thread.
+    pub fn die_with_supervisor(self: Arc<Self>) -> io::Result<()> {
+        let hangup = SigSet::from(Signal::SIGHUP);
+        hangup.thread_block()?;
+        // Replaces the launcher's SIGKILL.
+        set_pdeathsig(Signal::SIGHUP)?;
+        let watch = move || {
+            let _ = hangup.wait();
+            self.kill();
+            std::process::exit(128 + Signal::SIGHUP as i32)
+        };
+        std::thread::Builder::new().spawn(watch).map(drop)
     }
 
     fn stop_with(&self, end: fn(&Container) -> Result<(), EngineError>) {

@@ -1,8 +1,8 @@
 //! The processes that stay with a program: its init, and the launcher outside its PID namespace.
 //!
-//! An init starts the program, reaps the container's orphans and kills the processes that the program leaves behind. No program
-//! runs without an owner: a first process kills its container if the supervisor dies, and the kernel kills the program if its
-//! init is killed too.
+//! An init starts the program, reaps the container's orphans and kills the processes that the program leaves behind. A first
+//! process kills its container if the supervisor dies. If it is killed too, the kernel kills the program's process group, or
+//! process 1 unless that has changed its user. Only a cgroup finds the rest.
 //!
 //! A container's orphans stay in its process tree. This init or `agent/executors/src/reaper.rs` adopts them,
 //! or in an image the command itself, as process 1.
@@ -20,7 +20,7 @@ use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl::{set_name, set_pdeathsig};
 use nix::sys::resource::{Resource, setrlimit};
-use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
+use nix::sys::signal::{SigHandler, SigSet, Signal, kill, raise, signal};
 use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, Pid, getpgid, getpid, setpgid, setsid, tcsetpgrp};
 use rustix::process::{WaitOptions, wait};
@@ -228,6 +228,8 @@ impl Reaper<'_> {
                 }
             }
             if self.parent.has_died() {
+                // `/proc` may be of another PID namespace, which has none of these processes.
+                child.into_iter().for_each(|pid| _ = kill(Pid::from_raw(pid), Signal::SIGKILL));
                 kill_descendants();
             }
             self.wakeups.wait()?;

@@ -36,6 +36,10 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     };
     let shim = Arc::new(Shim::new(config));
+    if let Err(error) = shim.clone().die_with_supervisor() {
+        try_eprintln!("cannot watch the supervisor: {error}");
+        return ExitCode::FAILURE;
+    }
     super::run(|_| DockerExecutor { supports_killing: false, shim, task: None, shutting_down: false })
 }
 

@@ -1,5 +1,9 @@
 //! Command tasks, which have no executor process.
 
+use mesos_api::empty_output;
+use mesos_api::v1::Labels;
+use mesos_containerizer::Captured;
+
 use super::*;
 
 impl Scenario {
@@ -98,6 +102,20 @@ fn the_terminal_update_says_how_the_container_ended() {
             store t TASK_FAILED REASON_EXECUTOR_TERMINATED "the container did not start"
     "#]]
     .assert_eq(&log);
+}
+
+#[test]
+fn only_a_framework_that_has_asked_is_told_of_empty_output() {
+    for (has_asked, output, is_told) in
+        [(true, Captured::Empty, true), (true, Captured::Complete, false), (false, Captured::Empty, false)]
+    {
+        let (mut scenario, container) = Scenario::starting();
+        let labels = has_asked.then(|| Labels { labels: vec![empty_output::label()] });
+        scenario.workload.frameworks.get_mut(&fw()).unwrap().info.labels = labels;
+        scenario.terminated(&container, Termination { output, ..exited(0, None) });
+        let Some(Effect::Store { update, .. }) = scenario.effects.last() else { panic!("an update") };
+        assert_eq!(empty_output::is_reported(&update.status), is_told, "{has_asked}, {output:?}");
+    }
 }
 
 #[test]

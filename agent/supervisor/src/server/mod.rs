@@ -1,6 +1,6 @@
 //! The supervisor's main thread: applies requests and exits to the [`Table`], and executes its effects.
 //!
-//! Its last argument is the supervisor's directory, its stdin is the listening socket, and its stdout is [the lock](lock).
+//! Its last argument is the supervisor's directory, its stdin is the listening socket, and its stdout is [the lock](crate::lock).
 //!
 //! This thread never waits for a tenant, an agent or a sandbox's disk.
 
@@ -11,6 +11,7 @@ mod handover;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -28,13 +29,13 @@ use nix::time::{ClockId, clock_gettime};
 use self::agent::Agent;
 pub(crate) use self::agent::Program;
 use self::children::{Children, Reaped};
+use crate::SOCKET;
 use crate::control::{self, Failure, Progress};
-use crate::descriptors::Inherited;
+use crate::descriptors::{Inherited, identity};
 use crate::fork_server::ForkServer;
 use crate::output::{Output, Sink};
 use crate::protocol::{Cause, Event, Refusal, Request, Spec, State, VERSION};
 use crate::table::{Effect, Table};
-use crate::{SOCKET, lock};
 
 /// How long an exit waits for output that a hung disk does not take.
 const LINGER: Duration = Duration::from_secs(5);
@@ -56,6 +57,8 @@ struct Server {
     held: BTreeMap<String, Held>,
     directory: PathBuf,
     listener: UnixListener,
+    /// The identity of the socket's file. Another supervisor may have taken its path.
+    socket: Option<(u64, u64)>,
     agent: Option<Agent>,
     fork_server: Option<ForkServer>,
     children: Children,
@@ -94,6 +97,7 @@ fn run() -> io::Result<()> {
     let mut server = Server {
         table,
         held,
+        socket: identity(directory.join(SOCKET)),
         directory,
         listener,
         agent: None,
@@ -305,8 +309,7 @@ impl Server {
 
     /// Prepares to exit. Returns false if a container is left, or if the unacknowledged exits would be lost.
     fn retire(&self) -> bool {
-        if lock::is_deleted() {
-            // No agent can ask for the containers, and the directory may be another supervisor's by now.
+        if self.is_unreachable() {
             self.table.first_processes().for_each(|(pid, _)| self.children.kill(pid));
             return self.table.have_all_exited();
         }
@@ -316,6 +319,14 @@ impl Server {
             let _ = std::fs::remove_file(self.directory.join(SOCKET));
         }
         is_saved
+    }
+
+    /// Returns whether the socket has been deleted or moved. An I/O error does not say so.
+    fn is_unreachable(&self) -> bool {
+        match std::fs::metadata(self.directory.join(SOCKET)) {
+            Ok(file) => Some((file.dev(), file.ino())) != self.socket,
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
     }
 }
 

@@ -135,9 +135,13 @@ impl EventPrinter {
             && let Some(task) = self.launched.remove(id)
         {
             match self.has_terminal.then(|| self.open(id, &task)) {
-                Some(Ok(output)) => self.join(id, &task, output),
-                _ => drop(self.started.insert(id.to_owned(), task)),
+                Some(Ok(output)) => return self.join(id, &task, output),
+                Some(Err(error)) => {
+                    self.attach_refusal = Some((format!("{error:#}"), now() + EXIT_REPORT_SECS))
+                }
+                None => {}
             }
+            self.started.insert(id.to_owned(), task);
         }
     }
 

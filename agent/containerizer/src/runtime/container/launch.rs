@@ -209,8 +209,8 @@ impl Container {
         let (watcher, events) = Events::new();
         let status = self.shared.settings.supervisor.watch(&self.name(), watcher);
         let Some(status) = status else {
-            let message = "the agent's supervisor died, so the container's exit status is unknown".to_owned();
-            return self.finish(None, Some(Termination { message, ..Default::default() }), ctx);
+            return self
+                .orphaned("the agent's supervisor died, so the container's exit status is unknown", ctx);
         };
         if !status.state.is_alive() {
             return ctx.then(events.exited, Self::exited);

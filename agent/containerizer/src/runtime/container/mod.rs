@@ -9,7 +9,7 @@
 //! ```
 //!
 //! `Fetching` needs URIs, and `Ready` a command task. A container without a process terminates at once when it is destroyed or
-//! fails. Once it has one, only the supervisor's report of its exit leads to `Terminated`.
+//! fails. Once it has one, `Terminated` follows the supervisor's report of its exit, or the end of a dead supervisor's orphans.
 
 mod launch;
 mod task;

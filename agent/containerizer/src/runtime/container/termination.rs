@@ -21,8 +21,9 @@ use mesos_api::wait_status;
 
 /// How long the init of a killed session has to exit.
 const REAP_TIME: Duration = Duration::from_millis(500);
-/// The pause between two waits for the containers of a dead supervisor.
-const ORPHANS_RETRY: Duration = Duration::from_secs(1);
+/// The interval at which the orphans of a dead supervisor are checked doubles from the first value to the second.
+const ORPHANS_CHECK_MIN: Duration = Duration::from_millis(10);
+const ORPHANS_CHECK_MAX: Duration = Duration::from_secs(2);
 
 impl Container {
     pub(in crate::runtime) fn limited(&mut self, limit: Limitation, ctx: &mut Context<Self>) {
@@ -76,23 +77,24 @@ impl Container {
             return self.finish(Some(exit), None, ctx);
         }
         tracing::error!(container = %self.config.id, "the supervisor has died; destroying the container");
-        self.wait_for_orphans(ctx);
+        self.orphaned("the agent's supervisor died, so the container was killed", ctx);
     }
 
     /// Finishes once the containers of a dead supervisor are gone. One that is blocked in the kernel may still write to a volume.
-    fn wait_for_orphans(&mut self, ctx: &mut Context<Self>) {
-        let gone = self.spawn_blocking(ctx, |settings, _, isolation| {
-            isolation.kill();
-            settings.supervisor.wait_for_orphans()
-        });
-        ctx.then(gone, |container, gone, ctx| {
-            if let Ok(Err(error)) = gone {
-                tracing::warn!(container = %container.config.id, %error, "cannot report the container's end yet");
-                ctx.delay(ORPHANS_RETRY, Self::wait_for_orphans);
-                return;
+    pub(super) fn orphaned(&mut self, message: &'static str, ctx: &mut Context<Self>) {
+        drop(self.spawn_blocking(ctx, |_, _, isolation| isolation.kill()));
+        self.check_orphans(message, ORPHANS_CHECK_MIN, ctx);
+    }
+
+    fn check_orphans(&mut self, message: &'static str, interval: Duration, ctx: &mut Context<Self>) {
+        let has_orphans = self.spawn_blocking(ctx, |settings, _, _| settings.supervisor.has_orphans());
+        ctx.then(has_orphans, move |container, has_orphans, ctx| {
+            if matches!(has_orphans, Ok(Ok(false))) {
+                let failure = Termination { message: message.to_owned(), ..Default::default() };
+                return container.finish(None, Some(failure), ctx);
             }
-            let message = "the agent's supervisor died, so the container was killed".to_owned();
-            container.finish(None, Some(Termination { message, ..Default::default() }), ctx);
+            let next = ORPHANS_CHECK_MAX.min(2 * interval);
+            ctx.delay(interval, move |container, ctx| container.check_orphans(message, next, ctx));
         });
     }
 
