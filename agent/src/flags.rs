@@ -215,7 +215,8 @@ pub struct Flags {
     /// its machine does not use.
     #[arg(long, value_name = "CIDR,…", default_value = "172.29.0.0/16,10.229.0.0/16,192.168.224.0/19")]
     pub network_bridge_pool: cni::AddressPool,
-    /// Parent cgroup of all containers. Agents that share a machine each need their own. Defaults to `mesos`,
+    /// Parent cgroup of all containers. Agents that share a machine each need their own, because an agent kills the
+    /// containers there that it does not know. Defaults to `mesos`,
     /// or with --isolation=auto to a name that is unique to the work directory.
     #[arg(long, value_name = "NAME")]
     #[serde(serialize_with = "cgroups_root")]

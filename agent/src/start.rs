@@ -396,7 +396,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     }
     let docker = docker.iter().flat_map(|docker| docker.iter());
     isolators.iter().chain(docker).try_for_each(|isolator| isolator.recover(&running))?;
-    // After the isolators, which thaw and kill the cgroups that are left.
+    // After the isolators, which have killed the cgroups that were left.
     supervisor.wait_for_orphans().map_err(no_supervisor(layout.work_dir()))?;
     Ok((prepared, isolators))
 }

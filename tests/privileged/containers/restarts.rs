@@ -11,6 +11,7 @@ use mesos_testkit::{
 };
 use serde_json::json;
 
+use super::docker::run;
 use super::{
     Address, Framework, TestImage, cluster, container, described, groups, ip, kill_supervisor, remove_roots,
     require, root_of, until_end,
@@ -290,27 +291,79 @@ fn restarted_agent_kills_uncheckpointed_container_with_image() {
     eventually(SOON, "the task has ended", || processes_with(&marker).is_empty());
 }
 
+/// A frozen file system at `disk`. It is thawed and unmounted even if the test fails.
+struct Frozen(tempfile::TempDir);
+impl Frozen {
+    fn new() -> Frozen {
+        let frozen = Frozen(tempfile::tempdir().expect("a directory"));
+        assert!(frozen.shell(
+            "mkdir disk; truncate -s 32M image; mkfs.ext4 -q image; mount -o loop image disk && fsfreeze -f disk"
+        ));
+        frozen
+    }
+
+    fn shell(&self, script: &str) -> bool {
+        Command::new("sh").args(["-c", script]).current_dir(&self.0).status().is_ok_and(|it| it.success())
+    }
+}
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        self.shell("fsfreeze -u disk; umount --lazy disk");
+    }
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_task_on_a_hung_disk_does_not_end_with_its_supervisor_and_keeps_the_next_agent_out() {
+    let (test, flags) = ("a_task_on_a_hung_disk_does_not_end", ["--isolation=auto"]);
+    let ((mut cluster, _), frozen) = (cluster(test, &flags), Frozen::new());
+    let (framework, file) =
+        (Framework::start(cluster.port), format!("{}/disk/file", frozen.0.path().display()));
+    framework.launch("writes", &format!("touch {file}"));
+    framework.launch("other", "exec sleep 1000");
+    framework.until("other", "TASK_RUNNING");
+    eventually(SOON, "the write blocks", || is_blocked_by_fsfreeze(&file));
+    kill_supervisor(&cluster);
+    framework.until("other", "TASK_FAILED");
+    restart_agent(test, &mut cluster, &flags, |_| ());
+    assert!(!cluster.agents[0].wait(SOON).success(), "the next agent refuses to start");
+    assert!(framework.updates("writes").iter().all(|it| !it.state().is_terminal()));
+    drop(frozen);
+    let mut next = agent_command_at(cluster.agent_port, cluster.port, cluster.dir.path());
+    cluster.agents[0] = Daemon::start(next.args(flags).arg(format!("--cgroups_root={}", root_of(test))));
+    framework.until("writes", "TASK_FAILED");
+    drop(cluster);
+    remove_roots(test);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn the_next_agent_kills_the_cgroup_of_a_task_that_has_lost_its_init_and_its_supervisor() {
+    let (test, flags) = ("the_next_agent_kills_the_cgroup", ["--isolation=cgroups/cpu"]);
+    let ((mut cluster, _), sleep) = (cluster(test, &flags), unique_sleep());
+    let framework = Framework::start(cluster.port);
+    framework.launch("t", &format!("setsid {sleep} & {sleep}"));
+    let init = framework.until("t", "TASK_RUNNING").container_status.expect("a status").executor_pid();
+    let supervisor = mesos_agent::Stat::of(init).expect("it runs").parent;
+    eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
+    restart_agent(test, &mut cluster, &flags, |cluster| {
+        run("kill", &["-STOP", &supervisor.to_string()]);
+        run("kill", &["-KILL", &init.to_string()]);
+        kill_supervisor(cluster);
+        eventually(SOON, "only the other session is left", || sleepers(&sleep).len() == 1);
+    });
+    until_registered(&cluster);
+    assert_eq!(processes_with(&sleep), [0; 0]);
+    drop(cluster);
+    remove_roots(test);
+}
+
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn restarted_agent_does_not_wait_for_the_cgroups_of_a_task_on_a_hung_disk() {
-    /// Thaws and unmounts a file system, even if the test fails.
-    struct Frozen(tempfile::TempDir);
-    impl Frozen {
-        fn shell(&self, script: &str) -> bool {
-            Command::new("sh").args(["-c", script]).current_dir(&self.0).status().is_ok_and(|it| it.success())
-        }
-    }
-    impl Drop for Frozen {
-        fn drop(&mut self) {
-            self.shell("fsfreeze -u disk; umount --lazy disk");
-        }
-    }
     let (test, isolation) = ("restarted_agent_does_not_wait_for_the_cgroups", "--isolation=cgroups/mem");
     let (mut cluster, port) = cluster(test, &[isolation]);
-    let frozen = Frozen(tempfile::tempdir().expect("a directory"));
-    assert!(frozen.shell(
-        "mkdir disk; truncate -s 32M image; mkfs.ext4 -q image; mount -o loop image disk && fsfreeze -f disk"
-    ));
+    let frozen = Frozen::new();
     let (framework, file) =
         (Framework::start(cluster.port), format!("{}/disk/file", frozen.0.path().display()));
     framework.launch("writes", &format!("touch {file}"));

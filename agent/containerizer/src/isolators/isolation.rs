@@ -98,6 +98,10 @@ impl Isolation {
         self.isolators.iter().for_each(|isolator| isolator.kill(&self.container));
     }
 
+    pub(crate) fn is_populated(&self) -> bool {
+        self.isolators.iter().any(|isolator| isolator.is_populated(&self.container))
+    }
+
     /// Returns whether [`Self::kill`] has been called, which also precedes the cleanup of a container that has exited.
     pub(crate) fn is_killed(&self) -> bool {
         self.is_killed.load(Ordering::Relaxed)

@@ -139,6 +139,11 @@ pub trait Isolator: Any + Send + Sync {
     /// even concurrently with other methods.
     fn kill(&self, _container: &ContainerId) {}
 
+    /// Returns whether a process is left that [`kill`](Self::kill) would reach. It may be blocked in the kernel.
+    fn is_populated(&self, _container: &ContainerId) -> bool {
+        false
+    }
+
     /// Updates the isolator's metrics. Called every few seconds until it returns false, which means that it
     /// has none.
     fn set_metrics(&self, _metrics: &Metrics) -> bool {

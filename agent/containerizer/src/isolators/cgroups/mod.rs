@@ -329,6 +329,27 @@ impl Cgroups {
         Ok(())
     }
 
+    /// Kills the containers under the root cgroup that no supervisor has, as Apache's agent does.
+    fn kill_orphans(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
+        let Some(root) = self.roots.iter().find(|root| self.is_v2 || root.controller == FREEZER) else {
+            return Ok(());
+        };
+        let names = teardown::inside(&root.path).filter_map(|it| Some(it.file_name()?.to_str()?.to_owned()));
+        let orphans: Vec<_> =
+            names.filter(|name| !running.iter().any(|id| id.root().value == *name)).collect();
+        orphans.iter().for_each(|name| self.kill(&name.as_str().into()));
+        match orphans.iter().map(|name| root.path.join(name)).find(|it| !teardown::wait_until_empty(it)) {
+            None => Ok(()),
+            Some(group) => Err(IsolatorError {
+                isolator: "cgroups",
+                what: format!("kill the container in `{}`", group.display()),
+                source: io::Error::other(
+                    "a process is blocked in the kernel; start the agent again when it is gone",
+                ),
+            }),
+        }
+    }
+
     /// Returns the directories of the root cgroup.
     fn directories(&self) -> impl Iterator<Item = &PathBuf> {
         self.roots.iter().map(|root| &root.path)
@@ -461,7 +482,13 @@ impl Isolator for Cgroups {
         }
     }
 
+    fn is_populated(&self, container: &ContainerId) -> bool {
+        self.has_own_cgroup(container)
+            && self.directories().any(|it| teardown::is_populated(&it.join(name_of(container))))
+    }
+
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
+        self.kill_orphans(running)?;
         for directory in self.directories() {
             for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
                 let name = entry.file_name();

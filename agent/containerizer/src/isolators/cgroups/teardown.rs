@@ -20,9 +20,21 @@ fn processes(group: &Path) -> Vec<Pid> {
     own.chain(inside(group).flat_map(|inner| processes(&inner))).collect()
 }
 
+pub(super) fn is_populated(group: &Path) -> bool {
+    !processes(group).is_empty()
+}
+
+/// Waits about 15 seconds for killed processes to exit. Returns false if they have not, and so are blocked in the kernel.
+pub(super) fn wait_until_empty(group: &Path) -> bool {
+    (0..10).any(|_| {
+        retry(|| !is_populated(group));
+        !is_populated(group)
+    })
+}
+
 /// Kills all processes with the cgroups v1 freezer. A frozen process cannot fork, so none escapes.
 pub(super) fn freeze_and_kill(group: &Path) -> io::Result<()> {
-    if processes(group).is_empty() {
+    if !is_populated(group) {
         return Ok(());
     }
     let state = group.join("freezer.state");

@@ -2,6 +2,7 @@
 //!
 //! The root filesystem of a terminated container may still await its removal (`isolators/trash.rs`).
 
+use std::io;
 use std::time::Duration;
 
 use libprocess::{Context, FutureError};
@@ -87,7 +88,10 @@ impl Container {
     }
 
     fn check_orphans(&mut self, message: &'static str, interval: Duration, ctx: &mut Context<Self>) {
-        let has_orphans = self.spawn_blocking(ctx, |settings, _, _| settings.supervisor.has_orphans());
+        let has_orphans = self.spawn_blocking(ctx, |settings, _, isolation| {
+            // Killing a cgroup also kills the first process, which would have held the lock for the others.
+            Ok::<_, io::Error>(settings.supervisor.has_orphans()? || isolation.is_populated())
+        });
         ctx.then(has_orphans, move |container, has_orphans, ctx| {
             if matches!(has_orphans, Ok(Ok(false))) {
                 let failure = Termination { message: message.to_owned(), ..Default::default() };
