@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use mesos_api::try_eprintln;
 use mesos_api::v1::{AgentInfo, KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
-use mesos_batch_api::protocol::{Launch, Outcome, Report, ToWorker, check_version, with_version};
+use mesos_batch_api::protocol::{Launch, Report, ToWorker, check_version, with_version};
 use mesos_batch_shipping::protocol::{Frame, Reply};
 use mesos_driver::{Executor, ExecutorCalls};
 
-use crate::attempts::{Cause, GRACE};
+use crate::attempts::{Cause, GRACE, STUCK};
 use crate::clock::now;
 use crate::error::WorkerError;
 use crate::event::Event;
@@ -178,12 +178,8 @@ impl Worker {
         task.watchdog.reset();
         task.watchdog.track_process_groups();
         if task.check_stuck() {
-            task.shared.attempts.lock().finish(Outcome::default(), now());
-            return self.finish(
-                calls,
-                TaskState::TaskKilled,
-                "the job is blocked on a file, or has survived SIGKILL",
-            );
+            task.shared.attempts.lock().give_up(now());
+            return self.finish(calls, TaskState::TaskKilled, STUCK);
         }
         task.heartbeat(calls);
         calls.after(TICK, Self::tick);

@@ -19,6 +19,8 @@ use mesos_batch_api::{Exit, SignalTarget, State, Usage, Warning};
 pub(crate) const GRACE: Duration = Duration::from_secs(30);
 /// How long after SIGKILL the worker gives up, and leaves the processes to the agent.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Why it has given up.
+pub(crate) const STUCK: &str = "the job is blocked on a file, or has survived SIGKILL";
 /// The other nodes of a gang reach the time limit this much later than the first. Otherwise the death of their ranks could
 /// fail the script just before it times out.
 const FOLLOWER_DELAY: Duration = Duration::from_secs(1);
@@ -322,6 +324,12 @@ impl Attempts {
     pub(crate) fn is_stuck(&self, now: Duration) -> bool {
         self.running.as_ref().is_some_and(|running| running.exited.is_none())
             && self.ending().is_some_and(|ending| now >= ending.kill_at + KILL_TIMEOUT)
+    }
+
+    /// Finishes a stuck attempt. It has not succeeded, because a process is left or its files are not saved.
+    pub(crate) fn give_up(&mut self, now: Duration) {
+        self.end(Cause::Error(STUCK.to_owned()), Duration::ZERO, now);
+        self.finish(Outcome::default(), now);
     }
 
     /// Records the outcome of the current attempt. `measured` has its exit, usage and steps, and may say that it ran out of memory.

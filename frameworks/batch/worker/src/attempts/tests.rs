@@ -75,8 +75,17 @@ fn the_time_limit_warns_terminates_and_kills_even_if_the_script_exits_zero() {
     assert_eq!(attempts.take_actions(at(129)), []);
     assert_eq!(attempts.take_actions(at(130)), [Action::Kill]);
     assert!(!attempts.is_stuck(at(139)) && attempts.is_stuck(at(140)));
-    attempts.finish(Outcome::default(), at(140));
+    attempts.give_up(at(140));
     assert_eq!(outcomes(&mut attempts), [(1, State::Timeout)]);
+}
+
+#[test]
+fn a_process_that_survives_sigkill_fails_an_attempt_that_exited_zero() {
+    let mut attempts = running(|_| {});
+    attempts.end(Cause::Exited(Exit::default()), Duration::ZERO, at(1));
+    assert!(attempts.is_stuck(at(11)));
+    attempts.give_up(at(11));
+    assert_eq!(outcomes(&mut attempts), [(1, State::Failed)]);
 }
 
 #[test]
