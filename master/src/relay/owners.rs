@@ -1,5 +1,7 @@
 //! Finds the agent, the user and the role that a relayed request concerns.
 
+use std::sync::Arc;
+
 use libprocess::http::{Response, StatusCode};
 use libprocess::quoted;
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskId};
@@ -52,6 +54,10 @@ fn active_or_completed<'a>(cluster: &'a Snapshot, framework: &str) -> Option<&'a
     cluster.framework(&id).or_else(|| cluster.completed.iter().find(|it| it.id == id).map(AsRef::as_ref))
 }
 
+fn all_tasks(framework: &Framework) -> impl Iterator<Item = &Arc<TaskRecord>> {
+    framework.tasks.values().chain(framework.unreachable_tasks.iter()).chain(&framework.completed_tasks)
+}
+
 /// The role of an executor's tasks. `None` if its ID was reused in another role, because a grant covers all runs.
 pub(super) fn role_of_executor<'a>(
     cluster: &'a Snapshot,
@@ -60,8 +66,7 @@ pub(super) fn role_of_executor<'a>(
     executor: &str,
 ) -> Option<&'a str> {
     let framework = active_or_completed(cluster, framework)?;
-    let tasks = framework.tasks.values().chain(&framework.completed_tasks);
-    let mut roles = tasks
+    let mut roles = all_tasks(framework)
         .filter(|task| task.agent_id == *agent && executor_of(task) == executor)
         .map(|task| task.resources().allocation_role());
     let role = roles.next()??;
@@ -81,8 +86,8 @@ pub(super) fn owner_of_executor(
         Some(executor) => executor.command.as_ref().and_then(|command| command.user.clone()),
         None => {
             // A command executor has the same ID as its task.
-            let mut tasks = framework.tasks.values().chain(&framework.completed_tasks);
-            let its = tasks.find(|it| it.task_id == task_id || it.executor_id.as_ref() == Some(&executor_id));
+            let its = all_tasks(framework)
+                .find(|it| it.task_id == task_id || it.executor_id.as_ref() == Some(&executor_id));
             its.and_then(|task| task.to_task().user)
         }
     };

@@ -219,6 +219,24 @@ fn a_job_cannot_follow_the_outputs_of_a_teammate() {
 }
 
 #[test]
+fn a_member_is_not_denied_the_sandbox_of_an_unreachable_task() {
+    let timeouts = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5"];
+    let cluster = Cluster::builder().master_flags(&timeouts).start();
+    cluster.member().ok(&["run", "web", "--", "exec sleep 1000"]);
+    let in_state =
+        |state: &str| cluster.get(&format!("/views/tasks?filter=state:{state}"))["rows"][0].clone();
+    cluster.agents[0].signal("-STOP");
+    eventually(SOON, "it is unreachable", || in_state("unreachable").is_object());
+    let task = in_state("unreachable");
+    let [agent, framework, id] =
+        ["agent_id", "framework_id", "id"].map(|key| task[key].as_str().expect("an ID"));
+    let path = format!("/relay/files/{agent}/browse?path=/frameworks/{framework}/executors/{id}/runs/latest");
+    let (status, body) = cluster.request(cluster.port, "GET", &path, Some(&cluster.member().token), "");
+    cluster.agents[0].signal("-CONT");
+    assert!(status == 404 && body.contains("is not registered"), "{status}: {body}");
+}
+
+#[test]
 fn stopping_a_job_fails_while_it_may_run_on_an_unreachable_machine() {
     let timeouts = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5"];
     let (cluster, dir) = (Cluster::builder().master_flags(&timeouts).start(), mesos_testkit::shared_dir());
