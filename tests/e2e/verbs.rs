@@ -174,6 +174,10 @@ fn a_search_covers_rotated_files_and_every_task_of_a_sweep() {
     );
     assert_eq!(shell.expect("logs NAME --tail=2", "fit", 0, ""), "1_10 | loss 10\n1_11 | loss 11");
     assert_eq!(shell.expect("logs NAME", "fit", 0, "1_1 | loss 1").lines().count(), 11);
+
+    assert_eq!(shell.run(&["submit", "--name=long", "--", "seq 1001"]).0, 0);
+    shell.expect("logs NAME -t", "long", 9, "only the last 1000 lines");
+    shell.expect("logs NAME -t --tail=1", "long", 0, " 1001");
 }
 
 #[test]
@@ -319,6 +323,11 @@ fn logs_take_several_names_and_follow_a_crash_loop() {
     eventually(SOON, "both have written", || shell.run(&["logs", "web", "db"]).1.lines().count() == 2);
     shell.expect("stop web db --yes", "", 0, "");
     assert_eq!(shell.expect("logs web db", "", 0, "served").lines().count(), 2, "each has its last instance");
+    shell.expect("scale web 1", "", 0, "");
+    eventually(SOON, "--since has the stopped instance too", || {
+        shell.run(&["logs", "web", "--since=1h"]).1.lines().count() == 2
+    });
+    assert_eq!(shell.expect("logs web", "", 0, ""), "served");
     assert_eq!(shell.run(&["run", "loop", "--cpus=0.1", "--no-wait", "--", "echo crash; exit 1"]).0, 0);
     let mut command = shell.cluster.command();
     let mut follower = command.args(["logs", "-f", "loop"]).stdout(Stdio::piped()).spawn().unwrap();

@@ -38,6 +38,12 @@ pub enum CommandError {
     DryRun,
     #[error("the tasks finished, but their output is incomplete: {0}")]
     OutputIncomplete(String),
+    #[error(
+        "only the last {0} lines are shown. Without -t and --since, the log of one job or array task is complete"
+    )]
+    LinesOmitted(usize),
+    #[error("only the latest {0} tasks are shown. Select others with a filter of `mesos tasks`")]
+    TasksOmitted(usize),
 }
 
 impl CommandError {
@@ -56,7 +62,9 @@ impl CommandError {
             CommandError::Conflict(_) | CommandError::AlreadyExists(_) => 6,
             CommandError::TimedOut(_) => 7,
             CommandError::DryRun => 8,
-            CommandError::OutputIncomplete(_) => 9,
+            CommandError::OutputIncomplete(_)
+            | CommandError::LinesOmitted(_)
+            | CommandError::TasksOmitted(_) => 9,
         }
     }
 }

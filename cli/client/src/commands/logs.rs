@@ -24,7 +24,7 @@ use crate::names;
 use crate::output::outln;
 use crate::poll::{INTERVAL, retry_during_outage};
 use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES, merge, timestamp};
-use crate::task_io::sandbox::{ROWS, Sandbox, Task, crashed, ended, is_workload, tasks};
+use crate::task_io::sandbox::{ROWS, Sandbox, Task, crashed, ended, ended_since, is_workload, tasks};
 
 /// How long denied reads are retried. A new leader denies them until the task's agent has reregistered.
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -39,8 +39,10 @@ const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
   mesos logs train --tail=50       the last lines of a job, or of all tasks of a sweep
   mesos logs --agent=a71 --tail=50 an agent's own log
 
-Includes the last five instances that crashed. With several instances, each line begins with a short name, and `!` marks stderr.
-Daemon logs are available if daemons run with --log_dir or --external_log_file. Exits with 3 if there is no such name, log or match.")]
+Prints what the sandboxes still hold, by default the last 100 MB of each stream. Includes the last five instances that crashed, or with
+--since all that have run in that time. With several instances, each line begins with a short name, and `!` marks stderr.
+Daemon logs are available if daemons run with --log_dir or --external_log_file. Exits with 3 if there is no such name, log or match,
+and with 9 if it reaches 100 instances, or if a sweep, or a job with -t or --since, has more than 1,000 lines.")]
 pub(crate) struct LogsFlags {
     /// Stacks and services; or one job, one task, or a filter of `mesos tasks`.
     #[arg(value_name = "NAME", required_unless_present_any = ["agent", "leader"])]
@@ -110,7 +112,7 @@ struct FollowedTask {
     begin: StartAt,
     /// Whether the task had terminated before its files were last read.
     ended: bool,
-    /// Whether it crashed before the command started, and is shown only if its output is still there.
+    /// Whether it ended before the command started, and is shown only if its output is still there.
     is_earlier: bool,
     /// Whether a read has failed for good.
     has_failed: bool,
@@ -190,20 +192,26 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     if is_of_services {
         found.extend(ended_replicas(&client, &filter, &found)?);
     }
-    if found.len() >= ROWS {
-        eprintln!("warning: only the latest {ROWS} tasks are shown");
+    let earlier = match flags.since {
+        _ if !is_workload(&filter) => Vec::new(),
+        Some(time) => ended_since(&client, &filter, time)?,
+        None => crashed(&client, &filter)?,
+    };
+    let mut failure: Option<anyhow::Error> =
+        (found.len().max(earlier.len()) >= ROWS).then(|| CommandError::TasksOmitted(ROWS).into());
+    if let Some(omission) = failure.as_ref().filter(|_| flags.follow) {
+        eprintln!("warning: {omission}");
     }
     let left_out = if flags.stdout { "stderr" } else { "stdout" };
     let is_one = flags.stdout || flags.stderr;
     let files: Vec<_> = TASK_OUTPUT_FILES.into_iter().filter(|name| !is_one || *name != left_out).collect();
     let mut known: BTreeSet<_> = found.iter().map(Task::key).collect();
-    let earlier = if is_workload(&filter) { crashed(&client, &filter)? } else { Vec::new() };
     let earlier = earlier.into_iter().filter(|task| known.insert(task.key()));
     let mut all = Vec::from_iter(
         earlier.map(|task| FollowedTask { is_earlier: true, ..FollowedTask::new(task, flags.begin()) }),
     );
     all.extend(found.into_iter().map(|task| FollowedTask::new(task, flags.begin())));
-    let (mut is_first, mut gone, mut failure) = (true, Vec::new(), None);
+    let (mut is_first, mut gone) = (true, Vec::new());
     // Between two crashes, a service has no task.
     let expects_more = || {
         let rows = || {
@@ -245,11 +253,11 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             let is_revoked = it.denied_since.is_some_and(|since| since.elapsed() > DENIAL_TIMEOUT);
             match read {
                 Ok(has_read) => is_quiet &= !has_read,
-                Err(error) if it.is_earlier => {
+                Err(error) if it.is_earlier && flags.since.is_none() => {
                     eprintln!("warning: no output of the crashed task {}: {error:#}", it.task.id);
                     it.has_failed = true;
                 }
-                Err(error) if flags.follow && !it.ended && !is_revoked => {
+                Err(error) if flags.follow && !it.ended && !it.is_earlier && !is_revoked => {
                     // The agent may be restarting.
                     if !it.has_warned && !is_denied {
                         eprintln!("waiting for the output of {}: {error:#}", it.task.id);
@@ -257,7 +265,12 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                     it.has_warned = true;
                 }
                 // The output of the others is still of use.
-                Err(error) => (it.has_failed, failure) = (true, Some(error)),
+                Err(error) => {
+                    if flags.follow {
+                        eprintln!("warning: no more output of {}: {error:#}", it.task.id);
+                    }
+                    (it.has_failed, failure) = (true, Some(error));
+                }
             }
         }
         merge(&mut Vec::from_iter(all.iter_mut().filter_map(|it| it.output.as_mut())));
@@ -352,14 +365,17 @@ fn search(client: &Client, subject: &[(&str, &str)], flags: &LogsFlags) -> anyho
         let time = flags.timestamps.then(|| timestamp(time.map(|it| (it * 1e9) as u64)));
         outln!("{}{}{text}", label.unwrap_or_default(), time.unwrap_or_default());
     }
-    let cut = (logs.has_more && flags.tail.is_none())
-        .then(|| format!("only the last {} lines are shown", logs.lines.len()));
-    logs.warnings.iter().chain(&cut).for_each(|it| eprintln!("warning: {it}"));
+    logs.warnings.iter().for_each(|it| eprintln!("warning: {it}"));
     ensure!(logs.errors.is_empty(), "some logs could not be read: {}", logs.errors.join("; "));
     ensure!(
         !logs.lines.is_empty() || flags.grep.is_none() && logs.warnings.is_empty(),
         CommandError::NotFound("no line was found".to_owned())
     );
+    if logs.has_more && flags.tail.is_none() {
+        // These two flags ask for the last lines.
+        ensure!(flags.grep.is_some() || flags.json, CommandError::LinesOmitted(logs.lines.len()));
+        eprintln!("warning: only the last {} lines are shown", logs.lines.len());
+    }
     Ok(ExitCode::SUCCESS)
 }
 

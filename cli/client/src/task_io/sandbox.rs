@@ -15,11 +15,13 @@ use serde_json::{Map, Value, json};
 use crate::client::{Client, classify, percent_encode, with_query};
 use crate::error::{CommandError, is_missing};
 use crate::http;
+use crate::output::now;
 use crate::task_io::session::Endpoint;
 
 /// Maximum number of tasks that one command handles.
 pub(crate) const ROWS: usize = 100;
 const CRASHES_MAX: usize = 5;
+const CLOCK_SKEW_SECS: f64 = 5.0;
 pub(crate) const TERMINAL_STATES: &str = "finished,failed,killed,error,lost,dropped,gone,unknown";
 const NOT_A_FILE: &str = "invalid READ_FILE response";
 
@@ -111,6 +113,13 @@ pub(crate) fn ended(client: &Client, service: &str, n: usize) -> anyhow::Result<
 /// Returns the latest failed tasks that match.
 pub(crate) fn crashed(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> {
     latest(client, &format!("{filter} state:failed"), CRASHES_MAX)
+}
+
+/// Returns the matching tasks that have ended after `time`, in Unix seconds, and perhaps some that have ended just before.
+pub(crate) fn ended_since(client: &Client, filter: &str, time: f64) -> anyhow::Result<Vec<Task>> {
+    // The master compares the age with its own clock.
+    let age = (now() - time).max(0.0) + CLOCK_SKEW_SECS;
+    latest(client, &format!("{filter} state:{TERMINAL_STATES} since:{age:.0}secs"), ROWS)
 }
 
 /// Returns the `n` matching tasks that have changed last, oldest first.
