@@ -281,7 +281,7 @@ impl Nemesis<'_> {
 
     fn restore(&mut self) {
         // A restore loses the writes since the backup, so make only the one that is meant to be lost.
-        let _paused = self.workload.pause();
+        let _paused = self.workload.pause_for_restore();
         let name = format!("{}.backup", self.rng.random::<u32>());
         let backup = self.machine(0).dir.join(name).display().to_string();
         cli_succeeds(&["admin", "masters", "backup", &backup]);

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -56,6 +57,7 @@ pub(super) struct Workload {
     /// Each step of a client holds a read lock.
     pause: Arc<RwLock<()>>,
     array: Daemon,
+    was_restored: AtomicBool,
 }
 
 impl Workload {
@@ -88,11 +90,12 @@ impl Workload {
             spawn(Box::new(Runs::new(dir)), 3000),
             spawn(Box::new(BatchJobs::new(dir)), 2000),
         ];
-        Workload { dir: dir.to_owned(), clients, pause, array }
+        Workload { dir: dir.to_owned(), clients, pause, array, was_restored: AtomicBool::new(false) }
     }
 
     /// No client sends a request until the guard is dropped.
-    pub(super) fn pause(&self) -> RwLockWriteGuard<'_, ()> {
+    pub(super) fn pause_for_restore(&self) -> RwLockWriteGuard<'_, ()> {
+        self.was_restored.store(true, Ordering::Relaxed);
         self.pause.write()
     }
 
@@ -106,7 +109,7 @@ impl Workload {
         wait_for_agents(cluster);
         let mut summary: Vec<_> = clients.iter().map(|client| client.check(cluster)).collect();
         summary.extend([check_databases(&self.dir), check_singleton(&self.dir)]);
-        check_array(&self.dir, &mut self.array);
+        check_array(&self.dir, &mut self.array, self.was_restored.into_inner());
 
         apply("DELETE", "/services/v2/groups/?force=true", &Value::Null);
         wait_for("no process or reservation remains", || {
@@ -363,10 +366,15 @@ fn start_array(dir: &Path) -> Daemon {
     Daemon::start(command.stdout(log.try_clone().expect("a descriptor")).stderr(log))
 }
 
-fn check_array(dir: &Path, array: &mut Daemon) {
+fn check_array(dir: &Path, array: &mut Daemon, was_restored: bool) {
     fs::write(dir.join("hurry"), "").expect("written");
     // A leader whose clock is a year ahead refuses the client's token. The same command reattaches.
-    if array.wait(SOON).code() == Some(4) {
+    let mut code = array.wait(SOON).code();
+    if code == Some(4) {
+        code = start_array(dir).wait(SOON).code();
+    }
+    // A restore loses the results that the client has not fetched. It says so, and the same command runs those tasks again.
+    if code == Some(9) && was_restored {
         start_array(dir).wait(SOON);
     }
     let step = |line: &String| serde_json::from_str::<Value>(line).expect("JSON")["step"].as_u64();
