@@ -215,8 +215,7 @@ pub struct Flags {
     /// its machine does not use.
     #[arg(long, value_name = "CIDR,…", default_value = "172.29.0.0/16,10.229.0.0/16,192.168.224.0/19")]
     pub network_bridge_pool: cni::AddressPool,
-    /// Parent cgroup of all containers. Agents that share a machine each need their own, because an agent kills the
-    /// containers there that it does not know. Defaults to `mesos`,
+    /// Parent cgroup of all containers. Agents that share a machine each need their own. Defaults to `mesos`,
     /// or with --isolation=auto to a name that is unique to the work directory.
     #[arg(long, value_name = "NAME")]
     #[serde(serialize_with = "cgroups_root")]
@@ -377,7 +376,7 @@ impl Flags {
         isolators::Settings {
             cgroups: cgroups::Settings {
                 root: self.cgroups_root.as_deref().unwrap_or(CGROUPS_ROOT).to_owned(),
-                removes_root: self.has_unique_cgroups_root,
+                owns_root: self.has_unique_cgroups_root,
                 limits_cpu: self.cgroups_enable_cfs,
                 limits_swap: self.cgroups_limit_swap,
                 revocable_is_low: self.oversubscription.revocable_cpu_low_priority,

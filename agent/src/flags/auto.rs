@@ -46,8 +46,8 @@ impl Flags {
         Ok(())
     }
 
-    /// Sets a `--cgroups_root` that belongs to the work directory, which it creates. An agent removes the unknown
-    /// cgroups below its root, so agents cannot share a root.
+    /// Sets a `--cgroups_root` that belongs to the work directory, which it creates. Only in such a root does an
+    /// agent kill the containers that it does not know.
     ///
     /// # Errors
     ///

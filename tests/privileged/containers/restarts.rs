@@ -3,10 +3,11 @@
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Command;
 
 use mesos_testkit::{
-    Cluster, Daemon, SOON, agent_command_at, eventually, eventually_is, get, get_json,
+    Cluster, Daemon, LONG_AGENT_TIMEOUT, SOON, agent_command_at, eventually, eventually_is, get, get_json,
     is_blocked_by_fsfreeze, mesos, processes_with, sleepers, unique_sleep,
 };
 use serde_json::json;
@@ -315,8 +316,8 @@ impl Drop for Frozen {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_task_on_a_hung_disk_does_not_end_with_its_supervisor_and_keeps_the_next_agent_out() {
-    let (test, flags) = ("a_task_on_a_hung_disk_does_not_end", ["--isolation=auto"]);
-    let ((mut cluster, _), frozen) = (cluster(test, &flags), Frozen::new());
+    let builder = Cluster::builder().open().master_flags(&LONG_AGENT_TIMEOUT);
+    let (mut cluster, frozen) = (builder.agent_flags(&["--isolation=auto"]).start(), Frozen::new());
     let (framework, file) =
         (Framework::start(cluster.port), format!("{}/disk/file", frozen.0.path().display()));
     framework.launch("writes", &format!("touch {file}"));
@@ -325,15 +326,12 @@ fn a_task_on_a_hung_disk_does_not_end_with_its_supervisor_and_keeps_the_next_age
     eventually(SOON, "the write blocks", || is_blocked_by_fsfreeze(&file));
     kill_supervisor(&cluster);
     framework.until("other", "TASK_FAILED");
-    restart_agent(test, &mut cluster, &flags, |_| ());
+    cluster.start_agent(0);
     assert!(!cluster.agents[0].wait(SOON).success(), "the next agent refuses to start");
     assert!(framework.updates("writes").iter().all(|it| !it.state().is_terminal()));
     drop(frozen);
-    let mut next = agent_command_at(cluster.agent_port, cluster.port, cluster.dir.path());
-    cluster.agents[0] = Daemon::start(next.args(flags).arg(format!("--cgroups_root={}", root_of(test))));
+    cluster.start_agent(0);
     framework.until("writes", "TASK_FAILED");
-    drop(cluster);
-    remove_roots(test);
 }
 
 #[test]
@@ -346,15 +344,24 @@ fn the_next_agent_kills_the_cgroup_of_a_task_that_has_lost_its_init_and_its_supe
     let init = framework.until("t", "TASK_RUNNING").container_status.expect("a status").executor_pid();
     let supervisor = mesos_agent::Stat::of(init).expect("it runs").parent;
     eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
+    // As the container of another agent that has the same `--cgroups_root`.
+    let mut bystander = Daemon::start(Command::new("sleep").arg("1000"));
+    for group in groups(test) {
+        let other = Path::new(&group).with_file_name("other");
+        fs::create_dir_all(&other).expect("a cgroup");
+        fs::write(other.join("cgroup.procs"), bystander.pid().to_string()).expect("moved");
+    }
     restart_agent(test, &mut cluster, &flags, |cluster| {
         run("kill", &["-STOP", &supervisor.to_string()]);
         run("kill", &["-KILL", &init.to_string()]);
         kill_supervisor(cluster);
         eventually(SOON, "only the other session is left", || sleepers(&sleep).len() == 1);
     });
-    until_registered(&cluster);
+    framework.until("t", "TASK_FAILED");
     assert_eq!(processes_with(&sleep), [0; 0]);
-    drop(cluster);
+    assert!(bystander.is_running());
+    drop((cluster, bystander));
+    groups(test).iter().for_each(|it| drop(fs::remove_dir(it)));
     remove_roots(test);
 }
 

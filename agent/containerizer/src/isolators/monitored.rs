@@ -119,6 +119,10 @@ impl Isolator for Monitored {
         self.or_default(|it| it.kill(container));
     }
 
+    fn is_populated(&self, container: &ContainerId) -> bool {
+        self.or_default(|it| it.is_populated(container))
+    }
+
     fn set_metrics(&self, metrics: &Metrics) -> bool {
         self.or_default(|it| it.set_metrics(metrics))
     }

@@ -56,8 +56,9 @@ const FREEZER: &str = "freezer";
 pub struct Settings {
     /// `--cgroups_root`
     pub root: String,
-    /// Whether the agent removes the empty root cgroup when it exits.
-    pub removes_root: bool,
+    /// Whether no other agent can use the root cgroup. The agent then kills the unknown containers in it when it starts, and removes
+    /// it when it exits.
+    pub owns_root: bool,
     /// `--cgroups_enable_cfs`
     pub limits_cpu: bool,
     /// `--cgroups_limit_swap`
@@ -121,7 +122,7 @@ pub(crate) struct Cgroups {
     /// The names of the kernel controllers in use.
     kernel: Vec<String>,
     is_v2: bool,
-    removes_root: bool,
+    owns_root: bool,
     oom: OomWatch,
     /// The statistics files of each container that has been sampled.
     open_files: Mutex<HashMap<ContainerId, Vec<OpenFile>>>,
@@ -214,7 +215,7 @@ impl Cgroups {
             controllers,
             kernel,
             is_v2,
-            removes_root: settings.removes_root,
+            owns_root: settings.owns_root,
             oom,
             open_files: Mutex::default(),
         })
@@ -329,25 +330,9 @@ impl Cgroups {
         Ok(())
     }
 
-    /// Kills the containers under the root cgroup that no supervisor has, as Apache's agent does.
-    fn kill_orphans(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
-        let Some(root) = self.roots.iter().find(|root| self.is_v2 || root.controller == FREEZER) else {
-            return Ok(());
-        };
-        let names = teardown::inside(&root.path).filter_map(|it| Some(it.file_name()?.to_str()?.to_owned()));
-        let orphans: Vec<_> =
-            names.filter(|name| !running.iter().any(|id| id.root().value == *name)).collect();
-        orphans.iter().for_each(|name| self.kill(&name.as_str().into()));
-        match orphans.iter().map(|name| root.path.join(name)).find(|it| !teardown::wait_until_empty(it)) {
-            None => Ok(()),
-            Some(group) => Err(IsolatorError {
-                isolator: "cgroups",
-                what: format!("kill the container in `{}`", group.display()),
-                source: io::Error::other(
-                    "a process is blocked in the kernel; start the agent again when it is gone",
-                ),
-            }),
-        }
+    /// Returns the directory of the root cgroup in the hierarchy that can kill atomically.
+    fn killable_root(&self) -> Option<&Path> {
+        self.roots.iter().find(|root| self.is_v2 || root.controller == FREEZER).map(|root| &*root.path)
     }
 
     /// Returns the directories of the root cgroup.
@@ -425,18 +410,8 @@ impl Isolator for Cgroups {
     }
 
     fn kill(&self, container: &ContainerId) {
-        let root = self.roots.iter().find(|root| self.is_v2 || root.controller == FREEZER);
-        let Some(root) = root.filter(|_| self.has_own_cgroup(container)) else { return };
-        let group = root.path.join(name_of(container));
-        let killed = if self.is_v2 {
-            fs::write(group.join("cgroup.kill"), "1")
-        } else {
-            teardown::freeze_and_kill(&group)
-        };
-        if let Err(error) = killed {
-            // The cgroup may be gone, and `cgroup.kill` needs Linux 5.14. The supervisor then kills the
-            // processes one by one.
-            tracing::debug!(%container, %error, "cannot kill a cgroup");
+        if let Some(root) = self.killable_root().filter(|_| self.has_own_cgroup(container)) {
+            teardown::kill_all(&root.join(name_of(container)));
         }
     }
 
@@ -488,7 +463,9 @@ impl Isolator for Cgroups {
     }
 
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
-        self.kill_orphans(running)?;
+        if let Some(root) = self.killable_root().filter(|_| self.owns_root) {
+            kill_orphans(root, running)?;
+        }
         for directory in self.directories() {
             for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
                 let name = entry.file_name();
@@ -509,7 +486,7 @@ impl Isolator for Cgroups {
 
     fn shut_down(&self) {
         // An operator may have set limits on a root that the agent did not name.
-        for root in self.directories().filter(|_| self.removes_root) {
+        for root in self.directories().filter(|_| self.owns_root) {
             // Fails while containers are running.
             let _ = fs::remove_dir(root);
         }
@@ -523,6 +500,35 @@ impl Isolator for Cgroups {
             }
         }
         Ok(())
+    }
+}
+
+/// Kills the containers in the root cgroup `name`, which must belong to a work directory that no agent uses.
+///
+/// # Errors
+///
+/// Fails if a process is blocked in the kernel.
+pub fn clean_up(name: &str) -> Result<(), IsolatorError> {
+    let top = Path::new(MOUNT_POINT);
+    [top.join(name), top.join(FREEZER).join(name)].iter().try_for_each(|root| kill_orphans(root, &[]))
+}
+
+/// Kills the containers in the cgroup `root` that are not `running`, and waits until they are gone.
+fn kill_orphans(root: &Path, running: &[ContainerId]) -> Result<(), IsolatorError> {
+    let is_running = |group: &PathBuf| running.iter().any(|id| group.ends_with(&id.root().value));
+    let orphans: Vec<_> =
+        teardown::inside(root).filter(|it| !is_running(it) && teardown::is_populated(it)).collect();
+    for group in &orphans {
+        tracing::warn!(cgroup = %group.display(), "killing a container that has outlived its supervisor");
+        teardown::kill_all(group);
+    }
+    match orphans.iter().find(|it| !teardown::wait_until_empty(it)) {
+        None => Ok(()),
+        Some(group) => Err(IsolatorError {
+            isolator: "cgroups",
+            what: format!("kill the container in `{}`", group.display()),
+            source: io::Error::other("a process is blocked in the kernel; try again when it is gone"),
+        }),
     }
 }
 

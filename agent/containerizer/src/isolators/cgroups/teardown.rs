@@ -32,19 +32,29 @@ pub(super) fn wait_until_empty(group: &Path) -> bool {
     })
 }
 
-/// Kills all processes with the cgroups v1 freezer. A frozen process cannot fork, so none escapes.
-pub(super) fn freeze_and_kill(group: &Path) -> io::Result<()> {
-    if !is_populated(group) {
-        return Ok(());
+/// Sends SIGKILL to all processes of a cgroup and its descendants, if it exists.
+pub(super) fn kill_all(group: &Path) {
+    if fs::write(group.join("cgroup.kill"), "1").is_err()
+        && is_populated(group)
+        && freeze_and_kill(group).is_err()
+    {
+        // Cgroups v2 has `cgroup.kill` only since Linux 5.14.
+        retry(|| kill_each(group) == 0);
     }
+}
+
+/// Returns the number of processes. One that forks meanwhile leaves a child.
+fn kill_each(group: &Path) -> usize {
+    processes(group).into_iter().filter(|pid| kill(*pid, Signal::SIGKILL).is_ok()).count()
+}
+
+/// Kills all processes with the cgroups v1 freezer. A frozen process cannot fork, so none escapes.
+fn freeze_and_kill(group: &Path) -> io::Result<()> {
     let state = group.join("freezer.state");
     fs::write(&state, "FROZEN")?;
     // A process in uninterruptible sleep may not freeze. It is killed anyway.
     retry(|| !fs::read_to_string(&state).is_ok_and(|it| it.trim() == "FREEZING"));
-    for pid in processes(group) {
-        // The process may have exited already.
-        let _ = kill(pid, Signal::SIGKILL);
-    }
+    kill_each(group);
     // A child cgroup that was frozen by itself does not thaw with its parent.
     thaw_descendants(group);
     fs::write(&state, "THAWED")

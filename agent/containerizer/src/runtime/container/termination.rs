@@ -98,6 +98,10 @@ impl Container {
                 return container.finish(None, Some(failure), ctx);
             }
             let next = ORPHANS_CHECK_MAX.min(2 * interval);
+            if next == ORPHANS_CHECK_MAX && interval < next {
+                let container = &container.config.id;
+                tracing::warn!(%container, ?has_orphans, "waiting for the killed processes of the dead supervisor");
+            }
             ctx.delay(interval, move |container, ctx| container.check_orphans(message, next, ctx));
         });
     }
