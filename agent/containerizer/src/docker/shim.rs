@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use mesos_api::error::with_causes;
 use mesos_api::try_eprintln;
@@ -49,17 +49,25 @@ pub struct Shim {
     /// The configuration from the agent.
     pub config: ShimConfig,
     is_cancelled: AtomicBool,
+    /// Held while the engine may run a container that `container` does not have yet.
+    starting: Mutex<()>,
     container: OnceLock<Container>,
 }
 
 impl Shim {
     /// Creates a shim without contacting the engine.
     pub fn new(config: ShimConfig) -> Shim {
-        Shim { config, is_cancelled: AtomicBool::new(false), container: OnceLock::new() }
+        Shim {
+            config,
+            is_cancelled: AtomicBool::new(false),
+            starting: Mutex::default(),
+            container: OnceLock::new(),
+        }
     }
 
     /// Starts the container and returns it with its output stream.
     pub fn start(&self, description: &CreateRequest) -> Result<(&Container, impl Read + use<>), RunError> {
+        let _starting = self.starting.lock();
         let (container, output) = container::start(&self.config, description, &self.is_cancelled)?;
         let container = self.container.get_or_init(|| container);
         if self.is_cancelled.load(Ordering::Relaxed) {
@@ -96,6 +104,8 @@ impl Shim {
         set_pdeathsig(Signal::SIGHUP)?;
         let watch = move || {
             let _ = hangup.wait();
+            self.is_cancelled.store(true, Ordering::Relaxed);
+            let _starting = self.starting.lock();
             self.kill();
             std::process::exit(128 + Signal::SIGHUP as i32)
         };
@@ -134,17 +144,18 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     };
     let shim = Arc::new(Shim::new(config));
-    let mut requests = SigSet::empty();
-    requests.add(Signal::SIGTERM);
-    // Threads spawned after this inherit the mask, so only the waiting thread receives SIGTERM.
-    if requests.thread_block().is_ok() {
-        let shim = shim.clone();
-        std::thread::spawn(move || {
-            while requests.wait().is_ok() {
-                shim.request_stop();
-            }
-        });
+    // Threads inherit the mask, so only the waiting thread receives SIGTERM.
+    let requests = SigSet::from(Signal::SIGTERM);
+    let blocked = requests.thread_block().map_err(io::Error::from);
+    if let Err(error) = blocked.and_then(|()| shim.clone().die_with_supervisor()) {
+        return not_started(&error);
     }
+    let stopped = shim.clone();
+    std::thread::spawn(move || {
+        while requests.wait().is_ok() {
+            stopped.request_stop();
+        }
+    });
     match shim.start(&description) {
         Ok((container, output)) => exit_code(container.follow(output).code.map(i64::from)),
         Err(error) => not_started(&error),
