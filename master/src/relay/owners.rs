@@ -58,6 +58,14 @@ fn all_tasks(framework: &Framework) -> impl Iterator<Item = &Arc<TaskRecord>> {
     framework.tasks.values().chain(framework.unreachable_tasks.iter()).chain(&framework.completed_tasks)
 }
 
+fn tasks_of_executor<'a>(
+    framework: &'a Framework,
+    agent: &AgentId,
+    executor: &str,
+) -> impl Iterator<Item = &'a Arc<TaskRecord>> {
+    all_tasks(framework).filter(move |task| task.agent_id == *agent && executor_of(task) == executor)
+}
+
 /// The role of an executor's tasks. `None` if its ID was reused in another role, because a grant covers all runs.
 pub(super) fn role_of_executor<'a>(
     cluster: &'a Snapshot,
@@ -66,9 +74,8 @@ pub(super) fn role_of_executor<'a>(
     executor: &str,
 ) -> Option<&'a str> {
     let framework = active_or_completed(cluster, framework)?;
-    let mut roles = all_tasks(framework)
-        .filter(|task| task.agent_id == *agent && executor_of(task) == executor)
-        .map(|task| task.resources().allocation_role());
+    let mut roles =
+        tasks_of_executor(framework, agent, executor).map(|task| task.resources().allocation_role());
     let role = roles.next()??;
     roles.all(|other| other == Some(role)).then_some(role)
 }
@@ -80,16 +87,9 @@ pub(super) fn owner_of_executor(
     executor: &str,
 ) -> Option<String> {
     let framework = active_or_completed(cluster, framework)?;
-    let (executor_id, task_id) = (ExecutorId::from(executor), TaskId::from(executor));
-    let running = framework.executors.get(&(agent.clone(), executor_id.clone()));
-    let user = match running {
+    let user = match framework.executors.get(&(agent.clone(), ExecutorId::from(executor))) {
         Some(executor) => executor.command.as_ref().and_then(|command| command.user.clone()),
-        None => {
-            // A command executor has the same ID as its task.
-            let its = all_tasks(framework)
-                .find(|it| it.task_id == task_id || it.executor_id.as_ref() == Some(&executor_id));
-            its.and_then(|task| task.to_task().user)
-        }
+        None => tasks_of_executor(framework, agent, executor).next().and_then(|task| task.to_task().user),
     };
     Some(user.unwrap_or_else(|| framework.info.user.clone()))
 }
