@@ -278,6 +278,25 @@ fn read_until(from: &mut impl Read, wanted: &str) -> String {
 }
 
 #[test]
+fn a_task_that_ignores_sighup_ends_with_its_terminal() {
+    let (cluster, sleep) = (Cluster::open(), mesos_testkit::unique_sleep());
+    let framework = Framework::start(cluster.port);
+    let container = ContainerInfo {
+        r#type: container_info::Type::Mesos as i32,
+        tty_info: Some(TtyInfo::default()),
+        ..Default::default()
+    };
+    framework.launch_in(Some(container), "deaf", &format!("trap '' HUP; exec {sleep}"));
+    eventually(SOON, "it runs", || mesos_testkit::sleepers(&sleep).len() == 1);
+    let [terminal] = mesos_testkit::processes_in(&cluster.dir.path().join("agent/terminals"))[..] else {
+        panic!("not one terminal process")
+    };
+    mesos_testkit::signal(terminal, "-KILL");
+    framework.until("deaf", "TASK_FAILED");
+    assert_eq!(mesos_testkit::sleepers(&sleep), [0; 0]);
+}
+
+#[test]
 fn cli_and_api_attach_to_a_task_terminal() {
     let mut cluster = Cluster::open();
     let port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16;

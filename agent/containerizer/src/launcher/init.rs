@@ -196,10 +196,11 @@ pub(super) fn run(program: Pid, control: OwnedFd, parent: &Parent) -> io::Result
     Ok(exit_with_status(ended))
 }
 
-/// Waits for this process's children, and kills them if its parent dies.
+/// Waits for this process's children, and kills them if its parent dies or its terminal hangs up.
 struct Reaper<'a> {
     parent: &'a Parent,
     wakeups: SigSet,
+    had_terminal: bool,
 }
 
 impl Reaper<'_> {
@@ -215,7 +216,7 @@ impl Reaper<'_> {
             Parent::Supervisor(_) => set_pdeathsig(Signal::SIGCONT)?,
             Parent::Launcher(_) => parent.die_with()?,
         }
-        Ok(Reaper { parent, wakeups })
+        Ok(Reaper { parent, wakeups, had_terminal: io::stdout().is_terminal() })
     }
 
     /// Reaps children until `child` exits, and returns its raw wait status. See waitpid(2). The `nix` wrapper fails for
@@ -227,7 +228,9 @@ impl Reaper<'_> {
                     return Ok(status.as_raw());
                 }
             }
-            if self.parent.has_died() {
+            // A hangup sends SIGCONT to the session leader. Process 1 would ignore the SIGHUP, and run on without its output.
+            let has_hung_up = self.had_terminal && !io::stdout().is_terminal();
+            if has_hung_up || self.parent.has_died() {
                 // `/proc` may be of another PID namespace, which has none of these processes.
                 child.into_iter().for_each(|pid| _ = kill(Pid::from_raw(pid), Signal::SIGKILL));
                 kill_descendants();
