@@ -28,6 +28,13 @@ fn only_declared_outputs_leave_the_results_directory() {
 }
 
 #[test]
+fn a_job_that_empties_its_directory_keeps_its_output() {
+    let output = run("mesos submit --name=a --ship=always -- 'echo one; until [ -s a.results/1.out ]; do sleep 0.01; done; rm -r ./*; echo two'
+        cat a.results/1.out");
+    assert_eq!(output, "one\ntwo\none\ntwo\n");
+}
+
+#[test]
 fn failed_jobs_destroy_no_version_of_an_output() {
     let output = run("echo good > model
         for n in 1 2; do mesos submit --name=a --output=model -- 'echo bad >> model; false' || true; done

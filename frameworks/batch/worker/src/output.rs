@@ -124,12 +124,23 @@ impl Streams {
         for piped in self.pipes {
             logs.close(piped.log);
             if let Some((file, path)) = piped.file.zip(piped.path) {
-                let closed = nix::unistd::close(file).map_err(io::Error::from);
+                let closed = relink(file, &path).and_then(|file| Ok(nix::unistd::close(file)?));
                 result = result.and(closed.map_err(WorkerError::file("write the output file", path)));
             }
         }
         result
     }
+}
+
+/// Creates `path` again with the content of `file` if it is gone, as after `git clean` in the job. Returns the file to close.
+fn relink(mut file: File, path: &Path) -> io::Result<File> {
+    if path.try_exists().unwrap_or(true) {
+        return Ok(file);
+    }
+    let mut again = None;
+    file.rewind()?;
+    io::copy(&mut file, crate::logs::get_or_create(&mut again, path, true)?)?;
+    Ok(again.unwrap_or(file))
 }
 
 fn move_earlier_output(path: &Path, attempt: &Attempt) -> Result<(), WorkerError> {
