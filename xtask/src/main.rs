@@ -23,7 +23,11 @@ macro_rules! suite {
         Task {
             name: $name,
             about: $about,
-            script: concat!("cargo build; tests/", $directory, "/run target/debug/mesos \"$@\""),
+            script: concat!(
+                "cargo build --workspace --bin mesos --example cluster; tests/",
+                $directory,
+                "/run target/debug/mesos \"$@\""
+            ),
         }
     };
 }
@@ -83,7 +87,7 @@ const TASKS: &[Task] = &[
     Task {
         name: "jvm",
         about: "Test libmesos.so with Java frameworks and Spark; takes the path of Spark",
-        script: "cargo build --workspace
+        script: "cargo build --workspace --lib --bin mesos --example cluster
                  tests/compat/jvm/run target/debug/mesos target/debug/libmesos.so \"$@\"",
     },
     suite!("guides", "guides", "Build and run the program of each guide as a package outside the workspace"),

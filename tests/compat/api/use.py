@@ -1,6 +1,6 @@
 """Deploys a stack and runs a sweep with the client that openapi-python-client generates from /openapi.json.
 
-Usage: use.py URL CA-FILE TOKEN, with the generated package `mesos_client` on the path. The token is of a member of the team `eng`.
+Usage: use.py URL CA-FILE TOKEN, with the generated package `mesos_client` on the path. The token is of a member of the team `dev`.
 """
 
 import os
@@ -44,14 +44,14 @@ def service(command, **more):
 
 def deploy_a_stack():
     services = m.ChangeDeployDeployServices()
-    services["/eng/shop/db"] = service("echo ready $((6 * 7)); exec sleep 3000")
-    services["/eng/shop/web"] = service("exec sleep 3000", instances=2)
-    plan = call(apply, body=m.Apply(change=m.ChangeDeploy(m.ChangeDeployDeploy(stack="/eng/shop", services=services))))
-    assert plan.stacks["/eng/shop"].services["/eng/shop/web"].action == "create"
-    until("the stack is good", lambda: call(get_stack, "/eng/shop").outcome == "good")
+    services["/dev/shop/db"] = service("echo ready $((6 * 7)); exec sleep 3000")
+    services["/dev/shop/web"] = service("exec sleep 3000", instances=2)
+    plan = call(apply, body=m.Apply(change=m.ChangeDeploy(m.ChangeDeployDeploy(stack="/dev/shop", services=services))))
+    assert plan.stacks["/dev/shop"].services["/dev/shop/web"].action == "create"
+    until("the stack is good", lambda: call(get_stack, "/dev/shop").outcome == "good")
     web = call(get_service, call(find, name="web").id)
     assert [it.state for it in web.instances] == ["running"] * 2
-    until("the line is found", lambda: [it.text for it in call(get_logs, stack="/eng/shop", search="READY").lines] == ["ready 42"])
+    until("the line is found", lambda: [it.text for it in call(get_logs, stack="/dev/shop", search="READY").lines] == ["ready 42"])
     print("ok: a stack is deployed")
 
 
@@ -73,7 +73,7 @@ def run_a_sweep():
 
 def send_unknown_fields():
     for path, body in [
-        ("/services/v1/apply", {"change": {"restart": ["/eng/shop"]}, "dryrun": True}),
+        ("/services/v1/apply", {"change": {"restart": ["/dev/shop"]}, "dryrun": True}),
         ("/jobs/queue/submit", {"key": "k", "spec": {"dryrun": True}, "program": {}}),
         ("/jobs/queue/control", {"filter": {"dryrun": True}, "action": "cancel"}),
     ]:

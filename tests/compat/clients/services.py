@@ -1,18 +1,13 @@
 """Tests deployments with marathon-python while the master with the service scheduler is killed and restarted.
 
-Usage: services.py PATH-OF-MESOS FOLDER
+Usage: services.py PATH-OF-MESOS
 """
 
-import atexit
 import collections.abc
-import http.client
 import json
 import os
-import signal
-import subprocess
 import sys
 import threading
-import time
 import urllib.error
 import urllib.request
 
@@ -26,41 +21,17 @@ from marathon.models import MarathonApp, MarathonHealthCheck
 from marathon.models.app import MarathonUpgradeStrategy
 from marathon.models.group import MarathonGroup
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "mixed"))
-from ports import free_port
+sys.dont_write_bytecode = True
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../testkit/scripts"))
+from cluster import Cluster, until
 
-MESOS, FOLDER = sys.argv[1:]
-SOON = 30
-
-
-PORT, DNS_PORT, MASTER_PORT = free_port(), free_port(), free_port()
-MASTER = f"127.0.0.1:{MASTER_PORT}"
+cluster = Cluster(sys.argv[1], "--open")
+MASTER, PORT, DNS_PORT = cluster.address, cluster.port("services"), cluster.ask("port")
 
 
-def daemon(name, *flags):
-    log = open(f"{FOLDER}/{name}.log", "ab")
-    process = subprocess.Popen([MESOS, name, "--ip=127.0.0.1", f"--work_dir={FOLDER}/{name}", *flags], stdout=log, stderr=log)
-    atexit.register(process.kill)
-    return process
-
-
-def start():
-    process = daemon("master", f"--port={MASTER_PORT}", "--services", f"--services_port={PORT}", f"--dns_port={DNS_PORT}")
+def start_master():
+    cluster.start("master", 0, "--services", f"--dns_port={DNS_PORT}")
     until("the scheduler answers", lambda: urllib.request.urlopen(f"http://127.0.0.1:{PORT}/v2/deployments").status == 200)
-    return process
-
-
-def until(what, check):
-    end, last = time.monotonic() + SOON, None
-    while time.monotonic() < end:
-        try:
-            if last := check():
-                return last
-        # A server that is being killed may send only a part of its response.
-        except (OSError, http.client.HTTPException) as refused:
-            last = refused
-        time.sleep(0.02)
-    raise SystemExit(f"not within {SOON} s: {what} ({last})")
 
 
 def call(method, path, body=None):
@@ -157,9 +128,8 @@ def resolved(name):
 
 
 def main():
-    service = start()
-    agent = daemon("agent", f"--master={MASTER}", f"--port={free_port()}", "--hostname=127.0.0.1",
-                   "--resources=cpus:4;mem:4096;disk:1024;ports:[31200-31300]")
+    start_master()
+    cluster.start("agent", 0, "--hostname=127.0.0.1", "--resources=cpus:4;mem:4096;disk:1024;ports:[31200-31300]")
     client = MarathonClient(f"http://127.0.0.1:{PORT}")
     assert client.ping() == b'"pong"' and client.get_info().name == "marathon"
 
@@ -194,9 +164,8 @@ def main():
     # A rolling upgrade resumes after a scheduler crash, without downtime.
     before = {task.id for task in client.list_tasks("/shop/web")}
     client.update_app("/shop/web", MarathonApp(cmd=command % "two"))
-    service.send_signal(signal.SIGKILL)
-    service.wait()
-    service = start()
+    cluster.stop("master", 0)
+    start_master()
     def upgraded():
         serving = [task for task in client.list_tasks("/shop/web") if task.state == "TASK_RUNNING"]
         assert len(serving) >= 3, serving
@@ -233,10 +202,9 @@ def main():
         print("ok: groups are replaced and deleted")
     refusals()
     volumes()
-    agent.send_signal(signal.SIGUSR1)
-    agent.wait(SOON)
-    service.send_signal(signal.SIGTERM)
-    assert service.wait(SOON) == 0
+    cluster.stop("agent", 0, "USR1")
+    assert cluster.stop("master", 0, "TERM") == 0
 
 
-main()
+with cluster:
+    main()

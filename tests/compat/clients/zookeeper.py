@@ -1,49 +1,30 @@
 """Tests that masters register in a real ZooKeeper, as verified with kazoo, and that agents detect the leader there.
 
-Usage: zookeeper.py PATH-OF-MESOS FOLDER. Requires Debian's `zookeeper` package.
+Usage: zookeeper.py PATH-OF-MESOS. Requires Debian's `zookeeper` package.
 """
 
-import http.client
+import functools
 import json
 import os
 import signal
 import subprocess
 import sys
-import time
 import urllib.request
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, NoAuthError, NoNodeError, SessionExpiredError
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "mixed"))
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../testkit/scripts"))
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../mixed"))
 import master as apache
-from ports import free_port
+from cluster import SOON, Cluster, until
 
-MESOS, FOLDER = sys.argv[1:]
-SOON = 60
-running = []
-
-
-def start(name, *command):
-    log = open(f"{FOLDER}/{name}.log", "ab")
-    process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
-    running.append(process)
-    return process
-
-
-def until(what, check):
-    """Waits until `check` returns something true, and returns that."""
-    end, error = time.monotonic() + SOON, None
-    while time.monotonic() < end:
-        try:
-            if result := check():
-                return result
-        # The server is paused and restarted, so the test's own session may expire, too.
-        except (OSError, http.client.HTTPException, ConnectionLoss, SessionExpiredError) as refused:
-            error = refused
-        time.sleep(0.02)
-    raise SystemExit(f"not within {SOON} s: {what} ({error})")
+MESOS = sys.argv[1]
+# The fourth machine is for the migration, and its master is on its own.
+cluster = Cluster(MESOS, "--open", "--masters=4")
+# The server is paused and restarted, so the test's own session may expire, too.
+until = functools.partial(until, ignoring=(ConnectionLoss, SessionExpiredError))
 
 
 def state(port):
@@ -59,10 +40,10 @@ class Server:
     """A ZooKeeper server whose sessions expire within four seconds."""
 
     def __init__(self):
-        self.port = free_port()
-        self.config = f"{FOLDER}/zoo.cfg"
+        self.port = cluster.ask("port")
+        self.config = f"{cluster.dir}/zoo.cfg"
         with open(self.config, "w") as config:
-            config.write(f"tickTime=200\nmaxSessionTimeout=20000\ndataDir={FOLDER}/zookeeper\nclientPort={self.port}\n"
+            config.write(f"tickTime=200\nmaxSessionTimeout=20000\ndataDir={cluster.dir}/zookeeper\nclientPort={self.port}\n"
                          "clientPortAddress=127.0.0.1\nadmin.enableServer=false\n")
         self.start()
 
@@ -71,7 +52,8 @@ class Server:
         self.process.wait(SOON)
 
     def start(self):
-        self.process = start("zookeeper", "/usr/share/zookeeper/bin/zkServer.sh", "start-foreground", self.config)
+        self.process = subprocess.Popen(["/usr/share/zookeeper/bin/zkServer.sh", "start-foreground", self.config],
+                                        stdout=subprocess.DEVNULL, start_new_session=True)
 
     def client(self, **options):
         client = KazooClient(hosts=f"127.0.0.1:{self.port}", **options)
@@ -79,8 +61,7 @@ class Server:
         return client
 
 
-def main():
-    server = Server()
+def main(server):
     address = f"127.0.0.1:{server.port}"
     reader = server.client()
 
@@ -94,20 +75,13 @@ def main():
                 pass  # The znode was deleted between the two requests.
         return []
 
-    def master(name, port, *flags):
-        return start(name, MESOS, "master", "--ip=127.0.0.1", f"--port={port}", f"--work_dir={FOLDER}/{name}", *flags)
-
-    def agent(name, path):
-        port = free_port()
-        start(name, MESOS, "agent", "--ip=127.0.0.1", f"--port={port}", f"--work_dir={FOLDER}/{name}",
-              "--resources=cpus:1;mem:128", f"--master=zk://{address}{path}")
-
     # Three masters with ZooKeeper credentials: only the leader creates a znode.
-    ports = [free_port() for _ in range(3)]
-    group = ",".join(f"127.0.0.1:{port}" for port in ports)
+    machine_of = {cluster.port("master", n): n for n in range(3)}
+    group = ",".join(f"127.0.0.1:{port}" for port in machine_of)
     flags = [f"--masters={group}", f"--zk=zk://us:secret@{address}/a/mesos", "--zk_session_timeout=12secs", "--quorum=2"]
-    masters = {port: master(f"master-{port}", port, *flags) for port in ports}
-    agent("agent", "/a/mesos")
+    for n in range(3):
+        cluster.start("master", n, *flags)
+    cluster.start("agent", 0, f"--master=zk://{address}/a/mesos")
     leader = until("a leader is announced", lambda: announced("/a/mesos"))[0]
     assert leader["pid"] == f"master@127.0.0.1:{leader['port']}" and leader["version"] == "1.11.0", leader
     until("the agent finds it", lambda: active_agents(leader["port"]) == 1)
@@ -118,7 +92,7 @@ def main():
         print("ok: only the account may announce masters")
 
     # Another master takes over, and a leader znode exists at all times.
-    masters.pop(leader["port"]).kill()
+    cluster.stop("master", machine_of[leader["port"]])
     history = []
 
     def replaced():
@@ -136,7 +110,7 @@ def main():
 
     # The cluster keeps running without ZooKeeper.
     os.killpg(server.process.pid, signal.SIGSTOP)
-    until("the master notices that", lambda: b"cannot be announced" in open(f"{FOLDER}/master-{port}.log", "rb").read())
+    until("the master notices that", lambda: "cannot be announced" in cluster.log("master", machine_of[port]))
     assert active_agents(port) == 1
     os.killpg(server.process.pid, signal.SIGCONT)
     until("it is announced again", lambda: [it["port"] for it in announced("/a/mesos")] == [port])
@@ -150,12 +124,12 @@ def main():
     def announced_ports():
         return [it["port"] for it in announced("/a/mesos")]
 
-    masters[leader["port"]] = master(f"master-{leader['port']}", leader["port"], *flags)
+    cluster.start("master", machine_of[leader["port"]], *flags)
     reader.stop()
     server.kill()
     dead = port
-    masters.pop(dead).kill()
-    port = until("another master leads without ZooKeeper", lambda: next(filter(leads, masters), None))
+    cluster.stop("master", machine_of[dead])
+    port = until("another master leads without ZooKeeper", lambda: next(filter(leads, set(machine_of) - {dead}), None))
     server.start()
     reader = server.client()
     until("the restarted ZooKeeper has only the new leader", lambda: announced_ports() == [port])
@@ -164,12 +138,12 @@ def main():
 
     # The leader hangs. The only other master has no quorum, so only session expiry can delete the leader's znode.
     hung = port
-    masters[hung].send_signal(signal.SIGSTOP)
+    cluster.ask("signal", "master", machine_of[hung], "STOP")
     until("its session expires", lambda: announced_ports() == [])
-    masters[dead] = master(f"master-{dead}", dead, *flags)
+    cluster.start("master", machine_of[dead], *flags)
     [port] = until("another master is announced", announced_ports)
     children = reader.get_children("/a/mesos")
-    masters[hung].send_signal(signal.SIGCONT)
+    cluster.ask("signal", "master", machine_of[hung], "CONT")
     until("the old leader sends clients to the new one", lambda: state(hung)["pid"] == f"master@127.0.0.1:{port}")
     until("the agent follows it", lambda: active_agents(port) == 1)
     assert port != hung and reader.get_children("/a/mesos") == children, (hung, port, children)
@@ -181,13 +155,13 @@ def main():
     theirs = [apache.Master() for _ in range(2)]
     for it in theirs:
         writer.create("/apache/json.info_", json.dumps(it.info()).encode(), ephemeral=True, sequence=True)
-    agent("agent-of-apache", "/apache")
+    cluster.start("agent", 3, f"--master=zk://{address}/apache")
     until("the agent finds the lowest number", lambda: theirs[0].agents)
     agent_id = next(iter(theirs[0].agents))
     # Our masters do not interfere with another cluster.
-    port = free_port()
-    ours = master("ours", port, f"--zk=zk://{address}/apache")
-    until("our master says why it is not announced", lambda: b"not in this group" in open(f"{FOLDER}/ours.log", "rb").read())
+    port = cluster.port("master", 3)
+    cluster.start("master", 3, "--masters=", f"--zk=zk://{address}/apache")
+    until("our master says why it is not announced", lambda: "not in this group" in cluster.log("master", 3))
     assert [it["port"] for it in announced("/apache")] == [it.node.port for it in theirs]
     print("ok: an announced master of another cluster is found, and left alone")
     writer.stop()
@@ -198,8 +172,7 @@ def main():
     assert info["ip"] == 16777343 and info["address"]["ip"] == "127.0.0.1", info
     assert {"type": "AGENT_UPDATE"} in info["capabilities"], info
     until("the agent moves to it", lambda: [it["id"] for it in state(port)["slaves"] if it["active"]] == [agent_id])
-    ours.terminate()
-    ours.wait(SOON)
+    cluster.stop("master", 3, "TERM")
     last = apache.Master(port=port)
     writer = server.client()
     writer.create("/apache/json.info_", json.dumps(last.info()).encode(), ephemeral=True, sequence=True)
@@ -207,14 +180,13 @@ def main():
     assert not any(it.node.wrong for it in [*theirs, last]), [it.node.wrong for it in [*theirs, last]]
     print("ok: an agent moves from Apache's masters to ours, and back")
 
-try:
-    main()
-finally:
-    for process in running:
-        try:
-            os.killpg(process.pid, signal.SIGKILL)
-        except ProcessLookupError:
-            pass
+
+with cluster:
+    server = Server()
+    try:
+        main(server)
+    finally:
+        server.kill()
 # Debian's Python 3.11 crashes if a thread starts while it shuts down (gh-108987), and each connection to a node starts one.
 sys.stdout.flush()
 os._exit(0)

@@ -1,32 +1,23 @@
-"""The cluster for one test case: our daemons as subprocesses, and fake Apache Mesos daemons in this process."""
+"""One test case: our master and our agent in a `Cluster`, and fake Apache Mesos daemons in this process."""
 
-import http.client
 import json
 import os
-import shutil
-import signal
 import subprocess
 import tempfile
-import time
 import urllib.error
 import urllib.request
 
 from agent import Agent, Disk
+from cluster import SOON, Cluster, Failed, until
 from driver import Driver
 from master import Master
-from ports import free_port
 
-SOON = 30
 ACCOUNTS = {"node": "the secret of nodes", "framework": "the secret of frameworks"}
-
-
-class Failed(Exception):
-    pass
 
 
 class World:
     def __init__(self, mesos):
-        self.mesos, self.folder, self.processes, self.pretended = mesos, tempfile.mkdtemp(prefix="mesos-mixed-"), {}, []
+        self.mesos, self.cluster, self.command, self.pretended = mesos, Cluster(mesos, "--open"), None, []
         for principal, secret in ACCOUNTS.items():
             self.write(principal, {"principal": principal, "secret": secret})
         self.write("wrong", {"principal": "node", "secret": "a wrong one"})
@@ -38,60 +29,38 @@ class World:
         os.chmod(self.path(name), 0o600)
 
     def path(self, name):
-        return os.path.join(self.folder, name)
+        return os.path.join(self.cluster.dir, name)
 
-    # -- our daemons
+    # -- our daemons and commands
 
-    def start(self, name, *command):
+    def start(self, *command):
         environment = {key: value for key, value in os.environ.items() if not key.upper().startswith(("MESOS_", "LIBPROCESS_"))}
-        with open(self.path(name + ".log"), "ab") as log:
-            self.processes[name] = subprocess.Popen(
-                [self.mesos, *command],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                env=environment,
-                start_new_session=True,
-            )
-        return self.processes[name]
+        with open(self.path("command.log"), "ab") as log:
+            self.command = subprocess.Popen([self.mesos, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+        return self.command
 
     def run(self, *command, status=0):
-        process = self.start("command", *command)
         try:
-            done = process.wait(SOON)
+            done = self.start(*command).wait(SOON)
         except subprocess.TimeoutExpired:
             done = "not yet"
         if done != status:
-            raise Failed("`mesos %s` ended with %s: %s" % (" ".join(command), done, self.log("command")[-2000:]))
+            raise Failed("`mesos %s` ended with %s" % (" ".join(command), done))
 
-    def log(self, name):
-        with open(self.path(name + ".log")) as log:
+    def output(self):
+        """The output of all commands."""
+        with open(self.path("command.log")) as log:
             return log.read()
 
     def our_master(self, *flags, port=None):
-        port = port or free_port()
-        self.start("master", "master", "--ip=127.0.0.1", "--port=%d" % port, "--work_dir=" + self.path("master"), *flags)
+        port = port or self.cluster.port("master")
+        self.cluster.start("master", 0, "--port=%d" % port, *flags)
         until("our master serves", lambda: get(port, "/master/state"))
         return port
 
-    def our_agent(self, master, *flags, port=None):
-        port = port or free_port()
-        self.start(
-            "agent",
-            "agent",
-            "--ip=127.0.0.1",
-            "--port=%d" % port,
-            "--master=" + master,
-            "--work_dir=" + self.path("agent"),
-            "--resources=cpus:4;mem:1024;disk:1024;ports:[31000-31100]",
-            "--registration_backoff_factor=100ms",
-            *flags,
-        )
-        return port
-
-    def kill(self, name):
-        self.processes[name].kill()
-        self.processes[name].wait()
+    def our_agent(self, master, *flags):
+        self.cluster.start("agent", 0, "--master=" + master, *flags)
+        return self.cluster.port("agent")
 
     # -- fake Apache Mesos daemons
 
@@ -104,7 +73,7 @@ class World:
         return self.master(port=master.node.port, agents=master.admitted, **options)
 
     def agent(self, master, disk=None, **options):
-        return self.add(Agent(master, disk or Disk(tempfile.mkdtemp(dir=self.folder)), **options))
+        return self.add(Agent(master, disk or Disk(tempfile.mkdtemp(dir=self.cluster.dir)), **options))
 
     def driver(self, master, command=None, **options):
         return self.add(Driver(master, command, **options))
@@ -120,24 +89,20 @@ class World:
         for it in self.pretended:
             if isinstance(it, Agent):
                 it.end_all()
-        for name in ("command", "agent", "master"):
-            if name in self.processes and self.processes[name].poll() is None:
-                self.processes[name].send_signal(signal.SIGUSR1 if name == "agent" else signal.SIGTERM)
-                try:
-                    self.processes[name].wait(10)
-                except subprocess.TimeoutExpired:
-                    self.kill(name)
+        if self.command:
+            self.command.kill()
+            self.command.wait()
         if failed or wrong:
             for it in self.pretended:
                 print(
                     "%s at %s: the last messages: %s; unknown: %s"
                     % (type(it).__name__, it.upid, it.heard[-15:], it.node.unknown[-5:])
                 )
-            for name in self.processes:
-                print("--- %s\n%s" % (name, self.log(name)[-3000:]))
+            if self.command:
+                print("--- commands\n" + self.output()[-3000:])
+        self.cluster.close(has_failed=failed or wrong)
         for it in self.pretended:
             it.node.kill()
-        shutil.rmtree(self.folder, ignore_errors=True)
         return wrong
 
 
@@ -158,16 +123,3 @@ def operate(port, call, status=200):
         got, text = error.code, error.read()
     if got != status:
         raise Failed("%s: %d, %s" % (call["type"], got, text.decode()))
-
-
-def until(what, check):
-    """Waits until `check` returns something true, and returns that."""
-    end, error = time.monotonic() + SOON, None
-    while time.monotonic() < end:
-        try:
-            if result := check():
-                return result
-        except (OSError, http.client.HTTPException, LookupError, StopIteration) as refused:
-            error = refused
-        time.sleep(0.02)
-    raise Failed("not within %d s: %s (%s)" % (SOON, what, error))

@@ -21,7 +21,7 @@ const processes = words => { try { return execFileSync('pgrep', ['-f', words], {
 before(async () => {
   await mkdir(shots, { recursive: true })
   browser = await startBrowser()
-  cluster = await Cluster.start({ agents: 3 })
+  cluster = await Cluster.startOpen({ agents: 3 })
   cluster.task('talks', `printf '<b>not bold</b>\\n\\033[33mwarning\\033[0m: \\377 low\\n'; n=0; while :; do n=$((n+1)); echo "line $n"; [ $((n % 10)) = 0 ] && echo "trouble $n" >&2; sleep 0.05; done`)
   cluster.task('floods', `seq 1 400000; mkdir -p data/deep; echo in a file > data/deep/notes.txt; exec sleep 3001.${process.pid}`)
 })
@@ -281,7 +281,7 @@ test('task pages are accessible in both themes, and fit on a phone', async () =>
 test('unauthorized actions have no button', async () => {
   const nobody = objects => [{ principals: { type: 'ANY' }, [objects]: { type: 'NONE' } }]
   const acls = { drain_agents: nobody('agents'), access_sandboxes: nobody('users'), launch_nested_container_sessions_as_user: nobody('users') }
-  const closed = await Cluster.start({ agents: 1, flags: [`--acls=${JSON.stringify(acls)}`] })
+  const closed = await Cluster.startOpen({ agents: 1, flags: [`--acls=${JSON.stringify(acls)}`] })
   try {
     const agent = (await closed.get('/views/agents')).rows[0]
     const page = await open(browser, closed, `#/agents/${agent.id}`)

@@ -1,4 +1,4 @@
-// The web UI of a secure cluster, as a member of a team sees it.
+// The web UI of a machine from `mesos init`, as a member of a team sees it.
 
 import assert from 'node:assert/strict'
 import { mkdir, writeFile } from 'node:fs/promises'
@@ -12,16 +12,15 @@ let browser, cluster
 before(async () => {
   await mkdir(process.env.SHOTS, { recursive: true })
   browser = await startBrowser()
-  cluster = await Cluster.startSecure()
+  cluster = await Cluster.start()
   await writeFile(`${cluster.dir}/password`, PASSWORD)
-  for (const [team, account] of [['eng', 'alice'], ['ops', 'bob']]) {
-    await cluster.mesos('admin', 'teams', 'add', team)
-    await cluster.mesos('admin', 'accounts', 'add', account, `--team=${team}`, '--password-file=password')
-  }
+  const admin = (...words) => cluster.mesosWith({ person: cluster.admin }, 'admin', ...words)
+  await admin('teams', 'add', 'ops')
+  for (const [team, account] of [['dev', 'alice'], ['ops', 'bob']]) await admin('accounts', 'add', account, `--team=${team}`, '--password-file=password')
   await cluster.mesos('login', '--account=alice', '--password-file=password')
-  await cluster.mesos('run', 'web', '--cpus=0.1', '--', 'echo ready $((6 * 7)); exec sleep 3000')
+  await cluster.mesos('run', 'web', '--cpus=0.1', `--image=${cluster.image}`, '--', 'sh', '-c', 'echo ready $((6 * 7)); exec sleep 3000')
   await mkdir(`${cluster.dir}/study`)
-  await cluster.mesosIn('study', 'submit', '--name=fit', '--detach', '--ship=always', '--grid=n=5,6,7', '--', 'expr', '{n}', '*', '7')
+  await cluster.mesosWith({ directory: 'study' }, 'submit', '--name=fit', '--detach', '--ship=always', '--grid=n=5,6,7', '--', 'expr', '{n}', '*', '7')
 })
 
 after(async () => {
@@ -49,7 +48,7 @@ async function visit(account, scheme, pages) {
 
 test("a member has six pages, with the team's stacks and jobs", async () => {
   const page = await visit('alice', 'light', [
-    ['#/', '3 of 3 done'], ['#/stacks', 'exec sleep'], ['#/stacks/%2Feng%2Fweb', 'exec sleep'], ['#/stacks/%2Feng%2Fweb/logs', 'ready 42'], ['#/services/%2Feng%2Fweb', '1 of 1'],
+    ['#/', '3 of 3 done'], ['#/stacks', cluster.image], ['#/stacks/%2Fdev%2Fweb', cluster.image], ['#/stacks/%2Fdev%2Fweb/logs', 'ready 42'], ['#/services/%2Fdev%2Fweb', '1 of 1'],
     ['#/jobs', '3 of 3 done'], ['#/jobs/1', /^files$/], ['#/jobs/1/logs', '49'], ['#/agents', 'localhost'],
   ])
   const links = await page.getByRole('navigation', { name: 'Pages' }).locator('a, summary').allInnerTexts()
@@ -59,7 +58,7 @@ test("a member has six pages, with the team's stacks and jobs", async () => {
 
 test('a member of another team sees none of them', async () => {
   await visit('bob', 'dark', [
-    ['#/', 'You have no jobs.'], ['#/stacks', 'There are no stacks.'], ['#/stacks/%2Feng%2Fweb/logs', 'No such stack.'], ['#/services/%2Feng%2Fweb', 'No such service.'],
+    ['#/', 'You have no jobs.'], ['#/stacks', 'There are no stacks.'], ['#/stacks/%2Fdev%2Fweb/logs', 'No such stack.'], ['#/services/%2Fdev%2Fweb', 'No such service.'],
     ['#/jobs', 'There are no jobs.'], ['#/jobs/1', 'No such job.'],
   ])
 })

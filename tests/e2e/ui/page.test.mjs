@@ -10,7 +10,7 @@ let browser, cluster, framework, agent
 before(async () => {
   await mkdir(shots, { recursive: true })
   browser = await startBrowser()
-  cluster = await Cluster.start({ agents: 6 })
+  cluster = await Cluster.startOpen({ agents: 6 })
   const sleep = `sleep 3000.${process.pid}`
   const tasks = [['web', 'cpus:6;mem:9000'], ['web', 'cpus:4;mem:6000'], ['spark', 'cpus:12;mem:24000'], ['search', 'cpus:5;mem:12000'], ['ray', 'cpus:2;mem:2048']]
   for (const [name, resources] of tasks) cluster.task(name, sleep, `--resources=${resources}`)
@@ -193,7 +193,7 @@ test('many tabs show the same state, and none is rejected below the limit', asyn
 })
 
 test('the web UI follows the leader after a transfer and after a crash', async () => {
-  const group = await Cluster.start({ masters: 3, agents: 1, name: 'group' })
+  const group = await Cluster.startOpen({ masters: 3, agents: 1, name: 'group' })
   try {
     await group.leader()
     // Every master redirects to the leader's web UI.
@@ -209,7 +209,7 @@ test('the web UI follows the leader after a transfer and after a crash', async (
     await page.getByRole('dialog').getByRole('button', { name: 'Make leader' }).click()
     await until('the page is that of the new leader', () => new URL(page.url()).host === next)
     await page.getByRole('row', { name: next }).getByText('leader', { exact: true }).waitFor()
-    group.kill(next)
+    await group.ask('signal', 'master', group.masters.indexOf(next), 'KILL')
     await until('the page is that of another master', () => new URL(page.url()).host !== next)
     await page.getByRole('row', { name: next }).getByText('standby').waitFor()
     await page.getByText('live', { exact: true }).waitFor()
@@ -221,7 +221,7 @@ test('the web UI follows the leader after a transfer and after a crash', async (
 })
 
 test('the actors pages show how an offer and a task travel', async () => {
-  const small = await Cluster.start({ agents: 1 })
+  const small = await Cluster.startOpen({ agents: 1 })
   try {
     const { id } = (await small.get('/views/agents')).rows[0]
     const journeys = {
@@ -249,7 +249,7 @@ test('the actors pages show how an offer and a task travel', async () => {
 })
 
 test('a notice names the trusted networks, and only if there are any', async () => {
-  const trusting = await Cluster.start({ agents: 0, flags: ['--trusted_networks=192.0.2.0/24'] })
+  const trusting = await Cluster.startOpen({ agents: 0, flags: ['--trusted_networks=192.0.2.0/24'] })
   try {
     const [page, other] = [await open(browser, trusting), await open(browser, cluster)]
     const notice = of => of.getByRole('note').filter({ hasText: '--trusted_networks' })

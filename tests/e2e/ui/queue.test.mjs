@@ -12,7 +12,7 @@ let browser, cluster
 before(async () => {
   await mkdir(process.env.SHOTS, { recursive: true })
   browser = await startBrowser()
-  cluster = await Cluster.start({ agents: 2 })
+  cluster = await Cluster.startOpen({ agents: 2 })
   const submit = (name, command, ...flags) => cluster.mesos('submit', `--name=${name}`, ...flags, '--', command)
   await assert.rejects(submit('sweep', 'echo loss $(({} * 6)); sleep 0.{}; test {} != 7', '--array=1-30', '--cpus=4'), /exits with 1$/)
   await submit('train', 'exec sleep 3000', '--detach', '--nodes=2', '--cpus=8', '--time=1hrs')
@@ -88,7 +88,7 @@ test('a sweep is a table of values, outcomes and files', async () => {
   await cluster.mesos('stop', '2', '3')
   await mkdir(`${cluster.dir}/study`)
   await writeFile(`${cluster.dir}/study/fit`, 'echo fitting $1 with $2; echo $1 >model-$1-$2; test $1 != 0.1 || { echo the loss is NaN >&2; exit 3; }')
-  await cluster.mesosIn('study', 'submit', '--name=fit', '--detach', '--ship=always', '--grid=rate=0.001,0.01,0.1', '--grid=layers=2,4,8', '--', 'sh', 'fit', '{rate}', '{layers}')
+  await cluster.mesosWith({ directory: 'study' }, 'submit', '--name=fit', '--detach', '--ship=always', '--grid=rate=0.001,0.01,0.1', '--grid=layers=2,4,8', '--', 'sh', 'fit', '{rate}', '{layers}')
   const page = await open(browser, cluster, '#/jobs/5', { scheme: 'light', width: 1280, height: 800 })
   const row = page.getByRole('row', { name: /5_8 4 0\.1 failed .* exit status 3/ })
   await page.getByText('3 failed', { exact: true }).waitFor()

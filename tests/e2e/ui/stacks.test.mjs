@@ -26,7 +26,7 @@ const compose = '# The source of the shop.\n'
 before(async () => {
   await mkdir(shots, { recursive: true })
   browser = await startBrowser()
-  cluster = await Cluster.start({ agents: 3, flags: ['--services', '--services_port=0'] })
+  cluster = await Cluster.startOpen({ agents: 3, flags: ['--services', '--services_port=0'] })
   await until('the scheduler of services answers', () => services('/apps'))
   const spec = (shell, more) => ({ template: { process: { command: shell }, resources: { cpus: 0.1, mem: 32 }, ...more?.template }, ...more?.spec })
   const deploy = { stack: '/shop', source: compose, services: {

@@ -12,7 +12,7 @@ let browser, cluster
 before(async () => {
   await mkdir(shots, { recursive: true })
   browser = await startBrowser()
-  cluster = await Cluster.start({ agents: 6 })
+  cluster = await Cluster.startOpen({ agents: 6 })
 })
 
 after(async () => {
@@ -55,7 +55,7 @@ test('the map draws only cells that have changed, and a selection lists its agen
 
 test('a filter can be typed while the task list updates', async () => {
   const page = await open(browser, cluster, '#/tasks')
-  const ended = cluster.run('task pi', ['pi', `--master=${cluster.masters[0]}`, '--tasks=300', '--points=300'])
+  const ended = cluster.spawn(['pi', `--master=${cluster.address}`, '--tasks=300', '--points=300'], { stderr: 'ignore' })
   await page.getByRole('rowheader').nth(20).waitFor()
   await page.getByLabel('Filter').pressSequentially('state:finished framework:pi', { delay: 30 })
   assert.equal(await page.getByLabel('Filter').inputValue(), 'state:finished framework:pi')
@@ -97,7 +97,7 @@ test('task usage is shown against its limits', async () => {
 
 test('with authentication, users sign in and see only what they are authorized to see', async () => {
   const acls = { drain_agents: [{ principals: { values: ['alice'] }, agents: { type: 'NONE' } }] }
-  const closed = await Cluster.start({ agents: 1, accounts: { admin: 'a', alice: 's' }, flags: [`--acls=${JSON.stringify(acls)}`] })
+  const closed = await Cluster.startOpen({ agents: 1, accounts: { admin: 'a', alice: 's' }, flags: [`--acls=${JSON.stringify(acls)}`] })
   try {
     const page = await open(browser, closed, '#/agents', { isAnonymous: true })
     await heading(page, 'Sign in')

@@ -6,7 +6,7 @@
 //!
 //! A `Cluster` has `Machine`s, on the loopback interface or in namespaces on a `Network`, and they run
 //! `Daemon`s. By default it comes from `mesos init` and `mesos join`, and its commands run as a member who is
-//! not an admin.
+//! not an admin. Tests in Bash, Python and JavaScript use the same `Cluster` through `scripts/cluster.rs`.
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
 
 #[cfg(feature = "cluster")]

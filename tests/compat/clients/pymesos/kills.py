@@ -1,6 +1,6 @@
 """Repeatedly kills an agent that runs command tasks, task groups, and executors built on pymesos and on our driver.
 
-Usage: kills.py PATH-OF-MESOS DIRECTORY KILLS
+Usage: kills.py PATH-OF-MESOS KILLS
 
 Each kind has a task that must survive all kills. Short tasks are launched and killed meanwhile. Every other kill hits the
 agent during startup.
@@ -19,8 +19,12 @@ from pymesos import MesosSchedulerDriver, Scheduler, encode_data
 
 from pi_scheduler import HERE, scalar
 
-MESOS, WORK, N_KILLS = sys.argv[1], pathlib.Path(sys.argv[2]).resolve(), int(sys.argv[3])
-MASTER, AGENT = 16150, 16151
+sys.dont_write_bytecode = True
+sys.path.append(f"{HERE}/../../../testkit/scripts")
+from cluster import Cluster, until
+
+cluster = Cluster(sys.argv[1], "--open")
+WORK, N_KILLS = pathlib.Path(cluster.dir), int(sys.argv[2])
 KINDS = ["command", "group", "pymesos", "driver"]
 LIVE = ["TASK_STAGING", "TASK_STARTING", "TASK_RUNNING"]
 SMALL = [scalar("cpus", 0.1), scalar("mem", 32)]
@@ -91,34 +95,26 @@ class Framework(Scheduler):
                 driver.killTask({"value": name})
 
 
-def until(what, is_true, shown=lambda: ""):
-    deadline = time.monotonic() + 30
-    while not is_true():
-        assert time.monotonic() < deadline, f"not within 30 s: {what} {shown()}"
-        time.sleep(0.005)
-
-
-def is_registered():
-    # The metrics also report this, but are rate-limited to two requests a second.
-    return "INFO registered" in (WORK / "kills-agent.log").read_text()
-
-
-def daemon(kind, port, *flags):
-    with open(WORK / f"kills-{kind}.log", "w") as log:
-        words = [MESOS, kind, "--ip=127.0.0.1", f"--port={port}", f"--work_dir={WORK}/kills-{kind}", *flags]
-        return subprocess.Popen(words, stdout=log, stderr=log)
-
-
 def start_agent():
-    return daemon(
-        "agent", AGENT, f"--master=master@127.0.0.1:{MASTER}", "--resources=cpus:100;mem:32000;disk:1000", "--gc_delay=0secs",
-        "--registration_backoff_factor=0secs",
-    )
+    cluster.start("agent", 0, "--resources=cpus:100;mem:32000;disk:1000", "--gc_delay=0secs", "--registration_backoff_factor=0secs")
+
+
+def until_registered(log_before=""):
+    # The metrics also report this, but are rate-limited to two requests a second.
+    until("the agent", lambda: "INFO registered" in cluster.log("agent")[len(log_before):])
+
+
+def restart_agent():
+    """Returns the log until now."""
+    assert cluster.stop("agent", 0) == -signal.SIGKILL, "the agent has ended by itself"
+    log = cluster.log("agent")
+    start_agent()
+    return log
 
 
 def processes():
     """The pids of all processes in containers of the agent."""
-    line = f"grep -lsaF MESOS_DIRECTORY={WORK}/kills-agent/ /proc/[0-9]*/environ"
+    line = f"grep -lsaF MESOS_DIRECTORY={WORK}/agent/ /proc/[0-9]*/environ"
     return {path.split("/")[2] for path in subprocess.run(line, shell=True, capture_output=True, text=True).stdout.split()}
 
 
@@ -151,19 +147,11 @@ def check(framework, stays):
 def main():
     framework = Framework()
     info = {"user": getpass.getuser(), "name": "kills", "checkpoint": True, "capabilities": [{"type": "PARTITION_AWARE"}]}
-    driver = MesosSchedulerDriver(framework, info, f"127.0.0.1:{MASTER}")
-    master, agent = daemon("master", MASTER, "--allocation_interval=20ms"), start_agent()
-
-    def restart():
-        nonlocal agent
-        assert agent.poll() is None, "the agent has ended by itself"
-        agent.kill()
-        agent.wait()
-        agent = start_agent()
-        return time.monotonic()
-
+    driver = MesosSchedulerDriver(framework, info, cluster.address)
+    cluster.start("master", 0, "--allocation_interval=20ms")
+    start_agent()
+    until_registered()
     try:
-        until("the agent", is_registered)
         driver.start()
         began = time.monotonic()
         framework.launch(driver, KINDS, "stays", "exec sleep 1000")
@@ -178,26 +166,25 @@ def main():
             time.sleep(random.uniform(0, min(start_takes, 0.5) * 0.7))
             if n < len(KINDS):
                 until("the first task of a kind", lambda: all("TASK_RUNNING" in framework.states(it) for it in framework.heard))
-            restart()
+            restart_agent()
             time.sleep(random.uniform(0, min(start_takes, 0.5)))
-            began = restart()
-            until("the agent", is_registered)
+            log, began = restart_agent(), time.monotonic()
+            until_registered(log)
             start_takes = time.monotonic() - began
 
         def have_ended():
             framework.kill_workers(driver)
-            return framework.live() <= stays
+            left = {name: framework.states(name) for name in framework.live() - stays}
+            assert not left, left
+            return True
 
-        until("the short tasks end", have_ended, lambda: {name: framework.states(name) for name in framework.live()})
+        until("the short tasks end", have_ended, ignoring=[AssertionError])
         check(framework, stays)
-        until("the same processes as before", lambda: processes() == before, lambda: processes() ^ before)
+        until("the same processes as before", lambda: processes() == before)
     finally:
         driver.stop()
         driver.join()
-        agent.send_signal(signal.SIGUSR1)
-        master.terminate()
-        agent.wait()
-        master.wait()
 
 
-main()
+with cluster:
+    main()

@@ -245,6 +245,17 @@ impl Cluster {
         capture(join.args(machine.agent_flags.arguments("--agent-flag=")).args(args))
     }
 
+    /// Prints the end of each daemon's log file to stderr.
+    pub fn print_logs(&self) {
+        for path in self.machines_on_disk().iter().flat_map(|it| [it.log(Role::Master), it.log(Role::Agent)])
+        {
+            if let Ok(log) = fs::read_to_string(&path) {
+                let lines: Vec<_> = log.lines().collect();
+                eprintln!("--- {}\n{}", path.display(), lines[lines.len().saturating_sub(20)..].join("\n"));
+            }
+        }
+    }
+
     /// The first machine and all in `machines`, which include those of [`join`](Self::join).
     fn machines_on_disk(&self) -> Vec<Machine> {
         let others = fs::read_dir(self.dir.path().join("machines")).into_iter().flatten().flatten();
@@ -257,7 +268,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let machines = self.machines_on_disk();
         if std::thread::panicking() {
-            machines.iter().for_each(print_logs);
+            self.print_logs();
         }
         if self.network.is_some() {
             return self.machines.iter_mut().for_each(Machine::kill_all);
@@ -298,13 +309,4 @@ fn shut_down(agent: &mut Daemon) -> bool {
         std::thread::sleep(Duration::from_millis(5));
     }
     !agent.is_running()
-}
-
-fn print_logs(machine: &Machine) {
-    for path in [Role::Master, Role::Agent].map(|role| machine.log(role)) {
-        if let Ok(log) = fs::read_to_string(&path) {
-            let lines: Vec<_> = log.lines().collect();
-            eprintln!("--- {}\n{}", path.display(), lines[lines.len().saturating_sub(20)..].join("\n"));
-        }
-    }
 }

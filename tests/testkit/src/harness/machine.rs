@@ -137,6 +137,11 @@ impl Machine {
         (self.ip, if role == Role::Master { self.port } else { self.agent_port }).into()
     }
 
+    /// Returns the flags of a daemon.
+    pub fn flags_mut(&mut self, role: Role) -> &mut Flags {
+        if role == Role::Master { &mut self.master_flags } else { &mut self.agent_flags }
+    }
+
     /// Returns the `--keys` that `mesos init` or `mesos join` create for a daemon.
     pub fn keys(&self, role: Role) -> PathBuf {
         self.dir.join(format!("{}-keys", role.name()))

@@ -16,7 +16,8 @@ pub const TEAM: &str = "dev";
 pub struct Person {
     /// A token of the account.
     pub token: String,
-    config: PathBuf,
+    /// The `XDG_CONFIG_HOME` that has its context.
+    pub config: PathBuf,
 }
 
 impl Person {
