@@ -25,7 +25,8 @@ pub fn fork_server(batch_worker: Option<BuiltIn>) -> ExitCode {
 fn launch(inheritance: fork_server::Inheritance, batch_worker: Option<BuiltIn>) -> ExitCode {
     // The built-in executors are part of this binary. Calling them directly is faster than `exec`.
     launcher::main(inheritance, |program| {
-        let built_in: [(_, BuiltIn); 3] = [
+        let built_in: [(_, BuiltIn); 4] = [
+            (docker::ARGUMENTS, docker::main),
             (EXECUTOR_ARGUMENTS, executors::docker::main),
             (DEFAULT_EXECUTOR_ARGUMENTS, executors::default::main),
             (session::ARGUMENTS, session::main),

@@ -315,12 +315,18 @@ fn tasks_run_in_docker_containers() {
 /// The engine, not the supervisor, is the parent of the task's process.
 fn die_with_the_supervisor(cluster: &mut Cluster, framework: &Framework, container: Option<ContainerInfo>) {
     let sleep = unique_sleep();
-    framework.launch_in(container, "unowned", &format!("exec {sleep}"));
-    eventually(SOON, "it runs", || sleepers(&sleep).len() == 1);
+    framework.launch_in(container.clone(), "unowned", &format!("exec {sleep}"));
+    framework.launch_with("of-an-executor", "", |task| {
+        let command = Some(CommandInfo { value: Some(format!("exec {sleep}")), ..Default::default() });
+        task.command = None;
+        task.executor =
+            Some(ExecutorInfo { executor_id: "sleeps".into(), command, container, ..Default::default() });
+    });
+    eventually(SOON, "both run", || sleepers(&sleep).len() == 2);
     cluster.agents[0].signal("-KILL");
     cluster.agents[0].wait(SOON);
     kill_supervisor(cluster);
-    eventually(SOON, "it is killed although no agent runs", || sleepers(&sleep).is_empty());
+    eventually(SOON, "they are killed although no agent runs", || sleepers(&sleep).is_empty());
 }
 
 /// Marathon's recipe for a database: a relative `hostPath` names the persistent volume.

@@ -102,9 +102,9 @@ pub struct Container {
     pub inspection: Value,
 }
 
-/// Starts a container and returns it with its output stream. Pulls the image if necessary and prints the
+/// Creates a container and returns it with its output stream. Pulls the image if necessary and prints the
 /// progress to stderr.
-pub(crate) fn start(
+pub(crate) fn create(
     config: &ShimConfig,
     description: &CreateRequest,
     is_cancelled: &AtomicBool,
@@ -146,18 +146,20 @@ pub(crate) fn start(
     if let Some(path) = &options.id_file {
         files::write_id(sandbox, path, made["Id"].as_str().unwrap_or_default())?;
     }
-    let mut container = Container { engine, name, inspection: Value::Null };
+    let container = Container { engine, name, inspection: Value::Null };
     // Attach before starting, so that no output is lost.
     let output = container.output()?;
-    if is_cancelled.load(Ordering::Relaxed) {
-        return Err(RunError::Cancelled);
-    }
+    Ok((container, output))
+}
+
+/// Starts a container from [`create`].
+pub(super) fn start(mut container: Container, description: &CreateRequest) -> Result<Container, RunError> {
     container.engine.post(&EngineRequest::new("start the container", container.path("start")))?;
     if let Some(size) = description.window_size {
         container.engine.resize(&format!("/containers/{}", container.name), size);
     }
     container.inspection = container.inspect()?;
-    Ok((container, output))
+    Ok(container)
 }
 
 fn pull(

@@ -343,7 +343,7 @@ impl Isolator for Docker {
                     limits: config.limits,
                 });
                 let path = settings.launcher.display().to_string();
-                let arguments = vec![path.clone(), "containerizer".to_owned(), "docker".to_owned()];
+                let arguments = [&*path].into_iter().chain(super::ARGUMENTS).map(str::to_owned).collect();
                 (Some(described.map_err(failed("prepare the container"))?), Some(Program { path, arguments }))
             }
             _ => (None, None),

@@ -25,7 +25,7 @@ pub use self::engine::EngineError;
 pub use self::isolator::{Docker, Settings};
 pub use self::parameters::ParameterError;
 pub use self::session::{AttachError, attach};
-pub use self::shim::{Shim, ShimConfig, main};
+pub use self::shim::{ARGUMENTS, Shim, ShimConfig, main};
 
 /// Returns whether the container is of type `DOCKER`.
 pub fn is_for_docker(container: Option<&ContainerInfo>) -> bool {

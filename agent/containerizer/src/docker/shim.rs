@@ -19,6 +19,9 @@ use super::{AgentConfig, CreateRequest, container, session};
 /// The exit code for a container that failed to start, as with `docker run`.
 const NOT_STARTED: u8 = 125;
 
+/// The arguments of `mesos` that run [`main`].
+pub const ARGUMENTS: [&str; 2] = ["containerizer", "docker"];
+
 /// The configuration that the agent passes to a shim.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ShimConfig {
@@ -67,8 +70,12 @@ impl Shim {
 
     /// Starts the container and returns it with its output stream.
     pub fn start(&self, description: &CreateRequest) -> Result<(&Container, impl Read + use<>), RunError> {
+        let (container, output) = container::create(&self.config, description, &self.is_cancelled)?;
         let _starting = self.starting.lock();
-        let (container, output) = container::start(&self.config, description, &self.is_cancelled)?;
+        if self.is_cancelled.load(Ordering::Relaxed) {
+            return Err(RunError::Cancelled);
+        }
+        let container = container::start(container, description)?;
         let container = self.container.get_or_init(|| container);
         if self.is_cancelled.load(Ordering::Relaxed) {
             self.request_stop();
