@@ -174,8 +174,6 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
-    flags.use_unique_cgroups_root()?;
-    isolators::cgroups::clean_up(&flags.isolators().cgroups.root)?;
     supervisor.wait_for_orphans().map_err(no_supervisor(&flags.work_dir))?;
     cni::clean_up(&flags.isolators().cni);
     agent_port::release(&flags.work_dir);

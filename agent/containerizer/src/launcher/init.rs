@@ -229,7 +229,9 @@ impl Reaper<'_> {
                 }
             }
             // A hangup sends SIGCONT to the session leader. Process 1 would ignore the SIGHUP, and run on without its output.
-            let has_hung_up = self.had_terminal && !io::stdout().is_terminal();
+            // Unlike vhangup(2), closing the master side also unlinks the terminal.
+            let has_hung_up =
+                self.had_terminal && nix::sys::stat::fstat(io::stdout()).is_ok_and(|it| it.st_nlink == 0);
             if has_hung_up || self.parent.has_died() {
                 // `/proc` may be of another PID namespace, which has none of these processes.
                 child.into_iter().for_each(|pid| _ = kill(Pid::from_raw(pid), Signal::SIGKILL));

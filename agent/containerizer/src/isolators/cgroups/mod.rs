@@ -503,16 +503,6 @@ impl Isolator for Cgroups {
     }
 }
 
-/// Kills the containers in the root cgroup `name`, which must belong to a work directory that no agent uses.
-///
-/// # Errors
-///
-/// Fails if a process is blocked in the kernel.
-pub fn clean_up(name: &str) -> Result<(), IsolatorError> {
-    let top = Path::new(MOUNT_POINT);
-    [top.join(name), top.join(FREEZER).join(name)].iter().try_for_each(|root| kill_orphans(root, &[]))
-}
-
 /// Kills the containers in the cgroup `root` that are not `running`, and waits until they are gone.
 fn kill_orphans(root: &Path, running: &[ContainerId]) -> Result<(), IsolatorError> {
     let is_running = |group: &PathBuf| running.iter().any(|id| group.ends_with(&id.root().value));
