@@ -6,6 +6,7 @@ Usage: services.py PATH-OF-MESOS
 import collections.abc
 import json
 import os
+import subprocess
 import sys
 import threading
 import urllib.error
@@ -94,11 +95,7 @@ def volumes():
     def log():
         task = [it for it in call("GET", "/v2/apps/db/tasks")[1]["tasks"] if it["state"] == "TASK_RUNNING"][0]
         return urllib.request.urlopen(f"http://{task['host']}:{task['ports'][0]}/log").read().split()
-    def has(n):
-        try:
-            return len(log()) == n
-        except IndexError:
-            return False
+    has = lambda n: len(log()) == n
     until("it has started once", lambda: has(1))
     call("DELETE", "/v2/apps/db/tasks")
     until("its next task has the same data", lambda: has(2))
@@ -203,6 +200,8 @@ def main():
     refusals()
     volumes()
     cluster.stop("agent", 0, "USR1")
+    search = f"grep -lsaF MESOS_DIRECTORY={cluster.dir}/ /proc/[0-9]*/environ"
+    until("no container is left", lambda: not subprocess.run(search, shell=True, capture_output=True).stdout)
     assert cluster.stop("master", 0, "TERM") == 0
 
 

@@ -357,9 +357,8 @@ fn a_file_replaces_a_directory_in_an_output() {
 #[test]
 fn a_job_does_not_run_in_another_directory_of_the_same_path() {
     let output = run("echo original > input; top=$(dirname $PWD)
-        gate=$(mesos submit -d --name=gate --chdir=$top -- sh -c 'until [ -e open ]; do sleep 0.05; done')
-        id=$(mesos submit -d --after=$gate --array=1-2 -- cp input output-{})
-        mv ../project ../moved; mkdir -p $top/project/cp.results; touch $top/open
+        id=$(mesos submit -d --hold --array=1-2 -- cp input output-{})
+        mv ../project ../moved; mkdir -p $top/project/cp.results; mesos promote $id >&2
         mesos wait $id >&2
         cat cp.results/1/output-1 cp.results/2/output-2; ls $top/project");
     assert_eq!(output, "original\noriginal\ncp.results\n");

@@ -63,6 +63,7 @@ fn a_token_opens_one_object_of_one_agent() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_viewer_reads_a_sandbox_but_not_its_volumes() {
     let (cluster, directory) = (Cluster::start(), tempfile::tempdir().unwrap());
     let user = capture(std::process::Command::new("id").arg("-un")).stdout;

@@ -141,14 +141,18 @@ fn a_job_learns_nothing_of_the_files_that_its_owner_has_shipped_for_another_team
     };
     admin.ok(&["admin", "teams", "add", "ops"]);
     admin.ok(&["admin", "teams", "set-member", "ops", "alice"]);
-    let held = submit(&alice, &["--hold", "--account=ops"]);
-    let held: u64 = held.parse().unwrap();
-    let shipment = json!({"id": 2, "after": [{"id": 1, "job": held}]});
-    let spec = json!({"role": "eng", "dependencies": [{"after_ok": {"id": held}}], "shipment": shipment});
-    let (status, why) = send(
-        &alice.token,
-        "/jobs/queue/submit",
-        json!({"spec": spec, "program": {"command": {"argv": ["true"]}}}),
+    let submit_spec = |spec| {
+        send(
+            &alice.token,
+            "/jobs/queue/submit",
+            json!({"spec": spec, "program": {"command": {"argv": ["true"]}}}),
+        )
+    };
+    let (_, answer) = submit_spec(json!({"role": "ops", "is_held": true, "shipment": {"id": 3}}));
+    let held = serde_json::from_str::<Value>(&answer).unwrap()["id"].as_u64().expect(&answer);
+    let shipment = json!({"id": 2, "after": [{"id": 3, "job": held}]});
+    let (status, why) = submit_spec(
+        json!({"role": "eng", "dependencies": [{"after_ok": {"id": held}}], "shipment": shipment}),
     );
     assert!(status == 400 && why.contains("cannot get its files"), "{status} {why}");
 

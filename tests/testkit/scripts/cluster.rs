@@ -1,7 +1,8 @@
 //! A [`Cluster`] for the tests that are not written in Rust. They run it through the script `cluster`.
 //!
 //! It prints the cluster's description as one line of JSON. Each line on stdin is then a [`Request`], with tabs between its
-//! words, and is answered by one line of JSON. At the end of stdin, it stops all daemons and tasks, and exits.
+//! words, and is answered by one line of JSON. At the end of stdin, it prints the errors that the daemons have logged,
+//! stops all daemons and tasks, and exits.
 
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;
@@ -88,6 +89,12 @@ fn main() {
     for line in std::io::stdin().lines().map_while(Result::ok) {
         let request = Request::try_parse_from(line.split('\t')).unwrap_or_else(|error| panic!("{error}"));
         println!("{}", answer(&mut cluster, request));
+    }
+    for path in cluster.machines.iter().flat_map(|it| [it.log(Role::Master), it.log(Role::Agent)]) {
+        let log = fs::read_to_string(path).unwrap_or_default();
+        log.lines()
+            .filter(|it| it.contains(" ERROR ") || it.contains(" panicked "))
+            .for_each(|it| eprintln!("{it}"));
     }
 }
 

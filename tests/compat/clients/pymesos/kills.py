@@ -180,7 +180,12 @@ def main():
 
         until("the short tasks end", have_ended, ignoring=[AssertionError])
         check(framework, stays)
-        until("the same processes as before", lambda: processes() == before)
+
+        def are_the_same():
+            assert not (changed := processes() ^ before), changed
+            return True
+
+        until("the same processes as before", are_the_same, ignoring=[AssertionError])
     finally:
         driver.stop()
         driver.join()
