@@ -41,8 +41,8 @@ mod table;
 
 pub use self::client::{Client, Error, Files, Settings, Watcher};
 pub use self::control::{Failure, confirm};
-pub use self::output::{Capture, Limit};
-pub use self::protocol::{Captured, Cause, Deadlines, Delivery, Exit, Refusal, Spec, State, Status, Title};
+pub use self::output::{Capture, Captured, Limit};
+pub use self::protocol::{Cause, Deadlines, Delivery, Exit, Refusal, Spec, State, Status, Title};
 pub use self::server::main;
 pub use self::stop::{Scope, Stop, WAIT_FOR_ALL};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Capture, Failure, Stop};
+use crate::{Capture, Captured, Failure, Stop};
 
 /// The version of these messages, and of the state that a supervisor passes to its successor. From 1.0.0 on, a release
 /// that changes it must first greet with the previous version, and read that version's state. [`Request::Hello`] and [`Event::Unsupported`]
@@ -195,16 +195,4 @@ pub struct Exit {
     pub failure: Option<Failure>,
     /// What has become of its output.
     pub output: Captured,
-}
-
-/// The result of [`Spec::capture`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Captured {
-    /// Nothing is known to be missing from the files.
-    #[default]
-    Complete,
-    /// The container has printed nothing, and both files are empty.
-    Empty,
-    /// This many bytes could not be written, as on a full disk.
-    Lost(u64),
 }

@@ -24,7 +24,6 @@ use serde::{Deserialize, Serialize};
 pub use self::log_file::Limit;
 use self::log_file::LogFile;
 use crate::descriptors::Inherited;
-use crate::protocol::Captured;
 
 /// The copy buffer size: the default capacity of a pipe.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -39,6 +38,18 @@ pub struct Capture {
     pub limits: [Limit; 2],
     /// The UID and GID with which files are created and renamed. `None` for the supervisor's own.
     pub user: Option<(u32, u32)>,
+}
+
+/// The result of a [`Capture`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Captured {
+    /// Nothing is known to be missing from the files.
+    #[default]
+    Complete,
+    /// The container has printed nothing, and both files are empty.
+    Empty,
+    /// This many bytes could not be written, as on a full disk.
+    Lost(u64),
 }
 
 /// Where the output goes.

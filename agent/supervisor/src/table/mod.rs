@@ -10,10 +10,9 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
+use crate::Captured;
 use crate::Failure;
-use crate::protocol::{
-    Captured, Cause, Deadlines, Delivery, Event, Exit, Lease, Refusal, Spec, State, Status,
-};
+use crate::protocol::{Cause, Deadlines, Delivery, Event, Exit, Lease, Refusal, Spec, State, Status};
 
 /// The most signals that wait for a container's program.
 const HELD_MAX: usize = 64;
