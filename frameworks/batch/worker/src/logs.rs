@@ -42,6 +42,17 @@ pub(crate) fn get_or_create<'a>(
     Ok(slot.insert(file))
 }
 
+/// Creates `path` again with the content of `file` if it is gone, as after `git clean` in the job. Returns the file to close.
+pub(crate) fn relink(mut file: File, path: &Path) -> io::Result<File> {
+    if path.try_exists().unwrap_or(true) {
+        return Ok(file);
+    }
+    let mut again = None;
+    file.rewind()?;
+    io::copy(&mut file, get_or_create(&mut again, path, true)?)?;
+    Ok(again.unwrap_or(file))
+}
+
 /// The logs of finished attempts.
 pub(crate) struct Logs {
     directory: PathBuf,
@@ -65,7 +76,10 @@ impl Logs {
     }
 
     pub(crate) fn close(&mut self, log: Log) {
-        if log.file.is_some() {
+        if let Some(file) = log.file {
+            if let Err(error) = relink(file, &log.path) {
+                mesos_api::try_eprintln!("cannot write `{}`: {error}", log.path.display());
+            }
             let index_len = if log.index.is_some() { log.marks.len() * Mark::BYTES } else { 0 };
             let size = log.len.max(1).next_multiple_of(BLOCK_BYTES)
                 + (index_len as u64).next_multiple_of(BLOCK_BYTES);
@@ -185,6 +199,19 @@ mod tests {
         assert_eq!(marks(), [(0, 2), (log.len - 3, 3)]);
         (4..4 + 2 * MARKS_MAX as u64).for_each(|n| log.write(b".", n * MARK_INTERVAL).unwrap());
         assert!(marks().len() <= MARKS_MAX && marks().last().unwrap().0 == log.len - 1);
+    }
+
+    #[test]
+    fn a_log_that_the_job_has_removed_returns_at_its_end() {
+        let sandbox = tempfile::tempdir().unwrap();
+        let directory = sandbox.path().join("logs");
+        let mut logs = Logs::new(directory.clone());
+        let mut log = logs.open("1.out");
+        log.write(b"one ", 1).unwrap();
+        fs::remove_dir_all(&directory).unwrap();
+        log.write(b"two", 1).unwrap();
+        logs.close(log);
+        assert_eq!(fs::read_to_string(directory.join("1.out")).unwrap(), "one two");
     }
 
     #[test]

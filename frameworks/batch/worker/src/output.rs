@@ -12,7 +12,7 @@ use mesos_batch_api::{FilenameContext, Output, Shipment};
 use nix::libc::{O_NOCTTY, O_TRUNC};
 
 use crate::error::WorkerError;
-use crate::logs::{Log, Logs, TAIL_BYTES};
+use crate::logs::{Log, Logs, TAIL_BYTES, relink};
 use crate::open_output;
 
 /// The streams of one attempt. Empty for an attempt without a main process.
@@ -130,17 +130,6 @@ impl Streams {
         }
         result
     }
-}
-
-/// Creates `path` again with the content of `file` if it is gone, as after `git clean` in the job. Returns the file to close.
-fn relink(mut file: File, path: &Path) -> io::Result<File> {
-    if path.try_exists().unwrap_or(true) {
-        return Ok(file);
-    }
-    let mut again = None;
-    file.rewind()?;
-    io::copy(&mut file, crate::logs::get_or_create(&mut again, path, true)?)?;
-    Ok(again.unwrap_or(file))
 }
 
 fn move_earlier_output(path: &Path, attempt: &Attempt) -> Result<(), WorkerError> {
