@@ -376,7 +376,8 @@ impl Flags {
         isolators::Settings {
             cgroups: cgroups::Settings {
                 root: self.cgroups_root.as_deref().unwrap_or(CGROUPS_ROOT).to_owned(),
-                owns_root: self.has_unique_cgroups_root,
+                work_dir: self.work_dir.clone(),
+                removes_root: self.has_unique_cgroups_root,
                 limits_cpu: self.cgroups_enable_cfs,
                 limits_swap: self.cgroups_limit_swap,
                 revocable_is_low: self.oversubscription.revocable_cpu_low_priority,

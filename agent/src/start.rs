@@ -206,8 +206,11 @@ fn take_over(
     let n_unknown = supervision::kill_unknown(supervisor, |name| known.contains(name))?;
     // A killed process that is blocked in the kernel keeps its cgroups and volumes too.
     let is_left = |state: &State| !matches!(state, State::Exited(_));
-    let running = recovered.containers().filter(|id| state(id).is_some_and(is_left));
-    Ok((running.cloned().collect(), n_unknown))
+    let running = Vec::from_iter(recovered.containers().filter(|id| state(id).is_some_and(is_left)).cloned());
+    let owner =
+        isolators::cgroups::Owner::of(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
+    owner.kill_orphans(&running.iter().map(ContainerId::to_string).collect(), &known)?;
+    Ok((running, n_unknown))
 }
 
 fn no_supervisor(work_dir: &Path) -> impl FnOnce(mesos_supervisor::Error) -> StartError + use<> {
@@ -396,7 +399,6 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     }
     let docker = docker.iter().flat_map(|docker| docker.iter());
     isolators.iter().chain(docker).try_for_each(|isolator| isolator.recover(&running))?;
-    // After the isolators, which have killed the cgroups that were left.
     supervisor.wait_for_orphans().map_err(no_supervisor(layout.work_dir()))?;
     Ok((prepared, isolators))
 }

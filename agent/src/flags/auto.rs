@@ -1,10 +1,9 @@
 //! The flags that `--isolation=auto` stands for.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-use std::{fs, io};
+use std::fs;
 
 use mesos_containerizer::host::user_namespace::is_rootless;
+use mesos_containerizer::isolators::cgroups::Owner;
 use mesos_containerizer::isolators::{auto, privileges, seccomp};
 use mesos_containerizer::plan::ImageSemantics;
 
@@ -46,19 +45,16 @@ impl Flags {
         Ok(())
     }
 
-    /// Sets a `--cgroups_root` that belongs to the work directory, which it creates. Only in such a root does an
-    /// agent kill the containers that it does not know.
+    /// Sets a `--cgroups_root` that belongs to the work directory, which it creates. An agent removes the unknown
+    /// empty cgroups below its root, so agents cannot share a root.
     ///
     /// # Errors
     ///
     /// [`StartError::WorkDir`] if the directory cannot be created.
     pub fn use_unique_cgroups_root(&mut self) -> Result<(), StartError> {
-        let identity = identify(&self.work_dir)
+        let Owner(hash) = fs::create_dir_all(&self.work_dir)
+            .and_then(|()| Owner::of(&self.work_dir))
             .map_err(|source| StartError::WorkDir { path: self.work_dir.clone(), source })?;
-        // FNV-1a, because the name must not change with the version of the standard library.
-        let hash = identity.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
-        });
         self.cgroups_root = Some(format!("mesos-{hash:016x}"));
         self.has_unique_cgroups_root = true;
         Ok(())
@@ -110,14 +106,6 @@ impl Flags {
             self.image_providers.get_or_insert_with(|| "DOCKER".to_owned());
         }
     }
-}
-
-/// Creates a directory and returns its identity. Different mount namespaces can have the same path, and inode numbers
-/// are reused.
-fn identify(directory: &Path) -> io::Result<String> {
-    fs::create_dir_all(directory)?;
-    let found = fs::metadata(directory)?;
-    Ok(format!("{}:{}:{}", found.dev(), found.ino(), fs::canonicalize(directory)?.display()))
 }
 
 #[cfg(test)]

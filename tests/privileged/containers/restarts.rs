@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use mesos_testkit::{
-    Cluster, Daemon, LONG_AGENT_TIMEOUT, SOON, agent_command_at, eventually, eventually_is, get, get_json,
-    is_blocked_by_fsfreeze, mesos, processes_with, sleepers, unique_sleep,
+    Cluster, Daemon, LONG_AGENT_TIMEOUT, Role, SOON, agent_command_at, eventually, eventually_is, get,
+    get_json, is_blocked_by_fsfreeze, mesos, processes_with, sleepers, unique_sleep,
 };
 use serde_json::json;
 
@@ -315,7 +315,7 @@ impl Drop for Frozen {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
-fn a_task_on_a_hung_disk_does_not_end_with_its_supervisor_and_keeps_the_next_agent_out() {
+fn a_task_on_a_hung_disk_does_not_end_with_its_supervisor_or_its_agent() {
     let builder = Cluster::builder().open().master_flags(&LONG_AGENT_TIMEOUT);
     let (mut cluster, frozen) = (builder.agent_flags(&["--isolation=auto"]).start(), Frozen::new());
     let (framework, file) =
@@ -326,11 +326,15 @@ fn a_task_on_a_hung_disk_does_not_end_with_its_supervisor_and_keeps_the_next_age
     eventually(SOON, "the write blocks", || is_blocked_by_fsfreeze(&file));
     kill_supervisor(&cluster);
     framework.until("other", "TASK_FAILED");
+    cluster.agents[0].kill();
+    let cleanup = mesos_testkit::capture(cluster.daemon_command(0, Role::Agent).arg("--recover=cleanup"));
+    assert!(cleanup.code != Some(0) && cleanup.stderr.contains("blocked in the kernel"), "{cleanup:?}");
     cluster.start_agent(0);
-    assert!(!cluster.agents[0].wait(SOON).success(), "the next agent refuses to start");
+    until_registered(&cluster);
+    framework.launch("next", "true");
+    framework.until("next", "TASK_FINISHED");
     assert!(framework.updates("writes").iter().all(|it| !it.state().is_terminal()));
     drop(frozen);
-    cluster.start_agent(0);
     framework.until("writes", "TASK_FAILED");
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod hierarchy;
 mod job;
 mod memory;
 mod oom;
+mod owner;
 mod pids;
 mod plain;
 mod teardown;
@@ -35,6 +36,7 @@ use self::files::{CgroupFiles, OpenFile, RootCgroup};
 use self::hierarchy::Hierarchy;
 pub use self::hierarchy::supervisor_cgroup;
 use self::oom::OomWatch;
+pub use self::owner::Owner;
 use self::teardown::remove;
 use super::SetupError;
 use crate::plan::{
@@ -56,9 +58,10 @@ const FREEZER: &str = "freezer";
 pub struct Settings {
     /// `--cgroups_root`
     pub root: String,
-    /// Whether no other agent can use the root cgroup. The agent then kills the unknown containers in it when it starts, and removes
-    /// it when it exits.
-    pub owns_root: bool,
+    /// The agent's work directory, which owns the cgroups of its containers.
+    pub work_dir: PathBuf,
+    /// Whether the agent removes the empty root cgroup when it exits.
+    pub removes_root: bool,
     /// `--cgroups_enable_cfs`
     pub limits_cpu: bool,
     /// `--cgroups_limit_swap`
@@ -122,7 +125,9 @@ pub(crate) struct Cgroups {
     /// The names of the kernel controllers in use.
     kernel: Vec<String>,
     is_v2: bool,
-    owns_root: bool,
+    removes_root: bool,
+    /// `None` if the work directory does not exist.
+    owner: Option<Owner>,
     oom: OomWatch,
     /// The statistics files of each container that has been sampled.
     open_files: Mutex<HashMap<ContainerId, Vec<OpenFile>>>,
@@ -215,7 +220,8 @@ impl Cgroups {
             controllers,
             kernel,
             is_v2,
-            owns_root: settings.owns_root,
+            removes_root: settings.removes_root,
+            owner: Owner::of(&settings.work_dir).ok(),
             oom,
             open_files: Mutex::default(),
         })
@@ -361,6 +367,9 @@ impl Isolator for Cgroups {
         let path = self.path(&config.id);
         let innermost = if self.is_v2 { format!("{path}/{LEAF}") } else { path };
         self.at(&innermost).create().map_err(self.failed("create", &config.id))?;
+        if let Some((owner, root)) = self.owner.as_ref().zip(self.killable_root()) {
+            owner.mark(&root.join(&config.id.root().value));
+        }
         if let Some(profile) = config.job_profile()
             && let Err(error) =
                 self.directories().try_for_each(|it| job::set_profile(&it.join(name_of(&config.id)), profile))
@@ -463,9 +472,6 @@ impl Isolator for Cgroups {
     }
 
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
-        if let Some(root) = self.killable_root().filter(|_| self.owns_root) {
-            kill_orphans(root, running)?;
-        }
         for directory in self.directories() {
             for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
                 let name = entry.file_name();
@@ -473,7 +479,10 @@ impl Isolator for Cgroups {
                     continue;
                 }
                 if !running.iter().any(|id| *name == *id.root().value) {
-                    remove(&entry.path());
+                    // Otherwise it is another agent's, or is cleaned up once its killed processes have exited.
+                    if !teardown::is_populated(&entry.path()) {
+                        remove(&entry.path());
+                    }
                     continue;
                 }
                 let inner = fs::read_dir(entry.path().join(NESTED)).into_iter().flatten().flatten();
@@ -486,7 +495,7 @@ impl Isolator for Cgroups {
 
     fn shut_down(&self) {
         // An operator may have set limits on a root that the agent did not name.
-        for root in self.directories().filter(|_| self.owns_root) {
+        for root in self.directories().filter(|_| self.removes_root) {
             // Fails while containers are running.
             let _ = fs::remove_dir(root);
         }
@@ -500,25 +509,6 @@ impl Isolator for Cgroups {
             }
         }
         Ok(())
-    }
-}
-
-/// Kills the containers in the cgroup `root` that are not `running`, and waits until they are gone.
-fn kill_orphans(root: &Path, running: &[ContainerId]) -> Result<(), IsolatorError> {
-    let is_running = |group: &PathBuf| running.iter().any(|id| group.ends_with(&id.root().value));
-    let orphans: Vec<_> =
-        teardown::inside(root).filter(|it| !is_running(it) && teardown::is_populated(it)).collect();
-    for group in &orphans {
-        tracing::warn!(cgroup = %group.display(), "killing a container that has outlived its supervisor");
-        teardown::kill_all(group);
-    }
-    match orphans.iter().find(|it| !teardown::wait_until_empty(it)) {
-        None => Ok(()),
-        Some(group) => Err(IsolatorError {
-            isolator: "cgroups",
-            what: format!("kill the container in `{}`", group.display()),
-            source: io::Error::other("a process is blocked in the kernel; try again when it is gone"),
-        }),
     }
 }
 

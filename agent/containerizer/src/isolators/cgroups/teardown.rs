@@ -43,8 +43,8 @@ pub(super) fn kill_all(group: &Path) {
     }
 }
 
-/// Returns the number of processes. One that forks meanwhile leaves a child.
-fn kill_each(group: &Path) -> usize {
+/// Sends SIGKILL without waiting, and returns the number of processes. One that forks meanwhile leaves a child.
+pub(super) fn kill_each(group: &Path) -> usize {
     processes(group).into_iter().filter(|pid| kill(*pid, Signal::SIGKILL).is_ok()).count()
 }
 
