@@ -227,6 +227,14 @@ fn a_service_whose_completion_is_awaited_is_not_restarted() {
 }
 
 #[test]
+fn a_job_is_restarted_only_with_a_policy() {
+    for (policy, condition) in [("", "no"), (", restart: always", "on-failure")] {
+        let text = format!("services: {{a: {{command: x, deploy: {{mode: replicated-job}}{policy}}}}}");
+        assert_eq!(translate(&text).unwrap().json()["/s/a"]["template"]["restart"]["condition"], condition);
+    }
+}
+
+#[test]
 fn local_files_are_shipped_and_a_missing_directory_becomes_a_volume() {
     let text = service("volumes: ['./conf:/conf/:ro', './data:/data', '/srv:/srv:ro']");
     let [app, elsewhere] = [(); 2]

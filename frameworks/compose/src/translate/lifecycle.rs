@@ -49,8 +49,10 @@ impl Service<'_> {
 
     pub(super) fn restart(&mut self) -> Result<()> {
         let is_awaited = self.is_awaited();
+        let is_job =
+            self.node.get("deploy.mode").is_some_and(|it| it.text().is_ok_and(|it| it.ends_with("-job")));
         // Docker's default is `no`, and Swarm's is `any`. This default suits both setup scripts and servers.
-        let default = if is_awaited || self.node.get("x-mesos.schedule").is_some() {
+        let default = if is_awaited || is_job || self.node.get("x-mesos.schedule").is_some() {
             Restart::No
         } else {
             Restart::OnFailure
@@ -72,8 +74,6 @@ impl Service<'_> {
                 self.spec.template.restart.backoff.initial_seconds = seconds.into();
             }
         }
-        let is_job =
-            self.node.get("deploy.mode").is_some_and(|it| it.text().is_ok_and(|it| it.ends_with("-job")));
         if is_awaited && restart == Restart::Always {
             return Err(self
                 .node
