@@ -198,6 +198,32 @@ fn a_task_is_not_reported_as_killed_while_its_write_is_blocked_in_the_kernel() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
+fn a_job_does_not_end_while_its_write_is_blocked_in_the_kernel() {
+    let (cluster, other) = (Cluster::open(), mesos_testkit::shared_dir());
+    shell(other.path(), &format!("mkdir agent; {EXT4}; fsfreeze --freeze agent"));
+    let volume = SmallDisk(other.path().join("agent"));
+    let (file, directory) = (volume.0.join("file").display().to_string(), other.path().display());
+    let script = format!("touch {file} & until [ -e go ]; do sleep 0.05; done");
+    cluster.ok(&[
+        "slurm",
+        "sbatch",
+        &format!("--chdir={directory}"),
+        "--output=/dev/null",
+        "--wrap",
+        &script,
+    ]);
+    eventually(SOON, "the write blocks", || is_blocked_by_fsfreeze(&file));
+    shell(other.path(), "touch go");
+    // This task runs longer than the worker waits for a process that it cannot kill.
+    cluster.ok(&["execute", "--command=sleep 15"]);
+    let state = || cluster.ok(&["slurm", "sacct", "-X", "-n", "-P", "-o", "state"]);
+    assert_eq!(state(), "RUNNING");
+    shell(&volume.0, "fsfreeze --unfreeze .");
+    eventually(SOON, "the job ends", || state() == "COMPLETED");
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_says_how_much_output_a_full_disk_has_cost() {
     let (cluster, _disk) = cluster_on(TMPFS);
     let framework = Framework::start(cluster.port);

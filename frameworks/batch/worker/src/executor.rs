@@ -256,9 +256,10 @@ impl Task {
 
     /// Returns whether the attempt was stuck at two ticks in a row. After one tick, the whole machine may have been stalled.
     fn check_stuck(&mut self) -> bool {
-        let mut attempts = self.shared.attempts.lock();
-        attempts.enforce_time_limit(now());
-        std::mem::replace(&mut self.was_stuck, attempts.is_stuck(now())) && self.was_stuck
+        self.shared.attempts.lock().enforce_time_limit(now());
+        let is_overdue = self.shared.attempts.lock().is_stuck(now());
+        // The agent could do no more about a dying process, and its pending write must not land after the job's end.
+        std::mem::replace(&mut self.was_stuck, is_overdue && !processes::is_any_dying()) && self.was_stuck
     }
 
     fn heartbeat(&mut self, calls: &mut Calls<'_>) {

@@ -179,6 +179,17 @@ pub(crate) fn kill_all() {
     mesos_process_tree::kill_descendants();
 }
 
+/// Returns whether a process takes SIGKILL, and has yet to die of it, as one does that is blocked in the kernel.
+pub(crate) fn is_any_dying() -> bool {
+    let is_alive = |pid: &Pid| {
+        Stat::of(pid.as_raw().cast_unsigned()).is_some_and(|it| it.state != 'Z' || it.threads > 1)
+    };
+    descendants()
+        .into_iter()
+        .filter(|pid| nix::sys::signal::kill(*pid, Signal::SIGKILL).is_ok())
+        .any(|pid| is_alive(&pid))
+}
+
 /// Returns the ID of the step that a process belongs to.
 pub(crate) fn step_of(pid: Pid) -> Option<u32> {
     let environ = std::fs::read(format!("/proc/{pid}/environ")).ok()?;

@@ -20,7 +20,7 @@ pub(crate) const GRACE: Duration = Duration::from_secs(30);
 /// How long after SIGKILL the worker gives up, and leaves the processes to the agent.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Why it has given up.
-pub(crate) const STUCK: &str = "the job is blocked on a file, or has survived SIGKILL";
+pub(crate) const STUCK: &str = "the job is blocked on a file, or has a process that it cannot kill";
 /// The other nodes of a gang reach the time limit this much later than the first. Otherwise the death of their ranks could
 /// fail the script just before it times out.
 const FOLLOWER_DELAY: Duration = Duration::from_secs(1);
