@@ -228,8 +228,8 @@ fn a_service_whose_completion_is_awaited_is_not_restarted() {
 
 #[test]
 fn a_job_is_restarted_only_with_a_policy() {
-    for (policy, condition) in [("", "no"), (", restart: always", "on-failure")] {
-        let text = format!("services: {{a: {{command: x, deploy: {{mode: replicated-job}}{policy}}}}}");
+    for (policy, condition) in [("", "no"), (", restart_policy: {max_attempts: 3}", "on-failure")] {
+        let text = format!("services: {{a: {{command: x, deploy: {{mode: replicated-job{policy}}}}}}}");
         assert_eq!(translate(&text).unwrap().json()["/s/a"]["template"]["restart"]["condition"], condition);
     }
 }

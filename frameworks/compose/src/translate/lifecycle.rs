@@ -52,11 +52,9 @@ impl Service<'_> {
         let is_job =
             self.node.get("deploy.mode").is_some_and(|it| it.text().is_ok_and(|it| it.ends_with("-job")));
         // Docker's default is `no`, and Swarm's is `any`. This default suits both setup scripts and servers.
-        let default = if is_awaited || is_job || self.node.get("x-mesos.schedule").is_some() {
-            Restart::No
-        } else {
-            Restart::OnFailure
-        };
+        let is_one_off = is_awaited || is_job || self.node.get("x-mesos.schedule").is_some();
+        let has_policy = self.node.get("deploy.restart_policy").is_some();
+        let default = if is_one_off && !has_policy { Restart::No } else { Restart::OnFailure };
         let (mut restart, mut attempts) =
             self.node.optional("restart", parse_restart)?.unwrap_or((default, None));
         if let Some(policy) = self.node.get("deploy.restart_policy") {
