@@ -259,7 +259,7 @@ impl Task {
         self.shared.attempts.lock().enforce_time_limit(now());
         let is_overdue = self.shared.attempts.lock().is_stuck(now());
         // The agent could do no more about a dying process, and its pending write must not land after the job's end.
-        std::mem::replace(&mut self.was_stuck, is_overdue && !processes::is_any_dying()) && self.was_stuck
+        std::mem::replace(&mut self.was_stuck, is_overdue && !processes::are_all_dying()) && self.was_stuck
     }
 
     fn heartbeat(&mut self, calls: &mut Calls<'_>) {

@@ -179,15 +179,14 @@ pub(crate) fn kill_all() {
     mesos_process_tree::kill_descendants();
 }
 
-/// Returns whether a process takes SIGKILL, and has yet to die of it, as one does that is blocked in the kernel.
-pub(crate) fn is_any_dying() -> bool {
-    let is_alive = |pid: &Pid| {
+/// Returns whether all processes take SIGKILL, and one has yet to die of it, as when it is blocked in the kernel.
+pub(crate) fn are_all_dying() -> bool {
+    let mut live = descendants();
+    live.retain(|pid| {
         Stat::of(pid.as_raw().cast_unsigned()).is_some_and(|it| it.state != 'Z' || it.threads > 1)
-    };
-    descendants()
-        .into_iter()
-        .filter(|pid| nix::sys::signal::kill(*pid, Signal::SIGKILL).is_ok())
-        .any(|pid| is_alive(&pid))
+    });
+    !live.is_empty()
+        && live.iter().all(|pid| nix::sys::signal::kill(*pid, Signal::SIGKILL) != Err(Errno::EPERM))
 }
 
 /// Returns the ID of the step that a process belongs to.
