@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
-use super::{FREEZER, MOUNT_POINT, teardown};
+use super::{MOUNT_POINT, teardown};
 use crate::plan::IsolatorError;
 
 /// Only root can read or write it. See xattr(7).
@@ -58,11 +58,10 @@ impl Owner {
         running: &BTreeSet<String>,
         known: &BTreeSet<String>,
     ) -> Result<(), IsolatorError> {
-        let (unified, freezer) = (Path::new(MOUNT_POINT), Path::new(MOUNT_POINT).join(FREEZER));
         let is_in = |ids: &BTreeSet<String>, group: &Path| {
             group.file_name().and_then(|it| it.to_str()).is_some_and(|id| ids.contains(id))
         };
-        let mut orphans = self.find(if freezer.is_dir() { &freezer } else { unified });
+        let mut orphans = self.find(Path::new(MOUNT_POINT));
         orphans.retain(|it| !is_in(running, it) && teardown::kill_each(it) > 0);
         for group in orphans.iter().filter(|it| !is_in(known, it)) {
             tracing::warn!(cgroup = %group.display(), "killing a container that has outlived its supervisor");
