@@ -41,7 +41,7 @@ const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 Prints what the sandboxes still hold, by default the last 100 MB of each stream. Includes the last five instances that crashed, or with
 --since all that have run in that time. With several instances, each line begins with a short name, and `!` marks stderr.
-The streams are merged in the order in which they were read, which within a burst may not be that of the writes. For a job, that needs -t.
+stdout and stderr are merged as they are read, so lines in a burst may be out of order. For a job, they are merged only with -t.
 Daemon logs are available if daemons run with --log_dir or --external_log_file. Exits with 3 if there is no such name, log or match,
 and with 9 if it reaches 100 instances, or if a sweep, or a job with -t or --since, has more than 1,000 lines.")]
 pub(crate) struct LogsFlags {
