@@ -16,7 +16,7 @@ use super::slot::{Slot, SlotId, Stop};
 use super::tasks::one;
 use super::{Effect, Queue, validate};
 
-/// A task is not requeued after its worker has crashed this many times. It probably kills its parent.
+/// From this many crashes of its worker on, a crash counts as a failure of the task. It probably kills its parent.
 const CRASHES_MAX: u32 = 3;
 /// A job fails after its workers have failed to start this many times in a row.
 const FAILED_LAUNCHES_MAX: u32 = 3;
@@ -533,15 +533,14 @@ fn grant_restart(
     now: Timestamp,
 ) -> bool {
     let Record { job, tasks, backoff, .. } = record;
+    if state == State::NodeFail && has_crashed && stop != Some(Stop::Requeued) {
+        tasks.crashes.increment(&one(index));
+    }
     match (stop, state) {
         (Some(Stop::Requeued), _) => true,
         (Some(Stop::Cancelled(_)), _) | (_, State::Completed | State::Cancelled) => false,
         (_, State::NodeFail) if job.spec.no_requeue => false,
-        (_, State::NodeFail) if !has_crashed => true,
-        (_, State::NodeFail) => {
-            tasks.crashes.increment(&one(index));
-            tasks.crashes.get(index) < CRASHES_MAX
-        }
+        (_, State::NodeFail) if !has_crashed || tasks.crashes.get(index) < CRASHES_MAX => true,
         _ if tasks.failures.get(index) >= job.spec.retries => false,
         _ => {
             let secs = 2_u64.saturating_pow(tasks.failures.get(index)).min(RETRY_BACKOFF_MAX_SECS);

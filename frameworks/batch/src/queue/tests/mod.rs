@@ -169,6 +169,24 @@ fn a_worker_of_another_version_is_killed_and_its_report_is_not_read() {
 }
 
 #[test]
+fn crashes_of_a_worker_beyond_the_limit_use_up_the_retries() {
+    for (retries, n_crashes) in [(0, 3), (2, 5)] {
+        let mut cluster = Cluster::new(0);
+        let id = cluster.submit(with(job(600_000, 0), |spec| spec.retries = retries));
+        for _ in 0..n_crashes {
+            cluster.run(5);
+            assert_eq!(cluster.row(id).state, State::Running);
+            let node = cluster.row(id).nodes.remove(0);
+            cluster
+                .queue
+                .status(&cluster::status(&node.task_id, &node.agent_id, TaskState::TaskFailed), cluster.now);
+        }
+        cluster.run(5);
+        assert_eq!(cluster.row(id).state, State::NodeFail);
+    }
+}
+
+#[test]
 fn a_prefetched_task_can_requeue_itself() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(array(job(10, 0), "1-2000"));
