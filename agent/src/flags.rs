@@ -435,6 +435,7 @@ impl Flags {
             stall: *self.fetcher_stall_timeout,
             pull_timeout: *self.image_pull_timeout,
             provisioned: Layout::new(&self.work_dir).all_provisioned(),
+            headroom: self.gc_disk_headroom,
             gc: self.image_gc_config.clone(),
         }
     }

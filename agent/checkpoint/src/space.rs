@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use crate::Allocated;
+
 /// An amount of bytes or inodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Capacity {
@@ -45,6 +47,18 @@ impl DiskSpace {
     /// Returns the used fraction of the bytes or of the inodes, whichever is larger, from 0 to 1.
     pub fn usage(self) -> f64 {
         self.bytes.usage().max(self.inodes.usage())
+    }
+
+    /// Returns how much should stay free: `fraction` of the disk, from 0 to 1, but at most 5 GB and 50,000 inodes.
+    pub fn headroom(self, fraction: f64) -> Allocated {
+        let of = |capacity: Capacity, enough: u64| enough.min((capacity.total as f64 * fraction) as u64);
+        Allocated { bytes: of(self.bytes, 5 << 30), inodes: of(self.inodes, 50_000) }
+    }
+
+    /// Returns whether less than the [`headroom`](Self::headroom) is free.
+    pub fn is_under_pressure(self, fraction: f64) -> bool {
+        let headroom = self.headroom(fraction);
+        self.bytes.available < headroom.bytes || self.inodes.available < headroom.inodes
     }
 }
 

@@ -19,8 +19,6 @@ use mesos_containerizer::{Containerizer, Footprint};
 
 use super::verdict::TICK;
 
-const BYTES_ENOUGH: u64 = 5 << 30;
-const INODES_ENOUGH: u64 = 50_000;
 /// How many ticks an eviction waits for sandboxes that are being deleted. A busy agent may always be deleting some.
 const COLLECTOR_TICKS: u32 = 5;
 /// The pause after a round, in which the sandbox of an evicted container is deleted.
@@ -45,9 +43,9 @@ struct Pressure {
 impl Pressure {
     /// Rule 1. `fraction` is `--gc_disk_headroom`.
     fn of(space: DiskSpace, fraction: f64) -> Vec<Pressure> {
-        let all = [(Unit::Bytes, space.bytes, BYTES_ENOUGH), (Unit::Inodes, space.inodes, INODES_ENOUGH)];
-        let short = all.into_iter().filter_map(|(unit, capacity, enough)| {
-            let headroom = enough.min((capacity.total as f64 * fraction) as u64);
+        let headroom = space.headroom(fraction);
+        let all = [(Unit::Bytes, space.bytes, headroom.bytes), (Unit::Inodes, space.inodes, headroom.inodes)];
+        let short = all.into_iter().filter_map(|(unit, capacity, headroom)| {
             (capacity.available < headroom).then_some(Pressure { unit, capacity, headroom })
         });
         short.collect()
@@ -116,7 +114,6 @@ impl Evictor {
         }
         self.collector.call(move |collector, ctx| collector.prune(space.usage(), ctx));
         if !std::mem::replace(&mut self.is_in_round, true) {
-            // If a pull is in the way, the next round tries again.
             let pruned = self.containerizer.prune_images(Vec::new());
             ctx.then(pruned, |evictor, _, ctx| evictor.await_collector(COLLECTOR_TICKS, ctx));
         }

@@ -76,6 +76,7 @@ fn settings(directory: &Path, isolators: Vec<Arc<dyn Isolator>>) -> Containerize
             stall: LIMIT,
             pull_timeout: LIMIT,
             provisioned: directory.join("provisioned"),
+            headroom: 0.0,
             gc: None,
         },
     }

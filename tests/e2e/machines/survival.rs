@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
+use mesos_checkpoint::DiskSpace;
 use mesos_testkit::{
     Cluster, Role, SOON, TestImage, capture, eventually, eventually_some, output_of, shared_dir,
 };
@@ -105,7 +107,7 @@ fn a_member_destroys_the_volume_that_has_filled_the_disk() {
 #[ignore = "needs root: cargo xtask privileged"]
 fn only_the_images_that_no_revision_needs_are_deleted() {
     let images = shared_dir();
-    let (cluster, _disk) = on_a_small_disk(images.path());
+    let (cluster, disk) = on_a_small_disk(images.path());
     let deploy = |stack: &str, version: usize| {
         let mut image = TestImage::default();
         let (mut layer, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
@@ -128,7 +130,17 @@ fn only_the_images_that_no_revision_needs_are_deleted() {
     };
     deploy("idle", 0);
     cluster.ok(&["scale", "idle", "0", "--yes"]);
-    (1..=7).for_each(|version| deploy("busy", version));
+    let least_free_bytes = std::thread::scope(|scope| {
+        let deploys = scope.spawn(|| (1..=7).for_each(|version| deploy("busy", version)));
+        let mut least = u64::MAX;
+        while !deploys.is_finished() {
+            least = least.min(DiskSpace::of(&disk.0).expect("measured").bytes.available);
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        least
+    });
+    // Below a twentieth of the disk, the master would refuse a deploy.
+    assert!(least_free_bytes > 10 << 20, "unused images have left only {least_free_bytes} bytes free");
     // The registry no longer has its image.
     cluster.ok(&["scale", "idle", "1", "--yes"]);
 }

@@ -30,7 +30,6 @@ use std::time::Duration;
 
 use libprocess::metrics::TimerMetric;
 use libprocess::{Context, Future, Process, Promise};
-use mesos_api::error::with_causes;
 use mesos_api::v1::Secret;
 use prost::Message;
 
@@ -42,7 +41,6 @@ pub use self::credentials::DockerConfig;
 pub(super) use self::credentials::account;
 use self::error::{CredentialsError, PullError};
 use self::progress::{Open, Progress};
-use self::prune::ImagesInUse;
 pub(super) use self::prune::LAYERS;
 pub use self::prune::{GcConfigError, ImageGcConfig, PruneError};
 pub use self::reference::InvalidReference;
@@ -52,10 +50,6 @@ pub(crate) use self::store::Tenant;
 use crate::host::long_wait::on_own_thread;
 use crate::host::secrets::Secrets;
 use crate::plan::Image;
-
-/// The delay before retrying a garbage collection that a pull blocked. After a full interval, another pull
-/// may be running.
-const GC_RETRY: Duration = Duration::from_secs(10);
 
 /// The image settings from the agent's flags.
 #[derive(Debug, Clone)]
@@ -76,6 +70,8 @@ pub struct ImageSettings {
     pub pull_timeout: Duration,
     /// The directory that holds the containers' root filesystems.
     pub provisioned: PathBuf,
+    /// `--gc_disk_headroom`
+    pub headroom: f64,
     /// `--image_gc_config`. With `None`, images are only pruned on request, and when the disk is nearly full.
     pub gc: Option<ImageGcConfig>,
 }
@@ -103,6 +99,7 @@ impl ImageSettings {
             stall: Duration::from_secs(60),
             pull_timeout: Duration::from_secs(600),
             provisioned: directory.join("provisioned"),
+            headroom: 0.0,
             gc: None,
         }
     }
@@ -124,7 +121,6 @@ fn key_of(image: &mesos_api::v1::Image, tenant: Tenant) -> PullKey {
 /// The actor that manages an agent's images. Concurrent requests for an image share one pull.
 pub(super) struct Images {
     store: Store,
-    in_use: ImagesInUse,
     waiting: BTreeMap<PullKey, PendingPull>,
 }
 
@@ -136,7 +132,7 @@ struct PendingPull {
 
 impl Images {
     pub(super) fn new(settings: ImageSettings) -> Images {
-        Images { store: Store::new(settings), in_use: ImagesInUse::default(), waiting: BTreeMap::new() }
+        Images { store: Store::new(settings), waiting: BTreeMap::new() }
     }
 
     /// Returns an image, pulling it if it is missing or if `cached` is false. Progress is written to
@@ -166,31 +162,18 @@ impl Images {
         let overdue = key.clone();
         let deadline =
             ctx.timeout(self.store.settings.pull_timeout, move |images, _| images.time_out(&overdue));
-        let (store, in_use) = (Store { tenant, ..self.store.clone() }, self.in_use.clone());
+        let store = Store { tenant, ..self.store.clone() };
         let timer = pull_timer(ctx);
         let done = on_own_thread(ctx, move || -> PullResult {
-            let pull = || -> Result<Image, PullError> {
-                let accounts =
-                    docker.config.as_ref().map(|config| store.settings.resolve_credentials(config));
-                let accounts = accounts.transpose()?;
-                let stopwatch = timer.start();
-                let pulled = store.pull(&reference, accounts.as_deref(), &progress);
-                stopwatch.stop();
-                pulled
-            };
-            let get = || -> Result<Arc<Image>, PullError> {
-                let _held = in_use.hold();
-                let found = if fresh { None } else { store.find(&reference) };
-                let image = Arc::new(found.map_or_else(pull, Ok)?);
-                in_use.add(&image);
-                Ok(image)
-            };
-            Ok(match get() {
-                Err(error) if error.is_out_of_space() && store.make_room(&in_use).is_ok_and(|n| n > 0) => {
-                    get()
-                }
-                result => result,
-            }?)
+            if let Some(image) = store.find(&reference).filter(|_| !fresh) {
+                return Ok(image);
+            }
+            let accounts = docker.config.as_ref().map(|config| store.settings.resolve_credentials(config));
+            let accounts = accounts.transpose().map_err(PullError::from)?;
+            let stopwatch = timer.start();
+            let pulled = store.pull(&reference, accounts.as_deref(), &progress);
+            stopwatch.stop();
+            Ok(pulled?)
         });
         ctx.then(done, move |images, done, _| {
             // After a timeout, the key may belong to a newer pull.
@@ -224,7 +207,7 @@ impl Images {
 
     /// Replaces the digests of the images that count as used.
     pub(super) fn keep(&mut self, digests: BTreeSet<String>) {
-        self.in_use.keep(digests);
+        self.store.in_use.keep(digests);
     }
 
     /// Removes every image that is neither excluded nor used.
@@ -233,44 +216,25 @@ impl Images {
         excluded: &[String],
         ctx: &mut Context<Self>,
     ) -> Future<Result<(), PruneError>> {
-        let always = self.store.excluded();
-        let excluded: Result<Vec<Reference>, _> = excluded.iter().map(|name| name.parse()).collect();
-        let excluded = match (always, excluded) {
-            (Ok(always), Ok(excluded)) => [always, excluded].concat(),
-            (Err(why), _) | (_, Err(why)) => return Future::ready(Err(why.into())),
+        let excluded = match excluded.iter().map(|name| name.parse()).collect() {
+            Ok(excluded) => excluded,
+            Err(error) => return Future::ready(Err(PruneError::ExcludedImage(error))),
         };
-        let (store, in_use) = (self.store.clone(), self.in_use.clone());
-        ctx.blocking(move || {
-            let n_removed = store.prune(&in_use, &excluded)?;
-            if n_removed > 0 {
-                tracing::info!(images = n_removed, "removed unused images");
-            }
-            Ok(())
-        })
+        let store = self.store.clone();
+        ctx.blocking(move || store.prune(excluded).map(drop))
     }
 
-    /// Schedules a disk usage check after the GC interval or after `at_most`, whichever is shorter.
-    fn watch_disk(&mut self, at_most: Duration, ctx: &mut Context<Self>) {
+    /// Checks the disk at the interval of `--image_gc_config`.
+    fn watch_disk(&mut self, ctx: &mut Context<Self>) {
         let Some(gc) = self.store.settings.gc.clone() else { return };
-        ctx.delay(gc.interval().min(at_most), move |images, ctx| {
-            let store = images.store.settings.store.clone();
-            let is_due = ctx.blocking(move || gc.is_due(&store));
-            ctx.then(is_due, |images, is_due, ctx| {
-                let pruned = match is_due {
-                    Ok(true) => images.prune(&[], ctx),
-                    _ => Future::ready(Ok(())),
-                };
-                ctx.then(pruned, |images, pruned, ctx| {
-                    if let Ok(Err(error)) = pruned {
-                        tracing::warn!(
-                            error = with_causes(&error),
-                            "the disk is full, and no images were removed"
-                        );
-                        return images.watch_disk(GC_RETRY, ctx);
-                    }
-                    images.watch_disk(Duration::MAX, ctx);
-                });
+        ctx.delay(gc.interval(), move |images, ctx| {
+            let store = images.store.clone();
+            let checked = ctx.blocking(move || {
+                if gc.is_due(&store.settings.store) {
+                    store.prune_or_warn();
+                }
             });
+            ctx.then(checked, |images, _, ctx| images.watch_disk(ctx));
         });
     }
 }
@@ -282,8 +246,8 @@ fn pull_timer(ctx: &Context<Images>) -> TimerMetric {
 impl Process for Images {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         pull_timer(ctx);
-        let (store, in_use) = (self.store.clone(), self.in_use.clone());
-        drop(ctx.blocking(move || store.clear(&in_use)));
-        self.watch_disk(Duration::MAX, ctx);
+        let store = self.store.clone();
+        drop(ctx.blocking(move || store.clear_staging()));
+        self.watch_disk(ctx);
     }
 }

@@ -1,8 +1,8 @@
 //! The state that the threads of a pull share with the [`Images`](super::Images) actor: progress and cancellation.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::io::Write;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Opens a container's `stderr`. Called lazily, because most images need no pull.
 pub(crate) type Open = Box<dyn FnOnce() -> Option<File> + Send>;
@@ -13,6 +13,8 @@ pub(super) struct Progress {
     state: Mutex<PullState>,
     /// The `stderr` of every container that waits for the image.
     files: Mutex<Vec<File>>,
+    /// Whether this pull has removed the unused images.
+    pub(super) pruned: OnceLock<()>,
 }
 
 #[derive(Default)]
@@ -55,17 +57,5 @@ impl Progress {
             // Ignore write errors. A full disk fails the container elsewhere.
             let _ = writeln!(file, "{line}");
         }
-    }
-}
-
-/// A reader that fails once the pull is cancelled.
-pub(super) struct Cancellable<'a>(pub(super) File, pub(super) &'a Progress);
-
-impl Read for Cancellable<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.1.state().is_cancelled {
-            return Err(io::Error::other("the pull was cancelled"));
-        }
-        self.0.read(buffer)
     }
 }

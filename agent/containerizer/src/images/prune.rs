@@ -1,12 +1,18 @@
 //! Garbage collection of unused images.
+//!
+//! 1. An image is in use from before its first layer is looked up or stored, so pulls and prunes need not wait for each other.
+//! 2. A pull that finds the disk under pressure prunes before it writes on. Unused images thus never fill the disk.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, TryLockError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use mesos_api::error::with_causes;
+use mesos_checkpoint::DiskSpace;
 use serde::{Deserialize, Serialize};
 
+use super::progress::Progress;
 use super::reference::{InvalidReference, Reference};
 use super::store::{Store, read};
 use crate::plan::Image;
@@ -92,8 +98,7 @@ impl ImageGcConfig {
 
     /// Returns whether the free bytes or inodes on the filesystem of `directory` are below the headroom.
     pub(super) fn is_due(&self, directory: &Path) -> bool {
-        mesos_checkpoint::DiskSpace::of(directory)
-            .is_some_and(|it| 1.0 - it.usage() < self.image_disk_headroom)
+        DiskSpace::of(directory).is_some_and(|it| 1.0 - it.usage() < self.image_disk_headroom)
     }
 }
 
@@ -103,33 +108,30 @@ pub enum PruneError {
     /// The name of an excluded image is invalid. Nothing was removed.
     #[error(transparent)]
     ExcludedImage(#[from] InvalidReference),
-    /// A pull holds the lock on the store. Nothing was removed; the caller may retry.
-    #[error("images are being pulled; try again later")]
-    PullInProgress,
     /// Deleting files failed. Some images may have been removed.
     #[error("cannot remove images")]
     Io(#[from] std::io::Error),
 }
 
 /// The images that this agent's containers use or are about to use, and the images that stacks have pinned.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct ImagesInUse {
-    /// Read-locked during a pull or lookup, write-locked during pruning.
-    busy: Arc<RwLock<()>>,
-    images: Arc<Mutex<Vec<Weak<Image>>>>,
-    digests: Arc<Mutex<BTreeSet<String>>>,
+    images: Mutex<Vec<Weak<Image>>>,
+    digests: Mutex<BTreeSet<String>>,
 }
 
 impl ImagesInUse {
-    /// Prevents pruning while the guard is held.
-    pub(super) fn hold(&self) -> RwLockReadGuard<'_, ()> {
-        self.busy.read().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the store's index. A prune holds the lock while it removes records and layers, so this blocks.
+    pub(super) fn lock(&self) -> MutexGuard<'_, Vec<Weak<Image>>> {
+        self.images.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn add(&self, image: &Arc<Image>) {
-        let mut images = self.images.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Protects an image's layers, also those that are not stored yet, until the last reference is dropped. Blocks.
+    pub(super) fn add(&self, image: Image) -> Arc<Image> {
+        let (image, mut images) = (Arc::new(image), self.lock());
         images.retain(|image| image.strong_count() > 0);
-        images.push(Arc::downgrade(image));
+        images.push(Arc::downgrade(&image));
+        image
     }
 
     pub(super) fn keep(&self, digests: BTreeSet<String>) {
@@ -138,11 +140,6 @@ impl ImagesInUse {
 
     fn is_kept(&self, image: &Image) -> bool {
         self.digests.lock().unwrap_or_else(PoisonError::into_inner).contains(&image.digest)
-    }
-
-    fn layers(&self) -> BTreeSet<String> {
-        let images = self.images.lock().unwrap_or_else(PoisonError::into_inner);
-        images.iter().filter_map(Weak::upgrade).flat_map(|image| image.layers.clone()).collect()
     }
 }
 
@@ -157,45 +154,26 @@ fn provisioned(containers: &Path, found: &mut BTreeSet<String>) {
 }
 
 impl Store {
-    /// Removes the partial pulls that a killed agent left behind. Blocks.
-    pub(super) fn clear(&self, in_use: &ImagesInUse) {
-        // If a pull has already started, leave the cleanup to the next agent run.
-        let Ok(_alone) = in_use.busy.try_write() else { return };
-        let staging = self.settings.store.join("staging");
-        for left in fs::read_dir(staging).into_iter().flatten().flatten() {
-            if let Err(error) = mesos_checkpoint::remove_tree(left.path()) {
-                tracing::warn!(path = %left.path().display(), %error, "cannot remove a partial image");
-            }
+    /// Rule 2. Prunes at most once for a pull, because what then fills the disk is in use. Blocks.
+    pub(super) fn make_room(&self, progress: &Progress) {
+        let space = DiskSpace::of(&self.settings.store);
+        if space.is_some_and(|it| it.is_under_pressure(self.settings.headroom)) {
+            progress.pruned.get_or_init(|| self.prune_or_warn());
         }
     }
 
-    /// Like [`prune`](Self::prune), but waits some time for other pulls to end. Blocks.
-    #[expect(clippy::disallowed_methods, reason = "runs on the thread of a pull")]
-    pub(super) fn make_room(&self, in_use: &ImagesInUse) -> Result<usize, PruneError> {
-        let excluded = self.excluded()?;
-        for _ in 0..300 {
-            match self.prune(in_use, &excluded) {
-                // Waiting for the lock would block the launches that only look an image up.
-                Err(PruneError::PullInProgress) => std::thread::sleep(std::time::Duration::from_millis(100)),
-                result => return result,
-            }
+    pub(super) fn prune_or_warn(&self) {
+        if let Err(error) = self.prune(Vec::new()) {
+            tracing::warn!(error = with_causes(&error), "cannot free disk space");
         }
-        Err(PruneError::PullInProgress)
     }
 
-    /// Returns the images that `--image_gc_config` excludes.
-    pub(super) fn excluded(&self) -> Result<Vec<Reference>, InvalidReference> {
-        self.settings.gc.as_ref().map_or(Ok(Vec::new()), ImageGcConfig::excluded)
-    }
-
-    /// Removes every image that is neither excluded nor in use, and returns the count. Blocks.
-    pub(super) fn prune(&self, in_use: &ImagesInUse, excluded: &[Reference]) -> Result<usize, PruneError> {
-        let _alone = match in_use.busy.try_write() {
-            Ok(alone) => alone,
-            Err(TryLockError::Poisoned(alone)) => alone.into_inner(),
-            Err(TryLockError::WouldBlock) => return Err(PruneError::PullInProgress),
-        };
-        let mut used = in_use.layers();
+    /// Removes every image that is not in use, unless `excluded` or `--image_gc_config` names it. Returns the count. Blocks.
+    pub(super) fn prune(&self, mut excluded: Vec<Reference>) -> Result<usize, PruneError> {
+        excluded.extend(self.settings.gc.as_ref().map_or(Ok(Vec::new()), ImageGcConfig::excluded)?);
+        let index = self.in_use.lock();
+        let mut used: BTreeSet<_> =
+            index.iter().filter_map(Weak::upgrade).flat_map(|it| it.layers.clone()).collect();
         provisioned(&self.settings.provisioned, &mut used);
         let entries =
             |part: &str| fs::read_dir(self.settings.store.join(part)).into_iter().flatten().flatten();
@@ -205,7 +183,7 @@ impl Store {
             match image {
                 Some(image)
                     if excluded.iter().any(|it| super::store::is_record_of(&path, it))
-                        || in_use.is_kept(&image)
+                        || self.in_use.is_kept(&image)
                         || image.layers.iter().all(|it| used.contains(it)) =>
                 {
                     layers.extend(image.layers);
@@ -216,22 +194,23 @@ impl Store {
                 }
             }
         }
-        // No pull is running, so anything in staging was left by a killed agent.
-        let staging = self.settings.store.join("staging");
+        let mut removed = Vec::new();
         for layer in
             entries("layers").filter(|it| !it.file_name().to_str().is_some_and(|it| layers.contains(it)))
         {
-            // Rename first, so that a layer disappears atomically.
-            fs::create_dir_all(&staging)?;
-            fs::rename(layer.path(), staging.join(layer.file_name()))?;
+            // Rename first, so that a layer disappears atomically. A full disk has no room for a directory to hold it.
+            let path = self.staging()?.join(uuid::Uuid::new_v4().to_string());
+            fs::rename(layer.path(), &path)?;
+            removed.push(path);
         }
-        if entries("staging").next().is_some() {
+        drop(index);
+        if !removed.is_empty() {
             // Fsync the renames, so that a half-deleted layer cannot reappear after a power loss.
-            let layers = fs::File::open(self.settings.store.join("layers"));
-            layers.and_then(|layers| layers.sync_all())?;
+            fs::File::open(self.settings.store.join("layers"))?.sync_all()?;
         }
-        for left in entries("staging") {
-            mesos_checkpoint::remove_tree(left.path())?;
+        removed.iter().try_for_each(mesos_checkpoint::remove_tree)?;
+        if n_removed > 0 {
+            tracing::info!(images = n_removed, "removed unused images");
         }
         Ok(n_removed)
     }
@@ -257,7 +236,7 @@ mod tests {
             fs::create_dir_all(place.join("images")).unwrap();
             let name: Reference = name.parse().unwrap();
             fs::write(store.image(&name), serde_json::to_vec(&image).unwrap()).unwrap();
-            Arc::new(image)
+            image
         };
         let running = add("running:1", &["base", "running"]);
         add("old:1", &["base", "old"]);
@@ -267,17 +246,16 @@ mod tests {
         let container = settings.provisioned.join("outer/containers/inner");
         fs::create_dir_all(&container).unwrap();
         fs::write(container.join(LAYERS), "recovered\n").unwrap();
-        let in_use = ImagesInUse::default();
-        in_use.add(&running);
-        in_use.keep(["pinned:1".to_owned()].into());
-        assert_eq!(store.prune(&in_use, &["kept:1".parse().unwrap()]).unwrap(), 1);
+        let running = store.in_use.add(running);
+        store.in_use.keep(["pinned:1".to_owned()].into());
+        assert_eq!(store.prune(vec!["kept:1".parse().unwrap()]).unwrap(), 1);
         let left = || -> BTreeSet<_> {
             let layers = fs::read_dir(place.join("layers")).unwrap();
             layers.map(|it| it.unwrap().file_name().into_string().unwrap()).collect()
         };
         assert_eq!(left(), ["base", "kept", "pinned", "recovered", "running"].map(str::to_owned).into());
         drop(running);
-        assert_eq!(store.prune(&in_use, &[]).unwrap(), 2);
+        assert_eq!(store.prune(Vec::new()).unwrap(), 2);
         assert_eq!(left(), ["pinned", "recovered"].map(str::to_owned).into());
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::sync::Arc;
 
 use mesos_api::error::with_causes;
 use mesos_checkpoint::Write;
@@ -25,16 +26,17 @@ impl Store {
         reference: &Reference,
         accounts: Option<&str>,
         progress: &Progress,
-    ) -> Result<Image, PullError> {
+    ) -> Result<Arc<Image>, PullError> {
         let failed = |source| PullError::Store { image: reference.to_string(), source };
         let store = &self.settings.store;
         progress.state().has_started = true;
-        for part in ["layers", "images", "staging"] {
+        self.make_room(progress);
+        for part in ["layers", "images"] {
             make_private(&store.join(part)).map_err(failed)?;
         }
-        let staging = tempfile::tempdir_in(store.join("staging")).map_err(failed)?;
+        let staging = self.staging().and_then(tempfile::tempdir_in).map_err(failed)?;
         let image = if self.settings.registry.starts_with('/') {
-            let (blobs, config) = self.archive(reference, staging.path())?;
+            let (blobs, config) = self.archive(reference, staging.path(), progress)?;
             let digests: io::Result<Vec<_>> =
                 blobs.iter().map(|blob| hash(blob).map(|hex| format!("sha256:{hex}"))).collect();
             let digests = digests.map_err(failed)?;
@@ -45,15 +47,16 @@ impl Store {
             if reference.digest.as_ref().is_some_and(|wanted| *wanted != digest) {
                 return Err(PullError::OtherDigest { image: reference.to_string(), found: digest });
             }
-            self.add_layers(reference, &names, staging.path(), progress, |n| {
+            let image = self.in_use.add(Image { layers: names, runtime, digest });
+            self.add_layers(reference, &image.layers, staging.path(), progress, |n| {
                 File::open(&blobs[n]).map_err(failed)
             })?;
-            Image { layers: names, runtime, digest }
+            image
         } else {
             let pull = |address: &str| {
                 // Use a fresh directory, because a failed attempt may leave a partial layer.
                 let own = tempfile::tempdir_in(staging.path()).map_err(failed)?;
-                ImageRegistry::new(self, address, reference, accounts, progress).pull(self, own.path())
+                ImageRegistry::new(self, address, reference, accounts, progress).pull(own.path())
             };
             let mirrors = address::mirrors(&self.settings, reference);
             let mirrored = mirrors
@@ -61,14 +64,16 @@ impl Store {
                 .find_map(|it| pull(it).inspect_err(|why| progress.log(&with_causes(why))).ok());
             mirrored.map_or_else(|| pull(&address::of(&self.settings, reference)), Ok)?
         };
-        let record = ImageRecord { format: FORMAT, image };
+        let record = ImageRecord { format: FORMAT, image: Image::clone(&image) };
         let text = serde_json::to_vec(&record).map_err(|error| failed(error.into()))?;
         // Under its digest, the image is found after the tag has moved, and while the registry is down.
-        let pinned = Reference { digest: Some(record.image.digest.clone()), ..reference.clone() };
+        let pinned = Reference { digest: Some(image.digest.clone()), ..reference.clone() };
+        // A prune would remove the temporary file of a record.
+        let _index = self.in_use.lock();
         for path in BTreeSet::from([self.image(reference), self.image(&pinned)]) {
             let index = Write::Replace { path, bytes: text.clone() };
             index.durable().perform().map_err(|error| failed(io::Error::other(error)))?;
         }
-        Ok(record.image)
+        Ok(image)
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Once};
 
 use mesos_api::team_ids::TeamIds;
 use nix::unistd::Uid;
@@ -14,9 +15,11 @@ use super::compression::Compression;
 use super::digest::{NAME_LENGTH, hash_of};
 use super::error::{LAYERS_MAX, PullError};
 use super::manifest::{ArchiveManifest, DOCUMENT_MAX, ImageConfig, Manifest};
-use super::progress::{Cancellable, Progress};
+use super::progress::Progress;
+use super::prune::ImagesInUse;
 use super::reference::Reference;
 use super::{ImageSettings, layer};
+use crate::host::paths::make_private;
 use crate::plan::{ContainerConfig, Image};
 
 /// The version of the store's contents. An image of another version is pulled again.
@@ -97,6 +100,23 @@ pub(super) fn layer_names(
 pub(super) struct Store {
     pub(super) settings: ImageSettings,
     pub(super) tenant: Tenant,
+    pub(super) in_use: Arc<ImagesInUse>,
+    /// Whether `staging` has been emptied since the agent started.
+    pub(super) cleared: Arc<Once>,
+}
+
+/// The decompressed data that a pull writes to the store. Each read makes room, and fails once the pull is cancelled.
+struct Incoming<'a, R>(R, &'a Store, &'a Progress);
+
+impl<R: Read> Read for Incoming<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Incoming(data, store, progress) = self;
+        if progress.state().is_cancelled {
+            return Err(io::Error::other("the pull was cancelled"));
+        }
+        store.make_room(progress);
+        data.read(buffer)
+    }
 }
 
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, PullError> {
@@ -112,7 +132,26 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, PullError> {
 
 impl Store {
     pub(super) fn new(settings: ImageSettings) -> Store {
-        Store { settings, tenant: Tenant::Cluster }
+        Store { settings, tenant: Tenant::Cluster, in_use: Arc::default(), cleared: Arc::new(Once::new()) }
+    }
+
+    /// Returns the directory for layers on their way in or out. Blocks.
+    pub(super) fn staging(&self) -> io::Result<PathBuf> {
+        self.clear_staging();
+        let staging = self.settings.store.join("staging");
+        make_private(&staging)?;
+        Ok(staging)
+    }
+
+    /// Removes what a killed agent has left in `staging`. Only the first call does anything. Blocks.
+    pub(super) fn clear_staging(&self) {
+        self.cleared.call_once(|| {
+            for left in fs::read_dir(self.settings.store.join("staging")).into_iter().flatten().flatten() {
+                if let Err(error) = mesos_checkpoint::remove_tree(left.path()) {
+                    tracing::warn!(path = %left.path().display(), %error, "cannot remove a partial image");
+                }
+            }
+        });
     }
 
     fn layer(&self, name: &str) -> PathBuf {
@@ -124,8 +163,9 @@ impl Store {
     }
 
     /// Returns an image if it and all of its layers are in the store.
-    pub(super) fn find(&self, reference: &Reference) -> Option<Image> {
+    pub(super) fn find(&self, reference: &Reference) -> Option<Arc<Image>> {
         let ImageRecord { format, image } = read(&self.image(reference)).ok()?;
+        let image = self.in_use.add(image);
         (format == FORMAT && image.layers.iter().all(|name| self.has(name))).then_some(image)
     }
 
@@ -152,7 +192,8 @@ impl Store {
                 lower.push(self.layer(name));
             } else {
                 progress.log(&format!("the image `{reference}`: layer {} of {}", n + 1, names.len()));
-                layer::unpack(Cancellable(blob(n)?, progress), &lower, &staging.join(name), ids)
+                let tar = layer::decompress(blob(n)?).map_err(failed)?;
+                layer::unpack(Incoming(tar, self, progress), &lower, &staging.join(name), ids)
                     .map_err(failed)?;
                 lower.push(staging.join(name));
                 staged.push(name.as_str());
@@ -182,19 +223,21 @@ impl Store {
     }
 
     /// Returns the layers and the config of an image in a `docker save` or OCI layout archive.
-    pub(crate) fn archive(
+    pub(super) fn archive(
         &self,
         reference: &Reference,
         staging: &Path,
+        progress: &Progress,
     ) -> Result<(Vec<PathBuf>, ImageConfig), PullError> {
         let archive = Path::new(&self.settings.registry).join(format!("{}.tar", reference.without_digest()));
         let failed = |error| PullError::ReadArchive { archive: archive.clone(), error };
         let empty = || PullError::EmptyArchive { archive: archive.clone() };
         let files = staging.join("archive");
         fs::create_dir(&files).map_err(failed)?;
-        let mut file = io::BufReader::new(File::open(&archive).map_err(failed)?);
+        let mut file = BufReader::new(File::open(&archive).map_err(failed)?);
         let compression = Compression::detect(&mut file).map_err(failed)?;
-        let mut tar = compression.decoder(file);
+        let mut tar =
+            BufReader::with_capacity(layer::CHUNK_BYTES, Incoming(compression.decoder(file), self, progress));
         // `unpack` does not write outside the directory.
         tar::Archive::new(&mut tar).unpack(&files).map_err(failed)?;
         // Verifies the checksum of the compression.

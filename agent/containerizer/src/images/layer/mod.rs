@@ -30,22 +30,26 @@ use crate::host::owners;
 use crate::host::user_namespace::is_rootless;
 
 /// The read buffer size.
-const CHUNK_BYTES: usize = 256 << 10;
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// Hides all lower entries of a directory.
 const OPAQUE_WHITEOUT: &str = ".wh..wh..opq";
 /// Layers that were built on AUFS keep the targets of hard links in this directory.
 const AUFS_LINKS: &str = ".wh..wh.plnk";
 
-/// Unpacks `blob` into the new directory `to`, which nobody else may write to. `lower` lists the lowest layer first.
-/// With `ids`, the owners are shifted to that range.
-pub(super) fn unpack(blob: impl Read, lower: &[PathBuf], to: &Path, ids: Option<TeamIds>) -> io::Result<()> {
+/// Returns the tar archive in a layer's blob.
+pub(super) fn decompress<'a>(blob: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut blob = BufReader::with_capacity(CHUNK_BYTES, blob);
-    let tar = match Compression::detect(&mut blob)? {
+    match Compression::detect(&mut blob)? {
         // OCI does not allow xz, and its dictionary could take 4 GB of the agent's memory.
-        Compression::Xz => return Err(io::Error::other("a layer is compressed with xz; use gzip or zstd")),
-        compression => compression.decoder(blob),
-    };
+        Compression::Xz => Err(io::Error::other("a layer is compressed with xz; use gzip or zstd")),
+        compression => Ok(compression.decoder(blob)),
+    }
+}
+
+/// Unpacks `tar` into the new directory `to`, which nobody else may write to. `lower` lists the lowest layer first.
+/// With `ids`, the owners are shifted to that range.
+pub(super) fn unpack(tar: impl Read, lower: &[PathBuf], to: &Path, ids: Option<TeamIds>) -> io::Result<()> {
     let mut tar = BufReader::with_capacity(CHUNK_BYTES, tar);
     let mut reader = EntryReader::new(&mut tar);
     fs::create_dir(to)?;

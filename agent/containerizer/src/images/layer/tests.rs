@@ -65,7 +65,7 @@ fn unpack_all(layers: &[Vec<u8>]) -> io::Result<TempDir> {
     let (directory, mut lower) = (tempdir()?, Vec::new());
     for (n, layer) in layers.iter().enumerate() {
         let to = directory.path().join(n.to_string());
-        unpack(&layer[..], &lower, &to, None)?;
+        unpack(decompress(&layer[..])?, &lower, &to, None)?;
         lower.push(to);
     }
     fs::create_dir(directory.path().join("copy"))?;

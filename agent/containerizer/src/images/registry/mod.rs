@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -39,6 +40,7 @@ const RETRY_DELAYS_MS: [u64; 4] = [100, 400, 1000, 2000];
 const RETRY_AFTER_MAX_SECS: u64 = 60;
 
 pub(super) struct ImageRegistry<'a> {
+    store: &'a Store,
     reference: &'a Reference,
     progress: &'a Progress,
     session: RegistrySession<'a>,
@@ -62,14 +64,19 @@ impl<'a> ImageRegistry<'a> {
         progress: &'a Progress,
     ) -> ImageRegistry<'a> {
         let session = RegistrySession::new(store, address, reference, accounts);
-        ImageRegistry { reference, progress, session, is_done: AtomicBool::new(false) }
+        ImageRegistry { store, reference, progress, session, is_done: AtomicBool::new(false) }
     }
 
     /// Pulls the missing layers into the store.
-    pub(super) fn pull(self, store: &Store, staging: &Path) -> Result<Image, PullError> {
+    pub(super) fn pull(self, staging: &Path) -> Result<Arc<Image>, PullError> {
         let (digest, blobs, config) = self.describe().map_err(|error| self.failed(error))?;
-        let layers = self.layers(&blobs, store, staging)?;
-        Ok(Image { layers, runtime: config.config.unwrap_or_default(), digest })
+        let digests: Result<Vec<_>, _> = blobs.iter().map(digest_of).collect();
+        let layers =
+            layer_names(self.store.tenant, self.reference, &digests.map_err(|error| self.failed(error))?)?;
+        let image =
+            self.store.in_use.add(Image { layers, runtime: config.config.unwrap_or_default(), digest });
+        self.add_layers(&blobs, &image.layers, staging)?;
+        Ok(image)
     }
 
     /// Returns the digest of the first manifest, the layers and the config.
@@ -84,10 +91,8 @@ impl<'a> ImageRegistry<'a> {
     }
 
     /// Downloads the layers concurrently, while this thread unpacks them in order.
-    fn layers(&self, blobs: &[Descriptor], store: &Store, staging: &Path) -> Result<Vec<String>, PullError> {
-        let digests: Result<Vec<_>, _> = blobs.iter().map(digest_of).collect();
-        let names = layer_names(store.tenant, self.reference, &digests.map_err(|error| self.failed(error))?)?;
-        let missing: Vec<_> = blobs.iter().enumerate().filter(|(n, _)| !store.has(&names[*n])).collect();
+    fn add_layers(&self, blobs: &[Descriptor], names: &[String], staging: &Path) -> Result<(), PullError> {
+        let missing: Vec<_> = blobs.iter().enumerate().filter(|(n, _)| !self.store.has(&names[*n])).collect();
         self.progress.state().downloaded_bytes = 0;
         self.progress.state().total_bytes =
             missing.iter().filter_map(|it| it.1.size).fold(0, u64::saturating_add);
@@ -103,7 +108,7 @@ impl<'a> ImageRegistry<'a> {
                 });
             }
             let mut downloaded = BTreeMap::new();
-            let added = store.add_layers(self.reference, &names, staging, self.progress, |wanted| {
+            let added = self.store.add_layers(self.reference, names, staging, self.progress, |wanted| {
                 loop {
                     if let Some(result) = downloaded.remove(&wanted) {
                         return result;
@@ -115,8 +120,7 @@ impl<'a> ImageRegistry<'a> {
             });
             self.is_done.store(true, Ordering::Relaxed);
             added
-        })?;
-        Ok(names)
+        })
     }
 
     /// Downloads a blob into an unnamed file, and verifies its digest.
@@ -149,6 +153,7 @@ impl<'a> ImageRegistry<'a> {
         let (mut buffer, size) = (vec![0; CHUNK_BYTES], blob.size.filter(|size| *size > 0));
         while let n @ 1.. = body.read(&mut buffer).map_err(RegistryError::Download)? {
             self.check_cancelled()?;
+            self.store.make_room(self.progress);
             partial.file.write_all(&buffer[..n]).map_err(RegistryError::Write)?;
             partial.hash.update(&buffer[..n]);
             partial.length += n as u64;

@@ -35,7 +35,7 @@ struct TokenResponse {
 
 impl<'a> RegistrySession<'a> {
     pub(super) fn new(
-        Store { settings, tenant }: &'a Store,
+        Store { settings, tenant, .. }: &'a Store,
         address: &'a str,
         reference: &Reference,
         accounts: Option<&'a str>,

@@ -45,7 +45,7 @@ fn pull(host: &str, accounts: Option<DockerConfig>) -> Result<Image, PullError> 
     let stack = LayerStack::new(image.layers.iter().map(|it| store.settings.store.join("layers").join(it)));
     assert_eq!(io::read_to_string(stack.open(Path::new("/file")).unwrap().unwrap()).unwrap(), "hi");
     assert_eq!(store.find(&reference).as_ref(), Some(&image));
-    Ok(image)
+    Ok(Image::clone(&image))
 }
 
 #[test]
