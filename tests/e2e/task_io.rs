@@ -425,6 +425,26 @@ fn execute_follows_output_across_rotations_or_reports_the_gap() {
 }
 
 #[test]
+fn logs_fails_if_rotation_overtakes_it() {
+    let (cluster, dir) = (Cluster::open(), tempfile::tempdir().expect("a directory"));
+    let (go, printed) = (dir.path().join("go"), dir.path().join("printed"));
+    let mut follows = cluster.command();
+    follows.args(["logs", "-f", "talks"]).stdout(std::fs::File::create(&printed).expect("created"));
+    let mut follows = Daemon::start(&mut follows);
+    let limits = json!({"CONTAINER_LOGGER_MAX_STDOUT_SIZE": "4KB", "CONTAINER_LOGGER_LOGROTATE_STDOUT_OPTIONS": "rotate 1"});
+    let command =
+        format!("--command=echo first; until [ -e {} ]; do sleep 0.05; done; seq 20000", go.display());
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.run(&["execute", "--name=talks", &format!("--env={limits}"), &command]));
+        eventually(SOON, "a line is printed", || printed.metadata().is_ok_and(|it| it.len() > 0));
+        follows.signal("-STOP");
+        std::fs::write(&go, "").expect("written");
+    });
+    follows.signal("-CONT");
+    assert_eq!(follows.wait(SOON).code(), Some(9));
+}
+
+#[test]
 fn a_task_that_removes_its_stdout_file_loses_only_what_was_in_it_and_says_so() {
     let cluster = Cluster::open();
     let execute = |script: &str| run(&cluster, &["execute", "--command", script]);

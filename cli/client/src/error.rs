@@ -44,6 +44,8 @@ pub enum CommandError {
     LinesOmitted(usize),
     #[error("only the latest {0} tasks are shown. Select others with a filter of `mesos tasks`")]
     TasksOmitted(usize),
+    #[error("part of the output of {0} was rotated away before it could be read")]
+    RotatedAway(String),
 }
 
 impl CommandError {
@@ -64,7 +66,8 @@ impl CommandError {
             CommandError::DryRun => 8,
             CommandError::OutputIncomplete(_)
             | CommandError::LinesOmitted(_)
-            | CommandError::TasksOmitted(_) => 9,
+            | CommandError::TasksOmitted(_)
+            | CommandError::RotatedAway(_) => 9,
         }
     }
 }
