@@ -23,7 +23,7 @@ pub(crate) enum DaemonStatus {
     Ready(String),
     /// An agent that has not registered yet.
     Starting(String),
-    /// A master that may yet find its log corrupt.
+    /// A daemon that may yet refuse its stored state: a master that opens its log, or an agent that recovers.
     Opening,
 }
 

@@ -76,7 +76,7 @@ impl Daemon {
         self.unit.iter().try_for_each(|unit| systemctl("enable", unit))
     }
 
-    /// Starts the daemon unless it is running. Waits until an agent listens, or until a master has started.
+    /// Starts the daemon unless it is running. Waits until it reports that it is ready, as systemd does.
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {
         if let Some(unit) = &self.unit {
             return systemctl("start", unit);
@@ -93,12 +93,8 @@ impl Daemon {
         let (role, stdout) = (self.role, tempfile::tempfile().context("could not create a temporary file")?);
         let child = self.spawn(settings, stdout.try_clone()?);
         self.child = Some(child.with_context(|| format!("could not start the {role}"))?);
-        // A master listens before it has checked its flags and opened its registry.
-        let configured = Daemon::new(&self.layout, role);
-        self.wait_until("start", || match role {
-            NodeRole::Master => stdout.metadata().is_ok_and(|it| it.len() > 0),
-            NodeRole::Agent => configured.is_listening(),
-        })
+        // A daemon listens before it has checked its flags and its stored state.
+        self.wait_until("start", || stdout.metadata().is_ok_and(|it| it.len() > 0))
     }
 
     /// The generated flags, overridden by the operator's.
@@ -140,12 +136,12 @@ impl Daemon {
         self.unit.iter().try_for_each(|unit| systemctl("disable", unit))
     }
 
-    /// Like [`start`](Self::start), but also waits for a new agent process to register, as its systemd unit does.
+    /// Like [`start`](Self::start), but also says whether a new agent process has registered.
     /// Returns false if the agent is still trying. Stops the daemon and fails if its node was removed.
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for a daemon")]
     pub(crate) fn start_and_register(&mut self) -> anyhow::Result<bool> {
         let keys = self.layout.keys(self.role);
-        let before = keys.joined_at();
+        let (before, start) = (keys.joined_at(), Instant::now());
         let started = self.start();
         if self.role == NodeRole::Master || started.is_err() {
             self.stop_if_removed()?;
@@ -154,7 +150,7 @@ impl Daemon {
         if self.role == NodeRole::Master || self.child.is_none() {
             return Ok(true);
         }
-        let (start, has_registered) = (Instant::now(), || keys.joined_at() != before);
+        let has_registered = || keys.joined_at() != before;
         self.wait_until("register", || has_registered() || start.elapsed() > REGISTRATION_TIMEOUT)?;
         if !has_registered() {
             self.stop_if_removed()?;
@@ -191,10 +187,7 @@ impl Daemon {
         let stderr =
             File::options().create(true).write(true).truncate(true).mode(0o600).open(self.stderr_file())?;
         let mut command = self.command(settings)?;
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
-        if self.role == NodeRole::Master {
-            command.env(READY_ON_STDOUT, "1").stdout(stdout);
-        }
+        command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).env(READY_ON_STDOUT, "1");
         if let Some(user) = self.user()? {
             command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
         }

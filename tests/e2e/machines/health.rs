@@ -198,6 +198,29 @@ fn a_task_is_not_reported_as_killed_while_its_write_is_blocked_in_the_kernel() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
+fn nodes_start_fails_if_the_agent_does_after_a_long_recovery() {
+    let (cluster, other) = (Cluster::start(), mesos_testkit::shared_dir());
+    shell(other.path(), &format!("mkdir agent; {EXT4}; chmod 777 agent; fsfreeze --freeze agent"));
+    let volume = SmallDisk(other.path().join("agent"));
+    let (file, dir) = (volume.0.join("file").display().to_string(), &cluster.machines[0].dir);
+    let app = json!({"id": "/writes", "cpus": 0.1, "user": "root", "cmd": format!("touch {file}")});
+    fs::write(other.path().join("app.json"), app.to_string()).expect("written");
+    cluster.admin().ok(&[
+        "deploy",
+        &other.path().join("app.json").display().to_string(),
+        "--yes",
+        "--no-wait",
+    ]);
+    eventually(SOON, "the write blocks", || is_blocked_by_fsfreeze(&file));
+    let nodes = |verb| cluster.admin().run(&["admin", "nodes", verb, &format!("--dir={}", dir.display())]);
+    assert_eq!(nodes("stop").code, Some(0));
+    shell(dir, "truncate -s0 agent/meta/tasks.log; echo MESOS_STRICT=false >> agent.env");
+    let started = nodes("start");
+    assert!(started.code != Some(0) && started.stderr.contains("the agent exited"), "{started:?}");
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_job_does_not_end_while_its_write_is_blocked_in_the_kernel() {
     let (cluster, other) = (Cluster::open(), mesos_testkit::shared_dir());
     shell(other.path(), &format!("mkdir agent; {EXT4}; fsfreeze --freeze agent"));
