@@ -46,6 +46,21 @@ pub(crate) enum PullError {
     ShuttingDown,
 }
 
+impl PullError {
+    /// Returns whether the store's disk had no space or no inode left.
+    pub(super) fn is_out_of_space(&self) -> bool {
+        match self {
+            Self::Store { source, .. }
+            | Self::Unpack { source, .. }
+            | Self::ReadArchive { error: source, .. }
+            | Self::Registry { source: RegistryError::Write(source), .. } => {
+                matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+            }
+            _ => false,
+        }
+    }
+}
+
 /// The registry credentials that come with an image are unusable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CredentialsError {

@@ -165,13 +165,19 @@ impl Images {
         let store = Store { tenant, ..self.store.clone() };
         let timer = pull_timer(ctx);
         let done = on_own_thread(ctx, move || -> PullResult {
-            if let Some(image) = store.find(&reference).filter(|_| !fresh) {
-                return Ok(image);
+            // While this is held, a fresh pull does not prune the layers that it will probably need.
+            let stored = store.find(&reference);
+            if let Some(image) = stored.as_ref().filter(|_| !fresh) {
+                return Ok(image.clone());
             }
             let accounts = docker.config.as_ref().map(|config| store.settings.resolve_credentials(config));
             let accounts = accounts.transpose().map_err(PullError::from)?;
             let stopwatch = timer.start();
-            let pulled = store.pull(&reference, accounts.as_deref(), &progress);
+            let pull = || store.pull(&reference, accounts.as_deref(), &progress);
+            let pulled = match pull() {
+                Err(error) if error.is_out_of_space() && store.prune(Vec::new()).is_ok() => pull(),
+                pulled => pulled,
+            };
             stopwatch.stop();
             Ok(pulled?)
         });
@@ -221,7 +227,7 @@ impl Images {
             Err(error) => return Future::ready(Err(PruneError::ExcludedImage(error))),
         };
         let store = self.store.clone();
-        ctx.blocking(move || store.prune(excluded).map(drop))
+        ctx.blocking(move || store.prune(excluded))
     }
 
     /// Checks the disk at the interval of `--image_gc_config`.

@@ -1,7 +1,8 @@
 //! Garbage collection of unused images.
 //!
-//! 1. An image is in use from before its first layer is looked up or stored, so pulls and prunes need not wait for each other.
-//! 2. A pull that finds the disk under pressure prunes before it writes on. Unused images thus never fill the disk.
+//! 1. An image is in use from before its first layer is looked up or stored, so a prune can run during a pull.
+//! 2. A pull that finds the disk under pressure prunes once before it writes on, so that unused images do not fill the disk.
+//! 3. A pull that still runs out of space, as under a quota, prunes and starts over once.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,6 +20,8 @@ use crate::plan::Image;
 
 /// The file in a container's provisioner directory that lists its layers.
 pub(crate) const LAYERS: &str = "layers";
+/// The prefix of a layer in `staging` that is being deleted.
+const REMOVED: &str = "removed-";
 
 /// The configuration of automatic image garbage collection (`--image_gc_config`).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -118,11 +121,13 @@ pub enum PruneError {
 pub(super) struct ImagesInUse {
     images: Mutex<Vec<Weak<Image>>>,
     digests: Mutex<BTreeSet<String>>,
+    /// Held for a whole prune, so that none returns while another is still freeing space.
+    pruning: Mutex<()>,
 }
 
 impl ImagesInUse {
-    /// Locks the store's index. A prune holds the lock while it removes records and layers, so this blocks.
-    pub(super) fn lock(&self) -> MutexGuard<'_, Vec<Weak<Image>>> {
+    /// Blocks while a prune selects and renames layers.
+    fn lock(&self) -> MutexGuard<'_, Vec<Weak<Image>>> {
         self.images.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -154,7 +159,7 @@ fn provisioned(containers: &Path, found: &mut BTreeSet<String>) {
 }
 
 impl Store {
-    /// Rule 2. Prunes at most once for a pull, because what then fills the disk is in use. Blocks.
+    /// Rule 2. Blocks.
     pub(super) fn make_room(&self, progress: &Progress) {
         let space = DiskSpace::of(&self.settings.store);
         if space.is_some_and(|it| it.is_under_pressure(self.settings.headroom)) {
@@ -168,9 +173,10 @@ impl Store {
         }
     }
 
-    /// Removes every image that is not in use, unless `excluded` or `--image_gc_config` names it. Returns the count. Blocks.
-    pub(super) fn prune(&self, mut excluded: Vec<Reference>) -> Result<usize, PruneError> {
+    /// Removes every image that is not in use, unless `excluded` or `--image_gc_config` names it. Blocks.
+    pub(super) fn prune(&self, mut excluded: Vec<Reference>) -> Result<(), PruneError> {
         excluded.extend(self.settings.gc.as_ref().map_or(Ok(Vec::new()), ImageGcConfig::excluded)?);
+        let _pruning = self.in_use.pruning.lock().unwrap_or_else(PoisonError::into_inner);
         let index = self.in_use.lock();
         let mut used: BTreeSet<_> =
             index.iter().filter_map(Weak::upgrade).flat_map(|it| it.layers.clone()).collect();
@@ -178,7 +184,8 @@ impl Store {
         let entries =
             |part: &str| fs::read_dir(self.settings.store.join(part)).into_iter().flatten().flatten();
         let (mut layers, mut n_removed) = (used.clone(), 0);
-        for path in entries("images").map(|entry| entry.path()) {
+        // A name that begins with a dot is the temporary file of a record that is being written.
+        for path in entries("images").filter(|it| !has_prefix(it, ".")).map(|entry| entry.path()) {
             let image: Option<Image> = read(&path).ok();
             match image {
                 Some(image)
@@ -194,26 +201,28 @@ impl Store {
                 }
             }
         }
-        let mut removed = Vec::new();
-        for layer in
-            entries("layers").filter(|it| !it.file_name().to_str().is_some_and(|it| layers.contains(it)))
-        {
-            // Rename first, so that a layer disappears atomically. A full disk has no room for a directory to hold it.
-            let path = self.staging()?.join(uuid::Uuid::new_v4().to_string());
-            fs::rename(layer.path(), &path)?;
-            removed.push(path);
-        }
+        let mut unused =
+            entries("layers").filter(|it| !it.file_name().to_str().is_some_and(|it| layers.contains(it)));
+        // Rename first, so that a layer disappears atomically. A full disk has no room for a directory to hold it.
+        let renamed = unused.try_for_each(|layer| {
+            fs::rename(layer.path(), self.staging()?.join(format!("{REMOVED}{}", uuid::Uuid::new_v4())))
+        });
         drop(index);
+        let removed: Vec<_> = entries("staging").filter(|it| has_prefix(it, REMOVED)).collect();
         if !removed.is_empty() {
             // Fsync the renames, so that a half-deleted layer cannot reappear after a power loss.
             fs::File::open(self.settings.store.join("layers"))?.sync_all()?;
         }
-        removed.iter().try_for_each(mesos_checkpoint::remove_tree)?;
         if n_removed > 0 {
             tracing::info!(images = n_removed, "removed unused images");
         }
-        Ok(n_removed)
+        let results: Vec<_> = removed.iter().map(|it| mesos_checkpoint::remove_tree(it.path())).collect();
+        Ok(results.into_iter().fold(renamed, Result::and)?)
     }
+}
+
+fn has_prefix(entry: &fs::DirEntry, prefix: &str) -> bool {
+    entry.file_name().as_encoded_bytes().starts_with(prefix.as_bytes())
 }
 
 #[cfg(test)]
@@ -248,14 +257,15 @@ mod tests {
         fs::write(container.join(LAYERS), "recovered\n").unwrap();
         let running = store.in_use.add(running);
         store.in_use.keep(["pinned:1".to_owned()].into());
-        assert_eq!(store.prune(vec!["kept:1".parse().unwrap()]).unwrap(), 1);
+        store.prune(vec!["kept:1".parse().unwrap()]).unwrap();
         let left = || -> BTreeSet<_> {
             let layers = fs::read_dir(place.join("layers")).unwrap();
             layers.map(|it| it.unwrap().file_name().into_string().unwrap()).collect()
         };
         assert_eq!(left(), ["base", "kept", "pinned", "recovered", "running"].map(str::to_owned).into());
         drop(running);
-        assert_eq!(store.prune(Vec::new()).unwrap(), 2);
+        store.prune(Vec::new()).unwrap();
+        assert_eq!(fs::read_dir(place.join("images")).unwrap().count(), 2);
         assert_eq!(left(), ["pinned", "recovered"].map(str::to_owned).into());
     }
 

@@ -30,7 +30,6 @@ impl Store {
         let failed = |source| PullError::Store { image: reference.to_string(), source };
         let store = &self.settings.store;
         progress.state().has_started = true;
-        self.make_room(progress);
         for part in ["layers", "images"] {
             make_private(&store.join(part)).map_err(failed)?;
         }
@@ -68,8 +67,6 @@ impl Store {
         let text = serde_json::to_vec(&record).map_err(|error| failed(error.into()))?;
         // Under its digest, the image is found after the tag has moved, and while the registry is down.
         let pinned = Reference { digest: Some(image.digest.clone()), ..reference.clone() };
-        // A prune would remove the temporary file of a record.
-        let _index = self.in_use.lock();
         for path in BTreeSet::from([self.image(reference), self.image(&pinned)]) {
             let index = Write::Replace { path, bytes: text.clone() };
             index.durable().perform().map_err(|error| failed(io::Error::other(error)))?;

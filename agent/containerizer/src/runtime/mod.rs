@@ -127,8 +127,7 @@ pub trait Containerizer: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The future resolves to an error message if a name in `excluded` is invalid, a pull is in progress, or
-    /// the image store cannot be modified.
+    /// The future resolves to an error if a name in `excluded` is invalid, or the image store cannot be modified.
     fn prune_images(&self, _excluded: Vec<String>) -> Future<Result<(), PruneError>> {
         Future::ready(Ok(()))
     }

@@ -21,6 +21,7 @@ use ureq::http::{Response, StatusCode};
 use self::session::RegistrySession;
 use super::digest::{digits, hash_of, is_sha256};
 use super::error::{PullError, RegistryError};
+use super::layer::CHUNK_BYTES;
 use super::manifest::{DOCUMENT_MAX, Descriptor, ImageConfig, Manifest};
 use super::progress::Progress;
 use super::reference::Reference;
@@ -30,7 +31,6 @@ use crate::plan::Image;
 const MANIFESTS: &str = "application/vnd.docker.distribution.manifest.v2+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.oci.image.index.v1+json";
-const CHUNK_BYTES: usize = 256 << 10;
 
 /// The number of layers that are downloaded concurrently.
 const CONCURRENT_LAYERS: usize = 3;
