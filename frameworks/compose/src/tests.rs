@@ -228,9 +228,17 @@ fn a_service_whose_completion_is_awaited_is_not_restarted() {
 
 #[test]
 fn a_job_is_restarted_only_with_a_policy() {
-    for (policy, condition) in [("", "no"), (", restart_policy: {max_attempts: 3}", "on-failure")] {
+    for (policy, condition, max_restarts) in [
+        ("", "no", None),
+        (", restart_policy: {max_attempts: 3}", "on-failure", Some(3)),
+        (", restart_policy: {condition: any, max_attempts: 3}", "on-failure", Some(3)),
+    ] {
         let text = format!("services: {{a: {{command: x, deploy: {{mode: replicated-job{policy}}}}}}}");
-        assert_eq!(translate(&text).unwrap().json()["/s/a"]["template"]["restart"]["condition"], condition);
+        let restart = &translate(&text).unwrap().json()["/s/a"]["template"]["restart"];
+        assert_eq!(
+            (restart["condition"].as_str(), restart["max_restarts"].as_u64()),
+            (Some(condition), max_restarts)
+        );
     }
 }
 

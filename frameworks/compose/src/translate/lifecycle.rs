@@ -65,7 +65,7 @@ impl Service<'_> {
                 Some(node) => parse_restart(node).map(|(it, _)| it).or_else(|_| node.one_of(&conditions))?,
                 None => restart,
             };
-            if restart == Restart::OnFailure {
+            if restart == Restart::OnFailure || is_job && restart == Restart::Always {
                 attempts = policy.optional("max_attempts", Node::count)?.or(attempts);
             }
             if let Some(seconds) = policy.optional("delay", units::whole_seconds)? {
