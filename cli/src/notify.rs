@@ -10,6 +10,8 @@ use sd_notify::NotifyState;
 
 /// The environment variable that makes a daemon write a line to stdout once it has started, for a parent other than systemd.
 pub(crate) const READY_ON_STDOUT: &str = "READY_ON_STDOUT";
+/// That line, unless the daemon is an agent that has not registered within [`READY_TIMEOUT`].
+pub(crate) const READY_LINE: &str = "ready\n";
 /// How often the actor is polled, before and after it is ready.
 const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
 /// How often an unchanged status is re-sent. With a watchdog, at least three times per watchdog timeout.
@@ -23,7 +25,7 @@ pub(crate) enum DaemonStatus {
     Ready(String),
     /// An agent that has not registered yet.
     Starting(String),
-    /// A daemon that may yet refuse its stored state: a master that opens its log, or an agent that recovers.
+    /// A master that may yet find its log corrupt.
     Opening,
 }
 
@@ -39,15 +41,15 @@ pub(crate) fn start(ask: impl Fn() -> Future<DaemonStatus> + Send + 'static) -> 
     if !is_enabled() && !has_parent {
         return Ok(());
     }
-    let send = move |states: &[NotifyState]| {
-        if has_parent && states.iter().any(|it| matches!(it, NotifyState::Ready)) {
-            let _ = writeln!(std::io::stdout(), "ready");
+    let on_ready = move |status: &DaemonStatus| {
+        if has_parent {
+            let line = if matches!(status, DaemonStatus::Ready(_)) { READY_LINE } else { "unregistered\n" };
+            let _ = std::io::stdout().write_all(line.as_bytes());
         }
-        send_states(states);
     };
     let interval = sd_notify::watchdog_enabled().map_or(INTERVAL, |limit| INTERVAL.min(limit / 3));
     let thread = std::thread::Builder::new().name("systemd".to_owned());
-    thread.spawn(move || follow(interval, ask, send)).map(drop)
+    thread.spawn(move || follow(interval, ask, send_states, on_ready)).map(drop)
 }
 
 /// Notifies systemd that the daemon is shutting down.
@@ -62,7 +64,12 @@ fn send_states(states: &[NotifyState]) {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a thread of its own, not an actor")]
-fn follow(interval: Duration, ask: impl Fn() -> Future<DaemonStatus>, send_states: impl Fn(&[NotifyState])) {
+fn follow(
+    interval: Duration,
+    ask: impl Fn() -> Future<DaemonStatus>,
+    send_states: impl Fn(&[NotifyState]),
+    on_ready: impl Fn(&DaemonStatus),
+) {
     let started = Instant::now();
     let (mut is_ready, mut told) = (false, (String::new(), started));
     loop {
@@ -78,7 +85,10 @@ fn follow(interval: Duration, ask: impl Fn() -> Future<DaemonStatus>, send_state
                 send_states(&states);
                 told = (words.clone(), Instant::now());
             }
-            is_ready |= ready;
+            if ready {
+                on_ready(state);
+                is_ready = true;
+            }
         }
         std::thread::sleep(POLL_INTERVALS[usize::from(is_ready)].min(interval));
     }
@@ -106,7 +116,7 @@ mod tests {
             let _ = told.send(states.iter().map(|state| format!("{state} ")).collect::<String>());
         };
         let interval = Duration::from_millis(50);
-        std::thread::spawn(move || follow(interval, ask, send_states));
+        std::thread::spawn(move || follow(interval, ask, send_states, |_| {}));
         let soon = Duration::from_secs(30);
         assert_eq!(received.recv_timeout(soon).unwrap(), "STATUS=works WATCHDOG=1 READY=1 ");
         assert_eq!(received.recv_timeout(soon).unwrap(), "STATUS=works WATCHDOG=1 ");

@@ -115,7 +115,6 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     notify::start(move || {
         asked.status_line().map(|state| match state {
             Ok(text) => notify::DaemonStatus::Ready(text),
-            Err(mesos_agent::NotRegistered::Recovering) => notify::DaemonStatus::Opening,
             Err(why) => notify::DaemonStatus::Starting(why.to_string()),
         })
     })?;

@@ -76,11 +76,6 @@ impl NodeKeys {
         self.has("joined")
     }
 
-    /// When the latest agent process first registered.
-    pub(crate) fn joined_at(&self) -> Option<std::time::SystemTime> {
-        self.0.join("joined").metadata().ok()?.modified().ok()
-    }
-
     pub(crate) fn mark_joined(&self) -> anyhow::Result<()> {
         self.write("joined", "")
     }

@@ -6,7 +6,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, lchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use mesos_auth::directory::nodes::NodeRole;
@@ -19,12 +19,10 @@ use super::diagnosis::is_removed;
 use super::layout::Layout;
 use super::settings::Settings;
 use crate::error::CommandError;
-use crate::notify::READY_ON_STDOUT;
+use crate::notify::{READY_LINE, READY_ON_STDOUT};
 
 /// How long a daemon may take to start, register or stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a restarted agent is watched. The masters may lack a quorum until other machines have started.
-const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Daemon {
     layout: Layout,
@@ -76,13 +74,14 @@ impl Daemon {
         self.unit.iter().try_for_each(|unit| systemctl("enable", unit))
     }
 
-    /// Starts the daemon unless it is running. Waits until it reports that it is ready, as systemd does.
-    pub(crate) fn start(&mut self) -> anyhow::Result<()> {
+    /// Starts the daemon unless it is running. Waits until it reports that it is ready, as systemd does. Returns false if it
+    /// has started a detached agent that is still trying to register.
+    pub(crate) fn start(&mut self) -> anyhow::Result<bool> {
         if let Some(unit) = &self.unit {
-            return systemctl("start", unit);
+            return systemctl("start", unit).map(|()| true);
         }
         if self.pid().is_some() {
-            return Ok(());
+            return Ok(true);
         }
         let (settings, (_, port)) = (self.settings()?, self.listener()?);
         ensure!(
@@ -90,11 +89,14 @@ impl Daemon {
             "the {} cannot start, because another process listens on port {port}",
             self.role
         );
-        let (role, stdout) = (self.role, tempfile::tempfile().context("could not create a temporary file")?);
-        let child = self.spawn(settings, stdout.try_clone()?);
+        let (role, stdout) =
+            (self.role, tempfile::NamedTempFile::new().context("could not create a temporary file")?);
+        let child = self.spawn(settings, stdout.reopen()?);
         self.child = Some(child.with_context(|| format!("could not start the {role}"))?);
         // A daemon listens before it has checked its flags and its stored state.
-        self.wait_until("start", || stdout.metadata().is_ok_and(|it| it.len() > 0))
+        let line = || fs::read_to_string(&stdout).unwrap_or_default();
+        self.wait_until("start", || !line().is_empty())?;
+        Ok(line() == READY_LINE)
     }
 
     /// The generated flags, overridden by the operator's.
@@ -136,26 +138,13 @@ impl Daemon {
         self.unit.iter().try_for_each(|unit| systemctl("disable", unit))
     }
 
-    /// Like [`start`](Self::start), but also says whether a new agent process has registered.
-    /// Returns false if the agent is still trying. Stops the daemon and fails if its node was removed.
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for a daemon")]
+    /// Like [`start`](Self::start), but stops the daemon and fails if its node was removed.
     pub(crate) fn start_and_register(&mut self) -> anyhow::Result<bool> {
-        let keys = self.layout.keys(self.role);
-        let (before, start) = (keys.joined_at(), Instant::now());
         let started = self.start();
-        if self.role == NodeRole::Master || started.is_err() {
+        if self.role == NodeRole::Master || !matches!(started, Ok(true)) {
             self.stop_if_removed()?;
         }
-        started?;
-        if self.role == NodeRole::Master || self.child.is_none() {
-            return Ok(true);
-        }
-        let has_registered = || keys.joined_at() != before;
-        self.wait_until("register", || has_registered() || start.elapsed() > REGISTRATION_TIMEOUT)?;
-        if !has_registered() {
-            self.stop_if_removed()?;
-        }
-        Ok(has_registered())
+        started
     }
 
     fn stop_if_removed(&mut self) -> anyhow::Result<()> {

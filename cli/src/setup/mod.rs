@@ -167,7 +167,7 @@ impl Setup {
     pub(crate) fn add_local_agent(&self, masters: &[HostPort]) -> anyhow::Result<()> {
         let keys = self.layout.keys(NodeRole::Agent);
         if keys.has_joined() {
-            return Daemon::new(&self.layout, NodeRole::Agent).start();
+            return Daemon::new(&self.layout, NodeRole::Agent).start().map(drop);
         }
         self.layout.keys(NodeRole::Master).enroll_agent(&keys, &self.names, masters)?;
         self.start_agent(masters)

@@ -40,7 +40,7 @@ pub(crate) struct RunFlags {
     #[arg(long = "update")]
     update: bool,
     /// Run the command once, in a new container of an existing service that gets no traffic and no stdin. Prints its output,
-    /// and exits with its status. --timeout limits only the wait for its start.
+    /// and exits with its status, or with 9 if output is missing. --timeout limits only the wait for its start.
     #[arg(long = "one-off", conflicts_with = "update")]
     one_off: bool,
     #[command(flatten)]
