@@ -19,14 +19,13 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use libprocess::Tls;
 use mesos_auth::Managed;
-use mesos_auth::authority::{Anchor, Authority, NodeCertificate, NodeKey};
+use mesos_auth::authority::{Anchor, Authority, NodeCertificate, NodeKey, generate_key};
 use mesos_auth::directory::nodes::{KeyFiles, NodeRole};
 use mesos_auth::directory::{Directory, SharedDirectory};
 use mesos_auth::keyring::{AgentKeys, ClusterKeys, DaemonKeys, KeyStore, Keyring};
 use mesos_cli::trust::{client_of_masters, node_tls};
 use mesos_client::HttpClient;
 use nix::ifaddrs::getifaddrs;
-use rcgen::KeyPair;
 
 use crate::output::now;
 use crate::output_file::write_durably;
@@ -180,11 +179,7 @@ impl NodeKeys {
 
     /// Generates the node's private key, unless it exists.
     pub(crate) fn ensure_private_key(&self) -> anyhow::Result<()> {
-        if self.has("node.key") {
-            Ok(())
-        } else {
-            self.write("node.key", KeyPair::generate()?.serialize_pem())
-        }
+        if self.has("node.key") { Ok(()) } else { self.write("node.key", generate_key()?.serialize_pem()) }
     }
 
     /// Completes the keys of a cluster's first master. Returns the CA certificate, as PEM.

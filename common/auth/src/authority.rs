@@ -24,6 +24,15 @@ const CA_LIFETIME_SECS: u64 = 10 * 365 * 24 * 3600;
 /// How many rotations a client may miss.
 const CROSS_CERTIFICATES_MAX: usize = 4;
 
+/// Generates an ECDSA key on the curve P-256 (FIPS 186-5). rcgen's default, P-384, adds milliseconds to each handshake.
+///
+/// # Errors
+///
+/// `Crypto` if the OS provides no random numbers.
+pub fn generate_key() -> Result<KeyPair, CertificateError> {
+    Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)
+}
+
 /// Why a certificate or key cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs)] // The messages document the variants.
@@ -255,7 +264,7 @@ impl Authority {
         now: u64,
         lifetime: Duration,
     ) -> Result<Authority, CertificateError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         // A unique name lets an error message tell two CAs apart.
         let name = format!("Mesos cluster {}", &sha256_hex(key.der_bytes())[..8]);
         let mut params = params(&name, &[], now, now + CA_LIFETIME_SECS)?;

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd;
 
 use libprocess::access::{AccessPolicy, PeerIdentity};
 use libprocess::{Node, NodeBuilder, Tls};
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::CertificateParams;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 pub(crate) struct SharedKey {
@@ -18,8 +18,7 @@ pub(crate) struct SharedKey {
 
 impl SharedKey {
     pub(crate) fn generate() -> io::Result<SharedKey> {
-        // The default, P-384, would add milliseconds to each handshake.
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
+        let key = mesos_auth::authority::generate_key().map_err(io::Error::other)?;
         // The certificate names no host, so it is accepted from any address.
         let certificate = CertificateParams::default().self_signed(&key).map_err(io::Error::other)?;
         SharedKey::from_pem(certificate.pem() + &key.serialize_pem())
