@@ -103,22 +103,39 @@ fn a_member_destroys_the_volume_that_has_filled_the_disk() {
     cluster.ok(&["execute", "--command=head -c 50M /dev/zero > data"]);
 }
 
+/// Saves an image with a file of this size, whose content depends on `version`.
+fn save_image(images: &Path, version: u8, size_mb: usize) {
+    let mut image = TestImage::default();
+    let (mut layer, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    header.set_size((size_mb << 20) as u64);
+    header.set_mode(0o644);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(0);
+    layer.append_data(&mut header, "app", &*vec![version; size_mb << 20]).expect("added");
+    image.layers[1] = layer.into_inner().expect("whole");
+    image.save(&images.join(format!("app:{version}.tar")));
+}
+
+/// Returns the least space that was free on the disk while `work` ran, in MB.
+fn least_free_mb(disk: &SmallDisk, work: impl FnOnce() + Send) -> u64 {
+    std::thread::scope(|scope| {
+        let (work, mut least) = (scope.spawn(work), u64::MAX);
+        while !work.is_finished() {
+            least = least.min(DiskSpace::of(&disk.0).expect("measured").bytes.available >> 20);
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        least
+    })
+}
+
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn only_the_images_that_no_revision_needs_are_deleted() {
     let images = shared_dir();
     let (cluster, disk) = on_a_small_disk(images.path());
-    let deploy = |stack: &str, version: usize| {
-        let mut image = TestImage::default();
-        let (mut layer, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
-        header.set_size(25 << 20);
-        header.set_mode(0o644);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(0);
-        layer.append_data(&mut header, "app", &*vec![version as u8; 25 << 20]).expect("added");
-        image.layers[1] = layer.into_inner().expect("whole");
-        image.save(&images.path().join(format!("app:{version}.tar")));
+    let deploy = |stack: &str, version: u8| {
+        save_image(images.path(), version, 25);
         let file = images.path().join("compose.yaml");
         let service = format!(
             "image: 'app:{version}', command: [/bin/sleep, '1000'], stop_grace_period: 0s, \
@@ -130,19 +147,24 @@ fn only_the_images_that_no_revision_needs_are_deleted() {
     };
     deploy("idle", 0);
     cluster.ok(&["scale", "idle", "0", "--yes"]);
-    let least_free_bytes = std::thread::scope(|scope| {
-        let deploys = scope.spawn(|| (1..=7).for_each(|version| deploy("busy", version)));
-        let mut least = u64::MAX;
-        while !deploys.is_finished() {
-            least = least.min(DiskSpace::of(&disk.0).expect("measured").bytes.available);
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        least
-    });
+    let free_mb = least_free_mb(&disk, || (1..=7).for_each(|version| deploy("busy", version)));
     // Below a twentieth of the disk, the master would refuse a deploy.
-    assert!(least_free_bytes > 10 << 20, "unused images have left only {least_free_bytes} bytes free");
+    assert!(free_mb >= 10, "unused images have left only {free_mb} MB free");
     // The registry no longer has its image.
     cluster.ok(&["scale", "idle", "1", "--yes"]);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn an_image_that_does_not_fit_does_not_fill_the_disk() {
+    let images = shared_dir();
+    let (cluster, disk) = on_a_small_disk(images.path());
+    save_image(images.path(), 1, 100);
+    let free_mb = least_free_mb(&disk, || {
+        let output = cluster.run(&["execute", "--image=app:1", "--command=true"]);
+        assert!(output.code != Some(0) && output.stderr.contains("does not fit on the disk"), "{output:?}");
+    });
+    assert!(free_mb >= 4, "the pull has left only {free_mb} MB free");
 }
 
 #[test]

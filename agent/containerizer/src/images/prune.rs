@@ -2,10 +2,12 @@
 //!
 //! 1. An image is in use from before its first layer is looked up or stored, so a prune can run during a pull.
 //! 2. A pull that finds the disk under pressure prunes once before it writes on, so that unused images do not fill the disk.
-//! 3. A pull that still runs out of space, as under a quota, prunes and starts over once.
+//! 3. A pull fails rather than take the last space from the running tasks and the daemons.
+//! 4. A pull that has run out of space, also under a quota, prunes and starts over once.
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -13,6 +15,7 @@ use mesos_api::error::with_causes;
 use mesos_checkpoint::DiskSpace;
 use serde::{Deserialize, Serialize};
 
+use super::ImageSettings;
 use super::progress::Progress;
 use super::reference::{InvalidReference, Reference};
 use super::store::{Store, read};
@@ -22,6 +25,8 @@ use crate::plan::Image;
 pub(crate) const LAYERS: &str = "layers";
 /// The prefix of a layer in `staging` that is being deleted.
 const REMOVED: &str = "removed-";
+/// What a pull leaves free, unless that is more than half of the headroom.
+const SPARED_BYTES: u64 = 256 << 20;
 
 /// The configuration of automatic image garbage collection (`--image_gc_config`).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -113,7 +118,7 @@ pub enum PruneError {
     ExcludedImage(#[from] InvalidReference),
     /// Deleting files failed. Some images may have been removed.
     #[error("cannot remove images")]
-    Io(#[from] std::io::Error),
+    Io(#[from] io::Error),
 }
 
 /// The images that this agent's containers use or are about to use, and the images that stacks have pinned.
@@ -159,11 +164,21 @@ fn provisioned(containers: &Path, found: &mut BTreeSet<String>) {
 }
 
 impl Store {
-    /// Rule 2. Blocks.
-    pub(super) fn make_room(&self, progress: &Progress) {
-        let space = DiskSpace::of(&self.settings.store);
-        if space.is_some_and(|it| it.is_under_pressure(self.settings.headroom)) {
-            progress.pruned.get_or_init(|| self.prune_or_warn());
+    /// Rules 2 and 3. A pull calls it before each write. Blocks.
+    pub(super) fn make_room(&self, progress: &Progress) -> io::Result<()> {
+        let ImageSettings { store, headroom, .. } = &self.settings;
+        let pressure = || DiskSpace::of(store).filter(|it| it.is_under_pressure(*headroom));
+        if pressure().is_none() {
+            return Ok(());
+        }
+        progress.pruned.get_or_init(|| self.prune_or_warn());
+        match pressure() {
+            Some(space) if space.bytes.available < SPARED_BYTES.min(space.headroom(*headroom).bytes / 2) => {
+                let why =
+                    format!("it does not fit on the disk, which has {} MB left", space.bytes.available >> 20);
+                Err(io::Error::new(io::ErrorKind::StorageFull, why))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -227,7 +242,6 @@ fn has_prefix(entry: &fs::DirEntry, prefix: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::ImageSettings;
     use super::*;
 
     #[test]

@@ -114,7 +114,7 @@ impl<R: Read> Read for Incoming<'_, R> {
         if progress.state().is_cancelled {
             return Err(io::Error::other("the pull was cancelled"));
         }
-        store.make_room(progress);
+        store.make_room(progress)?;
         data.read(buffer)
     }
 }

@@ -124,7 +124,7 @@ impl Diagnosis<'_> {
             let summary = if self.managed.status.schedule.is_some() {
                 "failed in its last run"
             } else {
-                "has exited, and is not restarted"
+                "has failed, and is not restarted"
             };
             return Some(WorkloadProblem {
                 task_id: Some(fault.task_id.clone()),

@@ -153,7 +153,7 @@ impl<'a> ImageRegistry<'a> {
         let (mut buffer, size) = (vec![0; CHUNK_BYTES], blob.size.filter(|size| *size > 0));
         while let n @ 1.. = body.read(&mut buffer).map_err(RegistryError::Download)? {
             self.check_cancelled()?;
-            self.store.make_room(self.progress);
+            self.store.make_room(self.progress).map_err(RegistryError::Write)?;
             partial.file.write_all(&buffer[..n]).map_err(RegistryError::Write)?;
             partial.hash.update(&buffer[..n]);
             partial.length += n as u64;
