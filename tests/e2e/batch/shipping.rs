@@ -643,6 +643,14 @@ fn a_dependent_job_gets_the_ignored_outputs_of_a_resumed_array() {
 }
 
 #[test]
+fn a_wait_elsewhere_does_not_succeed_without_the_outputs() {
+    let output = run("id=$(mesos submit -d --output=made -- 'echo 1 > made'); mv ../project ../hidden; mkdir ../other; cd ../other
+        mesos wait $id >&2 || echo $?
+        cd ../hidden; mesos wait $id >&2; cat made");
+    assert_eq!(output, "9\n1\n");
+}
+
+#[test]
 fn files_can_be_fetched_elsewhere_and_released() {
     let output = run("id=$(mesos submit -d --ship=always -- 'echo 1 > made'); mv ../project ../hidden; mkdir ../other; cd ../other
         mesos wait $id 2>&1 | grep -o 'not fetched'

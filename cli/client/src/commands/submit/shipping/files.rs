@@ -56,7 +56,7 @@ pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Resul
         let refusal =
             |why| CommandError::Conflict(format!("job {id} cannot be requeued: {why}; submit it again"));
         if !has_marker && is_superseded(job) {
-            bail!(refusal(format!("a later job has taken over `{name}`")));
+            bail!(refusal(format!("another job has taken over `{name}`")));
         } else if is_lost && !has_marker {
             bail!(refusal(LOST.to_owned()));
         } else if is_lost {
