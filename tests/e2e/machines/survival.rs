@@ -159,12 +159,18 @@ fn only_the_images_that_no_revision_needs_are_deleted() {
 fn an_image_that_does_not_fit_does_not_fill_the_disk() {
     let images = shared_dir();
     let (cluster, disk) = on_a_small_disk(images.path());
-    save_image(images.path(), 1, 100);
-    let free_mb = least_free_mb(&disk, || {
-        let output = cluster.run(&["execute", "--image=app:1", "--command=true"]);
-        assert!(output.code != Some(0) && output.stderr.contains("does not fit on the disk"), "{output:?}");
-    });
-    assert!(free_mb >= 4, "the pull has left only {free_mb} MB free");
+    // Of the first, the archive fits, but not its layer beside it.
+    for size_mb in [100, 190] {
+        save_image(images.path(), 1, size_mb);
+        let free_mb = least_free_mb(&disk, || {
+            let output = cluster.run(&["execute", "--image=app:1", "--command=true"]);
+            assert!(
+                output.code != Some(0) && output.stderr.contains("does not fit on the disk"),
+                "{output:?}"
+            );
+        });
+        assert!(free_mb >= 4, "the pull has left only {free_mb} MB free");
+    }
 }
 
 #[test]

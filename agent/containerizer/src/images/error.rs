@@ -22,8 +22,8 @@ pub(crate) enum PullError {
     Store { image: String, source: io::Error },
     #[error("cannot unpack the image `{image}`")]
     Unpack { image: String, source: io::Error },
-    #[error("cannot read the image `{archive}`: {error}")]
-    ReadArchive { archive: PathBuf, error: io::Error },
+    #[error("cannot read the image `{archive}`")]
+    ReadArchive { archive: PathBuf, source: io::Error },
     #[error("`{path}`")]
     ReadDocument { path: PathBuf, source: io::Error },
     #[error("`{path}`")]
@@ -52,7 +52,7 @@ impl PullError {
         match self {
             Self::Store { source, .. }
             | Self::Unpack { source, .. }
-            | Self::ReadArchive { error: source, .. }
+            | Self::ReadArchive { source, .. }
             | Self::Registry { source: RegistryError::Write(source), .. } => {
                 matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
             }

@@ -165,17 +165,18 @@ impl Images {
         let store = Store { tenant, ..self.store.clone() };
         let timer = pull_timer(ctx);
         let done = on_own_thread(ctx, move || -> PullResult {
-            // While this is held, a fresh pull does not prune the layers that it will probably need.
-            let stored = store.find(&reference);
-            if let Some(image) = stored.as_ref().filter(|_| !fresh) {
-                return Ok(image.clone());
+            if let Some(image) = store.find(&reference).filter(|_| !fresh) {
+                return Ok(image);
             }
             let accounts = docker.config.as_ref().map(|config| store.settings.resolve_credentials(config));
             let accounts = accounts.transpose().map_err(PullError::from)?;
             let stopwatch = timer.start();
             let pull = || store.pull(&reference, accounts.as_deref(), &progress);
             let pulled = match pull() {
-                Err(error) if error.is_out_of_space() && store.prune(Vec::new()).is_ok() => pull(),
+                Err(error) if error.is_out_of_space() && progress.pruned.set(()).is_ok() => {
+                    store.prune_or_warn();
+                    pull()
+                }
                 pulled => pulled,
             };
             stopwatch.stop();

@@ -3,7 +3,7 @@
 //! 1. An image is in use from before its first layer is looked up or stored, so a prune can run during a pull.
 //! 2. A pull that finds the disk under pressure prunes once before it writes on, so that unused images do not fill the disk.
 //! 3. A pull fails rather than take the last space from the running tasks and the daemons.
-//! 4. A pull that has run out of space, also under a quota, prunes and starts over once.
+//! 4. A pull that runs out of space before it has pruned, as under a quota, prunes and starts over.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -164,7 +164,7 @@ fn provisioned(containers: &Path, found: &mut BTreeSet<String>) {
 }
 
 impl Store {
-    /// Rules 2 and 3. A pull calls it before each write. Blocks.
+    /// Rules 2 and 3. A pull calls it for each chunk that it reads. Blocks.
     pub(super) fn make_room(&self, progress: &Progress) -> io::Result<()> {
         let ImageSettings { store, headroom, .. } = &self.settings;
         let pressure = || DiskSpace::of(store).filter(|it| it.is_under_pressure(*headroom));
@@ -172,14 +172,19 @@ impl Store {
             return Ok(());
         }
         progress.pruned.get_or_init(|| self.prune_or_warn());
-        match pressure() {
-            Some(space) if space.bytes.available < SPARED_BYTES.min(space.headroom(*headroom).bytes / 2) => {
-                let why =
-                    format!("it does not fit on the disk, which has {} MB left", space.bytes.available >> 20);
-                Err(io::Error::new(io::ErrorKind::StorageFull, why))
-            }
-            _ => Ok(()),
-        }
+        let Some(space @ DiskSpace { bytes, inodes }) = pressure() else { return Ok(()) };
+        let headroom = space.headroom(*headroom);
+        let left = if bytes.available < SPARED_BYTES.min(headroom.bytes / 2) {
+            format!("{} MB", bytes.available >> 20)
+        } else if inodes.available < headroom.inodes / 2 {
+            format!("{} inodes", inodes.available)
+        } else {
+            return Ok(());
+        };
+        Err(io::Error::new(
+            io::ErrorKind::StorageFull,
+            format!("it does not fit on the disk, which has {left} left"),
+        ))
     }
 
     pub(super) fn prune_or_warn(&self) {

@@ -58,10 +58,14 @@ impl Store {
                 ImageRegistry::new(self, address, reference, accounts, progress).pull(own.path())
             };
             let mirrors = address::mirrors(&self.settings, reference);
-            let mirrored = mirrors
-                .iter()
-                .find_map(|it| pull(it).inspect_err(|why| progress.log(&with_causes(why))).ok());
-            mirrored.map_or_else(|| pull(&address::of(&self.settings, reference)), Ok)?
+            let mirrored = mirrors.iter().find_map(|it| match pull(it) {
+                Err(why) if !why.is_out_of_space() => {
+                    progress.log(&with_causes(&why));
+                    None
+                }
+                pulled => Some(pulled),
+            });
+            mirrored.unwrap_or_else(|| pull(&address::of(&self.settings, reference)))?
         };
         let record = ImageRecord { format: FORMAT, image: Image::clone(&image) };
         let text = serde_json::to_vec(&record).map_err(|error| failed(error.into()))?;

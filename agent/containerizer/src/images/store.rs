@@ -230,7 +230,7 @@ impl Store {
         progress: &Progress,
     ) -> Result<(Vec<PathBuf>, ImageConfig), PullError> {
         let archive = Path::new(&self.settings.registry).join(format!("{}.tar", reference.without_digest()));
-        let failed = |error| PullError::ReadArchive { archive: archive.clone(), error };
+        let failed = |source| PullError::ReadArchive { archive: archive.clone(), source };
         let empty = || PullError::EmptyArchive { archive: archive.clone() };
         let files = staging.join("archive");
         fs::create_dir(&files).map_err(failed)?;
