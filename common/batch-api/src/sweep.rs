@@ -7,6 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::is_default;
 
+/// A declared output has braces that are not a placeholder.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "--output={0}: braces are only for the placeholders of an array, which are `{{#}}`, and either `{{}}` or the names of --grid; use `*`, or \
+     one --output for each file"
+)]
+pub struct UnknownPlaceholder(String);
+
 /// The parameters of an array. Task 1 has the first value of each parameter, and the last parameter varies fastest.
 ///
 /// `{NAME}` stands for a parameter's value and `{#}` for the index. `{}` stands for the parameter with the empty name,
@@ -68,6 +76,19 @@ impl Sweep {
     /// Replaces the placeholders in a path.
     pub fn path(&self, template: &str, index: u32) -> String {
         self.expand(template, index, false)
+    }
+
+    /// Checks the declared outputs of a job.
+    ///
+    /// # Errors
+    ///
+    /// Fails on braces that are not a placeholder of this job, because they would match like `*`.
+    pub fn check_outputs(&self, outputs: &[String], is_array: bool) -> Result<(), UnknownPlaceholder> {
+        let blank = |it: &Parameter| Parameter { name: it.name.clone(), values: vec![String::new()] };
+        let sweep = Sweep { parameters: self.parameters.iter().map(blank).collect(), ..Sweep::default() };
+        let unknown =
+            outputs.iter().find(|it| it.contains('{') && (!is_array || sweep.path(it, 1).contains('{')));
+        unknown.map_or(Ok(()), |output| Err(UnknownPlaceholder(output.clone())))
     }
 
     /// Returns the variables that a task gets in addition to the submitter's environment. A job that is not an array has

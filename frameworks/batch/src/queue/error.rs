@@ -38,6 +38,8 @@ pub enum InvalidRequest {
     NoCommand,
     #[error("an interactive job cannot be an array")]
     InteractiveArray,
+    #[error(transparent)]
+    Output(#[from] mesos_batch_api::UnknownPlaceholder),
     #[error("no job is selected; give an ID, a user, a name, a role or a state")]
     EmptyFilter,
     #[error("job {0} would depend on itself")]

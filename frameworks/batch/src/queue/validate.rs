@@ -65,7 +65,9 @@ pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> 
     at_most("the length of the output paths", serde_json::to_string(&program.output)?.len(), 2 * PATH_MAX)?;
     program.warning.iter().try_for_each(|warning| signal(warning.signal))?;
     request(&spec.request)?;
-    settings(spec)
+    settings(spec)?;
+    let outputs = spec.shipment.as_ref().map_or(&[][..], |it| &it.outputs);
+    Ok(program.sweep.check_outputs(outputs, spec.array.is_some())?)
 }
 
 /// Checks the parts of a job that can change after its submission.

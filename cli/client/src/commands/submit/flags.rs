@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{ArgAction, Args, ValueEnum};
 use mesos_batch_api::{
-    Array, Command, Gpus, JobSpec, Memory, Parameter, Program, Request, Submission, Sweep, Warning, hostlist,
+    Array, Command, Gpus, JobSpec, Memory, Program, Request, Submission, Sweep, Warning, hostlist,
 };
 use mesos_batch_shipping::Outputs;
 
@@ -158,20 +158,6 @@ pub(crate) fn whole_secs(duration: mesos_api::flag::Duration) -> u64 {
     duration.as_secs_f64().ceil() as u64
 }
 
-/// Refuses braces that are not a placeholder of this job. [`Outputs`] would treat them as a wildcard.
-fn check_placeholders(output: &str, spec: &JobSpec, sweep: &Sweep) -> Result<(), CommandError> {
-    let blank = |it: &Parameter| Parameter { name: it.name.clone(), values: vec![String::new()] };
-    let sweep = Sweep { parameters: sweep.parameters.iter().map(blank).collect(), ..Sweep::default() };
-    let path = if spec.array.is_some() { sweep.path(output, 1) } else { output.to_owned() };
-    if !path.contains('{') {
-        return Ok(());
-    }
-    Err(CommandError::Usage(format!(
-        "--output={output}: braces are only for the placeholders of an array, which are `{{#}}`, and either `{{}}` or the names of --grid; use `*`, or \
-         one --output for each file"
-    )))
-}
-
 impl SubmitFlags {
     /// Returns the job without its name, role, dependencies and output, and what its results depend on.
     pub(super) fn job(&self) -> anyhow::Result<(Submission, Inputs)> {
@@ -192,7 +178,9 @@ impl SubmitFlags {
         let env = program.sweep.env.iter().map(|(name, value)| format!("--env={name}={value}"));
         let mounts =
             program.volumes.iter().map(|it| format!("--volume={}:{}", it.host_path(), it.container_path));
-        self.shipping.outputs.iter().try_for_each(|it| check_placeholders(it, &spec, &program.sweep))?;
+        // The queue would refuse them only after the upload.
+        let checked = program.sweep.check_outputs(&self.shipping.outputs, spec.array.is_some());
+        checked.map_err(|error| CommandError::Usage(error.to_string()))?;
         let outputs = self.shipping.outputs.iter().map(|it| format!("--output={it}"));
         // A single job starts over, whereas an array would mix the tasks from different dependencies.
         let after = self.after.iter().filter(|_| spec.array.is_some()).map(|it| format!("--after={it}"));

@@ -279,6 +279,16 @@ fn a_task_that_is_being_cancelled_can_be_retried_but_not_requeued() {
 }
 
 #[test]
+fn an_output_with_an_unknown_placeholder_is_refused() {
+    let Cluster { mut queue, now, .. } = Cluster::new(0);
+    let shipment = Shipment { outputs: vec!["out-{}".to_owned()], ..Shipment::default() };
+    let single = with(job(1, 0), |spec| spec.shipment = Some(shipment));
+    let refusal = queue.submit(single.clone(), alice(), now);
+    assert!(matches!(refusal, Err(QueueError::Invalid(InvalidRequest::Output(_)))));
+    queue.submit(array(single, "1-2"), alice(), now).unwrap();
+}
+
+#[test]
 fn only_slurm_commands_may_depend_on_an_unknown_job() {
     let Cluster { mut queue, now, .. } = Cluster::new(0);
     let dependent = with(job(1, 0), |spec| spec.dependencies = vec![Dependency::AfterOk(99.into())]);

@@ -138,6 +138,7 @@ impl JobScheduler {
             submission.program.env.remove(name);
         }
         let client = (owner.clone(), submission.client_user.chars().take(CLIENT_USER_CHARS_MAX).collect());
+        let dry_run = submission.dry_run;
         let mut submitted = match self.queue.submit(submission, owner, now) {
             // A larger agent may just have registered.
             Err(QueueError::Infeasible(..)) if call.ticket.is_none() => {
@@ -148,7 +149,7 @@ impl JobScheduler {
         if self.warned.len() >= WARNED_MAX {
             self.warned.clear();
         }
-        submitted.warnings.extend(warning.filter(|_| self.warned.insert(client)));
+        submitted.warnings.extend(warning.filter(|_| dry_run || self.warned.insert(client)));
         ok(&submitted)
     }
 
