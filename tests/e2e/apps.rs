@@ -406,7 +406,7 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     apps.check(&["rollback", "/s", "--yes"], 0, "/s/server: 1 running");
     assert_eq!(tasks(), before, "neither the migration nor the server has started again");
     let history = apps.check(&["show", "/s"], 0, "rollback");
-    assert_eq!((history.matches("good").count(), history.matches("failed").count()), (2, 1), "{history}");
+    assert_eq!((history.matches("good").count(), history.matches("failed: ").count()), (2, 1), "{history}");
     let history = apps.check(&["show", "/s", "-o", "json"], 0, "");
     assert_eq!(serde_json::from_str::<Value>(&history).unwrap()["history"][2]["cause"], "rollback");
 

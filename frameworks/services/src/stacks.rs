@@ -365,7 +365,7 @@ pub enum FailureReason {
     CrashLoop,
     #[error("an instance failed its health check")]
     Unhealthy,
-    #[error("an instance exited, and is not restarted")]
+    #[error("an instance failed, and is not restarted")]
     Exited,
     #[error("an instance did not become healthy before the deadline")]
     Deadline,

@@ -706,7 +706,7 @@ fn lost_input_is_shipped_again_and_tasks_with_lost_results_run_again() {
         .unwrap();
     let script = "mesos submit -d --hold --name=held --output=input -- 'echo again > input' >&2
         sweep() { mesos submit $1 --name=sweep --output='out-{}' --array=1-2 -- 'echo {} > out-{}'; }
-        id=$(sweep -d); (cd ..; mv project hidden; mesos wait $id >&2; mv hidden project)
+        id=$(sweep -d); (cd ..; mv project hidden; mesos wait $id >&2 || test $? = 9; mv hidden project)
         mv $(find ../cluster/ -maxdepth 3 -name shipping) ../lost
         mesos wait $id > report 2>&1 || echo $?; grep -c '^2 succeeded\\|no longer have its files' report
         mesos promote held >&2; mesos wait held >&2; sweep >&2

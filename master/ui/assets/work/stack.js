@@ -49,7 +49,7 @@ export const Revisions = ({ stack }) => html`<div class="scroll"><table>
 
 const failureReasons = {
   pull: error => `its image cannot be pulled: ${error}`, image: error => `its image does not fit its spec: ${error}`,
-  crash_loop: () => 'its instances keep failing', unhealthy: () => 'an instance failed its health check', exited: () => 'an instance exited, and is not restarted',
+  crash_loop: () => 'its instances keep failing', unhealthy: () => 'an instance failed its health check', exited: () => 'an instance failed, and is not restarted',
   deadline: () => 'an instance did not become healthy before the deadline', unplaced: () => 'no agent met its constraints and had room before the deadline',
   dependency: id => `it waited for ${id} until the deadline`, cancelled: () => 'its deployment was cancelled',
 }

@@ -210,7 +210,7 @@ fn receipts(job: &Job) -> impl Iterator<Item = (PathBuf, Receipt)> {
     paths.into_iter().filter_map(|path| Receipt::read(&path).ok()?.map(|it| (path, it)))
 }
 
-/// Returns the results directory of a job, if it is on this machine and no later job has taken it over.
+/// Returns the results directory of a job, if it is on this machine and no other job has taken it over.
 pub(super) fn local_directory(job: &Job) -> Option<PathBuf> {
     receipts(job).find(|(_, it)| it.is_of(job)).map(|(path, _)| path)
 }

@@ -46,7 +46,7 @@ pub(crate) fn fetch(
     let elsewhere = to.zip(Path::new(name).file_name()).map(|(root, name)| root.join(name));
     let Some(directory) = elsewhere.or_else(|| local_directory(job)) else {
         bail!(CommandError::Usage(format!(
-            "the results directory of job {id} is not here, or a later job has taken it over; name a directory, as in `mesos cp {id} .`"
+            "the results directory of job {id} is not here, or another job has taken it over; name a directory, as in `mesos cp {id} .`"
         )));
     };
     let Some(_lock) = Results::lock(&directory)? else {

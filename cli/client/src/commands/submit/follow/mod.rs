@@ -145,13 +145,17 @@ impl<'a> Follower<'a> {
             if let Some(why) = loss.or(why_outputs_not_in_place(directory, is_selected)?) {
                 bail!(CommandError::OutputIncomplete(why));
             }
-        } else if exit_code(view) == 0 && self.job.spec.shipment.as_ref().is_some_and(|it| !it.outputs.is_empty()) {
+        } else if exit_code(view) == 0
+            && self.job.spec.shipment.as_ref().is_some_and(|it| !it.outputs.is_empty())
+        {
             let (id, name) = (self.job.id, &self.job.spec.name);
             bail!(CommandError::OutputIncomplete(match is_superseded(self.job) {
                 true => format!(
                     "another job has taken over {name}.results, and may have replaced the outputs of job {id}; `mesos wait {name}` checks its own"
                 ),
-                false => format!("the outputs of job {id} go only to its submitter, in the directory that it came from"),
+                false => format!(
+                    "the outputs of job {id} go only to its submitter, in the directory that it came from"
+                ),
             }));
         }
         Ok(exit_code(view))
