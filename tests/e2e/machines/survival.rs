@@ -118,6 +118,7 @@ fn save_image(images: &Path, version: u8, size_mb: usize) {
 }
 
 /// Returns the least space that was free on the disk while `work` ran, in MB.
+#[expect(clippy::disallowed_methods, reason = "not an actor; samples the disk")]
 fn least_free_mb(disk: &SmallDisk, work: impl FnOnce() + Send) -> u64 {
     std::thread::scope(|scope| {
         let (work, mut least) = (scope.spawn(work), u64::MAX);
