@@ -291,4 +291,24 @@ mod tests {
             });
         }
     }
+
+    #[test]
+    fn an_invalid_certificate_does_not_replace_a_valid_one() {
+        // This system never runs, so only the test reloads.
+        let _system = actix_rt::System::new();
+        let directory = tempfile::tempdir().unwrap();
+        let (certificate, key) = (directory.path().join("node.crt"), directory.path().join("node.key"));
+        let pair = KeyPair::generate().unwrap();
+        std::fs::write(&certificate, CertificateParams::default().self_signed(&pair).unwrap().pem()).unwrap();
+        std::fs::write(&key, pair.serialize_pem()).unwrap();
+        std::fs::copy(&certificate, directory.path().join("ca.crt")).unwrap();
+        let settings = Tls { reload: true, ..Tls::new(&certificate, &key, directory.path().join("ca.crt")) };
+        let context = TlsContext::start(settings, true, &actix_rt::Arbiter::current()).unwrap();
+        let first = context.loaded.read().clone();
+
+        std::fs::write(&certificate, "x").unwrap();
+        context.reload_if_changed();
+        assert!(*context.seen.lock() == stamps(&context.settings), "the change was noticed");
+        assert!(Arc::ptr_eq(&first, &context.loaded.read()));
+    }
 }

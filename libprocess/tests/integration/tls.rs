@@ -232,10 +232,6 @@ fn a_renewed_certificate_is_used_without_a_restart() {
     assert!(why.contains("localhost"), "the name is not in the certificate: {why}");
     ca.sign("node", &["127.0.0.1", "localhost"]);
     eventually(SOON, "the new certificate is used", || ca.curl(&url, &[]).0);
-    // An invalid certificate file is ignored.
-    fs::write(ca.path("node.crt"), "x").unwrap();
-    std::thread::sleep(Duration::from_secs(3));
-    assert!(ca.curl(&url, &[]).0);
 }
 
 #[test]
