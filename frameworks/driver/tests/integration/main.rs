@@ -7,7 +7,6 @@ mod apache_master;
 mod common;
 #[path = "../../../../common/detector/tests/common/mod.rs"]
 mod contenders;
-mod execute;
 mod executor_driver;
 mod failover;
 mod failover_simulated;

@@ -1,5 +1,12 @@
 //! `execute::run` with an emulated master.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
+
+#[path = "../../driver/tests/integration/common/mod.rs"]
+#[expect(dead_code, reason = "the rest is for the tests of the drivers")]
+mod common;
+
 use std::sync::mpsc::channel;
 use std::thread::{JoinHandle, spawn};
 use std::time::Duration;
