@@ -89,13 +89,10 @@ pub struct CreateRequest {
     pub(crate) pulls_always: bool,
     /// The body of `POST /containers/create`.
     pub(crate) body: Value,
-    #[serde(default)]
     pub(crate) options: ClientOptions,
     /// The host paths of volumes, which are created if they are missing.
-    #[serde(default)]
     pub(crate) bind_sources: Vec<PathBuf>,
     /// What the container does not get although it was requested. Printed to the task's stderr.
-    #[serde(default)]
     pub warnings: Vec<String>,
     /// The terminal's initial size, as `[columns, rows]`.
     pub(crate) window_size: Option<[u16; 2]>,

@@ -28,7 +28,6 @@ pub(crate) const FORMAT: u32 = 3;
 /// The content of `images/NAME`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ImageRecord {
-    #[serde(default)]
     pub(crate) format: u32,
     #[serde(flatten)]
     pub(crate) image: Image,

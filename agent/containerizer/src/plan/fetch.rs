@@ -18,10 +18,8 @@ pub struct FetchRequest {
     /// The idle timeout of downloads.
     pub(crate) stall_seconds: u64,
     /// Whether the query of a URL is part of its file's name.
-    #[serde(default)]
     pub(crate) keeps_query: bool,
     /// The symlinks to persistent volumes, relative to the sandbox. An `output_file` may be below one.
-    #[serde(default)]
     pub(crate) linked_volumes: Vec<PathBuf>,
 }
 
@@ -38,7 +36,6 @@ pub(crate) struct Item {
     /// The path of the file in the fetcher cache, if it is cached.
     pub(crate) cached: Option<PathBuf>,
     /// The directory with the extracted contents of the cached file, if there is one.
-    #[serde(default)]
     pub(crate) extracted: Option<PathBuf>,
     /// Where [`Item::host_path`] is mounted, if the fetcher has its own root filesystem.
     pub(crate) mounted: Option<PathBuf>,

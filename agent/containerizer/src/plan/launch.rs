@@ -104,13 +104,10 @@ pub struct Mount {
     /// Whether `source` first gets a copy of the image's directory `target`.
     pub(crate) is_populated: bool,
     /// Whether `source` is a named volume that gets that copy only while it is empty.
-    #[serde(default)]
     pub(crate) is_seeded: bool,
     /// Whether `secret` is an encoded [`FileTree`](mesos_api::process_options::FileTree).
-    #[serde(default)]
     pub(crate) is_tree: bool,
     /// Whether `target` is missing on the host, and must be created only in the mount namespace.
-    #[serde(default)]
     pub(crate) needs_mirror: bool,
 }
 
@@ -354,13 +351,10 @@ pub struct LaunchPlan {
     /// Overrides `user` in an image.
     pub(crate) account: Option<Account>,
     /// Whether the root filesystem is the image of this container or of an ancestor.
-    #[serde(default)]
     pub(crate) is_in_image: bool,
     /// Whether the container is in a user namespace of a rootless agent.
-    #[serde(default)]
     pub(crate) is_rootless: bool,
     pub(crate) slirp: Option<SlirpPlan>,
-    #[serde(default)]
     pub(crate) leased: Vec<PathBuf>,
     /// The working directory of the program.
     pub(crate) directory: PathBuf,

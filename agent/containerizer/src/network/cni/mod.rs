@@ -78,7 +78,6 @@ struct Attachment {
     /// The CNI result. Null until ADD has succeeded.
     result: Value,
     /// Set for the built-in network.
-    #[serde(default)]
     endpoint: Option<Endpoint>,
 }
 
