@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use mesos_api::resources::ResourceError;
-use mesos_checkpoint::CheckpointError;
+use mesos_checkpoint::{CheckpointError, Damage};
 use mesos_containerizer::isolators::IsolationError;
 use mesos_containerizer::plan::IsolatorError;
 use mesos_containerizer::runtime::supervision;
@@ -49,7 +49,17 @@ pub enum StartError {
         "cannot recover the previous agent's tasks. To go on without the file, start once with --strict=false. Without \
          its task log, the agent kills all its tasks"
     )]
-    Damaged(#[from] CheckpointError),
+    Damaged(#[source] CheckpointError),
+    /// The task log is intact, but has another format version.
+    #[error(
+        "another release has written `{path}`. Start that release, and drain this machine before you change releases"
+    )]
+    OtherRelease {
+        /// The task log.
+        path: PathBuf,
+        /// Both versions.
+        source: Damage,
+    },
     /// The reservations and persistent volumes cannot be recovered.
     #[error(transparent)]
     Reservations(#[from] ReservationsError),
@@ -112,6 +122,17 @@ pub enum StartError {
     Spawn(#[from] libprocess::SpawnError),
 }
 
+impl From<CheckpointError> for StartError {
+    fn from(error: CheckpointError) -> Self {
+        match error {
+            CheckpointError::Damaged { path, source: source @ Damage::Version(_) } => {
+                StartError::OtherRelease { path, source }
+            }
+            error => StartError::Damaged(error),
+        }
+    }
+}
+
 /// Why the agent cannot tell which of its resources are reserved.
 #[derive(Debug, thiserror::Error)]
 pub enum ReservationsError {
@@ -147,4 +168,17 @@ pub enum ReservationsError {
         /// The file by which an operator accepts such volumes.
         consent: PathBuf,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_log_of_another_release_is_not_called_damaged() {
+        let error = CheckpointError::Damaged { path: "tasks.log".into(), source: Damage::Version(7) };
+        let message = mesos_api::error::with_causes(&StartError::from(error));
+        assert!(message.contains("version 7") && !message.contains("damaged"), "{message}");
+        assert!(!message.contains("--strict"), "that would kill the tasks: {message}");
+    }
 }
