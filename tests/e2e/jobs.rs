@@ -27,7 +27,8 @@ fn a_scheduled_app_runs_on_demand_but_never_twice_at_once() {
         (&["run", "report", "--time-zone=UTC", "--", "true"], 2, "--cron"),
         (&["run", "report", "--cron=@yearly", "--time-zone=Asia/Tokyo", "--", &waits], 0, "/report"),
         (&["run", "--update", "report", "--cron=0 0 29 2 *"], 0, "0 0 29 2 *"),
-        (&["ps", "list", "rep"], 0, "/report"),
+        (&["run", "--update", "report", "--time-zone=Asia/Seoul"], 0, "Asia/Seoul"),
+        (&["ps", "list", "rep"], 0, "0 0 29 2 * in Asia/Seoul"),
         (&["run", "none"], 2, "no stack, service or job is named `none`"),
         (&["run", "report"], 0, "/report: run started"),
         (&["run", "report"], 6, "has not finished its previous run"),
@@ -37,7 +38,7 @@ fn a_scheduled_app_runs_on_demand_but_never_twice_at_once() {
         assert!(is == code && text.contains(said), "{words:?}: {is}, {text}");
     }
     let status = || cluster.get("/services/v1/services")["rows"][0]["schedule"].take();
-    // Midnight in Tokyo is 15:00 UTC on the day before.
+    // Midnight in Seoul is 15:00 UTC on the day before.
     assert!(status()["next_run_at"].as_str().unwrap().contains("-02-28T15:00"), "{}", status());
     std::fs::write(path.join("go"), "").unwrap();
     eventually(SOON, "the run has succeeded", || status()["n_successes"] == 1);

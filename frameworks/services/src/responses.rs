@@ -122,13 +122,15 @@ pub struct ServiceRow {
 pub struct ScheduleStatus {
     /// The cron expression.
     pub cron: String,
+    /// Its IANA time zone. The default is UTC.
+    pub time_zone: Option<String>,
     /// `None` while the service is suspended.
     pub next_run_at: Option<Timestamp>,
     /// When `next_run_at` was computed.
     pub planned_at: Timestamp,
     /// Whether a run has started and not ended.
     pub is_active: bool,
-    /// The task of the active run that has exited last.
+    /// The [`Run::task_id`] of the active run, so far.
     pub task_id: Option<String>,
     /// The last runs that have ended, oldest first.
     pub runs: Vec<Run>,
@@ -147,6 +149,6 @@ pub struct Run {
     pub ended_at: Timestamp,
     /// Whether an instance failed for good, or the run was stopped.
     pub has_failed: bool,
-    /// The task that exited last, whose logs `mesos logs` shows.
+    /// The task that failed last, or else the one that exited last.
     pub task_id: Option<String>,
 }

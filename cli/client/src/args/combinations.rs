@@ -38,7 +38,6 @@ const REFUSED: &[Rule] = &[
     (REVISION_COMMANDS, &["timeout"], With(&["wait"])),
     (&["secrets set"], &["timeout", "force"], With(&["roll"])),
     (&["secrets set"], &["timeout"], With(&["wait"])),
-    (&["run"], &["time_zone"], With(&["cron"])),
     (&["logs"], &["stdout", "stderr"], Without(&["agent", "leader"])),
 ];
 

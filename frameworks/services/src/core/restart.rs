@@ -148,7 +148,8 @@ impl Services {
             }
         }
         if let Some(schedule) = &mut managed.status.schedule {
-            schedule.task_id = Some(status.task_id.to_string());
+            let failed = exits.fault.as_ref().map(|it| it.task_id.clone());
+            schedule.task_id = failed.or_else(|| Some(status.task_id.to_string()));
         }
         self.dirty.services.insert(id.clone());
         has_completed

@@ -10,7 +10,9 @@ use crate::spec::PathId;
 /// The number of ended runs that are kept.
 const RUNS_MAX: usize = 10;
 
-/// The next run is planned again if the clock goes back by more seconds than this. A smaller step repeats no run.
+/// The clocks of two masters may differ by this many seconds, and a failover repeats no run.
+const SKEW_SECS: u64 = 60;
+/// The clock may go back by this many seconds, and no run at a fixed time of day is repeated.
 const STEP_BACK_SECS: u64 = 3600;
 
 /// Why a run cannot start.
@@ -68,6 +70,7 @@ impl ManagedService {
         let schedule = service.mode.schedule().filter(|_| !self.is_being_deleted);
         self.status.schedule = schedule.map(|schedule| ScheduleStatus {
             cron: schedule.cron.clone(),
+            time_zone: schedule.time_zone.clone(),
             next_run_at: schedule
                 .recurrence()
                 .ok()
@@ -76,6 +79,16 @@ impl ManagedService {
             planned_at: now,
             ..old.unwrap_or_default()
         });
+    }
+
+    /// Returns whether the clock has gone back so far since `planned_at` that the schedule must follow it.
+    fn follows_step_back(&self, planned_at: Timestamp, now: Timestamp) -> bool {
+        let keeps_interval = || {
+            let recurrence = self.target_spec().mode.schedule().and_then(|it| it.recurrence().ok());
+            recurrence.is_some_and(|it| it.keeps_interval())
+        };
+        planned_at > now.after_secs(STEP_BACK_SECS)
+            || (planned_at > now.after_secs(SKEW_SECS) && keeps_interval())
     }
 
     /// Records the result of the latest run, unless it is recorded. A run that is still active counts as failed.
@@ -98,7 +111,7 @@ impl Services {
         for (id, managed) in &mut self.all {
             let Some(status) = &managed.status.schedule else { continue };
             let is_due = status.next_run_at.is_some_and(|at| at <= now);
-            let needs_plan = is_due || status.planned_at > now.after_secs(STEP_BACK_SECS);
+            let needs_plan = is_due || managed.follows_step_back(status.planned_at, now);
             if needs_plan {
                 managed.plan_next_run(now);
             }

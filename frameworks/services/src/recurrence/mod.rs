@@ -59,6 +59,12 @@ impl Recurrence {
     pub fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
         next_by_cron(&self.cron, &self.zone, after)
     }
+
+    /// Returns whether the schedule keeps its interval when the clock changes, as one with a wildcard hour does in cron(8).
+    /// The others run once for each time of day.
+    pub(crate) fn keeps_interval(&self) -> bool {
+        self.cron.has_wildcard_hour
+    }
 }
 
 fn moment(at: Timestamp, zone: &TimeZone) -> Option<Zoned> {
@@ -69,8 +75,7 @@ fn of(at: &Zoned) -> Option<Timestamp> {
     u64::try_from(at.timestamp().as_millisecond()).ok().map(Timestamp)
 }
 
-/// Returns the next cron match. Across a DST transition, a job at fixed hours runs exactly once a day, while
-/// a job with a wildcard hour keeps its interval.
+/// Returns the next cron match. [`Recurrence::keeps_interval`] also decides what happens at a DST transition.
 fn next_by_cron(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     let after = moment(after, zone)?;
     if cron.has_wildcard_hour {

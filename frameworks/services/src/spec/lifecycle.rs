@@ -64,6 +64,14 @@ impl Schedule {
     }
 }
 
+/// Formats as `@daily`, or as `@daily in Asia/Tokyo`.
+impl std::fmt::Display for Schedule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.cron)?;
+        self.time_zone.iter().try_for_each(|zone| write!(f, " in {zone}"))
+    }
+}
+
 /// When and how soon an instance whose program has exited is started again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]

@@ -38,7 +38,7 @@ function Status({ detail, stack, of }) {
     ['Running', `${number(row.running)} of ${number(row.instances)}`], ['Healthy', row.healthy !== undefined && number(row.healthy)],
     ['Endpoints', urls.length > 0 && html`<${Urls} of=${urls} />`], ['Depends on', needs.map(nameOf).join(', ')], ['Image or command', row.runs], ['Pulling', row.pull_progress],
     ['CPUs', number(row.cpus)], ['Mem, MB', number(row.mem)], ['Secrets', row.secrets?.join(', ')],
-    ['Schedule', row.schedule?.cron], ['Next run', row.schedule?.next_run_at && day(at(row.schedule.next_run_at))],
+    ['Schedule', row.schedule?.cron], ['Time zone', row.schedule?.time_zone], ['Next run', row.schedule?.next_run_at && day(at(row.schedule.next_run_at))],
     ['Runs', row.schedule && `${number(row.schedule.n_successes)} succeeded, ${number(row.schedule.n_failures)} failed`],
     ['Changed', html`<${Age} at=${row.since} /> ago`], ['See', html`<${OwnerLinks} filter=${ownerFilter(row.id)} />`],
     ['Last failure', failure && html`<${Age} at=${at(failure.at)} /> ago on ${failure.host}: ${failure.message}`],

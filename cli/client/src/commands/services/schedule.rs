@@ -1,13 +1,15 @@
 //! Services that run on a schedule.
 
 use mesos_services::responses::ScheduleStatus;
+use mesos_services::spec::Schedule;
 
 use crate::output::{now, seconds, span};
 
-/// `@daily, next run in 3h`
+/// `@daily in Asia/Tokyo, next run in 3h`
 pub(super) fn describe(status: &ScheduleStatus) -> String {
+    let schedule = Schedule { cron: status.cron.clone(), time_zone: status.time_zone.clone() };
     match status.next_run_at {
-        Some(at) => format!("{}, next run in {}", status.cron, span(seconds(at) - now())),
-        None => format!("{}, no next run", status.cron),
+        Some(at) => format!("{schedule}, next run in {}", span(seconds(at) - now())),
+        None => format!("{schedule}, no next run"),
     }
 }

@@ -124,3 +124,50 @@ fn a_skipped_run_is_a_problem_and_a_suspended_run_has_failed() {
     assert!(world.tasks.is_empty() && world.services.problems(world.now).is_empty());
     assert_eq!(results(&world), (0, 1));
 }
+
+#[test]
+fn a_schedule_keeps_its_interval_or_its_time_of_day_when_the_clock_goes_back() {
+    const HOUR: u64 = 3600;
+    const DAY: u64 = 24 * HOUR;
+    // A run starts at noon. Then the clock goes back.
+    for (cron, step_secs, next_run_secs) in [
+        ("* * * * *", 30, 12 * HOUR + 60),
+        ("* * * * *", 1800, 11 * HOUR + 1860),
+        ("0 12 * * *", 1800, DAY + 12 * HOUR),
+        ("0 12 * * *", 2 * HOUR, 12 * HOUR),
+    ] {
+        let (mut world, mut apps) = (ServicesFixture::new(&["a"]), stack("job", None, false));
+        apps[0]["extensions"]["lifecycle"]["schedule"]["cron"] = cron.into();
+        world.update(apps).unwrap();
+        step(&mut world, 0);
+        world.now = Timestamp(12 * HOUR * 1000);
+        step(&mut world, 0);
+        assert_eq!(world.commands(), ["job"]);
+
+        world.now.0 -= step_secs * 1000;
+        world.services.tick(world.now);
+        let status = world.services.all[&id("/s/job")].status.schedule.as_ref().unwrap();
+        assert_eq!(status.next_run_at, Some(Timestamp(next_run_secs * 1000)), "{cron}, {step_secs} s back");
+    }
+}
+
+#[test]
+fn a_failed_run_names_the_task_that_failed() {
+    let (mut world, mut apps) = (ServicesFixture::new(&["a"]), stack("job", None, false));
+    apps[0]["instances"] = 2.into();
+    world.update(apps).unwrap();
+    step(&mut world, 0);
+    for first in [TaskState::TaskFailed, TaskState::TaskFinished] {
+        step(&mut world, 3600);
+        let tasks = Vec::from_iter(world.tasks.keys().cloned());
+        world.send_status(&tasks[0], first);
+        world.send_status(&tasks[1], TaskState::TaskFinished);
+        step(&mut world, 1);
+
+        let has_failed = first == TaskState::TaskFailed;
+        let status = world.services.all[&id("/s/job")].status.schedule.as_ref().unwrap();
+        let run = status.runs.last().unwrap();
+        assert_eq!(run.has_failed, has_failed);
+        assert_eq!(run.task_id.as_ref(), Some(&tasks[usize::from(!has_failed)]));
+    }
+}

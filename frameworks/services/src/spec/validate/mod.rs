@@ -147,7 +147,8 @@ impl Validator<'_> {
             self.reject_if(
                 template.has_persistent_volumes() || has_canaries,
                 "/mode/scheduled",
-                "cannot be combined with canaries, or the persistent volumes of each instance",
+                "cannot be combined with canaries, or the persistent volumes of each instance; to keep data between runs, use a \
+                 volume of a Compose file",
             );
         }
         self.reject_if(

@@ -194,7 +194,7 @@ fn provisions(spec: &ServiceSpec) -> Vec<String> {
     let lists: [(&str, Vec<String>); 8] = [
         ("limits", amounts.into_iter().flatten().chain(rates).collect()),
         ("gpus", (gpus > 0).then(|| gpus.to_string()).into_iter().collect()),
-        ("schedule", spec.mode.schedule().iter().map(|it| it.cron.clone()).collect()),
+        ("schedule", spec.mode.schedule().iter().map(|it| it.to_string()).collect()),
         ("ports", network.ports.iter().flat_map(|it| &it.published).map(|it| it.port.to_string()).collect()),
         ("host ports", network.unmanaged_ports().iter().map(u16::to_string).collect()),
         ("volumes", volumes.iter().map(|(path, it)| format!("{} at {path}", it.name)).collect()),
