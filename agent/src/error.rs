@@ -52,7 +52,7 @@ pub enum StartError {
     Damaged(#[source] CheckpointError),
     /// The task log is intact, but has another format version.
     #[error(
-        "another release has written `{path}`. Start that release, and drain this machine before you change releases"
+        "another release has written `{path}`. Start that release. To change releases, drain this machine and reboot it"
     )]
     OtherRelease {
         /// The task log.
