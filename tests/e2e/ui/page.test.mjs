@@ -177,7 +177,8 @@ test('a failed task appears under problems without a reload, and names are escap
   const page = await open(browser, cluster)
   const name = '<img src=x onerror=console.error(1)>'
   await cluster.task(name, 'exit 4')
-  await page.getByText(`1 task of ${name} failed`).waitFor()
+  // Outside `main`, a live region repeats each new problem for screen readers.
+  await page.locator('main').getByText(`1 task of ${name} failed`).waitFor()
   await page.getByRole('link', { name: `Tasks: 1 task of ${name} failed` }).click()
   await heading(page, 'Tasks')
   assert.deepEqual(page.complaints, [])

@@ -26,7 +26,7 @@ after(async () => {
 })
 
 const pages = {
-  queue: ['#/jobs', page => page.getByText(/number 1 in line.*expected/)],
+  queue: ['#/jobs', page => page.locator('main').getByText(/number 1 in line.*expected/)],
   sweep: ['#/jobs/1?task=7', page => page.getByText('loss 42')],
   'sweep-log': ['#/jobs/1/logs?search=LOSS+18', page => page.getByRole('listitem').filter({ hasText: /1_30.*loss 180/ })],
   timeline: ['#/jobs?tab=timeline', page => page.getByRole('link', { name: /^1_7 sweep.*failed/ })],
@@ -64,7 +64,7 @@ test('the search finds a pending job, and a task links to its job', async () => 
   await page.getByLabel('Search everything').fill('larg')
   await page.keyboard.press('Enter')
   await page.getByRole('heading', { name: 'Job 3: large' }).waitFor()
-  await page.getByText('number 1 in line').waitFor()
+  await page.locator('main').getByText('number 1 in line').waitFor()
   await page.evaluate(() => { location.hash = '#/tasks?filter=name:train' })
   await page.getByRole('link', { name: 'train', exact: true }).first().click()
   await page.getByRole('link', { name: 'Files', exact: true }).waitFor()
