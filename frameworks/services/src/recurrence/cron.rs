@@ -50,8 +50,8 @@ pub(super) struct Cron {
     weekdays: BTreeSet<Day>,
     /// Whether a date must match both day fields. It is enough to match one, unless either starts with `*`.
     needs_both_days: bool,
-    /// Whether the hour starts with `*`.
-    pub(super) has_wildcard_hour: bool,
+    /// Whether the minute or the hour starts with `*`.
+    pub(super) has_wildcard_time: bool,
 }
 
 impl Cron {
@@ -77,7 +77,7 @@ impl Cron {
             months: list(month, |it| MONTH.range(it))?,
             weekdays: list(weekday, Day::parse_of_week)?,
             needs_both_days: day.starts_with('*') || weekday.starts_with('*'),
-            has_wildcard_hour: hour.starts_with('*'),
+            has_wildcard_time: minute.starts_with('*') || hour.starts_with('*'),
         })
     }
 

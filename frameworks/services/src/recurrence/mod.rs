@@ -60,10 +60,10 @@ impl Recurrence {
         next_by_cron(&self.cron, &self.zone, after)
     }
 
-    /// Returns whether the schedule keeps its interval when the clock changes, as one with a wildcard hour does in cron(8).
+    /// Returns whether the schedule keeps its interval when the clock changes, as one with a wildcard minute or hour does in cron(8).
     /// The others run once for each time of day.
     pub(crate) fn keeps_interval(&self) -> bool {
-        self.cron.has_wildcard_hour
+        self.cron.has_wildcard_time
     }
 }
 
@@ -78,7 +78,7 @@ fn of(at: &Zoned) -> Option<Timestamp> {
 /// Returns the next cron match. [`Recurrence::keeps_interval`] also decides what happens at a DST transition.
 fn next_by_cron(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     let after = moment(after, zone)?;
-    if cron.has_wildcard_hour {
+    if cron.has_wildcard_time {
         return next_by_offsets(cron, &after);
     }
     // Search in the zone's wall-clock time, as if it had no transitions.

@@ -133,6 +133,7 @@ fn a_schedule_keeps_its_interval_or_its_time_of_day_when_the_clock_goes_back() {
     for (cron, step_secs, next_run_secs) in [
         ("* * * * *", 30, 12 * HOUR + 60),
         ("* * * * *", 1800, 11 * HOUR + 1860),
+        ("*/5 9-17 * * *", 1800, 11 * HOUR + 2100),
         ("0 12 * * *", 1800, DAY + 12 * HOUR),
         ("0 12 * * *", 2 * HOUR, 12 * HOUR),
     ] {
