@@ -685,6 +685,14 @@ fn the_warning_about_home_counts_files_and_tasks() {
 }
 
 #[test]
+fn a_task_does_not_find_what_another_has_left_beside_its_copy() {
+    let output = run("for path in '~/ckpt' ../ckpt; do
+            HOME=/no/such/home mesos submit --ship=always --array=1-3 --at-once=1 -- \"mkdir $path\" 2> /dev/null
+        done");
+    assert_eq!(output.matches("3 succeeded, 0 failed").count(), 2, "{output}");
+}
+
+#[test]
 fn a_single_job_has_no_placeholders() {
     assert_eq!(run("mesos submit --env='A={}' -- sh -c 'echo $A {} \"{#}\"'"), "{} {} {#}\n");
 }

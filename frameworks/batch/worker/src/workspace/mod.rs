@@ -246,7 +246,9 @@ impl Workspace {
     /// Undoes what the latest attempt has done to the copy. Returns false if another attempt cannot use it.
     pub(crate) fn reset(&self) -> bool {
         let reset = |baseline: &Baseline| baseline.reset(&self.root).unwrap_or(false);
-        !self.has_unreturned_files && self.baseline.as_ref().is_some_and(reset)
+        // What it has written beside the copy must stay in the sandbox, where the next attempt would find it.
+        let has_left_files = self.has_unreturned_files || siblings(&self.root) != self.siblings;
+        !has_left_files && self.baseline.as_ref().is_some_and(reset)
     }
 
     /// If a file cannot be shipped, uploads the result without it before it fails.
