@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use libprocess::Time;
+use mesos_disk_space::DiskSpace;
 use rustix::fs::{Mode, OFlags, fcntl_setfl};
 
-use super::{CheckpointError, DiskSpace, Write, remove_tree};
+use super::{CheckpointError, Write, remove_tree};
 
 /// Size of the probe write: roughly what a task launch writes.
 const PROBE_BYTES: usize = 64 << 10;

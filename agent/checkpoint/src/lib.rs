@@ -9,7 +9,6 @@ pub mod journal;
 mod layout;
 mod log;
 mod mount;
-mod space;
 mod tree;
 
 use std::path::{Path, PathBuf};
@@ -22,8 +21,7 @@ use self::files::{append, fsync_ancestors, link, parent, remove, rename, replace
 pub use self::layout::{ExecutorPath, LATEST, Layout, is_mount};
 pub use self::log::{Damage, Log};
 pub use self::mount::{DiskMatch, MountDisk};
-pub use self::space::{Capacity, DiskSpace};
-pub use self::tree::{Allocated, allocated, for_each_entry, remove_tree};
+pub use self::tree::{allocated, for_each_entry, remove_tree};
 
 /// An error reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]

@@ -11,6 +11,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use mesos_disk_space::Allocated;
 use rustix::fs::{
     AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, fstat, openat, openat2, statat, unlinkat,
 };
@@ -32,15 +33,6 @@ pub fn remove_tree(path: impl AsRef<Path>) -> io::Result<()> {
     }
     walk(path, &mut Removal)?;
     fs::remove_dir(path)
-}
-
-/// What some directories take of their file system.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Allocated {
-    /// The bytes of the allocated blocks.
-    pub bytes: u64,
-    /// Files, directories and symlinks.
-    pub inodes: u64,
 }
 
 /// Measures what is below these directories, like `du -x`. Hard-linked files count once, and unreadable directories count as

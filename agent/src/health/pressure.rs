@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use libprocess::{Context, Future, Pid, Process};
 use mesos_api::v1::ContainerId;
-use mesos_checkpoint::{Capacity, DiskSpace};
 use mesos_containerizer::sandbox::gc::GarbageCollector;
 use mesos_containerizer::{Containerizer, Footprint};
+use mesos_disk_space::{Capacity, DiskSpace};
 
 use super::verdict::TICK;
 
@@ -150,7 +150,7 @@ impl Evictor {
 
 #[cfg(test)]
 mod tests {
-    use mesos_checkpoint::Allocated;
+    use mesos_disk_space::Allocated;
 
     use super::*;
 

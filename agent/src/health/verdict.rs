@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mesos_api::internal::AgentCondition;
 use mesos_api::internal::agent_condition::Type;
-use mesos_checkpoint::{Capacity, DiskSpace};
+use mesos_disk_space::{Capacity, DiskSpace};
 
 /// The interval between disk probes.
 pub(crate) const TICK: Duration = Duration::from_secs(2);

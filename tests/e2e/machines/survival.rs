@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use mesos_checkpoint::DiskSpace;
+use mesos_disk_space::DiskSpace;
 use mesos_testkit::{
     Cluster, Role, SOON, TestImage, capture, eventually, eventually_some, output_of, shared_dir,
 };
@@ -153,6 +153,23 @@ fn only_the_images_that_no_revision_needs_are_deleted() {
     assert!(free_mb >= 10, "unused images have left only {free_mb} MB free");
     // The registry no longer has its image.
     cluster.ok(&["scale", "idle", "1", "--yes"]);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_job_that_prints_in_a_loop_does_not_fill_the_disk() {
+    let images = shared_dir();
+    let (cluster, disk) = on_a_small_disk(images.path());
+    let free_mb = least_free_mb(&disk, || {
+        cluster.ok(&["submit", "--detach", "--chdir=/", "--name=loop", "--", "yes"]);
+        let why = eventually_some(SOON, "the job has failed", || {
+            Some(cluster.run(&["why", "loop"]).stdout).filter(|it| it.contains("failed"))
+        });
+        // The master has the same disk, so it may also refuse the output.
+        assert!(why.contains("it would fill the disk") || why.contains("its disk has"), "{why}");
+    });
+    // The worker's log takes up to 4 MB of the 9 that are not spare.
+    assert!(free_mb >= 2, "the job has left only {free_mb} MB free");
 }
 
 #[test]

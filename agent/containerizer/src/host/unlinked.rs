@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use mesos_checkpoint::Allocated;
+use mesos_disk_space::Allocated;
 
 /// Measures the unlinked files of these processes on the file system of `sandbox`. Blocks.
 pub(crate) fn unlinked(pids: impl Iterator<Item = u32>, sandbox: &Path) -> Allocated {

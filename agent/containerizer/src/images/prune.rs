@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use mesos_api::error::with_causes;
-use mesos_checkpoint::DiskSpace;
+use mesos_disk_space::DiskSpace;
 use serde::{Deserialize, Serialize};
 
 use super::ImageSettings;
@@ -25,8 +25,6 @@ use crate::plan::Image;
 pub(crate) const LAYERS: &str = "layers";
 /// The prefix of a layer in `staging` that is being deleted.
 const REMOVED: &str = "removed-";
-/// What a pull leaves free, unless that is more than half of the headroom.
-const SPARED_BYTES: u64 = 256 << 20;
 
 /// The configuration of automatic image garbage collection (`--image_gc_config`).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -173,10 +171,9 @@ impl Store {
         }
         progress.pruned.get_or_init(|| self.prune_or_warn());
         let Some(space @ DiskSpace { bytes, inodes }) = pressure() else { return Ok(()) };
-        let headroom = space.headroom(*headroom);
-        let left = if bytes.available < SPARED_BYTES.min(headroom.bytes / 2) {
+        let left = if space.spare().bytes == 0 {
             format!("{} MB", bytes.available >> 20)
-        } else if inodes.available < headroom.inodes / 2 {
+        } else if space.spare().inodes == 0 {
             format!("{} inodes", inodes.available)
         } else {
             return Ok(());

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use libprocess::{Deferred, Future, Upid};
 use mesos_api::v1::{ContainerId, Resource};
-use mesos_checkpoint::Allocated;
+use mesos_disk_space::Allocated;
 use nix::sys::signal::Signal;
 
 pub use self::containerizer::MesosContainerizer;

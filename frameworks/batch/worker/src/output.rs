@@ -15,6 +15,9 @@ use crate::error::WorkerError;
 use crate::logs::{Log, Logs, TAIL_BYTES, relink};
 use crate::open_output;
 
+/// The number of bytes that a stream writes between two checks of the free space.
+const CHECKED_BYTES: usize = 1 << 20;
+
 /// The streams of one attempt. Empty for an attempt without a main process.
 #[derive(Default)]
 pub(crate) struct Streams {
@@ -31,6 +34,7 @@ struct Piped {
     /// `None` discards the output.
     path: Option<PathBuf>,
     file: Option<File>,
+    unchecked_bytes: usize,
     log: Log,
 }
 
@@ -74,7 +78,7 @@ impl Streams {
 
     fn open_pipe(&mut self, path: Option<PathBuf>, log: Log) -> Result<File, WorkerError> {
         let (pipe, writer) = io::pipe().map_err(WorkerError::system("create a pipe"))?;
-        self.pipes.push(Piped { pipe, path, file: None, log });
+        self.pipes.push(Piped { pipe, path, file: None, unchecked_bytes: 0, log });
         Ok(OwnedFd::from(writer).into())
     }
 
@@ -159,6 +163,15 @@ impl Piped {
     fn write(&mut self, bytes: &[u8]) -> Result<(), WorkerError> {
         self.log.append(bytes);
         let Some(path) = &self.path else { return Ok(()) };
+        self.unchecked_bytes += bytes.len();
+        if self.unchecked_bytes > CHECKED_BYTES {
+            // The file is not rotated, so a program that prints in a loop would take the last space from its neighbours.
+            if mesos_disk_space::spare_bytes(path.parent().unwrap_or(path)) == 0 {
+                let full = io::Error::new(io::ErrorKind::StorageFull, "it would fill the disk");
+                return Err(WorkerError::file("write the output file", path)(full));
+            }
+            self.unchecked_bytes = 0;
+        }
         // The earlier output is gone, so any content is the job's own.
         let file = crate::logs::get_or_create(&mut self.file, path, true);
         file.and_then(|file| file.write_all(bytes)).map_err(WorkerError::file("write the output file", path))

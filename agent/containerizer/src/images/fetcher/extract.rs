@@ -9,13 +9,12 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
+use mesos_disk_space::spare_bytes;
 
 use super::FetchError;
 use super::destination::{create_directory, escapes, locate_file, prepare_file};
 use crate::images::compression::Compression;
 
-/// The fraction of the disk that extraction must leave free.
-const FREE_MIN: f64 = 0.02;
 /// The number of bytes read between checks of the free space.
 const CHECKED_BYTES: u64 = 1 << 20;
 /// The disk space that even a small file occupies.
@@ -36,7 +35,7 @@ pub(super) fn is_archive(name: &str) -> bool {
 /// Extracts an archive into a directory. Returns false if `name` lacks the extension of an archive. The content
 /// selects the format, as in libarchive.
 pub(crate) fn extract(archive: &Path, name: &str, directory: &Path) -> Result<bool, FetchError> {
-    extract_within(archive, name, directory, &|| spare_bytes(directory))
+    extract_within(archive, name, directory, &|| spare_bytes(directory) as f64)
 }
 
 fn extract_within(
@@ -185,13 +184,6 @@ impl<R: Seek> Seek for DiskSpaceGuard<'_, R> {
 
 pub(super) fn full() -> io::Error {
     io::Error::other("its content would fill the disk")
-}
-
-/// Returns how many more bytes may be written to the filesystem of `directory`.
-pub(super) fn spare_bytes(directory: &Path) -> f64 {
-    nix::sys::statvfs::statvfs(directory).map_or(f64::INFINITY, |it| {
-        (it.blocks_available() as f64 - FREE_MIN * it.blocks() as f64) * it.fragment_size() as f64
-    })
 }
 
 #[cfg(test)]

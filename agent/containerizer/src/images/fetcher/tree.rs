@@ -9,10 +9,11 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use mesos_disk_space::spare_bytes;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, utimensat};
 use rustix::io::Errno;
 
-use super::extract::{full, spare_bytes};
+use super::extract::full;
 use crate::images::copy::copy_file;
 
 /// A tree stays in the cache only while the disk has room for this many copies of it, so that it takes no task's space.
@@ -42,7 +43,7 @@ pub(crate) fn measure(root: &Path) -> Option<TreeSize> {
         };
         if is_supported { Ok(()) } else { Err(Errno::NOTSUP) }
     });
-    (walked.is_ok() && SPARE_COPIES * size.bytes as f64 <= spare_bytes(root)).then_some(size)
+    (walked.is_ok() && SPARE_COPIES * size.bytes as f64 <= spare_bytes(root) as f64).then_some(size)
 }
 
 /// Copies the contents of `root` into the sandbox. Returns false, and copies nothing, if the sandbox already has one of its
@@ -67,7 +68,7 @@ pub(super) fn copy(root: &Path, sandbox: &Path) -> io::Result<bool> {
                 pending.push(name);
             } else if let Some(first) = linked.get(&metadata.ino()) {
                 fs::hard_link(first, &to)?;
-            } else if metadata.len() as f64 > spare_bytes(sandbox) {
+            } else if metadata.len() > spare_bytes(sandbox) {
                 return Err(full());
             } else {
                 copy_file(&entry.path(), &metadata, &to)?;

@@ -151,6 +151,9 @@ impl LayerWriter<'_> {
         let (source, metadata) = node.file.filter(|it| !it.1.is_dir()).ok_or_else(missing)?;
         let path = self.root.join(node.path);
         if source != path {
+            if metadata.len() > mesos_disk_space::spare_bytes(self.root) {
+                return Err(io::Error::new(io::ErrorKind::StorageFull, "it does not fit on the disk"));
+            }
             self.copy_up(&parent.path)?;
             replace(&path, || copy_file(&source, &metadata, &path))?;
             Attributes::read(&source, &metadata)?.apply(&path)?;

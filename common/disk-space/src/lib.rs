@@ -2,7 +2,14 @@
 
 use std::path::Path;
 
-use crate::Allocated;
+/// A share of a file system.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Allocated {
+    /// The bytes of the allocated blocks.
+    pub bytes: u64,
+    /// Files, directories and symlinks.
+    pub inodes: u64,
+}
 
 /// An amount of bytes or inodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +67,21 @@ impl DiskSpace {
         let headroom = self.headroom(fraction);
         self.bytes.available < headroom.bytes || self.inodes.available < headroom.inodes
     }
+
+    /// Returns how much the cluster may still write for a task: an image, an archive or a job's output. A twentieth of the disk, but
+    /// at most 256 MB and 25,000 inodes, is left to the running tasks and the daemons.
+    pub fn spare(self) -> Allocated {
+        let of = |capacity: Capacity, enough: u64| match capacity.total {
+            0 => u64::MAX,
+            total => capacity.available.saturating_sub(enough.min(total / 20)),
+        };
+        Allocated { bytes: of(self.bytes, 256 << 20), inodes: of(self.inodes, 25_000) }
+    }
+}
+
+/// Returns the [spare](DiskSpace::spare) bytes of the file system that contains `path`, or `u64::MAX` on an I/O error. Blocks.
+pub fn spare_bytes(path: &Path) -> u64 {
+    DiskSpace::of(path).map_or(u64::MAX, |it| it.spare().bytes)
 }
 
 #[cfg(test)]
@@ -69,6 +91,15 @@ mod tests {
     #[test]
     fn reserved_blocks_do_not_count_as_used() {
         assert_eq!(Capacity::unreserved(100, 95, 5).usage(), 0.5);
+    }
+
+    #[test]
+    fn a_twentieth_of_a_disk_is_not_spare_but_at_most_256_mb() {
+        let spare_mb = |total_mb: u64, available_mb: u64| {
+            let bytes = Capacity { total: total_mb << 20, available: available_mb << 20 };
+            DiskSpace { bytes, inodes: bytes }.spare().bytes >> 20
+        };
+        assert_eq!([spare_mb(200, 50), spare_mb(200, 5), spare_mb(4_000_000, 1256)], [40, 0, 1000]);
     }
 
     #[test]
