@@ -215,7 +215,7 @@ impl Workspace {
 
     /// Describes what the user may expect of the latest attempt, and does not get.
     pub(crate) fn warning(&self) -> Option<String> {
-        let paths = Vec::from_iter(siblings(&self.root).into_iter().filter(|it| !self.siblings.contains(it)));
+        let paths = self.new_siblings();
         paths.first().map(|first| {
             let (what, verb) = match paths.len() {
                 1 => (format!("{first:?} was"), "stays"),
@@ -246,9 +246,14 @@ impl Workspace {
     /// Undoes what the latest attempt has done to the copy. Returns false if another attempt cannot use it.
     pub(crate) fn reset(&self) -> bool {
         let reset = |baseline: &Baseline| baseline.reset(&self.root).unwrap_or(false);
-        // What it has written beside the copy must stay in the sandbox, where the next attempt would find it.
-        let has_left_files = self.has_unreturned_files || siblings(&self.root) != self.siblings;
+        // Such files stay for `mesos cp`, so the next attempt needs another sandbox.
+        let has_left_files = self.has_unreturned_files || !self.new_siblings().is_empty();
         !has_left_files && self.baseline.as_ref().is_some_and(reset)
+    }
+
+    /// Lists what the latest attempt has created beside the copy.
+    fn new_siblings(&self) -> Vec<String> {
+        siblings(&self.root).difference(&self.siblings).cloned().collect()
     }
 
     /// If a file cannot be shipped, uploads the result without it before it fails.
