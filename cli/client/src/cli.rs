@@ -62,7 +62,7 @@ subcommands! {
     /// Apply an earlier revision of a stack again.
     #[command(after_help = "One-off services that have completed do not run again.")]
     Rollback(it: lifecycle::RollbackFlags) => lifecycle::rollback(*it),
-    /// Continue an upgrade past its canaries, or release a held job.
+    /// Continue an upgrade past its canaries, or let a held job start.
     #[command(after_help = "--force promotes canaries that are not stable yet.")]
     Promote(it: lifecycle::Selection) => lifecycle::promote(*it),
     /// Run the failed tasks of a job again.

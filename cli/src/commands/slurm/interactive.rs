@@ -68,11 +68,11 @@ impl InteractiveJob {
     }
 
     /// Ends the job with the command's outcome, and passes the outcome on.
-    pub(super) async fn release(self, outcome: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
+    pub(super) async fn end(self, outcome: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
         if outcome.as_ref().is_err_and(anyhow::Error::is::<NodeFailure>) {
             return outcome;
         }
-        match self.hold.release(outcome.as_ref().unwrap_or(&Exit { code: 1, signal: 0 })).await {
+        match self.hold.end(outcome.as_ref().unwrap_or(&Exit { code: 1, signal: 0 })).await {
             Err(error) if outcome.is_ok() && !matches!(error, ClientError::Ended) => {
                 self.notices.warn(format_args!("warning: the job's result may not be recorded: {error}"));
             }

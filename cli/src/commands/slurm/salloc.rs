@@ -25,7 +25,7 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
         notices.info(format_args!("Granted job allocation {}", job.id()));
         let outcome = supervise(&options, &mut job, &mut signals, notices).await;
         notices.info(format_args!("Relinquishing job allocation {}", job.id()));
-        job.release(outcome).await
+        job.end(outcome).await
     })
 }
 

@@ -39,7 +39,7 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
             let (job, signals) = InteractiveJob::allocate(&options, &request.name, notices).await?;
             let srun = Srun { options: &options, client: &job.client, notices, owns_job: true };
             let outcome = srun.run(request, signals).await;
-            return job.release(outcome).await;
+            return job.end(outcome).await;
         };
         let client = find(id).await.with_context(|| format!("Unable to confirm allocation for job {id}"))?;
         let request =

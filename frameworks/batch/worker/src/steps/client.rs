@@ -170,7 +170,7 @@ impl Hold {
     }
 
     /// Ends the job with this result.
-    pub async fn release(self, exit: &Exit) -> Result<(), ClientError> {
+    pub async fn end(self, exit: &Exit) -> Result<(), ClientError> {
         self.0.ok_or(ClientError::Ended)?.finish(exit).await
     }
 }
