@@ -693,6 +693,18 @@ fn a_task_does_not_find_what_another_has_left_beside_its_copy() {
 }
 
 #[test]
+fn a_stale_stage_is_noticed_whatever_the_clock_has_said() {
+    let output = run(r#"mesos submit --name=prep --output=d -- 'echo 1 > d' > /dev/null
+        mesos submit --name=fit --after=prep --output=f -- 'cp d f' > /dev/null
+        # As if the master's clock had been far ahead.
+        sed -i 's/"submitted_at":"2/"submitted_at":"3/; s/"submitted_at":1/"submitted_at":9/' fit.results/job.json
+        grep -cE '"submitted_at":("3|9)' fit.results/job.json
+        mesos submit --name=prep --output=d -- 'echo 2 > d' > /dev/null
+        mesos submit --after=fit -- cat f 2>&1 | grep -o 'older than .prep.'"#);
+    assert_eq!(output, "1\nolder than `prep`\n");
+}
+
+#[test]
 fn a_single_job_has_no_placeholders() {
     assert_eq!(run("mesos submit --env='A={}' -- sh -c 'echo $A {} \"{#}\"'"), "{} {} {#}\n");
 }

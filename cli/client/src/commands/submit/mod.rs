@@ -145,16 +145,20 @@ fn refuse_stale_results(
     directory: &Path,
     reattached: Option<&JobView>,
 ) -> anyhow::Result<()> {
-    // The receipt of an unanswered submission has no time.
+    // The receipt of an unanswered submission has no place in the order.
     let Some(receipt) = Receipt::read(directory)?.filter(|it| it.id.is_some()) else { return Ok(()) };
     for word in &flags.after {
         // As in `dependency`, results in this directory hide other jobs of that name.
-        let view = match Journal::read(&results_directory(word))?.indices() {
-            Some(_) => submitted_here(queue, word)?,
-            // An unknown dependency is reported at the submission.
-            None => queue.resolve(word).and_then(|job| queue.view(job)).ok(),
+        let results = results_directory(word);
+        let is_newer = match Journal::read(&results)?.indices() {
+            Some(_) => Receipt::read(&results)?.is_some_and(|it| it.sequence > receipt.sequence),
+            // An unknown dependency is reported at the submission. A job from elsewhere has no sequence, so either sign counts.
+            None => queue
+                .resolve(word)
+                .and_then(|job| queue.view(job))
+                .is_ok_and(|it| Some(it.job.id) > receipt.id || it.job.submitted_at > receipt.submitted_at),
         };
-        if view.is_some_and(|it| it.job.submitted_at > receipt.submitted_at) {
+        if is_newer {
             let directory = directory.display();
             bail!(CommandError::Conflict(match reattached.map(|it| it.job.id) {
                 Some(id) => format!(
@@ -318,6 +322,7 @@ fn submit(
         after: stages::names(queue, &flags.after)?,
         ..receipt
     };
+    let sequence = stages::next_sequence()?;
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
     if !flags.detach {
@@ -336,6 +341,7 @@ fn submit(
     Receipt {
         id: Some(view.job.id),
         submitted_at: view.job.submitted_at,
+        sequence,
         is_detached: flags.detach,
         ..receipt
     }

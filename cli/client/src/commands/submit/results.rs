@@ -116,6 +116,9 @@ pub(super) struct Receipt {
     pub(super) id: Option<JobId>,
     /// Tells the job from a job with the same ID in another cluster.
     pub(super) submitted_at: Timestamp,
+    /// Orders the stages of a directory. Clocks go back, and job IDs start over in another cluster. 0 until the queue has responded.
+    #[serde(default)]
+    pub(super) sequence: u64,
     /// When the directory was shipped, by the clock of its filesystem.
     #[serde(default)]
     pub(super) shipped_at: ChangeTime,

@@ -34,7 +34,7 @@ pub(super) fn lineage(root: &Path, words: &[String]) -> anyhow::Result<Vec<Stage
         pending.extend(receipt.after.iter().cloned());
         stages.push(Stage { name, receipt });
     }
-    stages.sort_by_key(|it| std::cmp::Reverse(it.receipt.submitted_at));
+    stages.sort_by_key(|it| std::cmp::Reverse(it.receipt.sequence));
     Ok(stages)
 }
 
@@ -44,6 +44,11 @@ pub(super) fn all(root: &Path) -> anyhow::Result<Vec<Stage>> {
     let stage =
         |it: PathBuf| Some(Stage { receipt: Receipt::read(&root.join(&it)).ok()??, name: name_of(&it) });
     Ok(entries.filter(|it| is_results_directory(it)).filter_map(stage).collect())
+}
+
+/// Returns the [`sequence`](Receipt::sequence) of a new stage in the current directory.
+pub(super) fn next_sequence() -> anyhow::Result<u64> {
+    Ok(all(Path::new(""))?.iter().map(|it| it.receipt.sequence).max().unwrap_or(0).saturating_add(1))
 }
 
 fn name_of(results: &Path) -> String {
@@ -141,7 +146,7 @@ impl Stage {
     fn why_stale(&self, all: &[Stage]) -> anyhow::Result<Option<String>> {
         let Stage { name, receipt } = self;
         let inputs = all.iter().filter(|it| receipt.after.contains(&it.name));
-        for newer in inputs.filter(|it| it.receipt.submitted_at > receipt.submitted_at) {
+        for newer in inputs.filter(|it| it.receipt.sequence > receipt.sequence) {
             // Stages may run in a loop, and then one is always older than its input.
             if !lineage(Path::new(""), &newer.receipt.after)?.iter().any(|it| it.name == *name) {
                 return Ok(Some(format!(

@@ -11,6 +11,7 @@ use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 use super::Marker;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::results::{LOST, Receipt, Results, is_superseded};
+use crate::commands::submit::stages::next_sequence;
 use crate::error::CommandError;
 
 pub(super) fn has_stored_files(queue: &QueueSession, shipment: &Shipment) -> Result<bool, ShipError> {
@@ -104,8 +105,17 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
         );
         Marker::default().write(&shipment.marker(directory))?;
         let (id, outputs) = (Some(job.id), shipment.outputs.clone());
-        Receipt { id, submitted_at: job.submitted_at, outputs, is_recreated: true, ..Receipt::new() }
-            .write(directory)?;
+        // Its place is unknown. As the newest, it lets no stale stage pass.
+        let sequence = next_sequence()?;
+        Receipt {
+            id,
+            submitted_at: job.submitted_at,
+            sequence,
+            outputs,
+            is_recreated: true,
+            ..Receipt::new()
+        }
+        .write(directory)?;
     }
     Ok(())
 }
