@@ -705,6 +705,20 @@ fn a_stale_stage_is_noticed_whatever_the_clock_has_said() {
 }
 
 #[test]
+fn results_that_are_removed_during_a_wait_stay_on_the_masters() {
+    let output = run(r#"gate=$PWD/../gate
+        mesos submit -d --name=g --array=1-2 --at-once=1 --output='o{}' -- \
+            "echo {} > o{}; until [ {} = 1 -o -e $gate ]; do sleep 0.1; done" > /dev/null
+        mesos wait g > /dev/null 2> ../errors &
+        until grep -qs '"step":1' g.results/results.jsonl; do sleep 0.1; done
+        rm -r g.results o1; touch $gate
+        wait $! || echo $?
+        grep -c 'was removed or moved' ../errors
+        mesos cp g ../rescued > /dev/null 2>&1; find ../rescued -name 'o?' -exec cat {} + | sort -u"#);
+    assert_eq!(output, "9\n1\n1\n2\n");
+}
+
+#[test]
 fn a_single_job_has_no_placeholders() {
     assert_eq!(run("mesos submit --env='A={}' -- sh -c 'echo $A {} \"{#}\"'"), "{} {} {#}\n");
 }

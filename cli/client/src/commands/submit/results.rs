@@ -18,6 +18,7 @@ use sha2::{Digest, Sha256};
 
 use super::manifest::Manifest;
 use crate::commands::jobs::describe::{elapsed_secs, failure};
+use crate::error::CommandError;
 use crate::output_file::write_durably;
 
 /// `S_ISVTX`, whose type differs between systems.
@@ -345,6 +346,19 @@ impl Results {
                     );
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Fails if the directory is no longer the locked one, as after `git clean`. What was fetched has gone with it.
+    pub(super) fn check_present(&self, job: JobId) -> anyhow::Result<()> {
+        let identity = |it: fs::Metadata| (it.dev(), it.ino());
+        if self.directory.join(JOURNAL).metadata().map(identity).ok() != Some(identity(self.file.metadata()?))
+        {
+            bail!(CommandError::OutputIncomplete(format!(
+                "`{}` was removed or moved while it was written; `mesos cp {job} DIR` gets the files that the masters have",
+                self.directory.display()
+            )));
         }
         Ok(())
     }

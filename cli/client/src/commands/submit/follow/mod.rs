@@ -171,6 +171,7 @@ impl<'a> Follower<'a> {
         let mut watch = Watch { id: self.job.id, ..Watch::default() };
         loop {
             let progress = self.queue.watch(&watch)?;
+            self.check_results()?;
             fetcher.as_mut().map(|it| it.update(&progress)).transpose()?;
             self.record(&progress, fetcher.as_ref().map(Fetcher::lost))?;
             display.update(&progress);
@@ -185,6 +186,8 @@ impl<'a> Follower<'a> {
         }
         drop(display);
         let view = self.queue.view(self.job.id.into())?;
+        // From here on, the masters may discard the files.
+        self.check_results()?;
         if let Some(results) = &mut self.results {
             let mut unseen = view.indices.get(&State::Completed).cloned().unwrap_or_default();
             unseen.remove_all(&results.journal.succeeded);
@@ -212,6 +215,10 @@ impl<'a> Follower<'a> {
         mention_foreign(self.job);
         fetcher.map(|it| it.finish(&view)).transpose()?;
         Ok(view)
+    }
+
+    fn check_results(&self) -> anyhow::Result<()> {
+        self.results.iter().try_for_each(|it| it.check_present(self.job.id))
     }
 
     /// The tasks whose files are `lost` get no line in the journal, so that the same command runs them again.
