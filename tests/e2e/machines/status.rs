@@ -75,6 +75,8 @@ fn status_names_apps_with_their_causes_until_they_are_repaired() {
         let output = it.cluster.run(&["status", filter]);
         assert!(output.code == Some(code) && !output.stdout.contains("/cart"), "{filter}: {output:?}");
     }
+    it.run(&["run", "backup", "--update", "--env=CHANGED=1"]);
+    assert_eq!(it.cluster.run(&["status", "service:backup"]).code, Some(8), "a change is no successful run");
     std::fs::write(&repaired, "").expect("a file");
     it.run(&["run", "backup"]);
     it.run(&["rm", "search", "--force", "--yes"]);

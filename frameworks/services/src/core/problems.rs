@@ -19,6 +19,7 @@ const CHECK_GRACE_SECS: u64 = 10;
 const RECONNECT_GRACE_SECS: u64 = 3;
 /// Seconds that a deployment may make no progress without a known cause, as while an image is pulled.
 const DEPLOYMENT_GRACE_SECS: u64 = 120;
+const FAILED_RUN: &str = "failed in its last run";
 /// Seconds for which lost data is listed.
 const DATA_LOSS_SECS: u64 = 24 * 60 * 60;
 
@@ -119,10 +120,19 @@ impl Diagnosis<'_> {
         Some(self.problem(Condition::Degraded, "overruns its schedule", &format!("runs skipped so far: {n}")))
     }
 
+    /// A change or the next run forgets the fault, but only a run that succeeds or a suspension ends the problem.
+    fn failed_run(&self) -> Option<WorkloadProblem> {
+        let schedule =
+            self.managed.status.schedule.as_ref().filter(|_| self.managed.target_spec().instances > 0)?;
+        let task_id = schedule.runs.last().filter(|it| it.has_failed)?.task_id.clone()?;
+        let problem = self.problem(Condition::Crashing, FAILED_RUN, "no run has succeeded since");
+        Some(WorkloadProblem { task_id: Some(task_id), ..problem })
+    }
+
     fn crashes(&self) -> Option<WorkloadProblem> {
         if let Some(fault) = &self.managed.status.exits.fault {
             let summary = if self.managed.status.schedule.is_some() {
-                "failed in its last run"
+                FAILED_RUN
             } else {
                 "has failed, and is not restarted"
             };
@@ -131,6 +141,9 @@ impl Diagnosis<'_> {
                 detail: format!("on {}: {}", fault.host, fault.message),
                 ..self.problem(Condition::Crashing, summary, "")
             });
+        }
+        if let Some(problem) = self.failed_run() {
+            return Some(problem);
         }
         let crashes = self.managed.ongoing_crashes()?;
         let cause = format!("on {}: {}", crashes.host, crashes.cause);
