@@ -89,9 +89,13 @@ fn wait(flags: &WaitFlags) -> anyhow::Result<ExitCode> {
     }
     let services = Services::of(&queue.master);
     for object in others {
-        wait_for_recovery(&services, &object.id)?;
-        follow::follow(&services, &follow::latest(&services, &object.id)?, Duration::MAX)?;
-        if services.row(&object.id)?.schedule.is_some() {
+        let is_scheduled = || services.row(&object.id).map(|it| it.schedule.is_some());
+        // A run does not depend on how a revision of its stack has ended.
+        if !is_scheduled().unwrap_or(false) {
+            wait_for_recovery(&services, &object.id)?;
+            follow::follow(&services, &follow::latest(&services, &object.id)?, Duration::MAX)?;
+        }
+        if is_scheduled()? {
             wait_for_run(&services, &object.id)?;
         }
     }
