@@ -60,7 +60,7 @@ impl Services {
                 None => (it.waiting(), it.absent_agents()),
             };
             let causes = [
-                it.crashes(),
+                it.crashes().or_else(|| it.failed_run()),
                 it.failing_check(),
                 it.detached_volumes(&detached),
                 waiting,
@@ -124,9 +124,9 @@ impl Diagnosis<'_> {
     fn failed_run(&self) -> Option<WorkloadProblem> {
         let schedule =
             self.managed.status.schedule.as_ref().filter(|_| self.managed.target_spec().instances > 0)?;
-        let task_id = schedule.runs.last().filter(|it| it.has_failed)?.task_id.clone()?;
+        let run = schedule.runs.last().filter(|it| it.has_failed)?;
         let problem = self.problem(Condition::Crashing, FAILED_RUN, "no run has succeeded since");
-        Some(WorkloadProblem { task_id: Some(task_id), ..problem })
+        Some(WorkloadProblem { task_id: run.task_id.clone(), ..problem })
     }
 
     fn crashes(&self) -> Option<WorkloadProblem> {
@@ -141,9 +141,6 @@ impl Diagnosis<'_> {
                 detail: format!("on {}: {}", fault.host, fault.message),
                 ..self.problem(Condition::Crashing, summary, "")
             });
-        }
-        if let Some(problem) = self.failed_run() {
-            return Some(problem);
         }
         let crashes = self.managed.ongoing_crashes()?;
         let cause = format!("on {}: {}", crashes.host, crashes.cause);
