@@ -375,6 +375,10 @@ fn a_compose_project_is_deployed_run_and_pruned() {
     apps.check(&["run", "/dev/my-shop/job"], 0, "run started");
     eventually(SOON, "the run finishes", || apps.run(&["ps"]).1.contains("finished"));
 
+    write("compose.override.yaml", "services: {old: {command: 'exit 1', network_mode: host}}");
+    apps.check(&["deploy", path, "--yes"], 1, "/dev/my-shop/old");
+    apps.check(&["wait", "/dev/my-shop/job"], 0, "the run finished");
+
     write("compose.override.yaml", "");
     apps.check(&["deploy", path, "--dry-run"], 0, "--prune removes it");
     apps.check(&["deploy", path, "--prune", "--yes"], 0, "/dev/my-shop/old: removed");

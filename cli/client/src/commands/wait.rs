@@ -89,17 +89,22 @@ fn wait(flags: &WaitFlags) -> anyhow::Result<ExitCode> {
     }
     let services = Services::of(&queue.master);
     for object in others {
-        let is_scheduled = || services.row(&object.id).map(|it| it.schedule.is_some());
-        // A run does not depend on how a revision of its stack has ended.
-        if !is_scheduled().unwrap_or(false) {
+        if retry_during_outage(|| depends_on_revision(&services, &object.id))? {
             wait_for_recovery(&services, &object.id)?;
             follow::follow(&services, &follow::latest(&services, &object.id)?, Duration::MAX)?;
         }
-        if is_scheduled()? {
+        if services.row(&object.id)?.schedule.is_some() {
             wait_for_run(&services, &object.id)?;
         }
     }
     Ok(codes.into_iter().find(|code| *code != 0).unwrap_or(0).into())
+}
+
+/// Returns false for a scheduled service that its stack's latest revision has left alone. Its runs go on however that ends.
+fn depends_on_revision(services: &Services, id: &str) -> anyhow::Result<bool> {
+    let stack = services.stack(id, None)?;
+    let is_scheduled = stack.services.get(id).is_some_and(|it| matches!(it.phase, Phase::Scheduled(_)));
+    Ok(!is_scheduled || follow::latest_requested(&stack).is_some_and(|it| it.changes.contains_key(id)))
 }
 
 /// Waits while services of a good revision are down, and the scheduler is still trying to start them.

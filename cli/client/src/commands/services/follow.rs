@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use indicatif::ProgressBar;
-use mesos_services::stacks::{Action, Cause, Phase, Plan, ServicePlan, StackPlan, StackStatus};
+use mesos_services::stacks::{
+    Action, Cause, Phase, Plan, RevisionSummary, ServicePlan, StackPlan, StackStatus,
+};
 
 use super::api::Services;
 use super::{report, why};
@@ -58,12 +60,16 @@ pub(crate) fn follow(services: &Services, plan: &Plan, timeout: Duration) -> any
 /// Returns a plan with which [`follow`] waits for the latest revision of a service or stack that a user has asked for.
 pub(crate) fn latest(services: &Services, id: &str) -> anyhow::Result<Plan> {
     let stack = services.stack(id, None)?;
-    let revision = stack.history.iter().rfind(|it| !matches!(it.cause, Cause::AutomaticRollback(_)));
-    let revision = revision.map_or(0, |it| it.number);
+    let revision = latest_requested(&stack).map_or(0, |it| it.number);
     let replaced = || ServicePlan { action: Action::Replace, summary: String::new(), details: Vec::new() };
     let named = stack.services.into_keys().filter(|it| stack.id == id || it == id).map(|it| (it, replaced()));
     let plan = StackPlan { base: revision, revision, services: named.collect(), ..StackPlan::default() };
     Ok(Plan { stacks: [(stack.id, plan)].into(), ..Plan::default() })
+}
+
+/// Returns the latest revision that a user has asked for.
+pub(crate) fn latest_requested(stack: &StackStatus) -> Option<&RevisionSummary> {
+    stack.history.iter().rfind(|it| !matches!(it.cause, Cause::AutomaticRollback(_)))
 }
 
 fn only_removes(plan: &StackPlan) -> bool {
