@@ -694,12 +694,13 @@ fn a_task_does_not_find_what_another_has_left_beside_its_copy() {
 
 #[test]
 fn a_stale_stage_is_noticed_whatever_the_clock_has_said() {
-    let output = run(r#"mesos submit --name=prep --output=d -- 'echo 1 > d' > /dev/null
+    let output =
+        run(r#"prep() { echo $1 > in; mesos submit --name=prep --output=d -- cp in d > /dev/null; }; prep 1
         mesos submit --name=fit --after=prep --output=f -- 'cp d f' > /dev/null
         # As if the master's clock had been far ahead.
-        sed -i 's/"submitted_at":"2/"submitted_at":"3/; s/"submitted_at":1/"submitted_at":9/' fit.results/job.json
-        grep -cE '"submitted_at":("3|9)' fit.results/job.json
-        mesos submit --name=prep --output=d -- 'echo 2 > d' > /dev/null
+        sed -i 's/"submitted_at":"2/"submitted_at":"3/' fit.results/job.json
+        grep -c '"submitted_at":"3' fit.results/job.json
+        prep 2
         mesos submit --after=fit -- cat f 2>&1 | grep -o 'older than .prep.'"#);
     assert_eq!(output, "1\nolder than `prep`\n");
 }
@@ -713,7 +714,8 @@ fn results_that_are_removed_during_a_wait_stay_on_the_masters() {
         until grep -qs '"step":1' g.results/results.jsonl; do sleep 0.1; done
         rm -r g.results o1; touch $gate
         wait $! || echo $?
-        grep -c 'was removed or moved' ../errors
+        grep -c 'were removed or moved' ../errors
+        (cd ..; mesos wait g > /dev/null 2>&1 || true)
         mesos cp g ../rescued > /dev/null 2>&1; find ../rescued -name 'o?' -exec cat {} + | sort -u"#);
     assert_eq!(output, "9\n1\n1\n2\n");
 }

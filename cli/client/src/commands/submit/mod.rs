@@ -145,7 +145,7 @@ fn refuse_stale_results(
     directory: &Path,
     reattached: Option<&JobView>,
 ) -> anyhow::Result<()> {
-    // The receipt of an unanswered submission has no place in the order.
+    // The receipt of an unanswered submission has no ID and no time.
     let Some(receipt) = Receipt::read(directory)?.filter(|it| it.id.is_some()) else { return Ok(()) };
     for word in &flags.after {
         // As in `dependency`, results in this directory hide other jobs of that name.
@@ -314,15 +314,18 @@ fn submit(
     let is_first_try = unanswered.is_none();
     let receipt = unanswered.unwrap_or_else(|| Receipt { script, ..Receipt::new() });
     // The unanswered submission may have created the job, with the directory of that time.
-    let shipped_at = if receipt.request == request { receipt.shipped_at } else { shipped_at };
+    let (shipped_at, sequence) = match receipt.request == request {
+        true => (receipt.shipped_at, receipt.sequence),
+        false => (shipped_at, stages::next_sequence()?),
+    };
     let receipt = Receipt {
         request,
+        sequence,
         shipped_at,
         outputs: flags.shipping.outputs.clone(),
         after: stages::names(queue, &flags.after)?,
         ..receipt
     };
-    let sequence = stages::next_sequence()?;
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
     if !flags.detach {
@@ -341,7 +344,6 @@ fn submit(
     Receipt {
         id: Some(view.job.id),
         submitted_at: view.job.submitted_at,
-        sequence,
         is_detached: flags.detach,
         ..receipt
     }

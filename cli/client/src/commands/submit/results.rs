@@ -31,6 +31,12 @@ pub(super) fn describe_loss(job: JobId, tasks: &IndexSet) -> String {
     format!("job {job}, task {tasks}: {LOST}. The same `mesos submit` runs it again")
 }
 
+pub(super) fn removed_meanwhile(job: JobId) -> CommandError {
+    CommandError::OutputIncomplete(format!(
+        "the results of job {job} were removed or moved meanwhile; `mesos cp {job} DIR` gets the files that the masters have"
+    ))
+}
+
 /// What the results depend on. A job continues only the results of the same inputs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Inputs {
@@ -117,7 +123,7 @@ pub(super) struct Receipt {
     pub(super) id: Option<JobId>,
     /// Tells the job from a job with the same ID in another cluster.
     pub(super) submitted_at: Timestamp,
-    /// Orders the stages of a directory. Clocks go back, and job IDs start over in another cluster. 0 until the queue has responded.
+    /// Orders the stages of a directory. Clocks go back, and job IDs start over in another cluster.
     #[serde(default)]
     pub(super) sequence: u64,
     /// When the directory was shipped, by the clock of its filesystem.
@@ -355,10 +361,7 @@ impl Results {
         let identity = |it: fs::Metadata| (it.dev(), it.ino());
         if self.directory.join(JOURNAL).metadata().map(identity).ok() != Some(identity(self.file.metadata()?))
         {
-            bail!(CommandError::OutputIncomplete(format!(
-                "`{}` was removed or moved while it was written; `mesos cp {job} DIR` gets the files that the masters have",
-                self.directory.display()
-            )));
+            bail!(removed_meanwhile(job));
         }
         Ok(())
     }

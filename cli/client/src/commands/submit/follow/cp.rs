@@ -49,7 +49,7 @@ pub(crate) fn fetch(
             "the results directory of job {id} is not here, or another job has taken it over; name a directory, as in `mesos cp {id} .`"
         )));
     };
-    let Some(_lock) = Results::lock(&directory)? else {
+    let Some(results) = Results::lock(&directory)? else {
         bail!(CommandError::Conflict(format!("another process is fetching to `{}`", directory.display())));
     };
     let marker = Marker::read(&shipment.marker(&directory))?;
@@ -61,6 +61,7 @@ pub(crate) fn fetch(
         bail!(missing());
     }
     let n_files = Fetcher::new(queue, job, shipment, &directory, marker.unwrap_or_default())?.fetch_all()?;
+    results.check_present(id)?;
     outln!("fetched {} to {}", counted(n_files as f64, "file"), directory.display());
     if discards {
         discard(queue, shipment.id, &shipment.marker(&directory))?;

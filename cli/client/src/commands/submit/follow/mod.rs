@@ -17,7 +17,7 @@ use mesos_driver::run::ProgressObserver;
 pub(crate) use self::cp::fetch;
 use self::fetcher::Fetcher;
 use super::output::LiveOutput;
-use super::results::{Journal, Receipt, Results, is_superseded, local_directory};
+use super::results::{Journal, Receipt, Results, is_superseded, local_directory, removed_meanwhile};
 use super::shipping::{
     mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
 };
@@ -42,7 +42,11 @@ const BATCH_SIZE: usize = 200;
 /// Waits for a job, and returns its exit code. Records the results if the job was submitted from this machine.
 pub(crate) fn wait(queue: &QueueSession, job: &Job) -> anyhow::Result<u8> {
     recreate_results(job)?;
+    let was_here = local_directory(job).is_some();
     let mut results = lock_results(job)?;
+    if was_here && local_directory(job).is_none() {
+        bail!(removed_meanwhile(job.id));
+    }
     let mut follower = Follower::new(queue, job, results.as_mut());
     let view = follower.collect()?;
     outln!("{}", follower.summary(&view));

@@ -105,7 +105,7 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
         );
         Marker::default().write(&shipment.marker(directory))?;
         let (id, outputs) = (Some(job.id), shipment.outputs.clone());
-        // Its place is unknown. As the newest, it lets no stale stage pass.
+        // Its place is unknown, so the stages after it count as stale.
         let sequence = next_sequence()?;
         Receipt {
             id,
