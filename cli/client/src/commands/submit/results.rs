@@ -342,18 +342,28 @@ impl Results {
                 "`{directory}` has the results of `{old}`{lines}; choose another --name, or move it elsewhere"
             );
         }
-        if self.journal.inputs().is_none() && Receipt::read(&self.directory)?.is_none() {
+        if self.journal.inputs().is_none()
+            && Receipt::read(&self.directory)?.is_none()
+            && let Some(name) = self.any_output()?
+        {
             let directory = self.directory.display();
-            for entry in fs::read_dir(&self.directory).with_context(|| format!("cannot list {directory}"))? {
-                let name = entry?.file_name();
-                if name.to_str().and_then(index_of_output).is_some() {
-                    bail!(
-                        "`{directory}` has {name:?}, which is not from `mesos submit`; choose another --name, or move it away"
-                    );
-                }
-            }
+            bail!(
+                "`{directory}` has {name:?}, which is not from `mesos submit`; choose another --name, or move it away"
+            );
         }
         Ok(())
+    }
+
+    /// Returns an entry that a task's output or files would replace.
+    pub(super) fn any_output(&self) -> anyhow::Result<Option<String>> {
+        let failed = || format!("cannot list {}", self.directory.display());
+        for entry in fs::read_dir(&self.directory).with_context(failed)? {
+            let name = entry.with_context(failed)?.file_name().to_string_lossy().into_owned();
+            if index_of_output(&name).is_some() {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
     }
 
     /// Fails if the directory is no longer the locked one, as after `git clean`. What was fetched has gone with it.

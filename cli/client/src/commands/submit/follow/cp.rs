@@ -53,12 +53,21 @@ pub(crate) fn fetch(
         bail!(CommandError::Conflict(format!("another process is fetching to `{}`", directory.display())));
     };
     let marker = Marker::read(&shipment.marker(&directory))?;
+    let receipt = Receipt::read(&directory)?;
+    let is_own = receipt.as_ref().map_or(marker.is_some(), |it| it.is_of(job));
+    if !is_own && (receipt.is_some() || results.any_output()?.is_some()) {
+        bail!(CommandError::Conflict(format!(
+            "`{}` has other results than those of job {id}; name another directory",
+            directory.display()
+        )));
+    }
     // The masters delete discarded files with a delay. A second fetch could undo later changes.
-    if marker.is_none()
-        && Receipt::read(&directory)?.is_some()
-        && Remote::new(queue, shipment.id).has(DISCARDED)?
-    {
+    if marker.is_none() && receipt.is_some() && Remote::new(queue, shipment.id).has(DISCARDED)? {
         bail!(missing());
+    }
+    if !is_own {
+        // Claims the directory, so that an interrupted copy can be repeated.
+        Marker::default().write(&shipment.marker(&directory))?;
     }
     let n_files = Fetcher::new(queue, job, shipment, &directory, marker.unwrap_or_default())?.fetch_all()?;
     results.check_present(id)?;
