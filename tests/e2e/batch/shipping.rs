@@ -721,6 +721,30 @@ fn results_that_are_removed_during_a_wait_stay_on_the_masters() {
 }
 
 #[test]
+fn cp_leaves_the_results_of_another_job_alone() {
+    let output = run(r#"mkdir ../other; mesos submit --name=a --ship=always -- echo first > /dev/null
+        for n in 2 3; do
+            mkdir ../$n; (cd ../$n; mesos submit -d --name=a --ship=always -- echo $n > /dev/null)
+            mesos wait $n > /dev/null
+        done
+        mesos cp 2 ../other > /dev/null
+        for to in . ../other; do mesos cp 3 $to 2>&1 | grep -c 'has other results'; done
+        cat a.results/1.out ../other/a.results/1.out"#);
+    assert_eq!(output, "1\n1\nfirst\n2\n");
+}
+
+#[test]
+fn a_wait_fails_for_a_stage_that_after_would_refuse() {
+    let output =
+        run(r#"prep() { echo $1 > in; mesos submit --name=prep --output=d -- cp in d > /dev/null; }; prep 1
+        mesos submit --name=fit --after=prep --output=f -- cp d f > /dev/null
+        wait_for() { mesos wait fit > /dev/null 2> ../errors || echo $?; grep -o "$1" ../errors; }
+        prep 2; wait_for 'older than'
+        rm -r d prep.results; wait_for 'were removed'"#);
+    assert_eq!(output, "9\nolder than\n9\nwere removed\n");
+}
+
+#[test]
 fn a_single_job_has_no_placeholders() {
     assert_eq!(run("mesos submit --env='A={}' -- sh -c 'echo $A {} \"{#}\"'"), "{} {} {#}\n");
 }

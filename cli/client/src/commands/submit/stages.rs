@@ -84,6 +84,24 @@ pub(super) fn why_outputs_not_in_place(
     Ok(why)
 }
 
+/// Returns why the stage in `results`, which has succeeded, does not go with the stages before it. `--after` would refuse it.
+pub(super) fn why_outdated(results: &Path) -> anyhow::Result<Option<String>> {
+    let (root, name) = (results.parent().unwrap_or(results), name_of(results));
+    let stages = lineage(root, std::slice::from_ref(&name))?;
+    // In a loop, the newer stages come after it.
+    for stage in stages.iter().skip_while(|it| it.name != name) {
+        if let Some(why) = stage.why_stale(root, &stages, &name)? {
+            return Ok(Some(why));
+        } else if !stage.receipt.is_collected && !stage.receipt.outputs.is_empty() {
+            return Ok(Some(format!(
+                "the outputs of `{0}` were not fetched; run `mesos wait {0}`",
+                stage.name
+            )));
+        }
+    }
+    Ok(None)
+}
+
 /// Returns the stages that the words of `--after` stand for. A word may also be a job's ID, or the name of a job from elsewhere.
 ///
 /// Fails for a job whose results were here and are no longer recorded, if nothing could tell whether they are complete and current.
@@ -121,18 +139,13 @@ pub(super) fn check(queue: &QueueSession, spec: &JobSpec, words: &[String]) -> a
     let stages = lineage(Path::new(""), &names(queue, words)?)?;
     let mut inspection = Inspection::default();
     for stage in stages.iter().filter(|it| it.name != name) {
-        let is_known = |input: &&String| *input == name || stages.iter().any(|it| it.name == **input);
-        if let Some(input) = stage.receipt.after.iter().find(|it| !is_known(it)) {
+        if let Some(why) = stage.why_stale(Path::new(""), &stages, name)? {
             bail!(CommandError::Conflict(format!(
-                "the results of `{input}`, which `{0}` depends on, were removed. Submit `{input}` and `{0}` again, or omit --after to use the directory as it is",
-                stage.name
+                "{why}. Without --after, a job uses the directory as it is"
             )));
         }
         let later = stages.iter().take_while(|it| it.name != stage.name).map(|it| it.name.as_str());
         let later = Vec::from_iter(later.chain(continues.then_some(name)).map(results_directory));
-        if let Some(why) = stage.why_stale(&stages)? {
-            bail!(CommandError::Conflict(why));
-        }
         if let Some(why) = stage.why_not_in_place(&mut inspection, Path::new(""), &later)? {
             bail!(CommandError::Conflict(format!(
                 "{why}. Without --after, a job uses the directory as it is"
@@ -143,12 +156,19 @@ pub(super) fn check(queue: &QueueSession, spec: &JobSpec, words: &[String]) -> a
 }
 
 impl Stage {
-    fn why_stale(&self, all: &[Stage]) -> anyhow::Result<Option<String>> {
+    /// Checks the inputs of the stage, which are in `all`. The stage `own` may have no results yet.
+    fn why_stale(&self, root: &Path, all: &[Stage], own: &str) -> anyhow::Result<Option<String>> {
         let Stage { name, receipt } = self;
+        let is_known = |input: &&String| *input == own || all.iter().any(|it| it.name == **input);
+        if let Some(input) = receipt.after.iter().find(|it| !is_known(it)) {
+            return Ok(Some(format!(
+                "the results of `{input}`, which `{name}` depends on, were removed. Submit `{input}` and `{name}` again"
+            )));
+        }
         let inputs = all.iter().filter(|it| receipt.after.contains(&it.name));
         for newer in inputs.filter(|it| it.receipt.sequence > receipt.sequence) {
             // Stages may run in a loop, and then one is always older than its input.
-            if !lineage(Path::new(""), &newer.receipt.after)?.iter().any(|it| it.name == *name) {
+            if !lineage(root, &newer.receipt.after)?.iter().any(|it| it.name == *name) {
                 return Ok(Some(format!(
                     "the results of `{name}` are older than `{}`, which it depends on; move {name}.results elsewhere, and submit it again",
                     newer.name

@@ -149,6 +149,11 @@ impl<'a> Follower<'a> {
             if let Some(why) = loss.or(why_outputs_not_in_place(directory, is_selected)?) {
                 bail!(CommandError::OutputIncomplete(why));
             }
+            if exit_code(view) == 0
+                && let Some(why) = stages::why_outdated(directory)?
+            {
+                bail!(CommandError::OutputIncomplete(why));
+            }
         } else if exit_code(view) == 0
             && self.job.spec.shipment.as_ref().is_some_and(|it| !it.outputs.is_empty())
         {
