@@ -6,7 +6,7 @@ use std::io::{BufRead, Read};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mesos_testkit::{
     Cluster, Daemon, Machine, Role, TEAM, output_of, processes_in, shared_dir, sleepers, unique_sleep,
@@ -109,6 +109,8 @@ fn survive(fault: Fault, n_masters: usize) {
     assert_eq!(stopped.is_empty(), fault == Fault::PacketsDropped);
     let firewalls = if fault == Fault::PacketsDropped { &cluster.machines[..] } else { &[] };
     signal_all(&stopped, Signal::SIGSTOP);
+    // The steps below count toward the minute, or a slow one would take the stall past the agent timeout.
+    let began = Instant::now();
     if fault == Fault::ExecutorsReset {
         reset_executors(worker);
     }
@@ -117,9 +119,9 @@ fn survive(fault: Fault, n_masters: usize) {
             "nft 'table inet outage { chain in { type filter hook input priority -300; policy drop; }; }'",
         );
     }
-    sleep(HALF_OF_THE_FAULT);
+    sleep(HALF_OF_THE_FAULT.saturating_sub(began.elapsed()));
     fs::write(file("during"), "").expect("written");
-    sleep(HALF_OF_THE_FAULT);
+    sleep((2 * HALF_OF_THE_FAULT).saturating_sub(began.elapsed()));
     signal_all(&stopped, Signal::SIGCONT);
     for machine in firewalls {
         machine.sh("nft delete table inet outage");
