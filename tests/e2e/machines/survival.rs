@@ -161,7 +161,10 @@ fn a_job_that_prints_in_a_loop_does_not_fill_the_disk() {
     let images = shared_dir();
     let (cluster, disk) = on_a_small_disk(images.path());
     let free_mb = least_free_mb(&disk, || {
-        cluster.ok(&["submit", "--detach", "--chdir=/", "--name=loop", "--", "yes"]);
+        // In a copy, the output goes to the sandbox, on the small disk.
+        let project = tempfile::tempdir().expect("a directory");
+        let submit = ["submit", "--detach", "--ship=always", "--name=loop", "--", "yes"];
+        output_of(cluster.command().args(submit).current_dir(&project));
         let why = eventually_some(SOON, "the job has failed", || {
             Some(cluster.run(&["why", "loop"]).stdout).filter(|it| it.contains("failed"))
         });
