@@ -12,7 +12,7 @@ use mesos_api::resources::{Name, Scalar};
 use crate::{Allocator, AllocatorProcess, Quota};
 
 /// The sliding window of the timers.
-const WINDOW: Duration = Duration::from_secs(60 * 60);
+const WINDOW: Duration = Duration::from_hours(1);
 
 /// Maximum number of scalar resources with per-role consumption gauges. This bounds cardinality: resource
 /// names are arbitrary, and there may be thousands of roles.

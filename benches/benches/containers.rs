@@ -30,7 +30,7 @@ use mesos_benches::{
     Target, chosen_parts, host, is_full, masters, ms, note, peers, percentile, print_load, row, runs, sized,
 };
 use mesos_testkit::{Cluster, Role};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 const PARTS: [&str; 6] = ["start", "host", "bridge", "storm", "pull", "statistics"];

@@ -4,7 +4,6 @@
 use libprocess::daemon::DaemonContext;
 use libprocess::http::{Realm, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Context, Node, Process, SpawnError};
-use mimalloc::MiMalloc;
 use serde_json::json;
 
 const NO_CPU_PROFILES: &str = "This program has no built-in CPU profiler. Use `perf record -g -p PID`.";
@@ -35,7 +34,7 @@ impl Process for MemoryProfiler {
             statistics(&request).into()
         });
         ctx.route_shared("/state", options("Which allocator the statistics are from."), |request| {
-            let state = json!({ "jemalloc_detected": false, "mimalloc_version": MiMalloc.version() });
+            let state = json!({ "jemalloc_detected": false, "mimalloc_version": mimalloc::version() });
             request.json(state.to_string()).into()
         });
         refuse(
@@ -47,9 +46,9 @@ impl Process for MemoryProfiler {
 }
 
 fn statistics(request: &Request) -> Response {
-    match MiMalloc::stats_json() {
-        Ok(document) => request.json(document.to_string_lossy().into_owned()),
-        Err(why) => Response::text(StatusCode::INTERNAL_SERVER_ERROR, why),
+    match mimalloc::stats_json() {
+        Some(document) => request.json(document.as_str().to_owned()),
+        None => Response::text(StatusCode::INTERNAL_SERVER_ERROR, "mimalloc has returned no statistics"),
     }
 }
 

@@ -11,7 +11,6 @@ mod store;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -282,7 +281,7 @@ fn domain(text: &str) -> Result<DomainInfo, mesos_api::json::JsonError> {
     mesos_api::json::from_slice(text.as_bytes())
 }
 
-fn trimmed(text: &str) -> Result<String, Infallible> {
+fn trimmed(text: &str) -> Result<String, !> {
     Ok(text.trim().to_owned())
 }
 
@@ -344,7 +343,7 @@ impl Flags {
             return invalid("quorum", quorum.to_string(), expected);
         }
         let ping = self.agent_ping_timeout;
-        if !(Duration::from_secs(1)..=Duration::from_secs(15 * 60)).contains(&*ping) {
+        if !(Duration::from_secs(1)..=Duration::from_mins(15)).contains(&*ping) {
             return invalid("agent_ping_timeout", ping.to_string(), "it is from 1secs to 15mins");
         }
         if self.max_agent_ping_timeouts == 0 {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use libprocess::{Context, Deferred, Process, Time, Upid};
 use mesos_api::internal::{PingSlaveMessage, PongSlaveMessage};
 use mesos_api::v1::AgentId;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 /// A change in an agent's health.
 pub(crate) enum Health {

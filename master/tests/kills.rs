@@ -18,7 +18,7 @@ use libprocess::{Id, Node};
 use mesos_api::v1::{AgentId, AgentInfo, MasterInfo};
 use mesos_master::{InitialGroup, Registrar, Registry, RegistryOperation, Storage};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 const DIRECTORY: &str = "REGISTRY_TO_BE_KILLED";
 

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::services::{TIMEOUT, change, cluster};
 use crate::world::SimulatedCluster;
 
-const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 const REPORTED_WITHIN: Duration = Duration::from_secs(15);
 
 fn problems(world: &mut SimulatedCluster) -> String {

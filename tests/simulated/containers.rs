@@ -18,7 +18,7 @@ use mesos_api::v1::{
 use mesos_driver::{Executor, ExecutorCalls, ExecutorEnvironment, ExecutorProcess};
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::batch::worker::{Run, Worker};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mesos_agent::{CheckpointError, Disk, Write};
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 /// Counts crash points until the agent crashes. There is one before and after each write and each

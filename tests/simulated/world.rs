@@ -20,7 +20,7 @@ use mesos_services as services;
 use mesos_services::Host;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
 use uuid::Uuid;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use libprocess::{Context, Future, Upid};
 use mesos_checkpoint::{Write, journal};
 use mesos_detector::{HostPort, Leader, Lineage, RetryAfter};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::registration::registration_backoff;
 use super::{Agent, AgentState};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use libprocess::{Context, Time, Timer, Upid};
 use mesos_api::internal::{LeaseRenewedMessage, RenewLeaseMessage};
 use mesos_api::lease::Remaining;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::Agent;
 use crate::workload::Workload;

@@ -42,7 +42,7 @@ use mesos_containerizer::sandbox::gc::GarbageCollector;
 use mesos_detector::Masters;
 use mesos_discovery::TableUpdate;
 use nix::fcntl::Flock;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 
 use self::event_streams::EventStreams;
 use self::executor_auth::DriverConnections;

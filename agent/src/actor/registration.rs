@@ -32,7 +32,7 @@ const ATTEMPTS_PER_AUTHENTICATION: u32 = 3;
 /// Rate limit for log lines about ignored messages from senders other than the master.
 const UNKNOWN_SENDER_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Rate limit for log lines about an unresponsive master.
-const UNRESPONSIVE_LOG_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const UNRESPONSIVE_LOG_INTERVAL: Duration = Duration::from_mins(10);
 /// The capabilities that the agent advertises. The master relies on them, so each must be implemented.
 const CAPABILITIES: [capability::Type; 8] = [
     capability::Type::MultiRole,

@@ -21,7 +21,7 @@ use crate::task_state;
 use crate::workload::{Executor, ExecutorAddress, ExecutorCallError, ExecutorState, Subscription};
 
 /// The interval between heartbeats on a stream.
-const HEARTBEAT: Duration = Duration::from_secs(30 * 60);
+const HEARTBEAT: Duration = Duration::from_mins(30);
 
 /// Handles an executor call. Clients depend on the order of the checks.
 pub(crate) fn call(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>) -> Answer {

@@ -154,7 +154,7 @@ fn round_robin(targets: &Targets, turn: usize) -> Option<SocketAddr> {
 }
 
 async fn serve_tcp(listener: TcpListener, targets: Targets, permits: Arc<Semaphore>) {
-    for turn in 0usize.. {
+    for turn in (0..usize::MAX).cycle() {
         let Ok((client, _)) = listener.accept().await else {
             // If file descriptors are exhausted, `accept` would fail again immediately.
             sleep(Duration::from_millis(100)).await;

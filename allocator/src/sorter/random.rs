@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use super::Sorter;
 use super::tree::Kind;

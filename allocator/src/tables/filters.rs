@@ -13,7 +13,7 @@ use crate::{InvariantViolation, Time};
 
 /// The filter duration used if `refuse_seconds` is invalid.
 const DEFAULT_FILTER_DURATION: Duration = Duration::from_secs(5);
-const MAX_FILTER_DURATION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const MAX_FILTER_DURATION: Duration = Duration::from_hours(365 * 24);
 
 /// Maximum number of filters per client and agent. A framework that keeps accepting part of an offer and
 /// declining the rest can accumulate many. Beyond this limit, the filter that expires first is evicted.

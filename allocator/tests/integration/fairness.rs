@@ -6,7 +6,7 @@ use mesos_allocator::Options;
 use mesos_api::resources::Resources;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use crate::common::{AllocatorFixture, resources};

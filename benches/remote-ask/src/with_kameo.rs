@@ -32,7 +32,7 @@ fn start(port: u16, connect: impl FnOnce(&mut Swarm<remote::Behaviour>, Multiadd
         config.set_max_num_streams(MAX_STREAMS);
         config
     };
-    let security = |key: &_| Ok::<_, std::convert::Infallible>(plaintext::Config::new(key));
+    let security = |key: &_| Ok::<_, !>(plaintext::Config::new(key));
     let messaging = remote::messaging::Config::default().with_max_concurrent_streams(MAX_STREAMS);
     let mut swarm = SwarmBuilder::with_new_identity()
         .with_tokio()

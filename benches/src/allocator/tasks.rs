@@ -6,7 +6,7 @@ use mesos_allocator::Conversion;
 use mesos_api::resources::{Entry, Ranges, Resources, Value};
 use mesos_api::v1::resource::{ReservationInfo, reservation_info};
 use mesos_api::v1::{Label, Labels};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::cluster::{Cluster, Result, expect, resources};

@@ -9,7 +9,7 @@ use mesos_api::v1::AgentInfo;
 use mesos_detector::{Follower, Leader, Masters};
 use mesos_simulate::EmulatedAgent;
 use mesos_testkit::Cluster;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use crate::host::eventually;
 use crate::launch::resources;

@@ -31,7 +31,7 @@ use crate::output::now;
 use crate::output_file::write_durably;
 
 /// The default of `--certificate_lifetime`.
-const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
+const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 /// A node's keys directory, which may be missing or incomplete.
 #[derive(Debug, Clone)]

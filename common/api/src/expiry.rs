@@ -14,7 +14,7 @@ use std::time::Duration;
 use libprocess::Time;
 
 /// For how long a date is not believed. It gives an operator a weekend to correct a clock.
-pub const DOUBT: Duration = Duration::from_secs(3 * 24 * 60 * 60);
+pub const DOUBT: Duration = Duration::from_hours(3 * 24);
 
 /// A reading of both clocks.
 #[derive(Debug, Clone, Copy)]

@@ -165,7 +165,7 @@ struct CostVisitor {
 
 impl ast::Visitor for CostVisitor {
     type Output = CostVisitor;
-    type Err = std::convert::Infallible;
+    type Err = !;
 
     fn finish(self) -> Result<CostVisitor, Self::Err> {
         Ok(self)

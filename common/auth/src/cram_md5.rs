@@ -205,8 +205,7 @@ impl Session {
         let named = text.rsplit_once(' ').map_or("", |(principal, _)| principal);
         // A client can choose its alias, and under Apache's protocol its address. Throttle by the source IP, so that
         // it can neither get more attempts nor use up another host's.
-        let client = self.client.source_ip();
-        let client = Some(client).filter(|_| !self.accounts.has_only_tokens(named));
+        let client = (!self.accounts.has_only_tokens(named)).then(|| self.client.source_ip());
         let proof = (named, &*message.data);
         let checked = self
             .accounts

@@ -15,7 +15,7 @@ const FILE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Retry interval after a ZooKeeper error.
 const ZOOKEEPER_RETRY: Duration = Duration::from_secs(2);
 /// Minimum interval between warnings that no master responds.
-const SILENCE_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const SILENCE_INTERVAL: Duration = Duration::from_mins(10);
 /// Time allowed for an election before the missing leader is reported to the user.
 const ELECTION_GRACE_PERIOD: Duration = Duration::from_secs(10);
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use libprocess::{Context, Deferred, Future, Id, Pid, Process, SpawnError, Time, Upid};
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use crate::detector::{Detector, no_answer_from};
 use crate::{HostPort, Leader, Lineage, Masters, RetryAfter};
@@ -11,7 +11,7 @@ use crate::{HostPort, Leader, Lineage, Masters, RetryAfter};
 /// Minimum interval between registration attempts with the same leader, even if that leader flaps.
 const SAME_LEADER_INTERVAL: Duration = Duration::from_secs(1);
 /// Upper bound on the delay that a master can impose with `RetryAfter`.
-const COME_BACK_MAX: Duration = Duration::from_secs(10 * 60);
+const COME_BACK_MAX: Duration = Duration::from_mins(10);
 
 /// Tracks the leading master for a process that registers with it.
 pub struct Follower {

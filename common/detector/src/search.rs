@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use libprocess::{Backoff, Time, Upid};
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use crate::contact::{Contact, FIRST_RESPONSE_TIMEOUT, LeaderReport, Phase};
 use crate::{CONTENDER, HostPort, Leader, LeaderIs, Lineage, MAX_MASTERS};

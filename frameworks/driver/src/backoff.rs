@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use libprocess::Backoff;
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 /// Maximum delay between registration attempts.
 pub(super) const REGISTRATION_BACKOFF_MAX: Duration = Duration::from_secs(60);

@@ -173,7 +173,7 @@ impl ZooKeeperState {
         }
         let mut session = Session::open(&self.address, self.timeout)?;
         let answer = request(&mut session);
-        self.session = Some(session).filter(|_| !matches!(answer, Err(Error::Lost { .. })));
+        self.session = (!matches!(answer, Err(Error::Lost { .. }))).then_some(session);
         answer
     }
 }

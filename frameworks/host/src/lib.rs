@@ -70,7 +70,7 @@ pub use self::restore::{Consequence, Difference, Inventory, RestorePlan};
 pub use self::roles::subscribe_roles;
 
 /// How long tasks keep running without their scheduler: one week.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const FAILOVER_TIMEOUT: Duration = Duration::from_hours(7 * 24);
 /// The delay before a failed scheduler is restarted.
 const RESTART: Duration = Duration::from_secs(5);
 /// The delay before a failure is reported. A node that shuts down terminates its processes in any order, so a host

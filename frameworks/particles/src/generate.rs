@@ -2,7 +2,7 @@
 
 use std::io::{self, BufWriter, Write};
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 /// Writes `count` lines `a,b,c`. The output is deterministic for a seed, and a smaller count gives a prefix

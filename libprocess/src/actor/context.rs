@@ -396,7 +396,7 @@ impl<P: Process> Context<P> {
     /// Generates a random (version 4) UUID from this process's RNG.
     pub fn uuid(&mut self) -> uuid::Uuid {
         let mut bytes = [0; 16];
-        rand::RngCore::fill_bytes(self.rng(), &mut bytes);
+        rand::Rng::fill_bytes(self.rng(), &mut bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 }

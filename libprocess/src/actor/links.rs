@@ -9,7 +9,7 @@ use crate::net::Address;
 
 /// A link is closed after this much silence, to free its resources. This is far longer than the processes'
 /// own timeouts, and about as long as TCP retransmits by default.
-pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(15 * 60);
+pub(crate) const SILENCE_LIMIT: Duration = Duration::from_mins(15);
 
 /// What is known about a node when its connection is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use rand::{Rng as _, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 use tracing::Level;
 
 use super::context::Rng;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 /// A retry delay that doubles after each failed attempt, up to a maximum.
 ///

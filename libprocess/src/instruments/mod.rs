@@ -59,7 +59,7 @@ impl Gauge {
     pub fn add(&self, by: f64) {
         let add = |bits| Some((f64::from_bits(bits) + by).to_bits());
         // Always succeeds, because the closure always returns a value.
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let _ = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 
     /// Returns the current value.

@@ -129,7 +129,7 @@ fn finish_head(response: &mut HttpResponse, headers: HeaderMap, close: bool, unc
 struct NoStream(BodySize);
 
 impl MessageBody for NoStream {
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn size(&self) -> BodySize {
         self.0
@@ -157,7 +157,7 @@ impl YieldingBody {
 }
 
 impl MessageBody for YieldingBody {
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn size(&self) -> BodySize {
         BodySize::Sized(self.rest.len() as u64)
@@ -189,7 +189,7 @@ struct Streaming {
 }
 
 impl MessageBody for Streaming {
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn size(&self) -> BodySize {
         self.size

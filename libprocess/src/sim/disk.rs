@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Weak};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::world::{State, World};
 use crate::actor::hosting::Environment;

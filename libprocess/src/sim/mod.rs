@@ -32,7 +32,7 @@ pub use check::{Failure, check, try_check};
 pub use faults::Fault;
 pub use machine::{Clock, SimMachine};
 pub use network::Network;
-use rand::Rng as _;
+use rand::RngExt as _;
 use world::World;
 
 use crate::actor::context::Context;

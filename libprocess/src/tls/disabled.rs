@@ -5,7 +5,6 @@
 
 mod socket;
 
-use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use crate::net::Address;
 
 /// TLS settings. Cannot be constructed without the `tls` feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tls(Infallible);
+pub struct Tls(!);
 
 impl Tls {
     /// Returns `None`, because the `tls` feature is off.
@@ -38,7 +37,7 @@ impl Tls {
 /// A TLS configuration error. Never occurs without the `tls` feature.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct TlsError(Infallible);
+pub struct TlsError(!);
 
 /// The error for the first environment variable that asks for TLS.
 #[derive(Default)]
@@ -60,7 +59,7 @@ impl Variables {
     }
 }
 
-pub(crate) struct TlsContext(Infallible);
+pub(crate) struct TlsContext(!);
 
 impl TlsContext {
     pub(crate) fn start(settings: Tls, _: bool, _: &ArbiterHandle) -> Result<Arc<TlsContext>, TlsError> {

@@ -18,7 +18,7 @@ const CONCURRENT_LOOKUPS: usize = 32;
 
 /// How long a resolved hostname is cached. After a failover all agents link at once, which can overload DNS
 /// servers.
-const CACHE_TTL: Duration = Duration::from_secs(24 * 3600);
+const CACHE_TTL: Duration = Duration::from_hours(24);
 /// Maximum number of cached addresses.
 const CACHE_CAPACITY: usize = 1 << 17;
 

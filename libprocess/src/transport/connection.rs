@@ -93,7 +93,7 @@ pub(super) struct Flush {
 
 impl Flush {
     pub(super) fn begin(&self, timeout: Duration) {
-        const YEAR: Duration = Duration::from_secs(365 * 86_400);
+        const YEAR: Duration = Duration::from_hours(365 * 24);
         self.deadline.get_or_init(|| Instant::now() + timeout.min(YEAR));
     }
 

@@ -43,7 +43,7 @@ use keepalive::KeepaliveConfig;
 use parking_lot::{Mutex, RwLock};
 use peer::Peer;
 use proof::Proofs;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 pub(crate) use wire::{admit_wire_sender, deliver_wire_message, is_wire_message, wire_sender};

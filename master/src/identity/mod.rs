@@ -11,7 +11,6 @@ mod secrets;
 mod teams;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -106,7 +105,7 @@ impl Identity {
                     directory.allocated_ids_with(cluster.allocated_ids) != directory.allocated_ids();
                 if lacks_ids || !Arc::ptr_eq(&directory, &managed.directory.committed()) {
                     // Every edit stores what a restore has lost.
-                    edits.push(this.edit_directory(ctx, |_| Ok::<_, Infallible>(())).map(drop));
+                    edits.push(this.edit_directory(ctx, |_| Ok::<_, !>(())).map(drop));
                 }
                 edits.extend(this.delete_expired_tokens(&directory, ctx));
                 edits.extend(this.list_unlisted_nodes(&cluster, &directory, ctx));
@@ -131,7 +130,7 @@ impl Identity {
         expired.first()?;
         let edited = self.edit_directory(ctx, move |directory| {
             expired.iter().for_each(|id| directory.revoke_token(id));
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
         Some(edited.map(drop))
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mesos_api::resources::{Quantities, Resources};
 use mesos_api::v1::TaskState;
 use mesos_driver::OfferRemainder;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::hosts::{Host, Hosts};

@@ -9,7 +9,7 @@ mod properties;
 mod whole;
 
 pub use properties::Failures;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 /// Amounts of the two resources, as fractions of the machine.

@@ -5,7 +5,7 @@ use std::path::Path;
 use mesos_api::Timestamp;
 use mesos_api::resources::{ParseError, Resources};
 use mesos_batch_api::{Gpus, Job, Memory, Request};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::Nodes;

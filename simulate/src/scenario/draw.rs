@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 

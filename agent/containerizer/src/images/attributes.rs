@@ -37,7 +37,7 @@ impl Attributes {
         (self.uid, self.gid) = (ids.shift(self.uid), ids.shift(self.gid));
         let acls = self.xattrs.iter_mut().filter(|(name, _)| name.starts_with(b"system.posix_acl_"));
         // See `linux/posix_acl_xattr.h`: a version, then entries of a tag, permissions and an ID.
-        for entry in acls.flat_map(|(_, acl)| acl.get_mut(4..).unwrap_or_default().chunks_exact_mut(8)) {
+        for entry in acls.flat_map(|(_, acl)| acl.get_mut(4..).unwrap_or_default().as_chunks_mut::<8>().0) {
             if let [ACL_USER | ACL_GROUP, 0, _, _, a, b, c, d] = *entry {
                 entry[4..].copy_from_slice(&ids.shift(u32::from_le_bytes([a, b, c, d])).to_le_bytes());
             }

@@ -58,7 +58,7 @@ fn run(
     inbound: Vec<Route>,
     outbound: Option<SocketAddr>,
     stack: Option<StackPlan>,
-) -> io::Result<std::convert::Infallible> {
+) -> io::Result<!> {
     set_name(c"mesos-relay")?;
     set_pdeathsig(Signal::SIGKILL)?;
     // Signals are meant for the container's program.

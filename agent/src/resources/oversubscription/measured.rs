@@ -12,7 +12,7 @@ use mesos_api::v1::ContainerId;
 use super::{ConfigError, Estimate, Estimator, Observation, Parameters, revocable};
 
 const DEFAULT_MARGIN: f64 = 0.2;
-const DEFAULT_WINDOW: std::time::Duration = std::time::Duration::from_secs(5 * 60);
+const DEFAULT_WINDOW: std::time::Duration = std::time::Duration::from_mins(5);
 
 pub(super) struct Measured {
     /// The fraction of its CPUs that a container keeps even when idle.

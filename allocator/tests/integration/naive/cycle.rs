@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::resources::{Entry, Limits, Name, Quantities, Resources, Scalar};
-use rand::RngCore;
+use rand::Rng;
 
 use super::order::is_within;
 use super::rounds::Tier;
@@ -44,7 +44,7 @@ fn counted(resources: &Resources) -> Resources {
 
 impl Naive {
     /// Runs one cycle and clears the candidates. Does nothing while paused.
-    pub(crate) fn cycle(&mut self, rng: &mut impl RngCore) -> (Offers, InverseOffers) {
+    pub(crate) fn cycle(&mut self, rng: &mut impl Rng) -> (Offers, InverseOffers) {
         let mut offers = Offers::new();
         if self.paused || self.recovering.is_some() {
             return (offers, InverseOffers::new());
@@ -60,7 +60,7 @@ impl Naive {
             .filter(|(id, agent)| (all || some.contains(*id)) && agent.active && listed(&agent.info.hostname))
             .map(|(id, agent)| (id.clone(), agent.joined))
             .collect();
-        let in_order = |rng: &mut dyn RngCore| {
+        let in_order = |rng: &mut dyn Rng| {
             let seed = rng.next_u64();
             let mut agents = agents.clone();
             agents.sort_by_key(|(_, joined)| (mesos_allocator::order_key(seed, *joined), *joined));

@@ -11,7 +11,7 @@ use super::{Accepted, Agent, Framework, Naive, OfferFilter, Quota, permitted, ro
 fn refusal_duration(seconds: f64) -> Option<Duration> {
     match seconds {
         0.0 => None,
-        it if it > 365.0 * 86400.0 => Some(Duration::from_secs(365 * 86400)),
+        it if it > 365.0 * 86400.0 => Some(Duration::from_hours(365 * 24)),
         it => Some(Duration::try_from_secs_f64(it).unwrap_or(Duration::from_secs(5))),
     }
 }

@@ -13,8 +13,8 @@ use mesos_auth::directory::accounts::{
 };
 use mesos_auth::directory::teams::Level;
 use mesos_auth::token::Key;
-use rand::TryRngCore;
 use rand::distr::{Alphanumeric, SampleString};
+use rand::rand_core::UnwrapErr;
 
 use crate::change::ChangeFlags;
 use crate::client::{Client, ClusterFlags, percent_encode};
@@ -217,7 +217,7 @@ fn add(
     check_name(&name).map_err(|error| CommandError::Usage(error.to_string()))?;
     let client = change.client()?;
     let given = password_file.as_deref().map(prompt::secret_file).transpose()?;
-    let generate = || Alphanumeric.sample_string(&mut rand::rngs::OsRng.unwrap_err(), PASSWORD_LEN);
+    let generate = || Alphanumeric.sample_string(&mut UnwrapErr(rand::rngs::SysRng), PASSWORD_LEN);
     let generated = (given.is_none() && !tokens_only).then(generate);
     let teams = teams.into_iter().map(|team| (team, level.unwrap_or(Level::Member))).collect();
     change.confirm(&format!("would add the account {name}"), false)?;

@@ -138,7 +138,8 @@ fn time(secs: Option<u64>) -> String {
 pub(crate) fn run(QueueFlags { command, list }: QueueFlags) -> anyhow::Result<ExitCode> {
     let (change, flags) = match command {
         None if list.is_plain() => {
-            return Ok(print_policy(&list.cluster.client()?.queue().cluster()?.policy));
+            print_policy(&list.cluster.client()?.queue().cluster()?.policy);
+            return Ok(ExitCode::SUCCESS);
         }
         None => {
             return list
@@ -174,10 +175,11 @@ pub(crate) fn run(QueueFlags { command, list }: QueueFlags) -> anyhow::Result<Ex
         print_policy(&queue.cluster()?.policy.changed(change)?);
         return Err(CommandError::DryRun.into());
     }
-    Ok(print_policy(&queue.change_policy(&change)?))
+    print_policy(&queue.change_policy(&change)?);
+    Ok(ExitCode::SUCCESS)
 }
 
-fn print_policy(policy: &Policy) -> ExitCode {
+fn print_policy(policy: &Policy) {
     print(&lines_of(&PARTITIONS, &policy.partitions, &OutputFlags::default()));
     outln!("\nJobs without GPUs leave {} for each GPU.", counted(policy.cpus_per_gpu.into(), "CPU"));
     for (user, UserLimit { cpus, gpus }) in &policy.user_limits {
@@ -190,12 +192,12 @@ fn print_policy(policy: &Policy) -> ExitCode {
     for (team, n_bytes) in &policy.file_limits {
         outln!("The shipped files of the team {team} take at most {}.", Bytes(*n_bytes));
     }
-    ExitCode::SUCCESS
 }
 
 fn print_usage(from: Option<Date>, to: Option<Date>, list: &ListFlags) -> anyhow::Result<()> {
-    let to =
-        to.unwrap_or(jiff::Timestamp::from_second(now() as i64)?.to_zoned(jiff::tz::TimeZone::UTC).date());
+    let to = to.unwrap_or(
+        jiff::Timestamp::from_second(now() as i64)?.to_zoned_datetime(jiff::tz::TimeZone::UTC).date(),
+    );
     let from = from.unwrap_or(to.first_of_month());
     anyhow::ensure!(from <= to, CommandError::Usage(format!("--from is after {to}")));
     let day = |it: Date| u64::try_from((it - date(1970, 1, 1)).get_days()).unwrap_or(0);

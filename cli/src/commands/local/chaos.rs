@@ -14,7 +14,7 @@ use libprocess::Future;
 use mesos_driver::run::{Cancel, ExecutorCommand};
 use mesos_driver::{Masters, bind_node_for};
 use mesos_pi as pi;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use crate::local_cluster::{Cluster, DaemonId};

@@ -25,7 +25,7 @@ pub const LOGIN: Realm = Realm::Of("login");
 
 const COOKIE: &str = "mesos-session";
 /// Lifetime of a session.
-pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+pub const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 /// Lifetime of the token with which a master calls an agent on a user's behalf.
 const RELAY_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 /// The maximum number of signed-out sessions that a master remembers.

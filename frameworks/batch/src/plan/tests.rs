@@ -3,7 +3,7 @@
 use mesos_api::resources::Resources;
 use mesos_batch_api::Reason;
 use mesos_capacity::{AgentCapacity, Amounts, Availability};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use serde_json::{Value, json};
 

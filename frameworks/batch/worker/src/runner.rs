@@ -411,7 +411,7 @@ impl Runner {
             Cause::TimeLimit => " DUE TO TIME LIMIT",
         };
         let host = &self.launch.nodes.get(self.launch.node_index)?.host;
-        let time = jiff::Zoned::now().strftime("%Y-%m-%dT%H:%M:%S");
+        let time = jiff::ZonedDateTime::now().strftime("%Y-%m-%dT%H:%M:%S");
         Some(format!("*** JOB {} ON {host} CANCELLED AT {time}{reason} ***", attempt.raw_id))
     }
 }

@@ -4,7 +4,6 @@
 //! would then dominate a short array task. This module uses `CLONE_VM | CLONE_VFORK`, as posix_spawn does. See clone(2).
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::ffi::{CStr, CString, c_char};
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -63,7 +62,7 @@ impl Spawner {
         limits: &Limits,
     ) -> io::Result<Pid> {
         let (argv, env, errno) = (pointers(argv), pointers(env), AtomicI32::new(0));
-        let exec = || -> nix::Result<Infallible> {
+        let exec = || -> nix::Result<!> {
             prepare_child(stdio, limits)?;
             // SAFETY: both lists end with a null pointer, and their strings are borrowed for this whole function.
             unsafe { libc::execve(path.as_ptr(), argv.as_ptr(), env.as_ptr()) };

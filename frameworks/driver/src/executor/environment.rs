@@ -118,7 +118,7 @@ impl ExecutorEnvironment {
                 .ok_or_else(|| invalid("MESOS_SLAVE_PID", &agent, "a process: `id@ip:port`"))?,
             directory: text("MESOS_DIRECTORY")?.into(),
             checkpoint: variable("MESOS_CHECKPOINT").is_some_and(|value| value == "1"),
-            recovery_timeout: duration("MESOS_RECOVERY_TIMEOUT", Duration::from_secs(15 * 60))?,
+            recovery_timeout: duration("MESOS_RECOVERY_TIMEOUT", Duration::from_mins(15))?,
             shutdown_grace_period: duration("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", Duration::from_secs(5))?,
             ip: ip.transpose()?,
             port: port.transpose()?.unwrap_or(0),

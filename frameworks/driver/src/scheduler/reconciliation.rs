@@ -53,7 +53,7 @@ impl ReconciliationSchedule {
     /// Backs off from 5 seconds to 10 minutes. Suits long-running schedulers with many tasks.
     pub const BACKOFF: ReconciliationSchedule = ReconciliationSchedule {
         first_interval: Duration::from_secs(5),
-        max_interval: Duration::from_secs(10 * 60),
+        max_interval: Duration::from_mins(10),
     };
 
     /// A fixed interval. Suits short runs, which must notice a lost launch soon.

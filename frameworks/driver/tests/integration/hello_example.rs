@@ -1,6 +1,5 @@
 //! Runs the example `hello` with an emulated master and agent.
 
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use libprocess::{Context, Node, Process, Upid};
@@ -67,7 +66,7 @@ impl FakeCluster {
         }
         if self.program.is_none() {
             let command = task.executor.clone().unwrap().command.unwrap();
-            let child = Command::new(hello())
+            let child = Command::new(mesos_testkit::artifact("examples/hello"))
                 .args(&command.arguments[1..])
                 .env("MESOS_FRAMEWORK_ID", "f")
                 .env("MESOS_EXECUTOR_ID", "hello")
@@ -104,18 +103,15 @@ fn run(task: TaskInfo) -> RunTaskMessage {
     RunTaskMessage { task, framework, ..Default::default() }
 }
 
-/// The path of the example's binary.
-fn hello() -> PathBuf {
-    let tests = std::env::current_exe().unwrap();
-    tests.parent().unwrap().parent().unwrap().join("examples/hello")
-}
-
 #[test]
 fn hello_runs_its_tasks_and_leaves_no_process() {
     let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
     let cluster = node.spawn("master", FakeCluster::default()).unwrap();
-    let mut scheduler =
-        Command::new(hello()).arg(node.address().to_string()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut scheduler = Command::new(mesos_testkit::artifact("examples/hello"))
+        .arg(node.address().to_string())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let finished = eventually_some(DEADLINE, "the scheduler ends", || scheduler.try_wait().unwrap());
     let mut output = String::new();
     std::io::Read::read_to_string(&mut scheduler.stdout.take().unwrap(), &mut output).unwrap();

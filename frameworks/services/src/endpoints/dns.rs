@@ -169,7 +169,8 @@ fn answer(question: &[u8], names: Option<&Names>, is_udp: bool, nth: usize) -> O
         length_max = asked.opt().map_or(UDP_MIN, |opt| opt.udp_packet_size.clamp(UDP_MIN, UDP_MAX));
     }
     if asked.opt().is_some() {
-        *answer.opt_mut() = Some(OPT { opt_codes: Vec::new(), udp_packet_size: UDP_MAX, version: 0 });
+        *answer.opt_mut() =
+            Some(OPT { opt_codes: Vec::new(), udp_packet_size: UDP_MAX, version: 0, flags: 0 });
     }
     if asked.questions.len() == 1 {
         answer.questions = asked.questions;

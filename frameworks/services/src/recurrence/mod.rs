@@ -3,7 +3,7 @@
 mod cron;
 
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Zoned};
+use jiff::{SignedDuration, ZonedDateTime};
 use mesos_api::Timestamp;
 
 use self::cron::Cron;
@@ -67,11 +67,11 @@ impl Recurrence {
     }
 }
 
-fn moment(at: Timestamp, zone: &TimeZone) -> Option<Zoned> {
-    Some(jiff::Timestamp::from_millisecond(i64::try_from(at.0).ok()?).ok()?.to_zoned(zone.clone()))
+fn moment(at: Timestamp, zone: &TimeZone) -> Option<ZonedDateTime> {
+    Some(jiff::Timestamp::from_millisecond(i64::try_from(at.0).ok()?).ok()?.to_zoned_datetime(zone.clone()))
 }
 
-fn of(at: &Zoned) -> Option<Timestamp> {
+fn of(at: &ZonedDateTime) -> Option<Timestamp> {
     u64::try_from(at.timestamp().as_millisecond()).ok().map(Timestamp)
 }
 
@@ -85,7 +85,7 @@ fn next_by_cron(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timest
     let mut clock = after.datetime();
     loop {
         clock = cron.next_after(clock)?;
-        let at = clock.to_zoned(zone.clone()).ok()?;
+        let at = clock.to_zoned_datetime(zone.clone()).ok()?;
         if at > after {
             return of(&at);
         }
@@ -94,13 +94,13 @@ fn next_by_cron(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timest
 
 /// Returns the next time at which the zone's wall clock matches. Searches each period between two transitions
 /// at its own UTC offset.
-fn next_by_offsets(cron: &Cron, after: &Zoned) -> Option<Timestamp> {
+fn next_by_offsets(cron: &Cron, after: &ZonedDateTime) -> Option<Timestamp> {
     let (mut from, mut offset) = (after.timestamp(), after.offset());
     let mut transitions = after.time_zone().following(from);
     for _ in 0..TRANSITIONS_MAX {
         let at = offset.to_timestamp(cron.next_after(offset.to_datetime(from))?).ok()?;
         let Some(change) = transitions.next().filter(|change| change.timestamp() <= at) else {
-            return of(&at.to_zoned(TimeZone::UTC));
+            return of(&at.to_zoned_datetime(TimeZone::UTC));
         };
         from = change.timestamp().checked_sub(SignedDuration::from_secs(1)).ok()?;
         offset = change.offset();

@@ -31,7 +31,7 @@ fn maximum_delay_never_fires() {
     let to = node.spawn("x", Counter(0)).unwrap();
     let timer =
         to.dispatch(|_, ctx| ctx.delay(Duration::MAX, |counter: &mut Counter, _| counter.0 += 1)).wait(SOON);
-    clock.advance(Duration::from_secs(100 * 365 * 24 * 3600));
+    clock.advance(Duration::from_hours(36500 * 24));
     clock.settle();
     assert_eq!(to.dispatch(|counter, _| counter.0).wait(SOON), Ok(0));
     assert!(timer.unwrap().cancel());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesos_api::v1::AgentInfo;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{Group, Request, agent};
 use crate::{Refused, RegistryOperation};

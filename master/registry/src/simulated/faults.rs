@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use libprocess::sim::SimNode;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::Group;
 

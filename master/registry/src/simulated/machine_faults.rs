@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nix::libc::{EIO, ENOSPC};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::Group;
 use crate::raft::LEASE;

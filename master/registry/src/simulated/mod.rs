@@ -25,7 +25,7 @@ use mesos_detector::HostPort;
 use operator::Operator;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use spoofing::Spoofer;
 
 use super::disk::MemoryDisk;

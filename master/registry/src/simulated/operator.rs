@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use libprocess::Time;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{Group, at};
 use crate::ChangeError;

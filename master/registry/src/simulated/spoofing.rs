@@ -3,7 +3,7 @@
 use libprocess::{Context, Id, Pid, Process, Upid};
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType, Snapshot};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{Duration, Group, at};
 use crate::raft::{OutgoingSnapshot, SnapshotPieceReceived};

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use mesos_api::v1::AgentInfo;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{FAULTS, Group, SETTLE, agent};
 use crate::raft::{ELECTION_TICKS, LEASE, SHORT_LEASE, SHORT_PROMISE_TICKS, TICK};

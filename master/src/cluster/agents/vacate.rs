@@ -10,7 +10,7 @@ use crate::cluster::records::agent::Agent;
 use crate::cluster::{Cluster, time_info};
 
 /// How long a drain without a `max_grace_period` waits for schedulers.
-const DEFAULT_HOLD: Duration = Duration::from_secs(10 * 60);
+const DEFAULT_HOLD: Duration = Duration::from_mins(10);
 /// How long before its maintenance window an agent is vacated. Marathon's `--draining_seconds` has the same default.
 const MAINTENANCE_LEAD_NANOS: i64 = 300 * 1_000_000_000;
 

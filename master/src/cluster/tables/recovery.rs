@@ -8,7 +8,7 @@ use crate::cluster::ClusterConfig;
 
 /// How long after a failover `--recovery_agent_removal_limit` may be exceeded before the master exits. After a
 /// power failure, agents can boot minutes later than the masters.
-const REMOVAL_LIMIT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const REMOVAL_LIMIT_TIMEOUT: Duration = Duration::from_mins(10);
 const REMOVAL_LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// This master's recovery of the registry.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use mesos_testkit::Role;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use serde_json::{Value, json};
 

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use mesos_testkit::SOON;
 use parking_lot::Mutex;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus as SeededRng;
 
 use self::faults::{Fault, Length, Nemesis};

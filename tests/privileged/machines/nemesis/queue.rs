@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use mesos_testkit::{Cluster, binary, capture};
-use rand::Rng;
+use rand::RngExt;
 
 use super::SeededRng;
 use super::client::{cli_succeeds, signed_in, wait_for};

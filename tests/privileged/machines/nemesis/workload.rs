@@ -22,7 +22,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use mesos_testkit::{Cluster, Daemon, Machine, SOON, binary};
 use parking_lot::{RwLock, RwLockWriteGuard};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::client::{Outcome, Session, apply, get, items, request, signed_in, wait_for, wait_until_quiet};

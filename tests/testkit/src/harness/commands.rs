@@ -18,14 +18,11 @@ pub fn mesos() -> Command {
     program(&binary())
 }
 
-/// The path of the `mesos` binary. Cargo puts it next to the `deps` directory that holds the test executable.
-/// `TEST_MESOS` overrides it.
+/// The path of the `mesos` binary. `TEST_MESOS` overrides it.
 pub fn binary() -> PathBuf {
     // Cached, because `/proc/self` does not exist inside a machine.
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
-        let test = std::env::current_exe().expect("the path of the test executable");
-        let built = test.ancestors().nth(2).expect("the test executable is in `deps`").join("mesos");
-        std::env::var_os("TEST_MESOS").map_or(built, PathBuf::from)
+        std::env::var_os("TEST_MESOS").map_or_else(|| crate::artifact("mesos"), PathBuf::from)
     });
     BINARY.clone()
 }

@@ -34,7 +34,7 @@ const RECORD_SUFFIX: &str = ".record";
 const TEAM_PREFIX: &str = "team-";
 const NAME_BYTES_MAX: usize = 80;
 /// How long a shipment is kept after its last write or active job, and an unreferenced chunk after its upload.
-const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+const RETENTION: Duration = Duration::from_hours(7 * 24);
 /// How long a chunk that no record lists may belong to an upload in progress. A longer upload is repeated.
 const UPLOAD_SECS_MAX: i64 = 3600;
 /// What each directory entry is charged in addition to its content, so that the quota bounds inodes too.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use mesos_api::v1::{TaskState, TaskStatus};
 use mesos_batch_api::protocol::{Attempt, Outcome, Report, Termination};
 use mesos_capacity::{Availability, quantities};
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::*;

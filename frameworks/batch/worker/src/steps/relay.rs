@@ -1,7 +1,6 @@
 //! The client's side of a running step: input and signals go to all nodes, and output and exits come back.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -102,7 +101,7 @@ async fn killed(mut controls: broadcast::Receiver<Control>) {
     while !matches!(controls.recv().await, Ok(Control::Signal(SIGKILL))) {}
 }
 
-async fn broadcast_input(mut input: mpsc::Receiver<Vec<u8>>, nodes: Vec<mpsc::Sender<Bytes>>) -> Infallible {
+async fn broadcast_input(mut input: mpsc::Receiver<Vec<u8>>, nodes: Vec<mpsc::Sender<Bytes>>) -> ! {
     while let Some(chunk) = input.recv().await.map(Bytes::from) {
         for node in &nodes {
             // The ranks of a node may all have exited.
@@ -119,7 +118,7 @@ async fn write(
     mut chunks: mpsc::Receiver<Bytes>,
     mut controls: broadcast::Receiver<Control>,
     input_taken: &Notify,
-) -> Infallible {
+) -> ! {
     let mut may_send_input = true;
     loop {
         let (message, data) = tokio::select! {
@@ -138,7 +137,7 @@ async fn write(
             }
         };
         if writer.send_with_data(&message, &data).await.is_err() {
-            return pending().await;
+            pending::<()>().await;
         }
     }
 }

@@ -18,7 +18,8 @@ struct Stamp {
 
 impl Stamp {
     fn of(entry: &DirEntry) -> io::Result<Stamp> {
-        let file = entry.metadata()?;
+        // walkdir's own metadata has no ctime.
+        let file = entry.path().symlink_metadata()?;
         let ctime = (!file.is_dir()).then(|| (file.ctime(), file.ctime_nsec()));
         Ok(Stamp { inode: file.ino(), mode: file.mode(), ctime })
     }
