@@ -36,7 +36,7 @@ pub enum CommandError {
     TimedOut(String),
     #[error("nothing was changed, because of --dry-run")]
     DryRun,
-    #[error("the tasks finished, but their output is incomplete: {0}")]
+    #[error("{0}")]
     OutputIncomplete(String),
     #[error(
         "only the last {0} lines are shown. Without -t and --since, the log of one job or array task is complete"

@@ -4,7 +4,8 @@
 //!
 //! 1. A prefix such as `job:` or a trailing slash, and then the kinds that the command takes, narrow the candidates.
 //! 2. An ID wins over names.
-//! 3. A name must leave one candidate. Otherwise the error lists them.
+//! 3. A job's name belongs to its user and its directory. Only a command that changes nothing may [look](Lookup::anywhere) elsewhere.
+//! 4. A name must leave one candidate. Otherwise the error lists them.
 
 use std::fmt;
 
@@ -74,6 +75,8 @@ pub enum Match {
     Id,
     /// It is the name of a job, or the end of a path.
     Name,
+    /// It is the name of the client's job in another directory.
+    Elsewhere,
     /// It is the name of another user's job, which only its ID selects.
     Foreign,
 }
@@ -111,6 +114,8 @@ pub struct Lookup {
     pub word: String,
     /// The kinds that the command takes.
     pub kinds: Vec<Kind>,
+    /// Whether a job from another directory will do.
+    pub anywhere: bool,
 }
 
 /// Why a name stands for no object.
@@ -129,6 +134,8 @@ pub enum NameError {
     Ambiguous(String, Vec<Object>),
     #[error("only jobs of other users are named `{}`; give the ID of one: {}", libprocess::quoted(.0), joined(.1, ", "))]
     Foreign(String, Vec<Object>),
+    #[error("only jobs in other directories are named `{}`; give the ID of one: {}", libprocess::quoted(.0), joined(.1, ", "))]
+    Elsewhere(String, Vec<Object>),
 }
 
 fn joined(items: &[impl ToString], separator: &str) -> String {
@@ -167,10 +174,13 @@ impl Lookup {
         let Some(best) = candidates.first().map(|it| it.by) else {
             return Err(NameError::WrongKind { word, found, kinds: self.kinds.clone() });
         };
+        // A user in a subdirectory who means their job must not get a service of that name.
+        let worst = if best == Match::Name { Match::Elsewhere } else { best };
         let mut objects =
-            Vec::from_iter(candidates.into_iter().filter(|it| it.by == best).map(|it| it.object));
+            Vec::from_iter(candidates.into_iter().filter(|it| it.by <= worst).map(|it| it.object));
         match (best, objects.len()) {
             (Match::Foreign, _) => Err(NameError::Foreign(word, objects)),
+            (Match::Elsewhere, _) if !self.anywhere => Err(NameError::Elsewhere(word, objects)),
             (_, 1) => Ok(objects.remove(0)),
             _ => Err(NameError::Ambiguous(word, objects)),
         }
@@ -183,7 +193,7 @@ mod tests {
     use super::*;
 
     fn find(word: &str, kinds: &[Kind]) -> String {
-        let lookup = Lookup { word: word.to_owned(), kinds: kinds.to_vec() };
+        let lookup = Lookup { word: word.to_owned(), kinds: kinds.to_vec(), anywhere: false };
         let name = lookup.name().1;
         let paths = [
             (Stack, "/eng/shop"),
@@ -192,7 +202,11 @@ mod tests {
             (Service, "/db"),
             (Service, "/eng/12"),
         ];
-        let jobs = [("12", "shop", Match::Name), ("13", "theirs", Match::Foreign)];
+        let jobs = [
+            ("12", "shop", Match::Name),
+            ("13", "theirs", Match::Foreign),
+            ("14", "eng/shop", Match::Elsewhere),
+        ];
         let of_job = |id, own, by| if name == id { Some(Match::Id) } else { (name == own).then_some(by) };
         let all = paths.map(|(kind, id)| (kind, id, Match::of_path(name, id))).into_iter();
         let all = all.chain(jobs.map(|(id, own, by)| (Job, id, of_job(id, own, by))));
@@ -200,6 +214,14 @@ mod tests {
             Some(Candidate { object: Object { kind, id: id.to_owned() }, by: by? })
         });
         lookup.choose(candidates.collect()).map_or_else(|error| error.to_string(), |it| it.to_string())
+    }
+
+    #[test]
+    fn a_job_in_another_directory_makes_a_name_ambiguous() {
+        assert_eq!(
+            find("eng/shop", &[Stack, Job]),
+            "`eng/shop` is ambiguous; give the ID of one: stack /eng/shop, job 14"
+        );
     }
 
     #[test]

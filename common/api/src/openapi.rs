@@ -179,7 +179,8 @@ fn describe_master(api: &mut Document) {
     api.add("names.find", "GET /find", "Returns the stack, service or job that a name stands for.")
         .required::<String>("name", "An ID, a job's name, or the end of a path.")
         .query::<String>("kinds", "Some of `stack,service,job`.")
-        .query::<String>("directory", "Prefers the job that was submitted from this directory.")
+        .query::<String>("directory", "A job's name stands for a job that was submitted from this directory.")
+        .query::<bool>("anywhere", "Whether it may also stand for a job from another directory.")
         .returns::<Object>();
     api.add(
         "logs.get_logs",

@@ -114,9 +114,19 @@ pub struct Job {
     /// The working directory.
     #[serde(skip_serializing_if = "is_default")]
     pub directory: String,
+    /// The submitter's directory, if that is not the working directory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub submitted_from: Option<String>,
     /// Where its output goes.
     #[serde(skip_serializing_if = "is_default")]
     pub output: crate::Output,
+}
+
+impl Job {
+    /// Returns the submitter's directory.
+    pub fn submit_directory(&self) -> &str {
+        self.submitted_from.as_ref().unwrap_or(&self.directory)
+    }
 }
 
 /// The status of a single job, of one array task, or of a group of array tasks that have not started.

@@ -28,6 +28,9 @@ pub struct Shipment {
     /// The declared outputs of its dependencies, which a copy has even if they are ignored.
     #[serde(skip_serializing_if = "is_default")]
     pub inherited_outputs: Vec<String>,
+    /// The `NAME.results` of its dependencies, which a copy has even if they are ignored.
+    #[serde(skip_serializing_if = "is_default")]
+    pub inherited_results: Vec<String>,
     /// The shipments of the dependencies whose files were not in the directory yet, oldest first.
     #[serde(skip_serializing_if = "is_default")]
     pub after: Vec<InheritedShipment>,

@@ -4,8 +4,8 @@ use libprocess::http::{Body, Method, Realm, Request, Response, RouteOptions, Sta
 use libprocess::{Context, Future, Pid, Process};
 use mesos_api::names::{Candidate, Kind, Lookup, Match, NameError};
 
-use super::query::Parameter::Text;
-use super::query::check_query;
+use super::query::Parameter::{Flag, Text};
+use super::query::{check_query, has_flag};
 use super::responses::{response, unavailable};
 use super::{Host, Hosted};
 
@@ -40,7 +40,9 @@ impl Resolver {
     }
 
     fn find(&mut self, request: Request, _: &mut Context<Self>) -> Future<Response> {
-        if let Err(error) = check_query(&request, &[Text("name"), Text("kinds"), Text("directory")]) {
+        if let Err(error) =
+            check_query(&request, &[Text("name"), Text("kinds"), Text("directory"), Flag("anywhere")])
+        {
             return Future::ready(Response::text(StatusCode::BAD_REQUEST, error.to_string()));
         }
         let parameter = |name| request.query.get(name).cloned().unwrap_or_default();
@@ -53,7 +55,7 @@ impl Resolver {
                 format!("expected a name of at most {NAME_MAX} bytes, and kinds such as stack,service,job");
             return Future::ready(Response::text(StatusCode::BAD_REQUEST, why));
         };
-        let lookup = Lookup { word: parameter("name"), kinds };
+        let lookup = Lookup { word: parameter("name"), kinds, anywhere: has_flag(&request, "anywhere") };
         let query = [("name", lookup.name().1.to_owned()), ("directory", parameter("directory"))];
         // The path and the query string stay, so that a standby redirects to the leader's resolver.
         let ask = |(kinds, source): &(&[Kind], Source)| {

@@ -38,7 +38,7 @@ fn a_job_that_empties_its_directory_keeps_its_output() {
 fn failed_jobs_destroy_no_version_of_an_output() {
     let output = run("echo good > model
         for n in 1 2; do mesos submit --name=a --output=model -- 'echo bad >> model; false' || true; done
-        for it in a.results/before.job-*/model model; do echo $(cat $it); done");
+        for it in a.results/earlier/*/before/model model; do echo $(cat $it); done");
     assert_eq!(output, "good\ngood bad\ngood bad bad\n");
 }
 
@@ -124,8 +124,8 @@ fn an_output_keeps_no_file_of_an_attempt_that_two_retries_have_replaced() {
     let output = run(r#"task='n=${SLURM_RESTART_COUNT:-0}; rm -rf out; mkdir out; touch out/$n; test $n = 2'
         mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
         until sacct -nXj 1 -o State | grep -q FAILED; do sleep 0.05; done
-        mesos retry -y a >&2; mesos wait a >&2; ls out a.results/1.attempt-1/out"#);
-    assert_eq!(output, "a.results/1.attempt-1/out:\n0\n\nout:\n2\n");
+        mesos retry -y a >&2; mesos wait a >&2; ls out a.results/earlier/job-1/1.attempt-1/out"#);
+    assert_eq!(output, "a.results/earlier/job-1/1.attempt-1/out:\n0\n\nout:\n2\n");
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_version_that_a_retry_has_discarded_is_not_in_place() {
         task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo failed > out/x; else rm out/x; touch out/y; fi; false'
         mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
         mesos wait a >&2 || chmod g+w out/x; mesos wait a >&2 || echo $?; cat out/x
-        cp a.results/before.job-1/out/x out; mesos wait a >&2 || echo $?"#);
+        cp a.results/earlier/job-1/before/out/x out; mesos wait a >&2 || echo $?"#);
     assert_eq!(output, "9\nfailed\n1\n");
 }
 
@@ -286,13 +286,13 @@ fn an_empty_directory_is_no_output() {
 #[test]
 fn a_single_job_is_no_task_of_an_array_and_keeps_its_output() {
     let output = run("job() { mesos submit --ship=always $1 -- 'echo seed {}' >&2; }
-        job; job --array=1-2; job; job '--name=echo --array=1' || echo refused; grep seed echo-2.results/*.out echo.results/1.out echo.results/1.out.*");
+        job; job --array=1-2; job; job '--name=echo --array=1' || echo refused; grep seed echo-2.results/*.out echo.results/1.out echo.results/earlier/*/1.out");
     let expected = [
         "refused",
         "echo-2.results/1.out:seed 1",
         "echo-2.results/2.out:seed 2",
         "echo.results/1.out:seed {}",
-        "echo.results/1.out.job-1:seed {}",
+        "echo.results/earlier/job-1/1.out:seed {}",
     ];
     assert_eq!(Vec::from_iter(output.lines()), expected);
 }
@@ -336,21 +336,63 @@ fn a_job_that_cannot_get_the_files_of_its_dependency_fails() {
 }
 
 #[test]
-fn a_copy_has_no_incomplete_journal_and_no_ignored_results() {
-    let output =
-        run("for ignored in nothing '*.results'; do echo \"$ignored\" > .gitignore; rm -rf *.results
-            mesos submit -d --hold --ship=always --name=a -- echo >&2
-            mesos submit -d --ship=always --name=b --after=a -- 'echo a.results/*.out a.results/*.jsonl' >&2
-            mesos promote a >&2; mesos wait b >&2; cat b.results/1.out
-        done");
-    assert_eq!(output, "a.results/1.out a.results/*.jsonl\na.results/*.out a.results/*.jsonl\n");
+fn a_copy_has_no_incomplete_journal() {
+    let output = run("mesos submit -d --hold --ship=always --name=a -- echo >&2
+        mesos submit -d --ship=always --name=b --after=a -- 'echo a.results/*.out a.results/*.jsonl' >&2
+        mesos promote a >&2; mesos wait b >&2; cat b.results/1.out");
+    assert_eq!(output, "a.results/1.out a.results/*.jsonl\n");
+}
+
+/// Task 1 is fetched before the later job is submitted, and task 2 is not.
+#[test]
+fn a_job_gets_all_current_results_of_its_dependency_or_none() {
+    let output = run(
+        r#"for rule in '.gitignore *.results' '.gitignore loss' '.mesosignore loss' '.mesosignore a.results' '.mesosignore a.results/*'; do
+            rm -rf .*ignore *.results ok; echo "${rule#* }" > ${rule% *}
+            sweep() { mesos submit $1 --ship=always --name=a --array=1-2 -- 'touch loss; [ {} = 1 -o -e ok ]' >&2; }
+            list() { mesos submit $1 --name=b --after=a -- 'echo $(find . -name loss | sort)'; }
+            sweep || touch ok; sweep '-d --hold'; list -d >&2
+            mesos promote a >&2; mesos wait b >&2; cat b.results/1.out; list
+        done; echo a.results/*/loss"#,
+    );
+    let all = "./a.results/1/loss ./a.results/2/loss\n";
+    assert_eq!(output, all.repeat(6) + "\n\n\n\na.results/1/loss a.results/2/loss\n");
+}
+
+#[test]
+fn a_job_after_one_that_ran_in_a_copy_runs_in_a_copy_whatever_has_been_fetched() {
+    // A job may have a private `/tmp`, and would then never share its directory.
+    let output = run("cd $(mktemp -dp /var/tmp); trap \"rm -r $PWD\" EXIT; chmod 777 .
+        for flag in --output=o --ship=always --ship=auto; do for detach in -d ''; do
+            rm -rf o made *.results; mesos submit $detach $flag --name=a -- touch o >&2
+            mesos submit --name=b --after=a -- touch made >&2; find . -name made
+        done; done");
+    assert_eq!(output, "./b.results/1/made\n".repeat(4) + &"./made\n".repeat(2));
+}
+
+#[test]
+fn a_stage_that_is_named_by_its_id_passes_on_the_ignored_outputs_before_it() {
+    let output = run("echo data > .gitignore; mesos submit --name=a --output=data -- 'echo 1 > data' >&2
+        mesos submit --name=b --after=a -- true >&2; mesos submit --after=2 -- cat data");
+    assert_eq!(output, "1\n");
+}
+
+#[test]
+fn only_a_command_that_looks_at_a_job_takes_its_name_in_another_directory() {
+    let output = run(r#"mkdir a b; (cd a; mesos submit --name=x -- echo a >&2); cd b
+        for line in 'wait x' 'stop x' 'retry x' 'exec x -- true' 'submit --after=x -- true'; do
+            mesos $line 2>&1 | grep -c 'in other directories .*: job 1$'
+        done
+        mesos logs x; mesos submit --name=x --chdir=/ -- echo b; mesos wait x >&2; mesos logs x
+        cd ..; mesos logs x 2>&1 | grep -o 'job 1, job 2'"#);
+    assert_eq!(output, "1\n1\n1\n1\n1\na\nb\nb\njob 1, job 2\n");
 }
 
 #[test]
 fn a_file_replaces_a_directory_in_an_output() {
     let output = run("mkdir -p out/d/e; echo old > out/d/e/f
         mesos submit --name=a --output=out -- 'rm -r out/d; echo new > out/d' >&2
-        cat out/d a.results/before.job-1/out/d/e/f");
+        cat out/d a.results/earlier/job-1/before/out/d/e/f");
     assert_eq!(output, "new\nold\n");
 }
 
@@ -430,7 +472,7 @@ fn a_retry_sets_aside_the_files_of_the_failed_attempt() {
     let output = run("mesos submit --output='o{}' --array=1-2 --name=a -- 'echo ${SLURM_RESTART_COUNT-0} > o{}; grep -q 1 o{}' >&2 || cat o1
         mesos retry a >&2
         mesos wait a >&2
-        cat o1 o2 a.results/2/o2 a.results/2.attempt-1/o2");
+        cat o1 o2 a.results/2/o2 a.results/earlier/job-1/2.attempt-1/o2");
     assert_eq!(output, "0\n1\n1\n1\n0\n");
 }
 
@@ -447,7 +489,7 @@ fn the_last_attempt_wins_when_only_one_attempt_runs_in_a_copy() {
         mesos retry $b >&2
         timeout 60 sh -c 'until [ -s project/b.results/1.out ]; do sleep 0.05; done'
         cd project; mesos wait $a $b >&2
-        cat a.results/1/a1 a.results/1.out b1 b.results/1.out b.results/1.attempt-1/b1");
+        cat a.results/1/a1 a.results/1.out b1 b.results/1.out b.results/earlier/job-2/1.attempt-1/b1");
     assert_eq!(output, "0\n1\n1\n1\n1\n0\n");
 }
 
@@ -518,7 +560,7 @@ fn no_output_is_written_through_a_symlink() {
 #[test]
 fn a_resubmission_keeps_the_files_of_the_earlier_job() {
     let output = run("for n in 1 2; do N=$n mesos submit --ship=always --name=a -- 'echo $N > model'; done
-        cat a.results/1.job-1/model a.results/1/model");
+        cat a.results/earlier/job-1/1/model a.results/1/model");
     assert_eq!(output, "1\n2\n");
 }
 

@@ -80,7 +80,7 @@ fn exec(flags: ExecFlags) -> anyhow::Result<ExitCode> {
 
 /// Finds the only running task that matches.
 pub(crate) fn running(client: &Client, word: &str) -> anyhow::Result<Task> {
-    let wanted = &task_names::containers(client, word)?;
+    let wanted = &task_names::containers(names::Scope::Here, client, word)?;
     let mut found = tasks(client, wanted)?;
     if let [last] = &found[..]
         && last.has_ended()

@@ -132,7 +132,10 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     }
     let (word, mut has_waited) = (flags.tasks.join(" "), false);
     // Several words are names if the first one is, and otherwise a filter.
-    let objects = || match (names::find(&client, &flags.tasks[0], Kind::ALL)?, &flags.tasks[..]) {
+    let objects = || match (
+        names::find(names::Scope::Anywhere, &client, &flags.tasks[0], Kind::ALL)?,
+        &flags.tasks[..],
+    ) {
         (Some(_), [_, _, ..]) => {
             let all = names::resolve_all(&client, &flags.tasks, Kind::ALL)?;
             ensure!(

@@ -37,7 +37,7 @@ pub(crate) fn run(ShowFlags { name, revision, form, cluster }: ShowFlags) -> any
         let id = names::resolve(&client, &name, &[Kind::Stack, Kind::Service])?.id;
         return history::print_revision(&services, &id, revision, is_json).map(|()| ExitCode::SUCCESS);
     }
-    let Some(object) = names::find(&client, &name, Kind::ALL)? else {
+    let Some(object) = names::find(names::Scope::Anywhere, &client, &name, Kind::ALL)? else {
         let task = name.strip_prefix("task:").unwrap_or(&name);
         return lists::show(&TASKS, &client, task, &form).map_err(|error| names::or_unknown(error, &name));
     };

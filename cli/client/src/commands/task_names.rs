@@ -9,7 +9,7 @@ use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::services::Services;
 use crate::error::CommandError;
-use crate::names::{find, or_unknown};
+use crate::names::{Scope, find, or_unknown};
 use crate::task_io::sandbox;
 use crate::task_io::sandbox::Task;
 
@@ -39,8 +39,8 @@ pub(crate) fn split_path<'a>(client: &Client, text: &'a str) -> Option<(&'a str,
 }
 
 /// Returns a filter of `mesos tasks` for the containers of the service, job or task that `word` stands for.
-pub(crate) fn containers(client: &Client, word: &str) -> anyhow::Result<String> {
-    let job: JobRef = match find(client, word, &[Kind::Service, Kind::Job])? {
+pub(crate) fn containers(scope: Scope, client: &Client, word: &str) -> anyhow::Result<String> {
+    let job: JobRef = match find(scope, client, word, &[Kind::Service, Kind::Job])? {
         None => return Ok(word.strip_prefix("task:").unwrap_or(word).to_owned()),
         Some(Object { kind: Kind::Job, id }) => id.parse()?,
         Some(service) => return task_filter(client, &[service]),
@@ -54,6 +54,6 @@ pub(crate) fn containers(client: &Client, word: &str) -> anyhow::Result<String> 
 
 /// Returns the task whose sandbox `word` stands for.
 pub(crate) fn sandbox_task(client: &Client, word: &str) -> anyhow::Result<Task> {
-    let filter = containers(client, word)?;
+    let filter = containers(Scope::Anywhere, client, word)?;
     sandbox::one(client, &filter).map_err(|error| or_unknown(error, &filter))
 }

@@ -40,7 +40,7 @@ pub(crate) fn run(flags: UiFlags) -> anyhow::Result<ExitCode> {
         Some(page) if PAGES.contains(&page.split(['/', '?']).next().unwrap_or_default()) => {
             format!("#/{page}")
         }
-        Some(name) => crate::names::resolve(&client, &name, Kind::ALL)
+        Some(name) => crate::names::resolve_in(crate::names::Scope::Anywhere, &client, &name, Kind::ALL)
             .map(|it| format!("#/{}s/{}", it.kind, percent_encode(&it.id)))?,
     };
     let filter = percent_encode(&flags.filter.join(" "));

@@ -158,7 +158,10 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
     let unreadable = shows.join().unwrap_or_else(|_| Some("the thread that prints it panicked".to_owned()));
     match (exit_code(&ended?), unreadable) {
         (0, None) => Ok(ExitCode::SUCCESS),
-        (0, Some(reason)) => Err(CommandError::OutputIncomplete(reason).into()),
+        (0, Some(reason)) => Err(CommandError::OutputIncomplete(format!(
+            "the tasks finished, but their output is incomplete: {reason}"
+        ))
+        .into()),
         (code, unreadable) => {
             if let Some(reason) = unreadable {
                 eprintln!("the output cannot be read: {reason}");

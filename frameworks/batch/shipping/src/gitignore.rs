@@ -17,6 +17,8 @@ pub(crate) struct Rules {
     mesos: Vec<Rc<Gitignore>>,
     /// The submitter's home directory, without symlinks.
     home: Option<Rc<Path>>,
+    /// No rule applies to these paths, or below them.
+    pub(crate) exempt: Rc<[PathBuf]>,
 }
 
 impl Rules {
@@ -39,12 +41,9 @@ impl Rules {
 
     /// Only a `.mesosignore` can include a hidden entry of the home directory.
     pub(crate) fn ignores(&self, path: &Path, is_directory: bool) -> bool {
-        let verdict = |files: &[Rc<Gitignore>]| {
-            let mut matches = files.iter().rev().map(|file| file.matched(path, is_directory));
-            matches.find(|it| !it.is_none()).map(|it| it.is_ignore())
-        };
-        verdict(&self.mesos)
-            .unwrap_or_else(|| self.is_hidden_in_home(path) || verdict(&self.git) == Some(true))
+        let by_git = || self.is_hidden_in_home(path) || verdict(&self.git, path, is_directory) == Some(true);
+        !self.exempt.iter().any(|it| path.starts_with(it))
+            && verdict(&self.mesos, path, is_directory).unwrap_or_else(by_git)
     }
 
     /// Programs keep tokens and startup files in such entries.
@@ -55,12 +54,20 @@ impl Rules {
     }
 }
 
-/// Returns whether an input leaves out the directory `name` in `root`, an absolute path.
+/// Returns whether the path is ignored, or `None` if no rule matches it.
+fn verdict(files: &[Rc<Gitignore>], path: &Path, is_directory: bool) -> Option<bool> {
+    let mut matches = files.iter().rev().map(|file| file.matched(path, is_directory));
+    matches.find(|it| !it.is_none()).map(|it| it.is_ignore())
+}
+
+/// Returns whether a `.mesosignore` lists the results directory `name` in `root`, an absolute path, or all that is in it.
 ///
 /// # Errors
 /// `File` if a file of rules is unreadable.
-pub fn is_ignored_directory(root: &Path, name: &Path) -> Result<bool, ShipError> {
-    Ok(Rules::above(root, None)?.enter(root)?.ignores(&root.join(name), true))
+pub fn is_withheld(root: &Path, name: &Path) -> Result<bool, ShipError> {
+    let (rules, results) = (Rules::above(root, None)?.enter(root)?, root.join(name));
+    let lists = |path: &Path, is_directory| verdict(&rules.mesos, path, is_directory) == Some(true);
+    Ok(lists(&results, true) || lists(&results.join("1"), true) && lists(&results.join("1.out"), false))
 }
 
 /// Returns whether `path` is named `.git`, or is the repository that a `.git` file beside it refers to.

@@ -31,10 +31,10 @@ mod unpack;
 mod writers;
 
 pub use error::ShipError;
-pub use gitignore::{is_git_directory, is_ignored_directory};
+pub use gitignore::{is_git_directory, is_withheld};
 pub use outputs::{InvalidOutput, Outputs};
 pub use remote::{Progress, Remote, Transport};
 pub use snapshot::Snapshot;
-pub use tree::{Deletions, JOURNAL, Tree, is_credential, is_results_directory};
+pub use tree::{Deletions, EARLIER, JOURNAL, Required, Tree, is_credential, is_results_directory};
 pub use unpack::EntryKind;
 pub use writers::{Writer, Writers, digest};

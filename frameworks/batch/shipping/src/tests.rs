@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
@@ -22,7 +21,7 @@ use crate::store::disk::{Disk, ShipmentKey, Summary, owner_key};
 use crate::store::repair::{Replica, repair};
 use crate::store::{Quota, Replicate};
 use crate::unpack::Unpacker;
-use crate::{Outputs, Remote, ShipError, Transport, Tree};
+use crate::{Outputs, Remote, Required, ShipError, Transport, Tree};
 
 /// Each role but the default has a limit of 300 KiB.
 struct User<'a>(&'a str, &'a RefCell<Disk>);
@@ -109,7 +108,7 @@ fn ignored_files_are_not_listed_or_counted() {
         (&format!("p/{}", crate::tree::staging_name(7)), &[0; 9000]),
     ]);
     let list =
-        |limit| Tree::input(&repository.path().join("p"), None, &Outputs::default(), &["out".into()], limit);
+        |limit| Tree::input(&repository.path().join("p"), None, &Required::default(), &["out".into()], limit);
     assert!(list(8000).unwrap().paths().eq([".mesosignore", "keep.bin"].map(Path::new)));
     assert!(matches!(list(1000), Err(ShipError::TooLarge { .. })));
 }
@@ -124,10 +123,11 @@ fn credentials_are_never_shipped() {
         ("mesos/parser/token", b""),
         ("p/.netrc", b""),
     ]);
-    let tree = Tree::input(home.path(), None, &Outputs::new([".ssh".to_owned()]), &[], u64::MAX).unwrap();
+    let required = Required { outputs: Outputs::new([".ssh".to_owned()]), results: vec![".ssh".to_owned()] };
+    let tree = Tree::input(home.path(), None, &required, &[], u64::MAX).unwrap();
     let shipped = [".config", ".mesosignore", "mesos", "mesos/parser", "mesos/parser/token", "p"];
     assert!(tree.paths().eq(shipped.map(Path::new)), "{tree:?}");
-    let tree = Tree::input(home.path(), Some(home.path()), &Outputs::default(), &[], u64::MAX).unwrap();
+    let tree = Tree::input(home.path(), Some(home.path()), &Required::default(), &[], u64::MAX).unwrap();
     assert!(tree.paths().eq(shipped[2..].iter().map(Path::new)), "{tree:?}");
 }
 
@@ -154,7 +154,7 @@ fn an_output_counts_even_if_it_is_ignored_or_in_a_cache() {
         ".gitignore sub sub/.git sub/.git/config target target/out target/out/app"
     );
     assert!(
-        paths(Tree::input(root.path(), None, &outputs, &[], u64::MAX))
+        paths(Tree::input(root.path(), None, &Required { outputs, results: Vec::new() }, &[], u64::MAX))
             .ends_with("sub target target/out target/out/app")
     );
 }
@@ -348,10 +348,10 @@ fn a_long_list_of_chunks_is_continued() {
         let mut lists = BTreeMap::new();
         let Ok(record) = Manifest::write(&data, |it| {
             lists.insert(hash(&it), it);
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
         assert!(lists.values().chain([&record]).all(|it| it.len() <= crate::protocol::OBJECT_BYTES_MAX));
-        let Ok(read) = Manifest::read(&record, 10 << 30, |it| Ok::<_, Infallible>(lists.remove(it)));
+        let Ok(read) = Manifest::read(&record, 10 << 30, |it| Ok::<_, !>(lists.remove(it)));
         assert!(read.unwrap().data == data && lists.is_empty());
     }
 }

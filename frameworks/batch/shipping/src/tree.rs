@@ -45,6 +45,9 @@ fn is_staging_file(path: &Path) -> bool {
 /// The file in `NAME.results` in which the submitter records the outcome of each task.
 pub const JOURNAL: &str = "results.jsonl";
 
+/// The directory in `NAME.results` with what later jobs and attempts have replaced. It is never shipped.
+pub const EARLIER: &str = "earlier";
+
 /// Returns whether a relative path has the form `NAME.results`.
 pub fn is_results_directory(path: &Path) -> bool {
     path.file_name() == Some(path.as_os_str()) && path.extension().is_some_and(|it| it == "results")
@@ -145,12 +148,21 @@ pub struct Deletions {
     pub pending: BTreeSet<PathBuf>,
 }
 
+/// What the input of a job has whole, whatever the ignore files say.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct Required {
+    /// The outputs of the job, and of the jobs before it.
+    pub outputs: Outputs,
+    /// The `NAME.results` of the jobs before it.
+    pub results: Vec<String>,
+}
+
 /// Regular files, symlinks and directories, by relative path. No tree has Python's bytecode.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tree(BTreeMap<PathBuf, Stamp>);
 
 impl Tree {
-    /// Lists the input of a job: the outputs, and what else is below the absolute path `root` and is not ignored. Leaves out
+    /// Lists the input of a job: what is required, and what else is below the absolute path `root` and is not ignored. Leaves out
     /// credentials, Git repositories, and the relative paths `excluded`. `home` is the submitter's, by default this user's.
     ///
     /// # Errors
@@ -158,15 +170,21 @@ impl Tree {
     pub fn input(
         root: &Path,
         home: Option<&Path>,
-        outputs: &Outputs,
+        required: &Required,
         excluded: &[PathBuf],
         limit: u64,
     ) -> Result<Tree, ShipError> {
         let is_private = |it: &Path| is_credential(it) || is_git_directory(it);
+        let is_earlier = |it: &Path| it.ends_with(EARLIER) && it.parent().is_some_and(is_results_directory);
         let is_excluded = |it: &Path| {
-            excluded.iter().any(|path| path == it) || is_staging_file(it) || is_private(&root.join(it))
+            excluded.iter().any(|path| path == it)
+                || is_staging_file(it)
+                || is_earlier(it)
+                || is_private(&root.join(it))
         };
-        Tree::scan(root, Selection::Unignored(Rules::above(root, home)?), outputs, &is_excluded, limit)
+        let mut rules = Rules::above(root, home)?;
+        rules.exempt = required.results.iter().map(|it| root.join(it)).collect();
+        Tree::scan(root, Selection::Unignored(rules), &required.outputs, &is_excluded, limit)
     }
 
     /// Lists what could come back from a job's copy: the outputs, and what else is not in a cache, a virtualenv or a Git repository.

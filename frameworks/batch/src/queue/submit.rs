@@ -76,6 +76,8 @@ impl Queue {
         warnings.extend(self.planner.quota_warning(&spec));
         let mut job = self.new_job(spec, owner.clone(), display_command(&program), now);
         (job.directory, job.output) = (program.directory.clone(), program.output.clone());
+        job.submitted_from =
+            Some(program.submit_directory.clone()).filter(|it| !it.is_empty() && *it != job.directory);
         let program = EncodedProgram::new(owner.name(), program).map_err(InvalidRequest::from)?;
         let what = "the size of the command, its environment and its values in bytes";
         validate::at_most(what, program.n_bytes(), PROGRAM_BYTES_MAX)?;

@@ -61,7 +61,11 @@ pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> 
         _ => {}
     }
     at_most("the length of the idempotency key", key.len(), 128)?;
-    at_most("the length of the directory", program.directory.len(), PATH_MAX)?;
+    at_most(
+        "the length of the directory",
+        program.directory.len().max(program.submit_directory.len()),
+        PATH_MAX,
+    )?;
     at_most("the length of the output paths", serde_json::to_string(&program.output)?.len(), 2 * PATH_MAX)?;
     program.warning.iter().try_for_each(|warning| signal(warning.signal))?;
     request(&spec.request)?;

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mesos_batch_shipping::{Outputs, ShipError, Tree, is_credential};
+use mesos_batch_shipping::{Required, ShipError, Tree, is_credential};
 use mesos_services::spec::{SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount};
 
 use crate::diagnostic::Result;
@@ -49,12 +49,13 @@ pub(super) fn read(
     };
     let mut paths = vec![root.clone()];
     if root.is_dir() {
-        let tree = Tree::input(&root, None, &Outputs::default(), &[], ARCHIVE_BYTES_MAX).map_err(
-            |error| match error {
-                ShipError::TooLarge { .. } => too_large(),
-                error => node.diagnostic(error),
-            },
-        )?;
+        let tree =
+            Tree::input(&root, None, &Required::default(), &[], ARCHIVE_BYTES_MAX).map_err(|error| {
+                match error {
+                    ShipError::TooLarge { .. } => too_large(),
+                    error => node.diagnostic(error),
+                }
+            })?;
         paths.extend(tree.paths().map(|it| root.join(it)).filter(|it| !secrets.contains(it)));
         let left_out =
             fs::read_dir(&root).into_iter().flatten().flatten().filter(|it| !paths.contains(&it.path()));

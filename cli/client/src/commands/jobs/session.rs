@@ -147,8 +147,13 @@ impl QueueSession {
 
     /// Parses an ID, or asks the master for the job with this name.
     pub(crate) fn resolve(&self, word: &str) -> anyhow::Result<JobRef> {
-        word.parse()
-            .or_else(|_| Ok(self.retry(|| names::resolve(&self.master, word, &[Kind::Job]))?.id.parse()?))
+        self.resolve_in(names::Scope::Here, word)
+    }
+
+    pub(crate) fn resolve_in(&self, scope: names::Scope, word: &str) -> anyhow::Result<JobRef> {
+        word.parse().or_else(|_| {
+            Ok(self.retry(|| names::resolve_in(scope, &self.master, word, &[Kind::Job]))?.id.parse()?)
+        })
     }
 
     /// Of the wanted jobs, returns the active ones and the latest others, or all, in the order of their IDs.

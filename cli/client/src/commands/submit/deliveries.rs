@@ -13,7 +13,7 @@ use mesos_batch_api::JobId;
 use mesos_batch_shipping::{ShipError, Writer};
 
 use super::manifest::{Entry, MANIFEST, Manifest, Version, backups};
-use super::results::ChangeTime;
+use super::results::{ChangeTime, create_earlier, vacant};
 
 /// Where the version of an output in the submitter's directory is from.
 #[derive(Debug, PartialEq)]
@@ -92,18 +92,16 @@ impl Deliveries {
         }
     }
 
-    /// Copies the file or symlink at `path` to `NAME.results/before.job-ID`, before the job replaces or deletes it.
+    /// Copies the file or symlink at `path` to the [`backups`], before the job replaces or deletes it.
     pub(super) fn back_up(&self, job: JobId, path: &Path, results: &Path) -> Result<(), ShipError> {
         // The job may have sent a symlink that leads to other local files.
         if self.version(path).is_none() || self.is_below_symlink(path) {
             return Ok(());
         }
         let backup = backups(results, job).join(path);
-        self.copy(path, &backup).map_err(|cause| ShipError::File {
-            action: "back up",
-            path: path.to_owned(),
-            cause,
-        })
+        create_earlier(&self.root.join(results), job)
+            .and_then(|_| self.copy(path, &backup))
+            .map_err(|cause| ShipError::File { action: "back up", path: path.to_owned(), cause })
     }
 
     /// A hard link would change the file's ctime, so that it looked edited after an interrupted fetch.
@@ -111,14 +109,10 @@ impl Deliveries {
         if self.is_below_symlink(to) {
             return Err(io::Error::other(format!("{} is below a symlink", to.display())));
         }
-        let (from, mut to) = (self.root.join(from), self.root.join(to));
+        let (from, to) = (self.root.join(from), vacant(self.root.join(to)));
         let parent = to.parent().unwrap_or(&self.root).to_owned();
         // The file may be in a private directory.
         DirBuilder::new().recursive(true).mode(0o700).create(&parent)?;
-        // A job of another cluster may have had this ID.
-        while to.symlink_metadata().is_ok() {
-            to.as_mut_os_string().push("~");
-        }
         if from.is_symlink() {
             symlink(from.read_link()?, to)?;
         } else if from.is_file() {

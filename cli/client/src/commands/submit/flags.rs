@@ -128,7 +128,7 @@ pub(super) struct ShipFlags {
 
 #[derive(ValueEnum, Debug, Clone, Copy)]
 pub(super) enum When {
-    /// On agents that do not share the directory.
+    /// On agents that do not share the directory, and after a job that ran in a copy.
     Auto,
     /// On all agents, so that later edits do not affect the job.
     Always,

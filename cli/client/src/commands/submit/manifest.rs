@@ -14,13 +14,13 @@ use mesos_batch_api::JobId;
 use mesos_batch_shipping::{Outputs, ShipError, Writer, digest};
 use serde::{Deserialize, Serialize};
 
-use super::results::{ChangeTime, Receipt, open_if_present};
+use super::results::{ChangeTime, Receipt, earlier, open_if_present};
 
 pub(super) const MANIFEST: &str = ".manifest";
 
 /// Returns the directory with the files that `job` has replaced.
 pub(super) fn backups(results: &Path, job: JobId) -> PathBuf {
-    results.join(format!("before.job-{job}"))
+    earlier(results, job).join("before")
 }
 
 /// What is at a path.

@@ -106,7 +106,11 @@ impl LiveOutput {
     pub(super) fn finish(self) -> anyhow::Result<()> {
         drop(self.rows);
         let printed = self.thread.join().map_err(|_| anyhow!("the output thread panicked"))?;
-        Ok(printed.map_err(|error| CommandError::OutputIncomplete(format!("{error:#}")))?)
+        Ok(printed.map_err(|error| {
+            CommandError::OutputIncomplete(format!(
+                "the job has ended, but its output is incomplete: {error:#}"
+            ))
+        })?)
     }
 }
 

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use mesos_api::Timestamp;
 use mesos_batch_api::{IndexSet, Job, JobId, JobRow, Output, Parameter, State, Sweep};
-use mesos_batch_shipping::JOURNAL;
+use mesos_batch_shipping::{EARLIER, JOURNAL};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -131,6 +131,9 @@ pub(super) struct Receipt {
     pub(super) shipped_at: ChangeTime,
     /// Whether the job's end has been reported.
     pub(super) is_collected: bool,
+    /// Whether it had run only in copies by then. So do the jobs after it.
+    #[serde(default)]
+    pub(super) ran_in_copy: bool,
     /// The tasks that had succeeded by then, but whose files the masters had lost.
     #[serde(default, skip_serializing_if = "IndexSet::is_empty")]
     pub(super) lost: IndexSet,
@@ -214,7 +217,7 @@ impl Receipt {
 /// Returns where on this machine the results of a job may be, with the receipts that are there.
 fn receipts(job: &Job) -> impl Iterator<Item = (PathBuf, Receipt)> {
     let paths = match &job.output {
-        Output::Directory(name) => vec![PathBuf::from(name), Path::new(&job.directory).join(name)],
+        Output::Directory(name) => vec![PathBuf::from(name), Path::new(job.submit_directory()).join(name)],
         _ => Vec::new(),
     };
     paths.into_iter().filter_map(|path| Receipt::read(&path).ok()?.map(|it| (path, it)))
@@ -235,6 +238,30 @@ pub(super) fn is_superseded(job: &Job) -> bool {
 
 pub(super) fn results_directory(name: &str) -> PathBuf {
     PathBuf::from(format!("{name}.results"))
+}
+
+/// Returns the directory for what is no longer a current result of `job`. A glob such as `NAME.results/*/loss` does not reach it.
+pub(super) fn earlier(results: &Path, job: JobId) -> PathBuf {
+    results.join(EARLIER).join(format!("job-{job}"))
+}
+
+/// Creates the [`earlier`] directory if it is missing, and returns it. Follows no symlink, which a job may have left there.
+pub(super) fn create_earlier(results: &Path, job: JobId) -> io::Result<PathBuf> {
+    for directory in [results.join(EARLIER), earlier(results, job)] {
+        if directory.is_symlink() {
+            return Err(io::Error::other(format!("{} is a symlink", directory.display())));
+        }
+        create_directory(&directory)?;
+    }
+    Ok(earlier(results, job))
+}
+
+/// Appends `~` until nothing is at `path`. A job of another cluster may have had the same ID.
+pub(super) fn vacant(mut path: PathBuf) -> PathBuf {
+    while path.symlink_metadata().is_ok() {
+        path.as_mut_os_string().push("~");
+    }
+    path
 }
 
 pub(super) fn open_if_present(path: &Path) -> anyhow::Result<Option<File>> {
@@ -392,16 +419,16 @@ impl Results {
         }
     }
 
-    /// Appends `.job-ID` to the output and the files of all attempts of the selected tasks, which may be the only copies.
+    /// Moves the output and the files of the selected tasks, which may be the only copies, to the [`earlier`] directory of their job.
     fn set_aside(&self, is_selected: impl Fn(u32) -> bool) -> anyhow::Result<()> {
-        let failed = || format!("cannot rename the earlier output in {}", self.directory.display());
+        let failed = || format!("cannot move the earlier output in {}", self.directory.display());
         let job = Receipt::read(&self.directory)?.and_then(|it| it.id).unwrap_or_default();
         for entry in fs::read_dir(&self.directory).with_context(failed)? {
             let entry = entry.with_context(failed)?;
             let name = entry.file_name().to_string_lossy().into_owned();
             if index_of_output(&name).is_some_and(&is_selected) {
-                fs::rename(entry.path(), self.directory.join(format!("{name}.job-{job}")))
-                    .with_context(failed)?;
+                let earlier = create_earlier(&self.directory, job).with_context(failed)?;
+                fs::rename(entry.path(), vacant(earlier.join(name))).with_context(failed)?;
             }
         }
         Ok(())
@@ -427,10 +454,12 @@ impl Results {
     }
 
     /// Notes that the job's end has been reported.
-    pub(super) fn close(&self, lost: IndexSet) -> anyhow::Result<()> {
+    pub(super) fn close(&self, lost: IndexSet, ran_in_copy: bool) -> anyhow::Result<()> {
         self.file.sync_data()?;
         let receipt = Receipt::read(&self.directory)?.unwrap_or_default();
-        Receipt { is_collected: true, lost, ..receipt }.write(&self.directory)
+        // The masters no longer know it once they have discarded the job's files.
+        let ran_in_copy = ran_in_copy || receipt.ran_in_copy;
+        Receipt { is_collected: true, lost, ran_in_copy, ..receipt }.write(&self.directory)
     }
 
     fn append(&mut self, lines: &[impl Serialize]) -> anyhow::Result<()> {
@@ -446,12 +475,11 @@ impl Results {
 /// Returns 7 for `7`, `7.node-1`, `7.out`, `7.err` and `7.out.attempt-1`. Similar names, such as `07.out`, are the user's own files.
 fn index_of_output(name: &str) -> Option<u32> {
     let exact = |text: &str| text.parse::<u32>().ok().filter(|number| number.to_string() == text);
-    let (name, attempt) = name.split_once(".attempt-").unwrap_or((name, "1"));
-    let (index, node) = match name.strip_suffix(".out").or(name.strip_suffix(".err")) {
-        Some(index) => (index, "0"),
-        None => name.split_once(".node-").unwrap_or((name, "0")),
-    };
-    exact(attempt).and(exact(node)).and(exact(index))
+    let (index, number) = [".out.attempt-", ".err.attempt-", ".node-"]
+        .iter()
+        .find_map(|it| name.split_once(it))
+        .unwrap_or((name.strip_suffix(".out").or(name.strip_suffix(".err")).unwrap_or(name), "0"));
+    exact(number).and(exact(index))
 }
 
 /// Creates a missing directory. The job may run as another user, so any user who could replace the directory may write to it.
@@ -529,10 +557,10 @@ mod tests {
     fn only_the_output_of_attempts_has_an_index() {
         let names = [
             "7",
-            "7.node-1.attempt-1",
+            "7.node-1",
             "7.out",
             "7.err.attempt-2",
-            "7.job-1",
+            "7.attempt-1",
             "07.out",
             "+7.out",
             "7.out.attempt-2.bak",

@@ -115,7 +115,7 @@ pub(super) fn names(queue: &QueueSession, words: &[String]) -> anyhow::Result<Ve
         let job = queue.view(queue.resolve(word)?)?.job;
         let is_local = local_directory(&job).is_some_and(|it| it.is_relative());
         if let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id != 0)
-            && Path::new(&job.directory) == std::env::current_dir()?
+            && Path::new(job.submit_directory()) == std::env::current_dir()?
             && let remote = Remote::new(queue, shipment.id)
             // The job may have run only the rest of its sweep.
             && (job.spec.array.is_some() && Journal::read(&results_directory(&job.spec.name))?.indices().is_none()

@@ -49,7 +49,7 @@ pub fn why(client: &Client, of: &str) -> anyhow::Result<WhyResponse> {
 
 /// Returns the full text and a one-line summary.
 fn explain(client: &Client, word: &str, on: Option<&str>, is_json: bool) -> anyhow::Result<(String, String)> {
-    let object = match names::find(client, word, Kind::ALL) {
+    let object = match names::find(names::Scope::Anywhere, client, word, Kind::ALL) {
         Err(error) if word.starts_with('/') => {
             return super::services::why::explain_reported(client, word, error, is_json);
         }

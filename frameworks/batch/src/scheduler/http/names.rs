@@ -1,9 +1,9 @@
 //! Lists the jobs that a [name](mesos_api::names) could mean.
 //!
-//! A name stands for the caller's active jobs with that name, or else for the latest. Active jobs from the caller's directory hide
-//! the others. Array indices may follow an ID or a name, as in `12_3` and `train_3`.
+//! In each directory, a name stands for the caller's active jobs with that name, or else for the latest. Array indices may follow an
+//! ID or a name, as in `12_3` and `train_3`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::Timestamp;
 use mesos_api::names::{Candidate, Kind, Match, Object};
@@ -51,17 +51,16 @@ impl Search<'_> {
         if own.is_empty() {
             return (self.newest(filter(false)), Match::Foreign);
         }
-        let is_here = |it: &JobView| it.job.directory == self.directory;
+        let (here, elsewhere): (Vec<_>, Vec<_>) =
+            own.into_iter().partition(|it| it.job.submit_directory() == self.directory);
+        let (mut views, by) =
+            if here.is_empty() { (elsewhere, Match::Elsewhere) } else { (here, Match::Name) };
         let is_active = |it: &JobView| it.rows.iter().any(|row| !row.state.is_terminal());
-        let (mut active, ended): (Vec<_>, Vec<_>) = own.into_iter().partition(is_active);
-        if active.iter().any(is_here) {
-            active.retain(is_here);
-        } else {
-            // An ended job from here and an active one from elsewhere are both plausible.
-            let latest = ended.iter().find(|it| is_here(it)).or(ended.first().filter(|_| active.is_empty()));
-            active.extend(latest.cloned());
-        }
-        (active, Match::Name)
+        // The active jobs first, and then the newest.
+        views.sort_by_key(|it| !is_active(it));
+        let mut directories = BTreeSet::new();
+        views.retain(|it| directories.insert(it.job.submit_directory().to_owned()) || is_active(it));
+        (views, by)
     }
 
     /// Searches the active jobs apart, so that a long history does not hide an old one.

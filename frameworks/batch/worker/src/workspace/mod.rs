@@ -21,7 +21,7 @@ use mesos_batch_api::{Output, Program, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{
     ArchiveName, DISCARDED, INPUT, SHARED, StoreError, WANTED, WITHHELD, worker_id,
 };
-use mesos_batch_shipping::{Deletions, Outputs, Remote, ShipError, Snapshot, Tree};
+use mesos_batch_shipping::{Deletions, Outputs, Remote, Required, ShipError, Snapshot, Tree};
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
@@ -170,9 +170,10 @@ impl Workspace {
     fn copy(&self, results: &Path, home: Option<&Path>, shipment: &Shipment) -> Result<(), ShipError> {
         let (source, name) = (results.parent().unwrap_or(results), results.file_name().unwrap_or_default());
         let outputs = Outputs::new([&shipment.outputs[..], &shipment.inherited_outputs].concat());
+        let required = Required { outputs, results: shipment.inherited_results.clone() };
         let mut snapshot = Snapshot::new(source.to_owned(), self.root.clone());
         for pass in 1.. {
-            match Tree::input(source, home, &outputs, &[name.into()], self.limit)
+            match Tree::input(source, home, &required, &[name.into()], self.limit)
                 .and_then(|it| snapshot.update(&it))
             {
                 Err(ShipError::Rewritten(_)) if pass < COPY_PASSES_MAX => sleep(RETRY_INTERVAL),

@@ -12,8 +12,9 @@ use super::fetcher::Fetcher;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::results::{Receipt, Results, local_directory};
-use crate::commands::submit::shipping::{Marker, discard};
+use crate::commands::submit::shipping::{Marker, discard, runs_in_copy};
 use crate::error::CommandError;
+use crate::names::Scope;
 use crate::output::{counted, outln};
 
 /// Fetches to the directory that the job was submitted from, or only its results to `to`. Then deletes the masters' copy if
@@ -24,7 +25,8 @@ pub(crate) fn fetch(
     to: Option<PathBuf>,
     discards: bool,
 ) -> anyhow::Result<()> {
-    let view = queue.view(queue.resolve(word)?.id.into())?;
+    let scope = if to.is_some() && !discards { Scope::Anywhere } else { Scope::Here };
+    let view = queue.view(queue.resolve_in(scope, word)?.id.into())?;
     let (job, id) = (&view.job, view.job.id);
     let missing = || {
         CommandError::NotFound(format!(
@@ -73,6 +75,9 @@ pub(crate) fn fetch(
     results.check_present(id)?;
     outln!("fetched {} to {}", counted(n_files as f64, "file"), directory.display());
     if discards {
+        if let Some(receipt) = receipt.filter(|_| runs_in_copy(queue, job)) {
+            Receipt { ran_in_copy: true, ..receipt }.write(&directory)?;
+        }
         discard(queue, shipment.id, &shipment.marker(&directory))?;
     }
     Ok(())

@@ -25,7 +25,9 @@ use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::deliveries::{Deliveries, Source};
 use crate::commands::submit::manifest::{Entry, MANIFEST, Version};
-use crate::commands::submit::results::{ChangeTime, LOST, Receipt, describe_loss, local_directory};
+use crate::commands::submit::results::{
+    ChangeTime, LOST, Receipt, create_earlier, describe_loss, earlier, local_directory,
+};
 use crate::commands::submit::shipping::{
     Marker, OnDemand, Upload, ancestors, discard, progress, repair_shipments,
 };
@@ -110,18 +112,24 @@ impl Destination {
         Writer::of(self.job, archive).paths(&self.results)
     }
 
+    /// Returns where the [`paths`](Self::paths) of an attempt are once a later attempt has started. Attempts count from 1.
+    fn paths_of_attempt(&self, archive: &ArchiveName, attempt: u32) -> Vec<PathBuf> {
+        let mut paths = self.paths(archive);
+        // The streams stay beside the current ones, as they do in a shared directory.
+        paths[0] = earlier(&self.results, self.job).join(Writer::of(self.job, archive).directory());
+        paths.iter().map(|it| Output::of_attempt(it, attempt)).collect()
+    }
+
     /// Gives what is at the paths of `result` the first of these attempts' names that is free.
     fn set_aside(&mut self, result: &ArchiveName, attempts: [u32; 2]) -> Result<(), ShipError> {
-        for path in self.paths(result).iter().map(|it| self.root.join(it)).filter(|it| it.exists()) {
-            if let Some(earlier) =
-                attempts.iter().map(|it| Output::of_attempt(&path, *it)).find(|it| !it.exists())
-            {
-                fs::rename(&path, earlier).map_err(|cause| ShipError::File {
-                    action: "rename",
-                    path,
-                    cause,
-                })?;
-                self.dirty.insert(self.results.clone());
+        let targets = attempts.map(|it| self.paths_of_attempt(result, it));
+        for (n, path) in self.paths(result).iter().map(|it| self.root.join(it)).enumerate() {
+            let free = targets.iter().map(|it| &it[n]).find(|it| !self.root.join(it).exists());
+            if let Some(to) = free.filter(|_| path.exists()) {
+                create_earlier(&self.root.join(&self.results), self.job)
+                    .and_then(|_| fs::rename(&path, self.root.join(to)))
+                    .map_err(|cause| ShipError::File { action: "rename", path, cause })?;
+                self.dirty.extend(to.ancestors().skip(1).map(Path::to_owned));
             }
         }
         Ok(())
@@ -135,9 +143,8 @@ impl Destination {
         is_superseded: bool,
     ) -> Result<(), ShipError> {
         let (paths, root) = (self.paths(archive), self.root.clone());
-        let named = |path: &Path| {
-            if is_superseded { Output::of_attempt(path, archive.restarts + 1) } else { path.to_owned() }
-        };
+        let named =
+            if is_superseded { self.paths_of_attempt(archive, archive.restarts + 1) } else { paths.clone() };
         let (writer, mut outputs, mut prepared) = (Writer::of(self.job, archive), Vec::new(), Ok(()));
         let place = |original: &Path, kind: EntryKind| {
             if kind == EntryKind::PendingDeletion {
@@ -151,10 +158,10 @@ impl Destination {
             }
             let mut targets = Vec::new();
             // The streams are printed, so they must not lead to other local files.
-            if is_file && paths[1..].iter().any(|it| it == path) {
-                targets.push(named(path));
+            if let Some(stream) = (1..paths.len()).find(|n| is_file && paths[*n] == path) {
+                targets.push(named[stream].clone());
             } else {
-                targets.push(named(&paths[0]).join(path));
+                targets.push(named[0].join(path));
                 if archive.kind == ArchiveKind::Save && self.outputs.covers(original) {
                     match self.placement(writer, original, kind) {
                         Ok(placement) => {
@@ -294,9 +301,9 @@ impl<'a> Fetcher<'a> {
         let mut fetcher = Fetcher::new(queue, job, shipment, results, marker)?;
         if matches!(shipment.mode, ShipMode::Auto | ShipMode::Always) {
             let (root, results) = (fetcher.to.root.clone(), fetcher.to.results.clone());
-            let outputs = fetcher.marker.shipped_outputs.clone();
+            let required = fetcher.marker.required.clone();
             let upload =
-                Upload { shipment: shipment.id, role: job.spec.role.clone(), root, results, outputs };
+                Upload { shipment: shipment.id, role: job.spec.role.clone(), root, results, required };
             fetcher._upload = Some(upload.on_demand(queue.clone(), shipment.is_uploaded)?);
         }
         Ok(Some(fetcher))

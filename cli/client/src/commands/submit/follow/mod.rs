@@ -197,6 +197,7 @@ impl<'a> Follower<'a> {
         let view = self.queue.view(self.job.id.into())?;
         // From here on, the masters may discard the files.
         self.check_results()?;
+        let ran_in_copy = runs_in_copy(&queue, self.job);
         if let Some(results) = &mut self.results {
             let mut unseen = view.indices.get(&State::Completed).cloned().unwrap_or_default();
             unseen.remove_all(&results.journal.succeeded);
@@ -205,13 +206,13 @@ impl<'a> Follower<'a> {
                 unseen.remove_all(fetcher.lost());
             }
             record_expired(results, &unseen)?;
-            results.close(fetcher.as_ref().map(|it| it.lost().clone()).unwrap_or_default())?;
+            results.close(fetcher.as_ref().map(|it| it.lost().clone()).unwrap_or_default(), ran_in_copy)?;
         } else {
             mention_unfetched(&queue, self.job);
         }
         if let ([row], None) = (&view.rows[..], &self.job.spec.array)
             && (row.state, row.n_archives) == (State::OutOfMemory, 0)
-            && runs_in_copy(&queue, self.job)
+            && ran_in_copy
         {
             let id = self.job.id;
             eprintln!(

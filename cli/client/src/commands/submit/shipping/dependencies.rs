@@ -8,7 +8,7 @@ use mesos_batch_api::{
     Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobSpec, JobView, Shipment, State,
 };
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
-use mesos_batch_shipping::{Outputs, Remote, is_ignored_directory};
+use mesos_batch_shipping::{Outputs, Remote, is_results_directory, is_withheld};
 
 use super::files::{has_stored_files, recreate_results};
 use crate::commands::jobs::describe::overall_state;
@@ -27,6 +27,10 @@ const RIVALS_MAX: usize = 1000;
 #[derive(Default)]
 pub(super) struct Inherited {
     pub(super) outputs: BTreeSet<String>,
+    /// The results directories that are passed on. Each is passed whole, because a program would take a part for the whole.
+    pub(super) results: BTreeSet<String>,
+    /// Whether a job that has been fetched ran in a copy. A worker finds that out for the others.
+    pub(super) follows_copy: bool,
     /// The jobs whose files are not all in the directory yet, oldest first.
     pub(super) shipments: Vec<InheritedShipment>,
     /// Whether one of them has outputs.
@@ -35,7 +39,7 @@ pub(super) struct Inherited {
 
 impl Inherited {
     /// Fails if a job with outputs was not submitted from `root` by this user, because the new job would start without them.
-    /// `names` are the words of `--after`.
+    /// `names` are the stages of `--after`.
     pub(super) fn of(
         queue: &QueueSession,
         spec: &JobSpec,
@@ -100,20 +104,25 @@ impl Inherited {
                 unfetched.push((job.clone(), receipt.unwrap_or_default().shipped_at));
             }
             inherited.outputs.extend(shipment.outputs.iter().cloned());
+            if !is_superseded(&job) {
+                inherited.pass_results(root, &job.spec.name)?;
+            }
         }
         // A job whose results are all here is no dependency in `spec`, and the queue may have forgotten it.
         for Stage { name, receipt } in stages::lineage(root, names)? {
             inherited.outputs.extend(receipt.outputs);
+            inherited.pass_results(root, &name)?;
+            inherited.follows_copy |= receipt.ran_in_copy;
             if let Some(id) = receipt.id.filter(|id| !lineages.contains_key(id)) {
                 fetched.load(id, &results_directory(&name))?;
             }
         }
         let mut n_rivals = 0;
         for (earlier, shipped_at) in unfetched {
-            let (job, results) = (earlier.id, results_directory(&earlier.spec.name));
+            let (job, results) = (earlier.id, results_directory(&earlier.spec.name).display().to_string());
             // The directory may be another job's by the time the new job starts.
             let is_taken = earlier.spec.name == spec.name || is_superseded(&earlier);
-            let ships_results = !is_taken && !is_ignored_directory(root, &results)?;
+            let ships_results = !is_taken && inherited.results.contains(&results);
             let Shipment { id, mode, outputs, is_uploaded, .. } = earlier.spec.shipment.unwrap_or_default();
             let lineage = lineages.remove(&job).unwrap_or_default();
             inherited.has_unfetched_outputs |= !outputs.is_empty();
@@ -133,7 +142,6 @@ impl Inherited {
                     "job {job} may replace over {RIVALS_MAX} outputs of the other dependencies; run `mesos wait {job}` first"
                 ))
             );
-            let results = results.display().to_string();
             inherited.shipments.push(InheritedShipment {
                 id,
                 job,
@@ -146,6 +154,14 @@ impl Inherited {
             });
         }
         Ok(inherited)
+    }
+
+    fn pass_results(&mut self, root: &Path, name: &str) -> anyhow::Result<()> {
+        let results = results_directory(name);
+        if is_results_directory(&results) && !is_withheld(root, &results)? {
+            self.results.insert(results.display().to_string());
+        }
+        Ok(())
     }
 }
 

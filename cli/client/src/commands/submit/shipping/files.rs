@@ -51,7 +51,8 @@ pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Resul
     if let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output)
         && shipment.id != 0
     {
-        let (remote, original) = (Remote::new(queue, shipment.id), Path::new(&job.directory).join(name));
+        let (remote, original) =
+            (Remote::new(queue, shipment.id), Path::new(job.submit_directory()).join(name));
         let has_marker = [Path::new(name), &original].iter().any(|it| shipment.marker(it).exists());
         let is_lost = shipment.is_uploaded && !remote.has(INPUT)?;
         let refusal =
@@ -95,7 +96,7 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
     let directory = Path::new(name);
     // The job may be another user's, who must not choose where this user writes.
     let is_here = is_results_directory(directory)
-        && std::env::current_dir().is_ok_and(|it| it == Path::new(&job.directory));
+        && std::env::current_dir().is_ok_and(|it| it == Path::new(job.submit_directory()));
     if is_here
         && !directory.exists()
         && let Some(_lock) = Results::lock(directory)?

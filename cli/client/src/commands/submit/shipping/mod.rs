@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use mesos_batch_api::{IndexSet, JobRow};
 use mesos_batch_shipping::protocol::{ArchiveName, Operation, Reply, Request, StoreError};
-use mesos_batch_shipping::{Outputs, ShipError, Transport};
+use mesos_batch_shipping::{Required, ShipError, Transport};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::dependencies::{ancestors, unfetched_ancestors};
@@ -85,8 +85,8 @@ pub(super) fn progress(verb: &'static str) -> impl Fn(f64) {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Marker {
-    /// The outputs of the job and of its dependencies, for an upload on demand.
-    pub(super) shipped_outputs: Outputs,
+    /// For an upload on demand.
+    pub(super) required: Required,
     /// Whether the results were fetched after the job had ended.
     pub(super) is_collected: bool,
     /// The sequence numbers of the fetched results, by worker.

@@ -10,13 +10,14 @@ use indicatif::HumanBytes;
 use libprocess::Upid;
 use mesos_batch_api::{ShipMode, Shipment, Submission};
 use mesos_batch_shipping::protocol::{INPUT, WANTED, WITHHELD};
-use mesos_batch_shipping::{InvalidOutput, Outputs, Remote, ShipError, Tree, is_git_directory};
+use mesos_batch_shipping::{InvalidOutput, Outputs, Remote, Required, ShipError, Tree, is_git_directory};
 
 use super::dependencies::Inherited;
 use super::{Marker, progress};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::flags::{ShipFlags, SubmitFlags, When};
 use crate::commands::submit::results::{Receipt, results_directory};
+use crate::commands::submit::stages;
 use crate::error::CommandError;
 use crate::output::{counted, outln};
 
@@ -45,7 +46,7 @@ fn plan(
     {
         bail!(CommandError::Usage(format!("--output={path}: {}", InvalidOutput::Git)));
     }
-    let inherited = Inherited::of(queue, &submission.spec, &flags.after, &root)?;
+    let inherited = Inherited::of(queue, &submission.spec, &stages::names(queue, &flags.after)?, &root)?;
     let needs_copy = if Shipment::copy_around(flags.chdir.as_ref().map_or(&root, Path::new)).is_some() {
         Some("it is submitted from another job's temporary copy")
     } else if !outputs.is_empty() {
@@ -60,9 +61,9 @@ fn plan(
         (Some(why), _) if flags.chdir.is_some() => bail!(refusal(why, "--chdir")),
         (Some(why), When::Never) => bail!(refusal(why, "--ship=never")),
         (None, _) if flags.chdir.is_some() => ShipMode::OutputOnly,
-        (None, When::Auto) => ShipMode::Auto,
+        (None, When::Auto) if !inherited.follows_copy => ShipMode::Auto,
         (None, When::Never) => ShipMode::Never,
-        (Some(_), _) | (None, When::Always) => ShipMode::Always,
+        _ => ShipMode::Always,
     };
     let is_elsewhere = flags.chdir.as_ref().is_some_and(|it| !root.join(it).starts_with(&root));
     let shipment = Shipment {
@@ -70,6 +71,7 @@ fn plan(
         mode,
         outputs: outputs.clone(),
         inherited_outputs: Vec::from_iter(inherited.outputs.iter().cloned()),
+        inherited_results: Vec::from_iter(inherited.results),
         after: if is_elsewhere { Vec::new() } else { inherited.shipments },
         ..Shipment::default()
     };
@@ -78,7 +80,10 @@ fn plan(
         role: submission.spec.role.clone(),
         root,
         results: results_directory(&submission.spec.name),
-        outputs: Outputs::new(inherited.outputs.into_iter().chain(outputs.clone())),
+        required: Required {
+            outputs: Outputs::new(inherited.outputs.into_iter().chain(outputs.clone())),
+            results: shipment.inherited_results.clone(),
+        },
     };
     Ok((shipment, upload))
 }
@@ -124,7 +129,7 @@ pub(crate) fn prepare(
         checked.spec.shipment = Some(shipment.clone());
         queue.submit(checked)?;
     }
-    Marker { shipped_outputs: upload.outputs.clone(), ..Marker::default() }
+    Marker { required: upload.required.clone(), ..Marker::default() }
         .write(&shipment.marker(&upload.results))?;
     let may_share = shipment.mode == ShipMode::Auto && submission.program.image.is_none();
     match shipment.mode {
@@ -178,8 +183,7 @@ pub(crate) struct Upload {
     pub(crate) root: PathBuf,
     /// The results directory, relative to `root`. It is not shipped.
     pub(crate) results: PathBuf,
-    /// They are shipped even if they are ignored.
-    pub(crate) outputs: Outputs,
+    pub(crate) required: Required,
 }
 
 impl Upload {
@@ -210,12 +214,13 @@ impl Upload {
     }
 
     fn scan(&self, limit: u64) -> Result<Tree, ShipError> {
-        let tree = Tree::input(&self.root, None, &self.outputs, std::slice::from_ref(&self.results), limit)?;
-        let is_output = |real: PathBuf| real.strip_prefix(&self.root).is_ok_and(|it| self.outputs.covers(it));
+        let tree = Tree::input(&self.root, None, &self.required, std::slice::from_ref(&self.results), limit)?;
+        let outputs = &self.required.outputs;
+        let is_output = |real: PathBuf| real.strip_prefix(&self.root).is_ok_and(|it| outputs.covers(it));
         let leads_elsewhere = |link: PathBuf| link.is_symlink() && !link.canonicalize().is_ok_and(is_output);
         let link = tree
             .paths()
-            .find(|it| self.outputs.leads_to(it) && leads_elsewhere(self.root.join(it)))
+            .find(|it| outputs.leads_to(it) && leads_elsewhere(self.root.join(it)))
             .map(Path::to_owned);
         link.map_or(Ok(tree), |it| Err(ShipError::LinkedOutput(it)))
     }
