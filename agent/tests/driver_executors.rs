@@ -260,6 +260,7 @@ fn no_task_goes_to_a_process_outside_the_container_that_answers_at_the_executors
     let mut line = || stolen.by_ref().lines().next().unwrap().unwrap();
     let cluster = AgentFixture::start();
     let (agent, port) = (cluster.agent.upid(), line());
+    // `Host` is empty, as in older versions of Apache Mesos.
     let register = format!(
         r#"exec bash -c 'exec 3<>/dev/tcp/{}/{}; printf "POST /{}/mesos.internal.RegisterExecutorMessage HTTP/1.1\r\nHost: \r\nLibprocess-From: executor(1)@127.0.0.1:{port}\r\nContent-Length: 10\r\n\r\n\x0a\x03\x0a\x01F\x12\x03\x0a\x01e" >&3; exec sleep 98757.1'"#,
         agent.address().ip(),

@@ -1,6 +1,6 @@
 //! Server-side WebSockets (RFC 6455). Only text messages are supported.
 
-use actix_http::ws::{CloseCode, CloseReason, Codec, Frame, Item, Message, hash_key};
+use actix_http::ws::{CloseCode, CloseReason, Codec, Frame, Item, Message, ProtocolError, hash_key};
 use actix_web::dev::Payload;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -12,8 +12,6 @@ use crate::future::Future;
 
 /// Maximum size of an incoming message, in bytes.
 const MAX_TEXT: usize = 64 << 10;
-/// The longest header of a frame. See RFC 6455, section 5.2.
-const MAX_HEADER: usize = 14;
 
 /// A process's handle to a WebSocket. Dropping it closes the connection.
 ///
@@ -117,12 +115,11 @@ async fn read(
     loop {
         let frame = match codec.decode(&mut bytes) {
             Ok(Some(frame)) => frame,
-            // The codec checks the size only once a frame is complete.
-            Ok(None) if bytes.len() > MAX_HEADER + MAX_TEXT => return too_large(),
             Ok(None) => {
                 bytes.extend_from_slice(&payload.next().await?.ok()?);
                 continue;
             }
+            Err(ProtocolError::Overflow) => return too_large(),
             Err(error) => return Some((CloseCode::Protocol, error.to_string()).into()),
         };
         let complete = match frame {

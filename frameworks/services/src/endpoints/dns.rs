@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use simple_dns::rdata::{OPT, RData, SOA, SRV};
-use simple_dns::{CLASS, Name, OPCODE, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
+use simple_dns::{
+    CLASS, Name, OPCODE, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, SimpleDnsError, TYPE,
+    header_buffer,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, watch};
@@ -147,10 +150,14 @@ async fn serve_tcp(mut stream: TcpStream, names: &watch::Receiver<NameSource>, n
 /// Returns the response to a message, or `None` if it is not a query. `nth` rotates the records for
 /// round-robin load balancing.
 fn answer(question: &[u8], names: Option<&Names>, is_udp: bool, nth: usize) -> Option<Vec<u8>> {
-    let asked = Packet::parse(question).ok()?;
-    if asked.has_flags(PacketFlag::RESPONSE) {
+    if header_buffer::has_flags(question, PacketFlag::RESPONSE).ok()? {
         return None;
     }
+    let asked = match Packet::parse(question) {
+        // It gets a format error, as a query without a question does. See RFC 9619.
+        Err(SimpleDnsError::TooManyQuestions) => Packet::new_query(header_buffer::id(question).ok()?),
+        parsed => parsed.ok()?,
+    };
     let mut answer = Packet::new_reply(asked.id());
     *answer.opcode_mut() = asked.opcode();
     if asked.has_flags(PacketFlag::RECURSION_DESIRED) {

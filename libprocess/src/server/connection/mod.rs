@@ -1,5 +1,6 @@
 //! The state and timeouts of an HTTP connection.
 
+mod empty_host;
 pub(super) mod request_body;
 mod socket;
 

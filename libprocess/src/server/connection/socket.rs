@@ -15,6 +15,7 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
+use super::empty_host::EmptyHost;
 use super::{HEAD_SECS, NEVER, State, Ticker, WRITE_SECS};
 use crate::access::Denied;
 use crate::base::backoff::Backoff;
@@ -45,6 +46,7 @@ pub(crate) struct Connection {
     /// Bytes of the next request that were already read.
     ahead: BytesMut,
     at_end: bool,
+    empty_host: EmptyHost,
     linger: Option<Linger>,
 }
 
@@ -58,7 +60,7 @@ impl Connection {
         permit: ConnectionPermit,
     ) -> Connection {
         let state = State::new(&stream, trust, ticker, permit);
-        Connection { stream, state, ahead, at_end: false, linger: None }
+        Connection { stream, state, ahead, at_end: false, empty_host: EmptyHost::default(), linger: None }
     }
 
     pub(crate) fn state(&self) -> &Rc<State> {
@@ -172,6 +174,9 @@ impl AsyncRead for Connection {
                 this.ahead = ahead;
             }
             buf.set_filled(start + taken);
+        }
+        if in_head {
+            this.empty_host.fill(&mut buf.filled_mut()[start..]);
         }
         this.state.waiting.set(!this.ahead.is_empty());
         this.state.framing.set(framing);
