@@ -221,6 +221,8 @@ pub enum Refusal {
     WrongState,
     /// The job cannot be requeued: it forbids that, its program has expired, or its files have been discarded.
     NoRequeue,
+    /// A task has succeeded, and the job has a results directory. Such a result is final, because later jobs may have used it.
+    Succeeded,
     /// A job that it depends on has failed, and is not retried by the same request.
     DependencyFailed,
 }

@@ -26,8 +26,9 @@ pub(crate) fn apply(
     let jobs = jobs.iter().map(|it| it.id.parse()).collect::<Result<Vec<JobRef>, _>>()?;
     for job in &jobs {
         let view = queue.view(job.clone())?;
-        if action == Action::Retry && overall_state(&view) != State::Completed
-            || action == Action::Requeue && overall_state(&view).is_terminal()
+        let state = overall_state(&view);
+        if state != State::Completed
+            && (action == Action::Retry || action == Action::Requeue && state.is_terminal())
         {
             submit::check_retry(&queue, &view)?;
         }
@@ -84,6 +85,9 @@ fn refusal(refusal: Refusal) -> &'static str {
         Refusal::WrongState => "its state does not allow that (`mesos show`)",
         Refusal::NoRequeue => {
             "the queue no longer has its program or its files, or it forbids that; submit it again"
+        }
+        Refusal::Succeeded => {
+            "a task that has succeeded keeps its result; name only other tasks, use `mesos retry`, or submit it again"
         }
         Refusal::DependencyFailed => {
             "a job that it depends on has failed; retry both in one command, or submit it again"

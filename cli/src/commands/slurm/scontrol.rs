@@ -70,7 +70,9 @@ pub(super) fn explain(refusal: Refusal) -> &'static str {
         Refusal::Forbidden => "Access/permission denied",
         Refusal::Ended => "Job has already finished",
         Refusal::WrongState => "Requested operation is not possible in the current state",
-        Refusal::NoRequeue | Refusal::DependencyFailed => "Requested operation is presently disabled",
+        Refusal::NoRequeue | Refusal::Succeeded | Refusal::DependencyFailed => {
+            "Requested operation is presently disabled"
+        }
     }
 }
 

@@ -389,12 +389,8 @@ impl Queue {
         let shipment = record.job.spec.shipment.as_ref();
         let Some((index, stop, outcome)) = take_attempt(slot, sequence, shipment, now) else { return };
         let mut row = result_row(record.row(index), slot, outcome, now);
-        // The termination of other nodes can fail the main process before its own termination arrives.
-        let has_failed_in_gang = row.state == State::Failed && slot.workers.len() > 1;
-        if let Some(Stop::Cancelled(uid)) = stop
-            && (has_failed_in_gang
-                || matches!(row.state, State::Pending | State::Cancelled | State::NodeFail))
-        {
+        // The user has been told so, even if the attempt has ended before its worker heard of it.
+        if let Some(Stop::Cancelled(uid)) = stop {
             (row.state, row.cancelled_by) = (State::Cancelled, uid);
         }
         if row.state == State::Pending {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::Signal;
 use mesos_batch_api::{
-    Action, Control, Controlled, Dependency, Filter, IndexSet, JobId, JobRef, JobSpec, Query, Refusal,
-    SignalTarget, State, Update,
+    Action, Control, Controlled, Dependency, Filter, IndexSet, JobId, JobRef, JobSpec, Output, Query,
+    Refusal, SignalTarget, State, Update,
 };
 
 use super::dependencies::Change;
@@ -112,12 +112,15 @@ impl Queue {
             let indices = self.affected_tasks(id, action, &by_state);
             let has_program = self.has_program(id) && !self.programs.is_discarded(id);
             let may_requeue = has_program && !found.job().spec.no_requeue;
+            let has_results = matches!(found.job().output, Output::Directory(_));
             if by_state.is_empty() {
                 continue;
             } else if !(caller.may_change)(found.job()) {
                 refused.push((id, Refusal::Forbidden));
             } else if restarts && !indices.is_empty() && !may_requeue {
                 refused.push((id, Refusal::NoRequeue));
+            } else if *action == Action::Requeue && has_results && by_state.contains_key(&State::Completed) {
+                refused.push((id, Refusal::Succeeded));
             } else if !restarts && by_state.keys().all(|state| state.is_terminal()) {
                 refused.push((id, Refusal::Ended));
             } else if indices.is_empty() || self.is_unsupported(id, action, only.is_some()) {

@@ -266,6 +266,20 @@ fn a_job_without_its_output_fails_on_any_number_of_nodes() {
 }
 
 #[test]
+fn a_cancelled_task_does_not_succeed_before_its_worker_hears_of_it() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(job(3000, 0));
+    cluster.run(1);
+    cluster.loss_percent = 100;
+    cluster.control(id, Action::Cancel);
+    cluster.run(4);
+    cluster.loss_percent = 0;
+    cluster.drain();
+    assert!(cluster.runs[&(id, 0)].has_completed);
+    assert_eq!(cluster.row(id).state, State::Cancelled);
+}
+
+#[test]
 fn a_task_that_is_being_cancelled_can_be_retried_but_not_requeued() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(job(3000, 0));
