@@ -34,6 +34,9 @@ pub struct Shipment {
     /// The shipments of the dependencies whose files were not in the directory yet, oldest first.
     #[serde(skip_serializing_if = "is_default")]
     pub after: Vec<InheritedShipment>,
+    /// Whether earlier jobs have run other tasks of the sweep, so that only the submitter has all results.
+    #[serde(skip_serializing_if = "is_default")]
+    pub continues_sweep: bool,
     /// Whether the directory was uploaded before the submission.
     #[serde(skip_serializing_if = "is_default")]
     pub is_uploaded: bool,

@@ -389,6 +389,42 @@ fn only_a_command_that_looks_at_a_job_takes_its_name_in_another_directory() {
 }
 
 #[test]
+fn a_journal_that_a_job_has_returned_as_a_symlink_is_not_followed() {
+    let output = run("printf old > notes
+        mesos submit --ship=always --name=a -- 'mkdir b.results; ln -s ../../../notes b.results/results.jsonl' >&2
+        cd a.results/1; mesos submit --name=b -- true >&2 || cat b.results/results.jsonl");
+    assert_eq!(output, "old");
+}
+
+#[test]
+fn a_task_that_has_succeeded_is_not_requeued() {
+    let output = run("id=$(mesos submit -d --name=a --output=d -- 'echo a >> d')
+        until sacct -nXj $id -o State | grep -q COMPLETED; do sleep 0.05; done
+        mesos restart a 2>&1 | grep -o 'keeps its result'
+        scontrol requeue $id >&2 || echo refused
+        mesos wait a >&2; cat d");
+    assert_eq!(output, "keeps its result\nrefused\na\n");
+}
+
+#[test]
+fn a_sweep_gets_no_further_tasks_once_its_input_has_changed() {
+    let output = run("prep() { mesos submit --name=prep --output=d -- 'echo >> d' >&2; }
+        fit() { mesos submit --name=fit --after=prep --array=$1 -- true; }
+        prep; fit 1-2 >&2; prep; fit 3-4 2>&1 | grep -o 'older than job prep'");
+    assert_eq!(output, "older than job prep\n");
+}
+
+#[test]
+fn the_rest_of_a_sweep_is_not_copied_under_the_name_of_the_whole() {
+    let output = run("sweep() { mesos submit $2 --name=a --array=$1 --output='o{}' -- 'touch o{}'; }
+        sweep 1 >&2; id=$(sweep 1-2 -d)
+        until sacct -nXj $id -o State | grep -q COMPLETED; do sleep 0.05; done
+        mesos cp a ../other 2>&1 | grep -o 'only the rest'
+        mesos cp $id ../other >&2; cd ../other; echo a.results/*/o?");
+    assert_eq!(output, "only the rest\na.results/2/o2\n");
+}
+
+#[test]
 fn a_file_replaces_a_directory_in_an_output() {
     let output = run("mkdir -p out/d/e; echo old > out/d/e/f
         mesos submit --name=a --output=out -- 'rm -r out/d; echo new > out/d' >&2
@@ -821,8 +857,8 @@ fn the_search_path_follows_the_copy_and_a_large_directory_needs_sharing() {
     let output = run("mkdir bin; echo echo tool > bin/tool; chmod +x bin/tool; PATH=$PWD/bin:$PATH
         mesos submit -d --hold --name=small -- tool >&2
         truncate -s 11G large; mesos submit -d --hold --name=large -- tool >&2
-        mv ../project ../moved; mesos promote small large >&2
-        mesos wait small large 2>&1 | grep -o 'only on agents that share'
+        mv ../project ../moved; mesos promote 1 2 >&2
+        mesos wait 1 2 2>&1 | grep -o 'only on agents that share'
         cat small.results/1.out");
     assert_eq!(output, "only on agents that share\ntool\n");
 }

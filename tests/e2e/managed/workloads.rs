@@ -249,7 +249,7 @@ fn stopping_a_job_fails_while_it_may_run_on_an_unreachable_machine() {
     eventually(SOON, "both run", || mesos_testkit::sleepers(&sleep).len() == 2);
     cluster.agents[0].signal("-STOP");
     // The first command returns when the agent is unreachable, so the second finds its job requeued.
-    let stops = ["early", "late"].map(|name| mia.run(&["stop", name, "--yes"]));
+    let stops = ["1", "2"].map(|id| mia.run(&["stop", id, "--yes"]));
     let repeated = mia.run(&["stop", "1", "--yes"]);
     let why = mia.run(&["why", "1"]);
     cluster.agents[0].signal("-CONT");

@@ -42,7 +42,7 @@ pub(crate) struct CpFlags {
     /// After fetching a job, delete the masters' copy. The job must have ended, and cannot be retried in a copy of its directory.
     #[arg(long = "release")]
     release: bool,
-    /// Overwrite files without asking.
+    /// With NAME:PATH, overwrite files without asking. A job's results are always replaced by newer ones.
     #[arg(short = 'y', long = "yes")]
     yes: bool,
     #[command(flatten)]

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 
@@ -14,7 +13,7 @@ use mesos_batch_api::JobId;
 use mesos_batch_shipping::{Outputs, ShipError, Writer, digest};
 use serde::{Deserialize, Serialize};
 
-use super::results::{ChangeTime, Receipt, earlier, open_if_present};
+use super::results::{ChangeTime, Receipt, earlier, open_if_present, open_to_append};
 
 pub(super) const MANIFEST: &str = ".manifest";
 
@@ -81,7 +80,7 @@ impl Manifest {
             text.push(b'\n');
             serde_json::to_writer(&mut text, entry)?;
         }
-        File::options().append(true).create(true).open(results.join(MANIFEST))?.write_all(&text)
+        open_to_append(&results.join(MANIFEST))?.write_all(&text)
     }
 
     /// Returns the last word of each node of each task's latest job on each path. A deletion does not count against the file of another task or node.

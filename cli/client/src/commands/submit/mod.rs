@@ -61,11 +61,12 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
             .inspect_err(|_| clean_up(&queue, &directory, is_new))?;
     }
     let all = array_tasks(indices.len());
-    if rest != indices || earlier.is_some() {
+    let keeps_results = !starts_over && !results.journal.succeeded.is_empty();
+    if keeps_results || earlier.is_some() {
         refuse_stale_results(&queue, &flags, &directory, earlier.as_ref())?;
     }
     refuse_missing_outputs(&directory, &indices.difference(&rest))?;
-    if rest != indices
+    if keeps_results
         && let Some(script) = Receipt::read(&directory)?.and_then(|it| it.script).filter(Script::has_changed)
     {
         eprintln!(
@@ -110,7 +111,8 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
                 results.begin(inputs, &indices).map(|()| prepared)
             });
             prepared
-                .and_then(|(submission, shipped_at)| {
+                .and_then(|(mut submission, shipped_at)| {
+                    submission.spec.shipment.iter_mut().for_each(|it| it.continues_sweep = keeps_results);
                     submit(&queue, &flags, submission, shipped_at, request, &results)
                 })
                 .inspect_err(|_| clean_up(&queue, &directory, is_new))?
@@ -393,6 +395,10 @@ fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Depende
             Ok(Some(Dependency::AfterOk(view.job.id.into())))
         }
         view => {
+            let advice = format!("run `mesos retry {word}`, or submit it again");
+            if journal.inputs().is_some_and(|it| !it.is_array) {
+                bail!(CommandError::Conflict(format!("`{word}` has not succeeded; {advice}")));
+            }
             // The journal lacks the results that nobody has waited for.
             let mut succeeded = journal.succeeded;
             view.iter()
@@ -401,7 +407,7 @@ fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Depende
             let (some, all) =
                 (number(indices.intersection(&succeeded).len() as f64), array_tasks(indices.len()));
             bail!(CommandError::Conflict(format!(
-                "only {some} of {all} of `{word}` have succeeded; run `mesos retry {word}`, or submit it again"
+                "only {some} of {all} of `{word}` have succeeded; {advice}"
             )))
         }
     }

@@ -264,6 +264,11 @@ pub(super) fn vacant(mut path: PathBuf) -> PathBuf {
     path
 }
 
+/// Creates a missing file. Follows no symlink, because the directory may be among the files that a job has returned.
+pub(super) fn open_to_append(path: &Path) -> io::Result<File> {
+    File::options().append(true).create(true).custom_flags(nix::libc::O_NOFOLLOW).open(path)
+}
+
 pub(super) fn open_if_present(path: &Path) -> anyhow::Result<Option<File>> {
     match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -347,8 +352,7 @@ impl Results {
     pub(super) fn lock(directory: &Path) -> anyhow::Result<Option<Results>> {
         let failed = || format!("cannot write to {}", directory.display());
         create_directory(directory).with_context(failed)?;
-        let file =
-            File::options().append(true).create(true).open(directory.join(JOURNAL)).with_context(failed)?;
+        let file = open_to_append(&directory.join(JOURNAL)).with_context(failed)?;
         match file.try_lock() {
             Err(fs::TryLockError::WouldBlock) => return Ok(None),
             locked => locked.with_context(failed)?,

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use mesos_batch_api::Output;
+use mesos_batch_api::{JobRef, Output};
 use mesos_batch_shipping::Remote;
 use mesos_batch_shipping::protocol::DISCARDED;
 
@@ -36,6 +36,12 @@ pub(crate) fn fetch(
     let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else {
         bail!(missing())
     };
+    if to.is_some() && shipment.continues_sweep && word.parse::<JobRef>().is_err() {
+        bail!(CommandError::Conflict(format!(
+            "job {id} ran only the rest of `{word}`. Copy `{name}` from {}, or give the ID to get only the files of this job",
+            job.submit_directory()
+        )));
+    }
     if Remote::new(queue, shipment.id).records()?.is_empty() {
         bail!(missing());
     }
