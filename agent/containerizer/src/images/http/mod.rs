@@ -5,7 +5,6 @@
 //! Errors hold a URI only as a `RedactedUri`.
 
 mod connect;
-mod forward;
 mod proxy;
 mod redact;
 #[cfg(test)]
@@ -67,8 +66,6 @@ pub(crate) fn header<'a>(response: &'a Response<Body>, name: &str) -> Option<&'a
 
 pub(crate) struct HttpClient {
     agent: Agent,
-    /// Sends plain HTTP requests to a proxy.
-    forwarding: Agent,
     proxies: Proxies,
 }
 
@@ -86,7 +83,6 @@ impl HttpClient {
             .timeout_per_read(Some(stall))
             .build();
         HttpClient {
-            forwarding: forward::agent(config.clone(), connect::as_user(owner)),
             agent: Agent::with_parts(config, connect::as_user(owner), DefaultResolver::default()),
             proxies,
         }
@@ -134,24 +130,8 @@ impl HttpClient {
             Some(proxy) => RequestError::Proxy { proxy: authority(proxy).to_owned(), error: Box::new(error) },
             None => RequestError::Transport(Box::new(error)),
         };
-        let request = match &proxy {
-            None => self.agent.get(target),
-            Some(proxy) if url.scheme() == "https" => self
-                .agent
-                .get(target)
-                .config()
-                .proxy(Some(Proxy::new(proxy.as_str()).map_err(failed)?))
-                .build(),
-            Some(proxy) => {
-                let request =
-                    self.forwarding.get(format!("{}://{}/{target}", proxy.scheme(), authority(proxy)));
-                let request = request.header("Host", authority(url));
-                match basic(proxy) {
-                    Some(credentials) => request.header("Proxy-Authorization", credentials),
-                    None => request,
-                }
-            }
-        };
+        let via = proxy.as_ref().map(|it| Proxy::new(it.as_str())).transpose().map_err(failed)?;
+        let request = self.agent.get(target).config().proxy(via).build();
         headers
             .iter()
             .fold(request, |request, (name, value)| request.header(*name, *value))
