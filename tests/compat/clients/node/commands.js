@@ -2,11 +2,23 @@
 
 // Usage: node commands.js HOST PORT [INSTANCES] [COMMAND]
 //
-// A scheduler on npm's mesos-framework, unmodified. Runs a shell command INSTANCES times, waits for all of them, and finishes
+// A scheduler on npm's mesos-framework. Runs a shell command INSTANCES times, waits for all of them, and finishes
 // with a teardown. Exits with 0 if all have finished.
 
 const { Scheduler, Mesos } = require("mesos-framework");
+const { IncomingMessage } = require("node:http");
 const builder = Mesos.getMesos();
+
+// The library takes each `data` event for one record, but Node.js 26 merges the HTTP chunks that arrive together, from any master.
+const { emit } = IncomingMessage.prototype;
+IncomingMessage.prototype.emit = function (event, ...values) {
+    if (event !== "data" || !this.headers["mesos-stream-id"]) {
+        return emit.call(this, event, ...values);
+    }
+    // A record is its length, a line feed, and a JSON object.
+    values[0].split(/(?<=\})(?=\d+\n)/).forEach((record) => emit.call(this, event, record));
+    return true;
+};
 
 const [host, port, instances] = [process.argv[2], Number(process.argv[3]), Number(process.argv[4] || 3)];
 const command = process.argv[5] || "echo hello from $MESOS_EXECUTOR_ID";
