@@ -203,7 +203,8 @@ fn drop_inherited_state(plan: &LaunchPlan, user: &Identity) -> Result<(), Launch
     if plan.is_in_image {
         umask(Mode::from_bits_truncate(0o022));
     }
-    Ok(())
+    // This program's allocator has disabled them, which would last across execve(2).
+    nix::sys::prctl::set_thp_disable(false).map_err(step("enable transparent huge pages"))
 }
 
 /// Exports the plan's variables. In an image, adds those that Docker sets.

@@ -63,6 +63,8 @@ pub fn main() -> ExitCode {
 
 fn run() -> Result<(), Box<dyn Error>> {
     processes::become_reaper()?;
+    // This program's allocator has disabled transparent huge pages, which the job would inherit.
+    nix::sys::prctl::set_thp_disable(false)?;
     ExecutorDriver::run_on_this_thread(
         executor::Worker::default(),
         mesos_driver::ExecutorEnvironment::of_built_in()?,
