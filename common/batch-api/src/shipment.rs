@@ -83,6 +83,14 @@ pub enum ShipMode {
     OutputOnly,
 }
 
+impl ShipMode {
+    /// Returns whether all files of a job are on the masters, given whether they have its input and whether it has run in the
+    /// submitter's directory. The jobs after it then run in copies.
+    pub fn ran_only_in_copies(self, has_input: bool, has_run_in_place: bool) -> bool {
+        !has_run_in_place && (has_input || self == ShipMode::OutputOnly)
+    }
+}
+
 impl Shipment {
     /// The name of a worker's copy in its sandbox.
     pub const COPY: &str = "work";

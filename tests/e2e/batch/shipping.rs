@@ -330,7 +330,7 @@ fn a_job_that_cannot_get_the_files_of_its_dependency_fails() {
             mesos submit -d --ship=$2 --name=b --after=a -- true >&2; }
         pair always never; mesos promote a >&2; mesos wait b 2>&1 | grep -om1 'lacks results of job 1'
         mesos wait a >&2; mesos retry -y b >&2; mesos wait b >&2
-        pair never always; rm b.results/.shipment-*; mesos promote a >&2; mesos wait b 2>&1 | grep -om1 'cannot reach'",
+        pair never 'auto --output=o'; rm b.results/.shipment-*; mesos promote a >&2; mesos wait b 2>&1 | grep -om1 'cannot reach'",
     );
     assert_eq!(output, "lacks results of job 1\ncannot reach\n");
 }
@@ -347,16 +347,17 @@ fn a_copy_has_no_incomplete_journal() {
 #[test]
 fn a_job_gets_all_current_results_of_its_dependency_or_none() {
     let output = run(
-        r#"for rule in '.gitignore *.results' '.gitignore loss' '.mesosignore loss' '.mesosignore a.results' '.mesosignore a.results/*'; do
+        r#"for rule in '.gitignore *.results' '.gitignore loss' '.mesosignore loss' '.mesosignore a.results'; do
             rm -rf .*ignore *.results ok; echo "${rule#* }" > ${rule% *}
             sweep() { mesos submit $1 --ship=always --name=a --array=1-2 -- 'touch loss; [ {} = 1 -o -e ok ]' >&2; }
             list() { mesos submit $1 --name=b --after=a -- 'echo $(find . -name loss | sort)'; }
             sweep || touch ok; sweep '-d --hold'; list -d >&2
             mesos promote a >&2; mesos wait b >&2; cat b.results/1.out; list
-        done; echo a.results/*/loss"#,
+        done; echo a.results/*/loss
+        echo 'a.results/*' > .mesosignore; list 2>&1 | grep -o 'all or none'"#,
     );
     let all = "./a.results/1/loss ./a.results/2/loss\n";
-    assert_eq!(output, all.repeat(6) + "\n\n\n\na.results/1/loss a.results/2/loss\n");
+    assert_eq!(output, all.repeat(6) + "\n\na.results/1/loss a.results/2/loss\nall or none\n");
 }
 
 #[test]
@@ -394,6 +395,42 @@ fn a_journal_that_a_job_has_returned_as_a_symlink_is_not_followed() {
         mesos submit --ship=always --name=a -- 'mkdir b.results; ln -s ../../../notes b.results/results.jsonl' >&2
         cd a.results/1; mesos submit --name=b -- true >&2 || cat b.results/results.jsonl");
     assert_eq!(output, "old");
+}
+
+#[test]
+fn jobs_and_tasks_may_use_transparent_huge_pages() {
+    // 42 is `PR_GET_THP_DISABLE`.
+    let output = run("echo 'import ctypes; print(\"disabled\", ctypes.CDLL(None).prctl(42, 0, 0, 0, 0))' > thp.py
+        mesos submit -- python3 thp.py; mesos execute --command=\"python3 -c '$(cat thp.py)'\" | grep disabled");
+    assert_eq!(output, "disabled 0\ndisabled 0\n");
+}
+
+#[test]
+fn a_job_after_one_that_may_run_in_place_is_not_promised_the_directory_as_it_is_now() {
+    let output = run("mesos submit -d --hold --name=a -- true >&2
+        mesos submit -d --ship=always --after=a -- true 2>&1 | grep -o 'both jobs --ship=always'");
+    assert_eq!(output, "both jobs --ship=always\n");
+}
+
+#[test]
+fn a_change_of_permissions_does_not_write_an_output() {
+    let output = run("echo old > m
+        mesos submit --name=a --output=m -- 'chmod 600 m; ln m l' 2>&1 | grep -o 'has not written'
+        mesos submit --name=b --output=m -- touch m >&2");
+    assert_eq!(output, "has not written\n");
+}
+
+#[test]
+fn a_file_that_is_hidden_from_git_replaces_no_other() {
+    let output = run("mesos submit --ship=always --name=a -- 'echo 1 > HEAD; echo 2 > HEAD.from-job' >&2
+        cd a.results; cat 1/HEAD.from-job 1/HEAD.from-job.from-job");
+    assert_eq!(output, "1\n2\n");
+}
+
+#[test]
+fn the_results_do_not_have_the_values_of_variables() {
+    let output = run("mesos submit --name=a --env=KEY=secret -- true; grep -rhoE 'KEY|secret' a.results");
+    assert_eq!(output, "KEY\n");
 }
 
 #[test]

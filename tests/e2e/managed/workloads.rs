@@ -216,6 +216,10 @@ fn a_job_cannot_follow_the_outputs_of_a_teammate() {
     assert_eq!(first.code, Some(0), "{first:?}");
     let refused = submit(&bob, &["--name=second", &format!("--after={}", first.stdout.trim())]);
     assert!(refused.code == Some(6) && refused.stderr.contains("belong to its submitter"), "{refused:?}");
+    // Nor can a teammate continue it, and take its tasks for fetched.
+    mia.ok(&["stop", first.stdout.trim(), "--yes"]);
+    let refused = submit(&bob, &["--name=first", "--output=f"]);
+    assert!(refused.code == Some(6) && refused.stderr.contains("has to run `mesos wait"), "{refused:?}");
 }
 
 #[test]

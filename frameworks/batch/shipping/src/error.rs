@@ -29,6 +29,8 @@ pub enum ShipError {
     JobCollision { path: PathBuf, first: u64, second: u64 },
     #[error("`{}` is a symlink, and no output is saved or copied through one; declare the path that it leads to, or remove it", .0.display())]
     LinkedOutput(PathBuf),
+    #[error("`.mesosignore` lists tasks in `{}`, of which a later job gets all or none; list the directory itself", .0.display())]
+    PartlyWithheld(PathBuf),
     #[error("the output `{}` is a symlink to no output and no file, so what it leads to cannot come back; declare that path too, or copy it", .0.display())]
     StrayLink(PathBuf),
     #[error("the masters no longer have the job's files")]

@@ -60,14 +60,18 @@ fn verdict(files: &[Rc<Gitignore>], path: &Path, is_directory: bool) -> Option<b
     matches.find(|it| !it.is_none()).map(|it| it.is_ignore())
 }
 
-/// Returns whether a `.mesosignore` lists the results directory `name` in `root`, an absolute path, or all that is in it.
+/// Returns whether a `.mesosignore` lists the results directory `name` in `root`, an absolute path.
 ///
 /// # Errors
-/// `File` if a file of rules is unreadable.
+/// `File` if a file of rules is unreadable. `PartlyWithheld` for a rule such as `NAME.results/*`, which would have no effect.
 pub fn is_withheld(root: &Path, name: &Path) -> Result<bool, ShipError> {
     let (rules, results) = (Rules::above(root, None)?.enter(root)?, root.join(name));
     let lists = |path: &Path, is_directory| verdict(&rules.mesos, path, is_directory) == Some(true);
-    Ok(lists(&results, true) || lists(&results.join("1"), true) && lists(&results.join("1.out"), false))
+    let is_withheld = lists(&results, true);
+    if !is_withheld && lists(&results.join("1"), true) {
+        return Err(ShipError::PartlyWithheld(name.to_owned()));
+    }
+    Ok(is_withheld)
 }
 
 /// Returns whether `path` is named `.git`, or is the repository that a `.git` file beside it refers to.

@@ -60,6 +60,7 @@ pub(crate) struct Stamp {
     pub(crate) size: u64,
     /// Seconds and nanoseconds. Unlike the mtime, a program cannot set it.
     ctime: (i64, i64),
+    mtime: (i64, i64),
     pub(crate) link: Link,
 }
 
@@ -82,6 +83,7 @@ impl Stamp {
             inode: file.ino(),
             size: file.len(),
             ctime: (file.ctime(), file.ctime_nsec()),
+            mtime: (file.mtime(), file.mtime_nsec()),
             link: Link::Kept,
         }
     }
@@ -277,6 +279,12 @@ impl Tree {
     pub fn changed_since(&self, earlier: &Tree) -> Tree {
         let changed = self.0.iter().filter(|(path, stamp)| earlier.0.get(*path) != Some(stamp));
         Tree(changed.map(|(path, stamp)| (path.clone(), *stamp)).collect())
+    }
+
+    /// Returns whether the entry at `path` differs from its `earlier` version in more than what chmod(2) or link(2) changes.
+    pub fn was_written(&self, path: &Path, earlier: &Tree) -> bool {
+        let without_ctime = |tree: &Tree| tree.0.get(path).map(|it| Stamp { ctime: (0, 0), ..*it });
+        without_ctime(self) != without_ctime(earlier)
     }
 
     /// Checks that this has the entries of an `earlier` listing, and that each is unchanged or has only grown.

@@ -13,7 +13,7 @@ use mesos_batch_api::{
 };
 use mesos_batch_shipping::Outputs;
 
-use super::results::Inputs;
+use super::results::{Inputs, sha256};
 use super::sweep::SweepFlags;
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
@@ -175,7 +175,9 @@ impl SubmitFlags {
             is_held: self.hold,
             ..JobSpec::default()
         };
-        let env = program.sweep.env.iter().map(|(name, value)| format!("--env={name}={value}"));
+        // Teammates may not see a job's variables, but may read the copies that the journal is shipped to.
+        let env = program.sweep.env.iter();
+        let env = env.map(|(name, value)| format!("--env={name}=(sha256:{:.16})", sha256(value.as_bytes())));
         let mounts =
             program.volumes.iter().map(|it| format!("--volume={}:{}", it.host_path(), it.container_path));
         // The queue would refuse them only after the upload.

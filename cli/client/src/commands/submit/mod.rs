@@ -15,7 +15,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use mesos_batch_api::{Dependency, IndexSet, JobRef, JobView, Output, Program, State, Submission};
 
 pub(crate) use self::flags::SubmitFlags;
@@ -147,13 +147,14 @@ fn refuse_stale_results(
     directory: &Path,
     reattached: Option<&JobView>,
 ) -> anyhow::Result<()> {
-    // The receipt of an unanswered submission has no ID and no time.
-    let Some(receipt) = Receipt::read(directory)?.filter(|it| it.id.is_some()) else { return Ok(()) };
+    let Some(receipt) = Receipt::read(directory)? else { return Ok(()) };
     for word in &flags.after {
         // As in `dependency`, results in this directory hide other jobs of that name.
         let results = results_directory(word);
         let is_newer = match Journal::read(&results)?.indices() {
             Some(_) => Receipt::read(&results)?.is_some_and(|it| it.sequence > receipt.sequence),
+            // The receipt of an unanswered submission has no ID and no time.
+            None if receipt.id.is_none() => false,
             // An unknown dependency is reported at the submission. A job from elsewhere has no sequence, so either sign counts.
             None => queue
                 .resolve(word)
@@ -237,12 +238,27 @@ fn resume(
                 eprintln!("warning: this cluster does not know the earlier job {id}")
             }
             // The unanswered submission was another request, so its key must not be repeated.
-            None if !is_same => Receipt::new().write(&results.directory)?,
+            None if !is_same => {
+                Receipt { sequence: receipt.sequence, script: receipt.script, ..Receipt::new() }
+                    .write(&results.directory)?
+            }
             _ => {}
         }
         return Ok(None);
     };
     let (id, state) = (view.job.id, overall_state(&view));
+    // The queue shows the shipment's ID only to its submitter, who alone can fetch the files.
+    if let Some(shipment) = view.job.spec.shipment.as_ref().filter(|it| it.id == 0) {
+        ensure!(
+            receipt.is_collected && state.is_terminal(),
+            CommandError::Conflict(format!(
+                "`{}` belongs to job {id}, for which {} has to run `mesos wait {id}` first; or choose another --name",
+                results.directory.display(),
+                shipment.namespace
+            ))
+        );
+        return Ok(None);
+    }
     let is_active = !state.is_terminal();
     let is_unnoticed = state == State::Completed && !receipt.is_collected && !receipt.is_detached;
     // A detached submission asks for a new job. Its environment or its files may differ from the earlier job's.
@@ -309,9 +325,10 @@ fn submit(
 ) -> anyhow::Result<JobView> {
     submission.spec.array.iter().try_for_each(|it| results.clear_failed(&it.indices))?;
     let previous = Receipt::read(&results.directory)?;
-    let resumed = previous.as_ref().filter(|_| !results.journal.succeeded.is_empty());
-    let script =
-        resumed.map_or_else(|| results.journal.inputs().and_then(Script::of), |it| it.script.clone());
+    let resumed = previous.clone().filter(|_| !results.journal.succeeded.is_empty());
+    let script = resumed
+        .as_ref()
+        .map_or_else(|| results.journal.inputs().and_then(Script::of), |it| it.script.clone());
     let unanswered = previous.filter(|it| it.id.is_none());
     let is_first_try = unanswered.is_none();
     let receipt = unanswered.unwrap_or_else(|| Receipt { script, ..Receipt::new() });
@@ -335,7 +352,10 @@ fn submit(
     }
     let submitted = queue.submit(submission);
     if is_first_try && submitted.as_ref().is_err_and(|it| !crate::queue::is_unavailable(it)) {
-        std::fs::remove_file(results.directory.join(RECEIPT))?;
+        match resumed {
+            Some(previous) => previous.write(&results.directory)?,
+            None => std::fs::remove_file(results.directory.join(RECEIPT))?,
+        }
     }
     let submitted = submitted?;
     if !flags.detach {

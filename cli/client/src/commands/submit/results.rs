@@ -458,12 +458,10 @@ impl Results {
     }
 
     /// Notes that the job's end has been reported.
-    pub(super) fn close(&self, lost: IndexSet, ran_in_copy: bool) -> anyhow::Result<()> {
+    pub(super) fn close(&self, lost: IndexSet) -> anyhow::Result<()> {
         self.file.sync_data()?;
         let receipt = Receipt::read(&self.directory)?.unwrap_or_default();
-        // The masters no longer know it once they have discarded the job's files.
-        let ran_in_copy = ran_in_copy || receipt.ran_in_copy;
-        Receipt { is_collected: true, lost, ran_in_copy, ..receipt }.write(&self.directory)
+        Receipt { is_collected: true, lost, ..receipt }.write(&self.directory)
     }
 
     fn append(&mut self, lines: &[impl Serialize]) -> anyhow::Result<()> {

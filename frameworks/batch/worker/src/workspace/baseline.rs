@@ -1,10 +1,10 @@
 //! Resets a copy of the submitter's directory, so that the next task of an array need not download it again.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use walkdir::os::unix::MetadataExt;
 use walkdir::{DirEntry, WalkDir};
 
 /// Identifies a version of an entry without reading it.
@@ -18,8 +18,7 @@ struct Stamp {
 
 impl Stamp {
     fn of(entry: &DirEntry) -> io::Result<Stamp> {
-        // walkdir's own metadata has no ctime.
-        let file = entry.path().symlink_metadata()?;
+        let file = entry.metadata()?;
         let ctime = (!file.is_dir()).then(|| (file.ctime(), file.ctime_nsec()));
         Ok(Stamp { inode: file.ino(), mode: file.mode(), ctime })
     }

@@ -35,8 +35,9 @@ impl<'a> Dependencies<'a> {
             let records = if id == 0 { Vec::new() } else { Remote::new(link, id).records()? };
             let [has_input, has_shared] = [INPUT, SHARED].map(|name| records.iter().any(|it| it == name));
             let mut archives = Vec::from_iter(records.iter().filter_map(|it| ArchiveName::parse(it)));
-            let ran_only_in_copies = !has_shared && (has_input || mode == ShipMode::OutputOnly);
-            if ran_only_in_copies && matches!(own.mode, ShipMode::Auto | ShipMode::Always) {
+            if mode.ran_only_in_copies(has_input, has_shared)
+                && matches!(own.mode, ShipMode::Auto | ShipMode::Always)
+            {
                 archives.sort_unstable();
                 return Ok(Dependency { shipment, archives: Some(archives) });
             }

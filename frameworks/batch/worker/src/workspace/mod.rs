@@ -280,8 +280,9 @@ impl Workspace {
             }
             // An empty directory is no change, nor is a temporary file that has come and gone.
             let removed = deleted.iter().map(PathBuf::as_path).filter(|it| self.input.contains(it));
-            let is_written =
-                declared.paths().filter(|it| !is_directory(it)).chain(removed).any(|it| output.covers(it));
+            let files =
+                declared.paths().filter(|it| !is_directory(it) && declared.was_written(it, &self.known));
+            let is_written = files.chain(removed).any(|it| output.covers(it));
             outcome.outputs.push(OutputStatus { path: path.clone(), is_written });
         }
         // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.

@@ -12,7 +12,7 @@ use super::fetcher::Fetcher;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::results::{Receipt, Results, local_directory};
-use crate::commands::submit::shipping::{Marker, discard, runs_in_copy};
+use crate::commands::submit::shipping::{Marker, discard, record_copy};
 use crate::error::CommandError;
 use crate::names::Scope;
 use crate::output::{counted, outln};
@@ -36,7 +36,8 @@ pub(crate) fn fetch(
     let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else {
         bail!(missing())
     };
-    if to.is_some() && shipment.continues_sweep && word.parse::<JobRef>().is_err() {
+    if to.is_some() && shipment.continues_sweep && word.trim_start_matches("job:").parse::<JobRef>().is_err()
+    {
         bail!(CommandError::Conflict(format!(
             "job {id} ran only the rest of `{word}`. Copy `{name}` from {}, or give the ID to get only the files of this job",
             job.submit_directory()
@@ -81,9 +82,7 @@ pub(crate) fn fetch(
     results.check_present(id)?;
     outln!("fetched {} to {}", counted(n_files as f64, "file"), directory.display());
     if discards {
-        if let Some(receipt) = receipt.filter(|_| runs_in_copy(queue, job)) {
-            Receipt { ran_in_copy: true, ..receipt }.write(&directory)?;
-        }
+        record_copy(queue, job, &directory)?;
         discard(queue, shipment.id, &shipment.marker(&directory))?;
     }
     Ok(())

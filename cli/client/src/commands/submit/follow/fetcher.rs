@@ -81,14 +81,20 @@ struct Unfetched {
 
 /// Appends `.from-job` to each `.git` in `path`, and to a file `HEAD`. With either, Git would take a directory for a repository, and
 /// run the commands in the job's `config` there. See gitrepository-layout(5).
+///
+/// A name that already has that suffix gets another, so that no two files collide.
 fn hidden_from_git(path: &Path, kind: EntryKind) -> PathBuf {
-    let rename = |part: &OsStr, is_special: bool| {
-        OsString::from_iter([part].into_iter().chain(is_special.then_some(OsStr::new(".from-job"))))
+    const SUFFIX: &str = ".from-job";
+    let rename = |part: &OsStr, is_special: &dyn Fn(&str) -> bool| {
+        let is_special = part.to_str().is_some_and(|it| is_special(it.trim_end_matches(SUFFIX)));
+        OsString::from_iter([part].into_iter().chain(is_special.then_some(OsStr::new(SUFFIX))))
     };
-    let path = PathBuf::from_iter(path.iter().map(|it| rename(it, it.eq_ignore_ascii_case(".git"))));
-    let name = path.file_name().unwrap_or_default();
-    let is_head = name == "HEAD" || cfg!(target_os = "macos") && name.eq_ignore_ascii_case("HEAD");
-    path.with_file_name(rename(name, is_head && kind != EntryKind::Directory))
+    let path = PathBuf::from_iter(path.iter().map(|it| rename(it, &|it| it.eq_ignore_ascii_case(".git"))));
+    let is_head = |name: &str| {
+        kind != EntryKind::Directory
+            && (name == "HEAD" || cfg!(target_os = "macos") && name.eq_ignore_ascii_case("HEAD"))
+    };
+    path.with_file_name(rename(path.file_name().unwrap_or_default(), &is_head))
 }
 
 /// Where the files of a job go.

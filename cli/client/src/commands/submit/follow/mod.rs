@@ -19,7 +19,7 @@ use self::fetcher::Fetcher;
 use super::output::LiveOutput;
 use super::results::{Journal, Receipt, Results, is_superseded, local_directory, removed_meanwhile};
 use super::shipping::{
-    mention_foreign, mention_unfetched, recreate_results, runs_in_copy, unfetched_ancestors,
+    mention_foreign, mention_unfetched, record_copy, recreate_results, runs_in_copy, unfetched_ancestors,
 };
 use super::stages::{self, why_outputs_not_in_place};
 use super::{array_tasks, interrupt, job_of};
@@ -197,7 +197,6 @@ impl<'a> Follower<'a> {
         let view = self.queue.view(self.job.id.into())?;
         // From here on, the masters may discard the files.
         self.check_results()?;
-        let ran_in_copy = runs_in_copy(&queue, self.job);
         if let Some(results) = &mut self.results {
             let mut unseen = view.indices.get(&State::Completed).cloned().unwrap_or_default();
             unseen.remove_all(&results.journal.succeeded);
@@ -206,13 +205,14 @@ impl<'a> Follower<'a> {
                 unseen.remove_all(fetcher.lost());
             }
             record_expired(results, &unseen)?;
-            results.close(fetcher.as_ref().map(|it| it.lost().clone()).unwrap_or_default(), ran_in_copy)?;
+            record_copy(&queue, self.job, &results.directory)?;
+            results.close(fetcher.as_ref().map(|it| it.lost().clone()).unwrap_or_default())?;
         } else {
             mention_unfetched(&queue, self.job);
         }
         if let ([row], None) = (&view.rows[..], &self.job.spec.array)
             && (row.state, row.n_archives) == (State::OutOfMemory, 0)
-            && ran_in_copy
+            && runs_in_copy(&queue, self.job)
         {
             let id = self.job.id;
             eprintln!(

@@ -90,6 +90,18 @@ pub(crate) fn runs_in_copy(queue: &QueueSession, job: &Job) -> bool {
     remote.is_some_and(|it| matches!((it.has(INPUT), it.has(SHARED)), (Ok(true), Ok(false))))
 }
 
+/// Notes in the job's receipt what the masters forget when they discard its files.
+pub(crate) fn record_copy(queue: &QueueSession, job: &Job, results: &Path) -> anyhow::Result<()> {
+    let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id != 0) else { return Ok(()) };
+    let remote = Remote::new(queue, shipment.id);
+    if let Some(receipt) = Receipt::read(results)?.filter(|it| !it.ran_in_copy && !it.is_collected)
+        && shipment.mode.ran_only_in_copies(remote.has(INPUT)?, remote.has(SHARED)?)
+    {
+        Receipt { ran_in_copy: true, ..receipt }.write(results)?;
+    }
+    Ok(())
+}
+
 /// Creates the results directory again if the job was submitted from the current directory, and it has been removed.
 pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
     let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else { return Ok(()) };

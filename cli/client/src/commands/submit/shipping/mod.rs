@@ -19,7 +19,7 @@ pub(super) use self::dependencies::{ancestors, unfetched_ancestors};
 pub(crate) use self::files::check_retry;
 pub(super) use self::files::{
     discard, discard_unused, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched,
-    recreate_results, runs_in_copy,
+    record_copy, recreate_results, runs_in_copy,
 };
 pub(super) use self::upload::{OnDemand, Upload, list_input, prepare};
 use super::results::open_if_present;

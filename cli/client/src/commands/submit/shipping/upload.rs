@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use indicatif::HumanBytes;
 use libprocess::Upid;
-use mesos_batch_api::{ShipMode, Shipment, Submission};
+use mesos_batch_api::{InheritedShipment, ShipMode, Shipment, Submission};
 use mesos_batch_shipping::protocol::{INPUT, WANTED, WITHHELD};
 use mesos_batch_shipping::{InvalidOutput, Outputs, Remote, Required, ShipError, Tree, is_git_directory};
 
@@ -65,6 +65,15 @@ fn plan(
         (None, When::Never) => ShipMode::Never,
         _ => ShipMode::Always,
     };
+    if matches!(ship, When::Always)
+        && let Some(InheritedShipment { job, .. }) =
+            inherited.shipments.iter().find(|it| it.mode != ShipMode::Always)
+    {
+        bail!(CommandError::Conflict(format!(
+            "job {job} may run in this directory itself, so a job after it cannot be shielded from later edits. Run `mesos wait {job}` first, \
+             or give both jobs --ship=always"
+        )));
+    }
     let is_elsewhere = flags.chdir.as_ref().is_some_and(|it| !root.join(it).starts_with(&root));
     let shipment = Shipment {
         id: rand::random_range(1..1 << 53),
