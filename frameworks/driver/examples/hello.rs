@@ -15,8 +15,8 @@ use mesos_driver::{
     SchedulerCalls, SchedulerDriver, SchedulerOptions, bind_node_for,
 };
 
-/// The resources of one task.
-const TASK: &str = "cpus:0.1;mem:16";
+/// The resources of one task. If sandboxes are on a tmpfs, the memory also has to hold this program, which is shipped there.
+const TASK: &str = "cpus:0.1;mem:64";
 
 struct Hello {
     program: ExecutorCommand,
