@@ -19,6 +19,8 @@ const ROUTER_RULES: &str = "table ip router {
 /// Boots the machines without daemons. As with Vagrant, the default route of each leads to another network, in which every
 /// machine has the same address.
 fn multi_homed(builder: ClusterBuilder) -> Cluster {
+    // `mesos pi` ships its own binary, and a debug build has over 300 MB. Only the command's deadline should limit that.
+    let builder = builder.agent_flags(&["--executor_registration_timeout=10mins"]);
     let mut cluster = builder.open().network().workers(1).build();
     for machine in &mut cluster.machines {
         machine.boot();
