@@ -46,6 +46,10 @@ pub enum CommandError {
     TasksOmitted(usize),
     #[error("part of the output of {0} was rotated away before it could be read")]
     RotatedAway(String),
+    #[error(
+        "part of the output of {0} is lost: its disk was full, or it has removed the file. --tail and --since do not check that"
+    )]
+    OutputLost(String),
 }
 
 impl CommandError {
@@ -67,7 +71,8 @@ impl CommandError {
             CommandError::OutputIncomplete(_)
             | CommandError::LinesOmitted(_)
             | CommandError::TasksOmitted(_)
-            | CommandError::RotatedAway(_) => 9,
+            | CommandError::RotatedAway(_)
+            | CommandError::OutputLost(_) => 9,
         }
     }
 }

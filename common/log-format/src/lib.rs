@@ -1,5 +1,8 @@
 //! The files that the supervisor keeps beside a task's `stdout` and `stderr`, for the agent and the CLI that read them.
 
+/// An empty file that appears when output cannot be written. It takes no block, so a full disk usually has room for it.
+pub const LOSS_FILE: &str = ".output-lost";
+
 /// Returns the name of the file that lets a reader follow `log` across rotations. It appears with the first rotation.
 /// Its size is a sequence lock: twice the number of rotations, plus 1 while files are being renamed.
 pub fn counter_file(log: &str) -> String {

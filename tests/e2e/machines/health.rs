@@ -254,6 +254,8 @@ fn a_task_says_how_much_output_a_full_disk_has_cost() {
     let ended = framework.until("fills", "TASK_FINISHED");
     assert!(ended.message().contains("100000 bytes of its output are lost"), "{ended:?}");
     assert!(mesos_api::lost_output::is_reported(&ended));
+    let (code, _, said) = cluster.run(&["logs", "fills"]).into_parts();
+    assert!(code == Some(9) && said.contains("is lost: its disk was full"), "{said}");
 }
 
 #[test]

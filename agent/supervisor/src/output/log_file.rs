@@ -2,7 +2,7 @@
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 
-use mesos_log_format::{Mark, counter_file, index_file};
+use mesos_log_format::{LOSS_FILE, Mark, counter_file, index_file};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, fstat, ftruncate, openat, renameat, statat, unlinkat};
 use rustix::io::{Errno, retry_on_intr};
 use serde::{Deserialize, Serialize};
@@ -131,9 +131,19 @@ impl LogFile {
     }
 }
 
-/// Replaces a file. Never opens an existing one: the container may have put a symlink, a FIFO or a device there.
+/// Creates the [`LOSS_FILE`], unless something is at its path.
+pub(super) fn mark_loss(sandbox: BorrowedFd<'_>) {
+    create_new(sandbox, LOSS_FILE);
+}
+
+/// Replaces a file.
 fn create(sandbox: BorrowedFd<'_>, name: &str) -> Option<Inherited> {
     let _ = unlinkat(sandbox, name, AtFlags::empty());
+    create_new(sandbox, name)
+}
+
+/// Never opens an existing file: the container may have put a symlink, a FIFO or a device there.
+fn create_new(sandbox: BorrowedFd<'_>, name: &str) -> Option<Inherited> {
     let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     openat(sandbox, name, flags, Mode::from_raw_mode(0o644)).ok().map(Inherited)
 }

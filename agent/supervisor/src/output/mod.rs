@@ -22,7 +22,7 @@ use nix::unistd::{Gid, Uid, getpid, setfsgid, setfsuid};
 use serde::{Deserialize, Serialize};
 
 pub use self::log_file::Limit;
-use self::log_file::LogFile;
+use self::log_file::{LogFile, mark_loss};
 use crate::descriptors::Inherited;
 
 /// The copy buffer size: the default capacity of a pipe.
@@ -88,6 +88,9 @@ impl Sink {
         let (_, time) = *self.marked.insert(shared.unwrap_or((stream, now)));
         let n_lost = self.files[stream].write(self.sandbox.as_fd(), bytes, time);
         self.lost_bytes += n_lost;
+        if self.lost_bytes > self.mentioned_bytes {
+            mark_loss(self.sandbox.as_fd());
+        }
         if n_lost == 0 && self.lost_bytes > self.mentioned_bytes {
             let n_bytes = self.lost_bytes - self.mentioned_bytes;
             let notice = format!(
@@ -309,6 +312,7 @@ mod tests {
             sink.lost_bytes == 4 && stderr.starts_with("mesos: 4 bytes") && stderr.lines().count() == 1,
             "{stderr}"
         );
+        assert!(sandbox.path().join(mesos_log_format::LOSS_FILE).exists());
     }
 
     #[test]

@@ -43,7 +43,7 @@ Prints what the sandboxes still hold, by default the last 100 MB of each stream.
 --since all that have run in that time. With several instances, each line begins with a short name, and `!` marks stderr.
 stdout and stderr are merged as they are read, so lines in a burst may be out of order. For a job, they are merged only with -t.
 Daemon logs are available if daemons run with --log_dir or --external_log_file. Exits with 3 if there is no such name, log or match,
-and with 9 if rotation overtakes it, if it reaches 100 instances, or if a sweep, or a job with -t or --since, has more than 1,000 lines.")]
+and with 9 if rotation overtakes it, if a full disk has cost a part of a task's whole log, if it reaches 100 instances, or if a sweep, or a job with -t or --since, has more than 1,000 lines.")]
 pub(crate) struct LogsFlags {
     /// Stacks and services; or one job, one task, or a filter of `mesos tasks`.
     #[arg(value_name = "NAME", required_unless_present_any = ["agent", "leader"])]
@@ -286,10 +286,19 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             });
             for mut it in done {
                 it.finish(flags.follow && !it.is_earlier);
-                if it.output.as_ref().is_some_and(Output::has_gap) {
+                let Some(output) = &it.output else { continue };
+                if output.has_gap() {
                     failure.get_or_insert(CommandError::RotatedAway(it.task.id.clone()).into());
                 }
-                if !it.is_earlier && it.output.as_ref().map_or(Ok(false), Output::is_gone)? {
+                // It is not known whether the loss is within a --tail or a --since. The log itself has a notice.
+                match matches!(it.begin, StartAt::Start).then(|| output.has_loss()) {
+                    Some(Ok(true)) => {
+                        _ = failure.get_or_insert(CommandError::OutputLost(it.task.id.clone()).into())
+                    }
+                    Some(Err(error)) => _ = failure.get_or_insert(error),
+                    Some(Ok(false)) | None => {}
+                }
+                if !it.is_earlier && output.is_gone()? {
                     gone.push(it.task.id);
                 }
             }

@@ -181,6 +181,11 @@ impl Output {
         self.streams.iter().any(|it| it.has_gap)
     }
 
+    /// Returns whether the agent has failed to write some of the output.
+    pub(crate) fn has_loss(&self) -> anyhow::Result<bool> {
+        Ok(size_of_file(&self.sandbox, mesos_log_format::LOSS_FILE)?.is_some())
+    }
+
     /// Returns whether the latest read has found nothing because the agent has no such sandbox.
     pub fn is_gone(&self) -> anyhow::Result<bool> {
         Ok(self.streams.iter().all(|it| it.is_missing) && self.sandbox.list("")?.is_none())
