@@ -10,8 +10,8 @@ use crate::{IndexSet, JobId, is_default};
 
 const MARKER_PREFIX: &str = ".shipment-";
 
-/// Makes a worker check that it shares the submitter's directory, and otherwise use a copy. The job's output must be
-/// an [`Output::Directory`](crate::Output::Directory), relative to the submitter's directory.
+/// Says where a job of `mesos submit` runs, and which files it gets and returns. The job's output must be an
+/// [`Output::Directory`](crate::Output::Directory), relative to the submitter's directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Shipment {
@@ -19,34 +19,25 @@ pub struct Shipment {
     pub id: u64,
     /// Identifies the submitter, who may differ from the job's user. The queue overwrites it at the submission.
     pub namespace: String,
-    /// When a worker uses a copy.
+    /// Where the job runs.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: ShipMode,
-    /// The declared outputs: paths below the directory, in which `*` stands for any part of a name.
+    /// The declared outputs: paths below the directory, in which `*` stands for any part of a name. Only for a job in a copy.
     #[serde(skip_serializing_if = "is_default")]
     pub outputs: Vec<String>,
-    /// The declared outputs of its dependencies, which a copy has even if they are ignored.
-    #[serde(skip_serializing_if = "is_default")]
-    pub inherited_outputs: Vec<String>,
-    /// The `NAME.results` of its dependencies, which a copy has even if they are ignored.
-    #[serde(skip_serializing_if = "is_default")]
-    pub inherited_results: Vec<String>,
-    /// The shipments of the dependencies whose files were not in the directory yet, oldest first.
+    /// The shipments of the dependencies whose files were not in the directory yet, oldest first. Only for a job in a copy.
     #[serde(skip_serializing_if = "is_default")]
     pub after: Vec<InheritedShipment>,
     /// Whether earlier jobs have run other tasks of the sweep, so that only the submitter has all results.
     #[serde(skip_serializing_if = "is_default")]
     pub continues_sweep: bool,
-    /// Whether the directory was uploaded before the submission.
-    #[serde(skip_serializing_if = "is_default")]
-    pub is_uploaded: bool,
 }
 
 /// The shipment of a dependency.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct InheritedShipment {
-    /// The shipment's ID. 0 for a job without one, such as a job of `sbatch`, which runs in the submitter's directory.
+    /// The shipment's ID.
     pub id: u64,
     /// The dependency.
     pub job: JobId,
@@ -54,12 +45,6 @@ pub struct InheritedShipment {
     pub results: String,
     /// Whether a copy gets that directory beside the outputs.
     pub ships_results: bool,
-    /// See [`Shipment::mode`].
-    #[serde(skip_serializing_if = "is_default")]
-    pub mode: ShipMode,
-    /// See [`Shipment::is_uploaded`].
-    #[serde(skip_serializing_if = "is_default")]
-    pub is_uploaded: bool,
     /// The positions in the same list of the jobs that it depends on, directly or not. It may replace only their outputs.
     #[serde(skip_serializing_if = "is_default")]
     pub follows: IndexSet,
@@ -68,27 +53,52 @@ pub struct InheritedShipment {
     pub rivals: BTreeMap<String, JobId>,
 }
 
-/// When a worker uses a copy of the submitter's directory.
+/// Where a job runs. The submission decides that for all its tasks, nodes and attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ShipMode {
-    /// If its node does not share the directory.
+    /// In a copy of the submitter's directory, which was uploaded before the submission.
     #[default]
-    Auto,
-    /// Even if its node shares the directory.
     Always,
-    /// The job runs only on nodes that share the directory.
+    /// In the submitter's directory itself, and so only on nodes that share it.
     Never,
-    /// The job runs in a directory of the node. Only its stdout and stderr come back.
+    /// In a directory of the node. Only its stdout and stderr come back.
     OutputOnly,
 }
 
 impl ShipMode {
-    /// Returns whether all files of a job are on the masters, given whether they have its input and whether it has run in the
-    /// submitter's directory. The jobs after it then run in copies.
-    pub fn ran_only_in_copies(self, has_input: bool, has_run_in_place: bool) -> bool {
-        !has_run_in_place && (has_input || self == ShipMode::OutputOnly)
+    /// Checks that a job in this mode would see what `job`, the ID or name of a dependency in the mode `earlier`, leaves behind.
+    ///
+    /// # Errors
+    /// Unless the modes are equal, or this job runs in a directory of the node after a job in the submitter's directory.
+    pub fn check_follows(self, job: impl ToString, earlier: ShipMode) -> Result<(), MixedPipeline> {
+        if self == earlier || (earlier, self) == (ShipMode::Never, ShipMode::OutputOnly) {
+            return Ok(());
+        }
+        Err(MixedPipeline { job: job.to_string(), earlier, later: self })
     }
+
+    fn place(self) -> &'static str {
+        match self {
+            ShipMode::Always => "in a copy of its directory",
+            ShipMode::Never => "in its directory itself",
+            ShipMode::OutputOnly => "in a --chdir of the nodes",
+        }
+    }
+}
+
+/// A job would not see the files of its dependency.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "job {job} runs {}, and this job {}, so they would not see the same files. Run `mesos wait {job}` and omit the dependency, or \
+     submit both with `mesos submit` and the same --ship and --chdir",
+    earlier.place(),
+    later.place()
+)]
+pub struct MixedPipeline {
+    job: String,
+    earlier: ShipMode,
+    later: ShipMode,
 }
 
 impl Shipment {
@@ -104,7 +114,7 @@ impl Shipment {
             .find(|it| it.ends_with(Self::COPY) && it.with_file_name(Self::COPY_MARKER).exists())
     }
 
-    /// Returns the path of the file by which a worker recognizes the submitter's output directory.
+    /// Returns the path of the file that says what the submitter has fetched. By it, a worker without a copy recognizes the submitter's directory.
     pub fn marker(&self, output: &Path) -> PathBuf {
         output.join(format!("{MARKER_PREFIX}{:016x}", self.id))
     }

@@ -8,7 +8,7 @@ use nix::sys::resource::Resource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{IndexSet, JobRef, is_default};
+use crate::{IndexSet, JobRef, ShipMode, is_default};
 
 /// What the queue needs to schedule a job. The [`Program`] is separate, because it is large and private.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -71,6 +71,32 @@ pub struct JobSpec {
     /// Set by the queue.
     #[serde(skip_serializing_if = "is_default")]
     pub access: Access,
+}
+
+impl JobSpec {
+    /// Returns where the job runs. A job without a shipment, as from `sbatch`, runs in its directory itself.
+    pub fn ship_mode(&self) -> ShipMode {
+        self.shipment.as_ref().map_or(ShipMode::Never, |it| it.mode)
+    }
+
+    /// Returns the directories of its node that the job writes to.
+    pub fn node_directories<'a>(&self, program: &'a Program) -> Vec<&'a str> {
+        match self.shipment.as_ref().map(|it| it.mode) {
+            Some(ShipMode::Always) => Vec::new(),
+            Some(ShipMode::Never) => vec![&program.directory, &program.submit_directory],
+            Some(ShipMode::OutputOnly) | None => vec![&program.directory],
+        }
+    }
+
+    /// Returns whether the job runs in a copy of the submitter's directory.
+    pub fn runs_in_copy(&self) -> bool {
+        self.ship_mode() == ShipMode::Always
+    }
+
+    /// Returns whether the job's stdout and stderr reach its results directory only when the submitter fetches them.
+    pub fn returns_output(&self) -> bool {
+        self.ship_mode() != ShipMode::Never
+    }
 }
 
 /// What a job was admitted with, besides its role and its user. Its token gives no more.

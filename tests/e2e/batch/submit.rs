@@ -26,7 +26,7 @@ impl Shell {
             Some((words, script)) => command.args(words.split(' ')).args(["--", script]),
             None => command.args(line.split(' ')),
         };
-        command.env("DATA_SET", "small");
+        command.env("DATA_SET", "small").env("MESOS_SHIP", "never");
         command.current_dir(&self.directory).stdin(Stdio::null());
         command
     }
@@ -151,7 +151,7 @@ fn an_interrupted_submit_fetches_the_files_although_its_pipe_is_closed() {
     let shell = Shell::new();
     let terminal = std::fs::File::create(shell.directory.path().join("terminal")).unwrap();
     let (reader, writer) = std::io::pipe().unwrap();
-    let line = "submit --output=saved -- trap 'echo saving; sleep 1; echo 1 > saved; exit' TERM; \
+    let line = "submit --ship=always --output=saved -- trap 'echo saving; sleep 1; echo 1 > saved; exit' TERM; \
                 echo live >&2; while :; do sleep 0.1; done";
     let mut running = Daemon::start(shell.command(line).stdout(writer).stderr(terminal));
     drop(reader);

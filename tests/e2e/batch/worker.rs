@@ -54,3 +54,14 @@ fn a_killed_worker_leaves_no_process_and_its_job_starts_again() {
     site.wait_for_results("k", "COMPLETED|0:0\nCOMPLETED|0:0\n");
     assert_eq!(sleepers(&sleep).len(), 0);
 }
+
+#[test]
+fn jobs_and_tasks_may_use_transparent_huge_pages() {
+    // 42 is `PR_GET_THP_DISABLE`.
+    let output = super::Site::start().run(&format!(
+        "echo 'import ctypes; print(\"disabled\", ctypes.CDLL(None).prctl(42, 0, 0, 0, 0))' > thp.py
+        {0} submit -- python3 thp.py; {0} execute --command=\"python3 -c '$(cat thp.py)'\" | grep disabled",
+        mesos_testkit::binary().display()
+    ));
+    assert_eq!(output, "disabled 0\ndisabled 0\n");
+}

@@ -163,8 +163,18 @@ fn clients_behind_nat_follow_a_failover() {
     let laptops = [laptop(&cluster, 1), laptop(&cluster, 2)];
     let mut arrays = laptops.each_ref().map(|[laptop, _]| {
         let step = format!("touch {}.{{}}; until [ -e finish ]; do sleep 0.1; done", laptop.hostname);
-        let submit =
-            ["submit", "--name", &laptop.hostname, "--array=1-2", "--at-once=1", "--", "sh", "-c", &step];
+        let submit = [
+            "submit",
+            "--ship=never",
+            "--name",
+            &laptop.hostname,
+            "--array=1-2",
+            "--at-once=1",
+            "--",
+            "sh",
+            "-c",
+            &step,
+        ];
         laptop.spawn(&mut command(&cluster, &submit))
     });
     until("both arrays run", || {

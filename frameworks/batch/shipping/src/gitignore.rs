@@ -23,10 +23,10 @@ pub(crate) struct Rules {
 
 impl Rules {
     /// Reads the rules of the ancestors of `directory` within its Git repository.
-    pub(crate) fn above(directory: &Path, home: Option<&Path>) -> Result<Rules, ShipError> {
+    pub(crate) fn above(directory: &Path) -> Result<Rules, ShipError> {
         let ancestors: Vec<_> = directory.ancestors().collect();
         let depth = ancestors.iter().position(|it| it.join(".git").exists()).unwrap_or(0);
-        let home = home.map(Path::to_owned).or_else(std::env::home_dir).and_then(|it| it.canonicalize().ok());
+        let home = std::env::home_dir().and_then(|it| it.canonicalize().ok());
         let empty = Rules { home: home.map(Rc::from), ..Rules::default() };
         ancestors.iter().skip(1).take(depth).rev().try_fold(empty, |rules, it| rules.enter(it))
     }
@@ -65,7 +65,7 @@ fn verdict(files: &[Rc<Gitignore>], path: &Path, is_directory: bool) -> Option<b
 /// # Errors
 /// `File` if a file of rules is unreadable. `PartlyWithheld` for a rule such as `NAME.results/*`, which would have no effect.
 pub fn is_withheld(root: &Path, name: &Path) -> Result<bool, ShipError> {
-    let (rules, results) = (Rules::above(root, None)?.enter(root)?, root.join(name));
+    let (rules, results) = (Rules::above(root)?.enter(root)?, root.join(name));
     let lists = |path: &Path, is_directory| verdict(&rules.mesos, path, is_directory) == Some(true);
     let is_withheld = lists(&results, true);
     if !is_withheld && lists(&results.join("1"), true) {

@@ -5,7 +5,7 @@ use std::path::{Component, Path};
 use crate::is_results_directory;
 
 /// Relative paths of files or directories. `*` stands for any part of a name but a leading dot, as in sh(1).
-#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default)]
 pub struct Outputs(Vec<String>);
 
 /// Why a path cannot be an output.

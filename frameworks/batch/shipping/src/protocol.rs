@@ -21,12 +21,6 @@ pub const LIMIT_BYTES_MAX: u64 = 256 << 30;
 pub const NAMES_MAX: usize = 4096;
 /// The record of the submitter's directory.
 pub const INPUT: &str = "input";
-/// An empty record by which a worker asks the submitter for [`INPUT`].
-pub const WANTED: &str = "wanted";
-/// An empty record by which the submitter says that it cannot upload [`INPUT`].
-pub const WITHHELD: &str = "withheld";
-/// An empty record that says that the job has run in the submitter's directory itself.
-pub const SHARED: &str = "shared";
 /// An empty record by which the submitter allows the masters to delete the shipment once no active job needs it.
 pub const DISCARDED: &str = "released";
 

@@ -33,11 +33,6 @@ impl Snapshot {
         &self.directory
     }
 
-    /// Leaves the copies to the caller.
-    pub fn keep(mut self) {
-        self.directory.clear();
-    }
-
     /// Returns one of the current `files` that one of the job's `processes` has open for writing, and that is shorter than its
     /// copy or than its version in the `input`.
     pub fn rewritten<'a>(

@@ -108,7 +108,7 @@ fn ignored_files_are_not_listed_or_counted() {
         (&format!("p/{}", crate::tree::staging_name(7)), &[0; 9000]),
     ]);
     let list =
-        |limit| Tree::input(&repository.path().join("p"), None, &Required::default(), &["out".into()], limit);
+        |limit| Tree::input(&repository.path().join("p"), &Required::default(), &["out".into()], limit);
     assert!(list(8000).unwrap().paths().eq([".mesosignore", "keep.bin"].map(Path::new)));
     assert!(matches!(list(1000), Err(ShipError::TooLarge { .. })));
 }
@@ -124,11 +124,9 @@ fn credentials_are_never_shipped() {
         ("p/.netrc", b""),
     ]);
     let required = Required { outputs: Outputs::new([".ssh".to_owned()]), results: vec![".ssh".to_owned()] };
-    let tree = Tree::input(home.path(), None, &required, &[], u64::MAX).unwrap();
+    let tree = Tree::input(home.path(), &required, &[], u64::MAX).unwrap();
     let shipped = [".config", ".mesosignore", "mesos", "mesos/parser", "mesos/parser/token", "p"];
     assert!(tree.paths().eq(shipped.map(Path::new)), "{tree:?}");
-    let tree = Tree::input(home.path(), Some(home.path()), &Required::default(), &[], u64::MAX).unwrap();
-    assert!(tree.paths().eq(shipped[2..].iter().map(Path::new)), "{tree:?}");
 }
 
 #[test]
@@ -154,7 +152,7 @@ fn an_output_counts_even_if_it_is_ignored_or_in_a_cache() {
         ".gitignore sub sub/.git sub/.git/config target target/out target/out/app"
     );
     assert!(
-        paths(Tree::input(root.path(), None, &Required { outputs, results: Vec::new() }, &[], u64::MAX))
+        paths(Tree::input(root.path(), &Required { outputs, results: Vec::new() }, &[], u64::MAX))
             .ends_with("sub target target/out target/out/app")
     );
 }

@@ -151,7 +151,7 @@ pub struct Deletions {
 }
 
 /// What the input of a job has whole, whatever the ignore files say.
-#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default)]
 pub struct Required {
     /// The outputs of the job, and of the jobs before it.
     pub outputs: Outputs,
@@ -165,13 +165,12 @@ pub struct Tree(BTreeMap<PathBuf, Stamp>);
 
 impl Tree {
     /// Lists the input of a job: what is required, and what else is below the absolute path `root` and is not ignored. Leaves out
-    /// credentials, Git repositories, and the relative paths `excluded`. `home` is the submitter's, by default this user's.
+    /// credentials, Git repositories, and the relative paths `excluded`.
     ///
     /// # Errors
     /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if `root` or a file of rules is unreadable.
     pub fn input(
         root: &Path,
-        home: Option<&Path>,
         required: &Required,
         excluded: &[PathBuf],
         limit: u64,
@@ -184,7 +183,7 @@ impl Tree {
                 || is_earlier(it)
                 || is_private(&root.join(it))
         };
-        let mut rules = Rules::above(root, home)?;
+        let mut rules = Rules::above(root)?;
         rules.exempt = required.results.iter().map(|it| root.join(it)).collect();
         Tree::scan(root, Selection::Unignored(rules), &required.outputs, &is_excluded, limit)
     }

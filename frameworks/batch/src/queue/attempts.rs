@@ -154,7 +154,7 @@ impl Queue {
         }
         let Some(record) = self.jobs.get_mut(&slot.job) else { return };
         (slot.has_passed_barrier, slot.busy_since) = (true, now);
-        if record.job.spec.shipment.as_ref().is_some_and(|it| it.is_uploaded) {
+        if record.job.spec.runs_in_copy() {
             slot.download_secs = now.secs_since(slot.launched_at);
         }
         slot.notify();

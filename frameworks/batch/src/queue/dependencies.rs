@@ -162,6 +162,18 @@ impl Queue {
         unknown.map(judge).collect()
     }
 
+    /// Refuses the `dependencies` of a job if it would not see their files.
+    pub(super) fn check_same_files(
+        &self,
+        spec: &JobSpec,
+        dependencies: &[Dependency],
+    ) -> Result<(), InvalidRequest> {
+        for (found, target) in dependencies.iter().filter_map(|it| self.resolve(target_of(it)?)) {
+            spec.ship_mode().check_follows(target.id, found.job().spec.ship_mode())?;
+        }
+        Ok(())
+    }
+
     /// Returns whether job `id` would wait for itself with these dependencies.
     pub(super) fn is_cyclic(&self, id: JobId, dependencies: &[Dependency]) -> bool {
         let targets = dependencies.iter().filter_map(|it| Some(self.resolve(target_of(it)?)?.1.id));

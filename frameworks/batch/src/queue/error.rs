@@ -50,6 +50,19 @@ pub enum InvalidRequest {
         "job {0} is in another team or role, so this job cannot get its files; run `mesos wait {0}` first"
     )]
     FilesOfOtherRole(JobId),
+    #[error(transparent)]
+    MixedPipeline(#[from] mesos_batch_api::MixedPipeline),
+    #[error(
+        "`{0}` would be a directory of the container, and what the job writes there would be lost. Mount it with --volume={0}:{0}, or \
+         run the job in a copy, without --chdir and --ship=never"
+    )]
+    DirectoryInImage(String),
+    #[error(
+        "the copy of job {0} was made for the dependencies that it has; submit it again with another --after"
+    )]
+    DependenciesOfCopy(JobId),
+    #[error("only a job whose `shipment.mode` is `always` can have `outputs` or `after`")]
+    FilesWithoutCopy,
     #[error("job {0} is an array; select one task, as in {0}_1")]
     NotOneTask(JobId),
     #[error("job {0} names this partition; wait for it, cancel it, or move it with `scontrol update`")]

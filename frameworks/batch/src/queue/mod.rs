@@ -200,6 +200,20 @@ impl Queue {
         self.jobs.values().map(|record| &record.job)
     }
 
+    /// Returns the namespaces and IDs of the shipments that the masters must keep: those of the active jobs, and those that a job
+    /// inherits, for as long as it can be retried.
+    pub(crate) fn needed_shipments(&self) -> BTreeSet<(String, u64)> {
+        let mut needed = BTreeSet::new();
+        for id in self.jobs.keys().copied().chain(self.programs.with_shipments()) {
+            let Some(found) = self.find(id) else { continue };
+            let Some(shipment) = &found.job().spec.shipment else { continue };
+            let own = self.jobs.contains_key(&id).then_some(shipment.id);
+            let ids = shipment.after.iter().map(|it| it.id).chain(own);
+            needed.extend(ids.map(|id| (shipment.namespace.clone(), id)));
+        }
+        needed
+    }
+
     /// Decodes the program of a job that has not ended, or that can still be retried.
     pub fn program(&self, id: JobId) -> Option<Program> {
         self.programs.read(self.program_ref(id)?)

@@ -175,6 +175,11 @@ impl Programs {
         self.retained.get(&id).is_some_and(|it| it.is_discarded)
     }
 
+    /// Iterates over the ended jobs that have a shipment, and can be retried with it.
+    pub(super) fn with_shipments(&self) -> impl Iterator<Item = JobId> {
+        self.retained.iter().filter(|(_, it)| it.shipment.is_some() && !it.is_discarded).map(|(id, _)| *id)
+    }
+
     /// Marks the owner's ended jobs that have this shipment.
     pub(super) fn discard(&mut self, owner: &str, shipment: u64) {
         for (_, id) in self.accounts.get(owner).into_iter().flat_map(|it| &it.expiries) {

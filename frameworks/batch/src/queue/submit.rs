@@ -72,6 +72,7 @@ impl Queue {
             // Another attempt would have no client.
             (spec.origin, spec.no_requeue, spec.retries) = (Origin::Interactive, true, 0);
         }
+        self.check_same_files(&spec, &spec.dependencies)?;
         let mut warnings = self.check_dependencies(&spec)?;
         warnings.extend(self.planner.quota_warning(&spec));
         let mut job = self.new_job(spec, owner.clone(), display_command(&program), now);

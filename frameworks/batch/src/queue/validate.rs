@@ -1,5 +1,7 @@
 //! The bounds on what users and workers send.
 
+use std::path::Path;
+
 use mesos_batch_api::protocol::Report;
 use mesos_batch_api::{
     Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Request, StepRow, Submission,
@@ -71,6 +73,17 @@ pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> 
     request(&spec.request)?;
     settings(spec)?;
     let outputs = spec.shipment.as_ref().map_or(&[][..], |it| &it.outputs);
+    let inherits_files = spec.shipment.as_ref().is_some_and(|it| !it.after.is_empty());
+    if (inherits_files || !outputs.is_empty()) && !spec.runs_in_copy() {
+        return Err(InvalidRequest::FilesWithoutCopy);
+    }
+    if program.image.is_some() && spec.shipment.is_some() {
+        let is_mounted =
+            |path: &str| program.volumes.iter().any(|it| Path::new(path).starts_with(&it.container_path));
+        if let Some(path) = spec.node_directories(program).into_iter().find(|it| !is_mounted(it)) {
+            return Err(InvalidRequest::DirectoryInImage(path.to_owned()));
+        }
+    }
     Ok(program.sweep.check_outputs(outputs, spec.array.is_some())?)
 }
 

@@ -12,8 +12,8 @@ use mesos_api::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo,
     container_info, image,
 };
+use mesos_batch_api::Program;
 use mesos_batch_api::protocol::{Launch, with_version};
-use mesos_batch_api::{Program, ShipMode};
 use mesos_driver::OfferRemainder;
 
 /// An executor needs some resource to have a role. It gets no CPUs, so that the next job need not wait for it to exit.
@@ -58,15 +58,9 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
     }
 }
 
-/// A private `/tmp` would hide the working directory of such a job, which cannot run in a copy.
+/// A private `/tmp` would hide the working directory of such a job.
 fn works_in_tmp(launch: &Launch) -> bool {
-    Path::new(&launch.program.directory).starts_with("/tmp")
-        && launch
-            .job
-            .spec
-            .shipment
-            .as_ref()
-            .is_none_or(|it| matches!(it.mode, ShipMode::Never | ShipMode::OutputOnly))
+    launch.job.spec.node_directories(&launch.program).iter().any(|it| Path::new(it).starts_with("/tmp"))
 }
 
 /// The submitter's environment is not part of the command, because every viewer of the task can read the command.

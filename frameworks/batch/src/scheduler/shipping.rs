@@ -1,15 +1,12 @@
 //! Authorizes the transfers of workers, and tells the masters which shipments are in use.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use libprocess::Future;
 use mesos_api::v1::{AgentId, ExecutorId};
 use mesos_batch_api::Job;
 use mesos_batch_api::protocol::with_version;
-use mesos_batch_shipping::protocol::{
-    ArchiveName, Frame, Operation, Reply, Request, SHARED, StoreError, WANTED,
-};
+use mesos_batch_shipping::protocol::{ArchiveName, Frame, Operation, Reply, Request, StoreError};
 use mesos_batch_shipping::store::{self, Quota};
 
 use super::{Calls, JobScheduler};
@@ -37,9 +34,7 @@ fn is_allowed(job: &Job, request: &Request) -> bool {
             shipments(job).any(|id| id == request.shipment)
         }
         Operation::LinkChunk(_) | Operation::PutChunk(_) | Operation::Limit => is_own,
-        Operation::PutRecord(name, _) => {
-            is_own && (name == WANTED || name == SHARED || ArchiveName::parse(name).is_some())
-        }
+        Operation::PutRecord(name, _) => is_own && ArchiveName::parse(name).is_some(),
         Operation::Repair(_) => false,
     }
 }
@@ -88,11 +83,7 @@ impl JobScheduler {
     pub(super) fn schedule_sweep(calls: &mut Calls<'_>) {
         calls.after(SWEEP_INTERVAL, |scheduler, calls| {
             let Some(store) = &scheduler.settings.shipments else { return };
-            let active = scheduler
-                .queue
-                .active_jobs()
-                .flat_map(|job| shipments(job).map(|id| (namespace_of(job), id)));
-            store::sweep(store, BTreeSet::from_iter(active).into_iter().collect());
+            store::sweep(store, Vec::from_iter(scheduler.queue.needed_shipments()));
             Self::schedule_sweep(calls);
         });
     }

@@ -2,20 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
+use mesos_batch_api::Shipment;
 use mesos_batch_api::protocol::Launch;
-use mesos_batch_api::{ShipMode, Shipment};
 
-/// Translates a step's directory from another node of the gang, since only one of the two nodes may have a copy.
+/// Translates a step's directory from the submitter's machine, or from the copy on another node of the gang.
 pub(crate) struct DirectoryMap {
     submitted: PathBuf,
     local: PathBuf,
 }
 
 impl DirectoryMap {
-    /// Takes the launch after [`Workspace::prepare`](crate::workspace::Workspace::prepare). Returns `None` if the job never runs in a copy.
+    /// Takes the launch after [`Workspace::prepare`](crate::workspace::Workspace::prepare). Returns `None` for a job without a copy.
     pub(crate) fn of(launch: &Launch) -> Option<DirectoryMap> {
-        launch.job.spec.shipment.as_ref().filter(|it| it.mode != ShipMode::OutputOnly)?;
-        Some(DirectoryMap {
+        launch.job.spec.runs_in_copy().then(|| DirectoryMap {
             submitted: (&launch.job.directory).into(),
             local: (&launch.program.directory).into(),
         })

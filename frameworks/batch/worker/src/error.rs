@@ -19,7 +19,7 @@ pub(crate) enum WorkerError {
     #[error("the script does not start with `#!` and the path of an interpreter")]
     NoInterpreter,
     #[error(
-        "the node cannot write to the submitter's `{0}`, and the masters have no copy of it; submit the job again with --ship=always"
+        "the node does not share the submitter's `{0}`, or the job's user cannot write to it; submit the job again with --ship=always"
     )]
     NotShared(String),
     #[error(
@@ -32,17 +32,17 @@ pub(crate) enum WorkerError {
     )]
     Directory { path: PathBuf, cause: io::Error },
     #[error(
-        "the masters do not have all files of job {0}, and this job cannot reach the submitter's directory; run `mesos wait {0}`, \
-         and submit it again. To submit both at once, give the earlier job --ship=always"
+        "the masters no longer have the files of job {0}; submit this job again once `mesos wait {0}` succeeds"
     )]
-    DependencyNotShared(JobId),
-    #[error("the submitter's directory lacks results of job {0}; run `mesos wait {0}`, and retry this job")]
-    DependencyNotFetched(JobId),
+    DependencyGone(JobId),
     #[error("the agent cannot run the job as `{0}`: that requires root and --switch_user")]
     WrongUser(String),
     #[error("cannot copy the submitter's directory: {0}")]
     Download(#[from] mesos_batch_shipping::ShipError),
-    #[error("some of the job's files were not returned, and remain in `work/` of its sandbox: {0}")]
+    #[error(
+        "some of the job's files were not returned: {0}. Get them with `mesos cp JOB:work DIR` before the agent deletes its sandbox, \
+         which it does at once if its own disk is nearly full"
+    )]
     Upload(mesos_batch_shipping::ShipError),
     #[error("the command is empty")]
     NoCommand,
@@ -57,10 +57,7 @@ pub(crate) enum WorkerError {
 impl WorkerError {
     /// Returns whether another worker on this node would fail in the same way.
     pub(crate) fn rules_out_node(&self) -> bool {
-        matches!(
-            self,
-            Self::NotShared(_) | Self::DependencyNotShared(_) | Self::InputGone | Self::WrongUser(_)
-        )
+        matches!(self, Self::NotShared(_) | Self::DependencyGone(_) | Self::InputGone | Self::WrongUser(_))
     }
 
     pub(crate) fn file(

@@ -50,12 +50,12 @@ pub(super) fn read(
     let mut paths = vec![root.clone()];
     if root.is_dir() {
         let tree =
-            Tree::input(&root, None, &Required::default(), &[], ARCHIVE_BYTES_MAX).map_err(|error| {
-                match error {
+            Tree::input(&root, &Required::default(), &[], ARCHIVE_BYTES_MAX).map_err(
+                |error| match error {
                     ShipError::TooLarge { .. } => too_large(),
                     error => node.diagnostic(error),
-                }
-            })?;
+                },
+            )?;
         paths.extend(tree.paths().map(|it| root.join(it)).filter(|it| !secrets.contains(it)));
         let left_out =
             fs::read_dir(&root).into_iter().flatten().flatten().filter(|it| !paths.contains(&it.path()));

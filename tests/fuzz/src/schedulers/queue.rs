@@ -14,7 +14,7 @@ pub(super) fn requests() -> Vec<(&'static str, Value)> {
     let tasks = json!({"id": 1, "indices": "2-3"});
     let array = json!({
         "name": "a", "origin": "sbatch", "role": "r", "array": {"indices": "1-9", "running_max": 2},
-        "time_limit_secs": 60, "retries": 1, "nice": 1,
+        "time_limit_secs": 60, "retries": 1, "nice": 1, "shipment": {"id": 2},
     });
     let gang = json!({
         "nodes": 2, "nodes_max": 3, "tasks": 4, "tasks_per_node": 2, "cpus_per_task": 1, "memory": {"per_cpu": 1},
@@ -29,7 +29,7 @@ pub(super) fn requests() -> Vec<(&'static str, Value)> {
         "warning": {"signal": 10, "before_secs": 1}, "volumes": [{"container_path": "v", "mode": "RW"}],
     });
     let update = json!({
-        "name": "b", "time_limit_secs": 1, "begin": FUTURE, "nice": 2, "running_max": 1, "dependencies": ["singleton"],
+        "name": "b", "time_limit_secs": 1, "begin": FUTURE, "nice": 2, "running_max": 1,
     });
     let query = json!({
         "filter": {"jobs": [tasks], "users": ["nobody"]}, "ended_since": PAST, "limit": 2, "from": {"job": 1, "result": 1},
@@ -44,6 +44,7 @@ pub(super) fn requests() -> Vec<(&'static str, Value)> {
         ("/queue/await", json!({"id": 1})),
         ("/queue/attach", json!({"id": 1, "key": "AAAA"})),
         control(&json!({"id": 1}), json!({"update": update})),
+        control(&json!({"id": 10}), json!({"update": {"dependencies": ["singleton"]}})),
         control(&tasks, json!("hold")),
         control(&tasks, json!("release")),
         control(&tasks, json!({"signal": {"signal": 10, "target": "all"}})),

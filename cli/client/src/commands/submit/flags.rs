@@ -35,7 +35,7 @@ const SCRIPT_HEAD_BYTES: u64 = 16 << 10;
   mesos submit --after=process -- ./merge                 once `process` has succeeded, and with its results
   mesos submit --nodes=2 -- mesos slurm srun hostname
 
-The job runs as you, with your environment, in this directory. An agent that does not share the directory gets a copy. Each task adds a
+The job runs with your environment, in a copy of this directory; see --ship for when it runs in the directory itself. Each task adds a
 line to NAME.results/results.jsonl. Task 17 prints to NAME.results/17.out and 17.err, and what it writes in a copy comes to NAME.results/17/.
 The index replaces {#}, and also {} without --lines. It is in $MESOS_STEP and $SLURM_ARRAY_TASK_ID too. The job's stdin is empty.
 
@@ -97,10 +97,11 @@ pub(crate) struct SubmitFlags {
     resources: String,
     #[command(flatten)]
     task: Box<TaskFlags>,
-    /// Docker or OCI image to run in, e.g. python:3. The image's environment variables override yours.
+    /// Docker or OCI image to run in, e.g. python:3. The image's environment variables override yours. Its entrypoint gets
+    /// the command as arguments, and starts in the job's directory; a line for the shell replaces the entrypoint.
     #[arg(long = "image", value_name = "NAME")]
     image: Option<String>,
-    /// Working directory on each agent, which need not be shared. Files written there stay on the agent.
+    /// Working directory on each agent, which need not be shared. Files written there stay on the agent. With --image, it must be in a --volume.
     #[arg(long = "chdir", value_name = "DIR", value_parser = absolute)]
     pub(super) chdir: Option<String>,
     #[command(flatten)]
@@ -117,7 +118,7 @@ pub(crate) struct SubmitFlags {
 #[derive(Args, Debug, Clone)]
 pub(super) struct ShipFlags {
     /// When the job runs in a copy of this directory, which lacks what .gitignore and .mesosignore list.
-    #[arg(long = "ship", value_name = "WHEN", default_value = "auto", conflicts_with = "chdir")]
+    #[arg(long = "ship", value_name = "WHEN", default_value = "auto")]
     pub(super) ship: When,
     /// A file or directory that the job writes, such as model.pt or 'out-{}.csv'. It is saved while the job runs, given to the
     /// next attempt and to dependent jobs, and copied here. A task that has not written it has failed. The job then runs in a copy.
@@ -128,11 +129,12 @@ pub(super) struct ShipFlags {
 
 #[derive(ValueEnum, Debug, Clone, Copy)]
 pub(super) enum When {
-    /// On agents that do not share the directory, and after a job that ran in a copy.
+    /// As the jobs of --after. Without those, always, unless the whole cluster is on this machine and runs the job as you, as `mesos local`
+    /// does. There, only with an --image or an --output.
     Auto,
-    /// On all agents, so that later edits do not affect the job.
+    /// Even on such a cluster, so that later edits do not affect the job.
     Always,
-    /// Run only on agents that share the directory.
+    /// Run in this directory itself, on the agents that share it. On a shared filesystem, you can set MESOS_SHIP=never.
     Never,
 }
 

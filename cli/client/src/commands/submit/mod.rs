@@ -39,8 +39,6 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     if flags.dry_run {
         stages::check(&queue, &submission.spec, &flags.after)?;
         complete(&queue, &flags, &mut submission)?;
-        let checked = queue.submit(Submission { dry_run: true, ..submission.clone() })?;
-        checked.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         shipping::list_input(&queue, &flags, &submission)?;
         return Err(CommandError::DryRun.into());
     }
@@ -103,16 +101,16 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
             if let Some(array) = &mut submission.spec.array {
                 array.indices = rest;
             }
-            let prepared = prepare(&queue, &flags, submission, &directory).and_then(|prepared| {
-                // Only now does anything change for the earlier job.
-                if starts_over {
-                    results.clear()?;
-                }
-                results.begin(inputs, &indices).map(|()| prepared)
-            });
+            let prepared =
+                prepare(&queue, &flags, submission, &directory, keeps_results).and_then(|prepared| {
+                    // Only now does anything change for the earlier job.
+                    if starts_over {
+                        results.clear()?;
+                    }
+                    results.begin(inputs, &indices).map(|()| prepared)
+                });
             prepared
-                .and_then(|(mut submission, shipped_at)| {
-                    submission.spec.shipment.iter_mut().for_each(|it| it.continues_sweep = keeps_results);
+                .and_then(|(submission, shipped_at)| {
                     submit(&queue, &flags, submission, shipped_at, request, &results)
                 })
                 .inspect_err(|_| clean_up(&queue, &directory, is_new))?
@@ -264,7 +262,7 @@ fn resume(
     // A detached submission asks for a new job. Its environment or its files may differ from the earlier job's.
     if is_same && !detaches && (is_active || is_unnoticed) {
         eprintln!("this command was already submitted as job {id} ({})", state_name(state));
-        shipping::mention_old_copy(queue, &view.job);
+        shipping::mention_old_copy(&view.job);
         return Ok(Some(view));
     }
     if is_active {
@@ -294,6 +292,7 @@ fn prepare(
     flags: &SubmitFlags,
     mut submission: Submission,
     directory: &Path,
+    continues_sweep: bool,
 ) -> anyhow::Result<(Submission, ChangeTime)> {
     complete(queue, flags, &mut submission)?;
     if let Some(script) = flags.sbatch_script() {
@@ -308,7 +307,7 @@ fn prepare(
     }
     follow::fetch_predecessors(queue, &submission.spec.name, &flags.shipping.outputs)?;
     submission.program.output = Output::Directory(directory.display().to_string());
-    let shipment = shipping::prepare(queue, flags, &submission)?;
+    let shipment = shipping::prepare(queue, flags, &submission, continues_sweep)?;
     // The marker is written just before the directory is read.
     let shipped_at = ChangeTime::of(&shipment.marker(directory).metadata()?);
     submission.spec.shipment = Some(shipment);
@@ -341,6 +340,7 @@ fn submit(
         request,
         sequence,
         shipped_at,
+        mode: submission.spec.ship_mode(),
         outputs: flags.shipping.outputs.clone(),
         after: stages::names(queue, &flags.after)?,
         ..receipt

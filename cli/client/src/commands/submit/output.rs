@@ -13,7 +13,7 @@ use anyhow::{anyhow, bail};
 use mesos_batch_api::{Job, JobRef, JobRow, NodeShare, State};
 
 use super::results::{local_directory, open_if_present};
-use super::shipping::{has_stale_output, runs_in_copy};
+use super::shipping::has_stale_output;
 use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
 use crate::error::{CLOSED_PIPE, CommandError};
@@ -35,7 +35,7 @@ pub(crate) fn print_output(queue: &QueueSession, selected: &JobRef, follows: boo
         reader.update(row.clone());
         if row.state.is_terminal() || !follows {
             if let Some(results) = &reader.directory
-                && has_stale_output(queue, &view.job, results, &row)?
+                && has_stale_output(&view.job, results, &row)?
             {
                 reader.directory = None;
             }
@@ -58,7 +58,7 @@ pub(crate) fn print_output(queue: &QueueSession, selected: &JobRef, follows: boo
 pub(crate) fn stderr_tail(queue: &QueueSession, job: &Job, row: &JobRow) -> anyhow::Result<Vec<String>> {
     let name = format!("{}.err", row.index.unwrap_or(1));
     if let Some(results) = local_directory(job)
-        && !has_stale_output(queue, job, &results, row)?
+        && !has_stale_output(job, &results, row)?
         && let Some(mut file) = open_if_present(&results.join(&name))?
     {
         let mut end = Vec::new();
@@ -118,8 +118,6 @@ struct Reader {
     queue: QueueSession,
     job: Job,
     directory: Option<PathBuf>,
-    /// Whether the job runs in a copy. Determined once the results directory has output.
-    is_in_copy: Option<bool>,
     /// The latest attempt that has started.
     row: JobRow,
     sandbox: Option<Sandbox>,
@@ -137,7 +135,6 @@ impl Reader {
             queue: queue.clone(),
             job: job.clone(),
             directory: local_directory(job),
-            is_in_copy: None,
             row: JobRow::default(),
             sandbox: None,
             streams,
@@ -157,20 +154,12 @@ impl Reader {
 
     /// Prints new output. The sandbox may not exist yet, or its agent may be restarting.
     fn poll(&mut self) -> anyhow::Result<()> {
-        if self.has_live_files() {
+        // Output that is fetched arrives after its attempt has ended, when the next attempt may be running.
+        if !self.job.spec.returns_output() {
             self.print_local()?;
         }
         self.try_print_remote();
         Ok(())
-    }
-
-    /// Returns whether the job writes directly to the results directory. Output that comes back from a copy arrives after its
-    /// attempt has ended, when the next attempt may be running.
-    fn has_live_files(&mut self) -> bool {
-        let exists =
-            |stream: &Stream| self.directory.as_ref().is_some_and(|it| it.join(&stream.name).exists());
-        (self.is_local() || self.streams.iter().any(exists))
-            && !*self.is_in_copy.get_or_insert_with(|| runs_in_copy(&self.queue, &self.job))
     }
 
     fn try_print_remote(&mut self) {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use mesos_api::Timestamp;
-use mesos_batch_api::{IndexSet, Job, JobId, JobRow, Output, Parameter, State, Sweep};
+use mesos_batch_api::{IndexSet, Job, JobId, JobRow, Output, Parameter, ShipMode, State, Sweep};
 use mesos_batch_shipping::{EARLIER, JOURNAL};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -131,9 +131,6 @@ pub(super) struct Receipt {
     pub(super) shipped_at: ChangeTime,
     /// Whether the job's end has been reported.
     pub(super) is_collected: bool,
-    /// Whether it had run only in copies by then. So do the jobs after it.
-    #[serde(default)]
-    pub(super) ran_in_copy: bool,
     /// The tasks that had succeeded by then, but whose files the masters had lost.
     #[serde(default, skip_serializing_if = "IndexSet::is_empty")]
     pub(super) lost: IndexSet,
@@ -141,6 +138,9 @@ pub(super) struct Receipt {
     /// none is copied into place.
     #[serde(default)]
     pub(super) is_recreated: bool,
+    /// Where the job runs. So do the rest of its sweep, and the jobs after it.
+    #[serde(default)]
+    pub(super) mode: ShipMode,
     /// Whether the job was submitted with `--detach`.
     pub(super) is_detached: bool,
     /// The paths of `--output`.

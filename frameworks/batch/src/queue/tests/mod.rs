@@ -249,6 +249,24 @@ fn a_job_whose_files_are_discarded_is_not_retried_even_after_a_failover() {
 }
 
 #[test]
+fn the_files_of_a_dependency_are_kept_while_a_job_can_be_retried() {
+    let mut cluster = Cluster::new(0);
+    let after = vec![mesos_batch_api::InheritedShipment { id: 6, ..Default::default() }];
+    let shipment = Shipment { id: 7, after, ..Shipment::default() };
+    let id = cluster.submit(with(job(1, 1), |spec| spec.shipment = Some(shipment)));
+    let needed =
+        |cluster: &Cluster| Vec::from_iter(cluster.queue.needed_shipments().into_iter().map(|it| it.1));
+    assert_eq!(needed(&cluster), [6, 7]);
+    cluster.control(id, Action::Cancel);
+    cluster.drain();
+    cluster.fail_over();
+    assert_eq!(needed(&cluster), [6]);
+    let owner = cluster.queue.find(id).unwrap().job().owner.name().to_owned();
+    cluster.queue.discard_shipment(&owner, 7);
+    assert!(needed(&cluster).is_empty());
+}
+
+#[test]
 fn a_job_without_its_output_fails_on_any_number_of_nodes() {
     for n_nodes in [1, 2] {
         let mut cluster = Cluster::new(0);
@@ -256,8 +274,10 @@ fn a_job_without_its_output_fails_on_any_number_of_nodes() {
         let id = cluster.submit(with(job(1, 0), |spec| {
             (spec.shipment, spec.request.nodes) = (Some(shipment), Some(n_nodes))
         }));
-        let next =
-            cluster.submit(with(job(1, 0), |spec| spec.dependencies = vec![Dependency::AfterOk(id.into())]));
+        let next = cluster.submit(with(job(1, 0), |spec| {
+            (spec.shipment, spec.dependencies) =
+                (Some(Shipment::default()), vec![Dependency::AfterOk(id.into())])
+        }));
         cluster.run(5);
         assert_eq!(cluster.row(id).state, State::Failed);
         assert!(cluster.row(id).message.contains("has not written its output `model`"));
@@ -300,6 +320,16 @@ fn an_output_with_an_unknown_placeholder_is_refused() {
     let refusal = queue.submit(single.clone(), alice(), now);
     assert!(matches!(refusal, Err(QueueError::Invalid(InvalidRequest::Output(_)))));
     queue.submit(array(single, "1-2"), alice(), now).unwrap();
+}
+
+#[test]
+fn only_a_job_in_a_copy_has_outputs() {
+    let Cluster { mut queue, now, .. } = Cluster::new(0);
+    let (mode, outputs) = (mesos_batch_api::ShipMode::Never, vec!["out".to_owned()]);
+    let in_place =
+        with(job(1, 0), |spec| spec.shipment = Some(Shipment { mode, outputs, ..Shipment::default() }));
+    let refusal = queue.submit(in_place, alice(), now);
+    assert!(matches!(refusal, Err(QueueError::Invalid(InvalidRequest::FilesWithoutCopy))));
 }
 
 #[test]

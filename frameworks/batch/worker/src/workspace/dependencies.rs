@@ -1,95 +1,49 @@
-//! Gives a job the directory as `mesos wait` for the jobs before it would leave it.
-//!
-//! The files of each dependency come from one place. If it has run only in copies, that is the masters, and the job needs a copy too.
-//! Otherwise it is the submitter's directory, which the node has to share.
+//! Makes a job's copy what `mesos wait` for the jobs before it would make of the submitter's directory.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use mesos_batch_api::{InheritedShipment, JobId, ShipMode, Shipment};
-use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT, SHARED};
+use mesos_batch_api::{InheritedShipment, JobId};
+use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
 use mesos_batch_shipping::{EntryKind, JOURNAL, Remote, Transport, Writer, Writers};
 
 use crate::error::WorkerError;
 
-/// The jobs before a job, oldest first.
-pub(super) struct Dependencies<'a>(Vec<Dependency<'a>>);
-
-struct Dependency<'a> {
-    shipment: &'a InheritedShipment,
-    /// `None` if its files are in the submitter's directory.
-    archives: Option<Vec<ArchiveName>>,
-}
-
-impl<'a> Dependencies<'a> {
-    /// `shared` is the submitter's directory, if this node shares it. Fails if the files of a dependency are out of reach.
-    pub(super) fn locate(
-        link: &dyn Transport,
-        own: &'a Shipment,
-        shared: Option<&Path>,
-    ) -> Result<Dependencies<'a>, WorkerError> {
-        let locate = |shipment: &'a InheritedShipment| {
-            let InheritedShipment { id, job, mode, is_uploaded, ref results, .. } = *shipment;
-            let records = if id == 0 { Vec::new() } else { Remote::new(link, id).records()? };
-            let [has_input, has_shared] = [INPUT, SHARED].map(|name| records.iter().any(|it| it == name));
-            let mut archives = Vec::from_iter(records.iter().filter_map(|it| ArchiveName::parse(it)));
-            if mode.ran_only_in_copies(has_input, has_shared)
-                && matches!(own.mode, ShipMode::Auto | ShipMode::Always)
-            {
-                archives.sort_unstable();
-                return Ok(Dependency { shipment, archives: Some(archives) });
-            }
-            let directory = shared.ok_or(WorkerError::DependencyNotShared(job))?;
-            let ran_only_in_place = archives.is_empty() && (has_shared || !is_uploaded);
-            // The submitter removes the marker once it has fetched everything.
-            let marker = Shipment { id, ..Shipment::default() }.marker(&directory.join(results));
-            if !ran_only_in_place && marker.exists() {
-                return Err(WorkerError::DependencyNotFetched(job));
-            }
-            Ok(Dependency { shipment, archives: None })
-        };
-        own.after.iter().map(locate).collect::<Result<_, _>>().map(Dependencies)
-    }
-
-    /// Returns whether a copy must be taken from the submitter's directory, because the input is too old.
-    pub(super) fn any_in_directory(&self) -> bool {
-        self.0.iter().any(|it| it.archives.is_none())
-    }
-
-    pub(super) fn any_on_masters(&self) -> bool {
-        self.0.iter().any(|it| it.archives.is_some())
-    }
-
-    /// Unpacks the outputs and the results into the copy at `root`.
-    pub(super) fn unpack(&self, link: &dyn Transport, root: &Path) -> Result<(), WorkerError> {
-        let mut writers = Writers::default();
-        for Dependency { shipment, archives } in &self.0 {
-            let Some(archives) = archives else { continue };
-            let InheritedShipment { id, job, follows, rivals, .. } = shipment;
-            let (remote, results) =
-                (Remote::new(link, *id), shipment.ships_results.then(|| Path::new(&shipment.results)));
-            results.iter().try_for_each(|it| unpack_results(remote, *job, archives, root, it))?;
-            for (path, rival) in rivals {
-                writers.assume(root.join(path), *rival);
-            }
-            let followed = (0..).zip(&self.0).filter(|(n, _)| follows.contains(*n));
-            let predecessors = Vec::from_iter(followed.map(|(_, it)| it.shipment.job));
-            for save in ArchiveName::latest_saves(archives.clone()).values().rev() {
-                let writer = Writer::of(*job, save);
-                remote.download_to(&save.to_string(), root, |path, kind| {
-                    let applies = writers.add(root.join(path), kind, writer, &predecessors);
-                    let copy = results.filter(|_| kind != EntryKind::PendingDeletion);
-                    let copy = copy.map(|it| it.join(writer.directory()).join(path));
-                    applies.then(|| path.to_owned()).into_iter().chain(copy).collect()
-                })?;
-                writers.check(root)?;
-            }
-            writers.forget(&rivals.values().copied().collect());
+/// Unpacks the outputs and the results of `shipments`, oldest first, into the copy at `root`.
+pub(super) fn unpack(
+    link: &dyn Transport,
+    shipments: &[InheritedShipment],
+    root: &Path,
+) -> Result<(), WorkerError> {
+    let mut writers = Writers::default();
+    for InheritedShipment { id, job, results, ships_results, follows, rivals } in shipments {
+        let (remote, results) = (Remote::new(link, *id), ships_results.then(|| Path::new(results)));
+        // A job need not return any file, so only its input shows that the masters have lost its shipment.
+        if !remote.has(INPUT)? {
+            return Err(WorkerError::DependencyGone(*job));
         }
-        Ok(())
+        let archives = remote.archives()?;
+        results.iter().try_for_each(|it| unpack_results(remote, *job, &archives, root, it))?;
+        for (path, rival) in rivals {
+            writers.assume(root.join(path), *rival);
+        }
+        let followed = (0..).zip(shipments).filter(|(n, _)| follows.contains(*n));
+        let predecessors = Vec::from_iter(followed.map(|(_, it)| it.job));
+        for save in ArchiveName::latest_saves(archives).values().rev() {
+            let writer = Writer::of(*job, save);
+            remote.download_to(&save.to_string(), root, |path, kind| {
+                let applies = writers.add(root.join(path), kind, writer, &predecessors);
+                let copy = results.filter(|_| kind != EntryKind::PendingDeletion);
+                let copy = copy.map(|it| it.join(writer.directory()).join(path));
+                applies.then(|| path.to_owned()).into_iter().chain(copy).collect()
+            })?;
+            writers.check(root)?;
+        }
+        writers.forget(&rivals.values().copied().collect());
     }
+    Ok(())
 }
 
 /// Replaces what the copy has of a job's tasks, which may be from earlier attempts, with their last results.

@@ -9,9 +9,10 @@ use libprocess::Deferred;
 use mesos_batch_shipping::protocol::{Frame, Hash, Operation, Reply, Request, StoreError, hash};
 use mesos_batch_shipping::{ShipError, Transport};
 
-use super::{RETRY_INTERVAL, sleep};
+use super::sleep;
 use crate::event::Event;
 
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// An unanswered request is repeated at doubling intervals between these bounds.
 const RESEND_MIN: Duration = Duration::from_secs(2);
 const RESEND_MAX: Duration = Duration::from_secs(16);

@@ -1,4 +1,4 @@
-//! Runs a job in a copy of the submitter's directory if this node does not share it, and returns the files that it writes.
+//! Runs a job in a copy of the submitter's directory, and returns the files that it writes.
 //!
 //! At the start of an attempt, the copy has the input and the saves of that task, and nothing else. If it cannot be
 //! [reset](Workspace::reset) to the input, the worker takes no further attempt.
@@ -18,28 +18,19 @@ use libprocess::Deferred;
 use mesos_api::try_eprintln;
 use mesos_batch_api::protocol::{Attempt, Launch, Outcome, OutputStatus};
 use mesos_batch_api::{Output, Program, ShipMode, Shipment};
-use mesos_batch_shipping::protocol::{
-    ArchiveName, DISCARDED, INPUT, SHARED, StoreError, WANTED, WITHHELD, worker_id,
-};
-use mesos_batch_shipping::{Deletions, Outputs, Remote, Required, ShipError, Snapshot, Tree};
+use mesos_batch_shipping::protocol::{ArchiveName, DISCARDED, INPUT, StoreError, worker_id};
+use mesos_batch_shipping::{Deletions, Outputs, Remote, ShipError, Snapshot, Tree};
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
 use self::baseline::Baseline;
-use self::dependencies::Dependencies;
 use self::link::QueueLink;
-use crate::clock::now;
 use crate::error::WorkerError;
 use crate::event::Event;
 use crate::scratch::HOME;
 
-/// How long a worker waits for a submitter who has expected the directory to be shared.
-const INPUT_TIMEOUT: Duration = Duration::from_secs(60);
 /// What is tried of a result for which the masters have no room, so that the job's errors come back.
 const SMALL_RESULT_BYTES: u64 = 1 << 20;
-/// How often a shared directory is listed, if files change while they are copied.
-const COPY_PASSES_MAX: usize = 10;
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A copy of the submitter's directory in the sandbox.
 pub(crate) struct Workspace {
@@ -86,24 +77,18 @@ impl Workspace {
         let (Some(shipment), Output::Directory(results)) = (&job.spec.shipment, &program.output) else {
             return Ok(None);
         };
-        let (root, link) = (sandbox.join(Shipment::COPY), QueueLink::new(events));
-        let (original, remote) =
-            (Path::new(&program.submit_directory).join(results), Remote::new(&link, shipment.id));
-        let is_shared = is_shared(shipment, &original);
-        let dependencies = Dependencies::locate(&link, shipment, original.parent().filter(|_| is_shared))?;
-        let needs_copy = shipment.mode == ShipMode::Always
-            || !shipment.outputs.is_empty()
-            || dependencies.any_on_masters();
-        if is_shared && !needs_copy {
-            // Masters without disk space must not stop a job that needs none.
-            if let Err(error) = remote.mark(SHARED) {
-                try_eprintln!("cannot record that the job runs in the submitter's directory: {error}");
+        if shipment.mode == ShipMode::Never {
+            let results = Path::new(&program.submit_directory).join(results);
+            if !is_shared(shipment, &results) {
+                return Err(WorkerError::NotShared(program.submit_directory.clone()));
             }
-            program.output = Output::Directory(original.display().to_string());
+            program.output = Output::Directory(results.display().to_string());
             return Ok(None);
         }
-        // The masters would delete the job's results as soon as it ends.
-        if remote.has(DISCARDED)? {
+        let (root, link) = (sandbox.join(Shipment::COPY), QueueLink::new(events));
+        let remote = Remote::new(&link, shipment.id);
+        // The masters would delete the results of a discarded shipment as soon as the job ends.
+        if remote.has(DISCARDED)? || job.spec.runs_in_copy() && !remote.has(INPUT)? {
             return Err(WorkerError::InputGone);
         }
         DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
@@ -138,17 +123,9 @@ impl Workspace {
             has_unreturned_files: false,
             siblings: BTreeSet::new(),
         };
-        if shipment.mode != ShipMode::OutputOnly {
-            if dependencies.any_in_directory() || is_shared && !shipment.is_uploaded {
-                workspace.copy(&original, program.env.get("HOME").map(Path::new), shipment)?;
-            } else if shipment.mode != ShipMode::Never && wait_for_input(workspace.remote())? {
-                workspace.remote().download(INPUT, &workspace.root)?;
-            } else if shipment.is_uploaded {
-                return Err(WorkerError::InputGone);
-            } else {
-                return Err(WorkerError::NotShared(program.submit_directory.clone()));
-            }
-            dependencies.unpack(&workspace.link, &workspace.root)?;
+        if job.spec.runs_in_copy() {
+            workspace.remote().download(INPUT, &workspace.root)?;
+            dependencies::unpack(&workspace.link, &shipment.after, &workspace.root)?;
             relocate(program, &workspace.root);
         }
         fs::create_dir_all(&results).map_err(WorkerError::file("create", &results))?;
@@ -164,25 +141,6 @@ impl Workspace {
 
     fn remote(&self) -> Remote<'_> {
         Remote::new(&self.link, self.shipment)
-    }
-
-    /// Copies the submitter's directory as it is now, in place of the input. `results` is the job's own directory in it.
-    fn copy(&self, results: &Path, home: Option<&Path>, shipment: &Shipment) -> Result<(), ShipError> {
-        let (source, name) = (results.parent().unwrap_or(results), results.file_name().unwrap_or_default());
-        let outputs = Outputs::new([&shipment.outputs[..], &shipment.inherited_outputs].concat());
-        let required = Required { outputs, results: shipment.inherited_results.clone() };
-        let mut snapshot = Snapshot::new(source.to_owned(), self.root.clone());
-        for pass in 1.. {
-            match Tree::input(source, home, &required, &[name.into()], self.limit)
-                .and_then(|it| snapshot.update(&it))
-            {
-                Err(ShipError::Rewritten(_)) if pass < COPY_PASSES_MAX => sleep(RETRY_INTERVAL),
-                Err(error) => return Err(error),
-                Ok(()) => break,
-            }
-        }
-        snapshot.keep();
-        Ok(())
     }
 
     /// Takes all files as known.
@@ -338,28 +296,13 @@ fn siblings(root: &Path) -> BTreeSet<String> {
     beside.chain(visible(HOME).map(|it| format!("{HOME}/{it}"))).collect()
 }
 
+/// Returns whether `output` is the results directory that the submitter has created, and not another at the same path.
 fn is_shared(shipment: &Shipment, output: &Path) -> bool {
     // Opening a directory revalidates what an NFS client has cached of it.
     let _ = output.parent().map(fs::read_dir);
     fs::read_dir(output).is_ok()
-        && Shipment::copy_around(output).is_none()
         && shipment.marker(output).exists()
         && access(output, AccessFlags::W_OK).is_ok()
-}
-
-/// Asks the submitter for the directory if the masters lack it. Returns false if it does not arrive.
-fn wait_for_input(remote: Remote<'_>) -> Result<bool, ShipError> {
-    let deadline = now() + INPUT_TIMEOUT;
-    while !remote.has(INPUT)? {
-        if now() >= deadline || remote.has(WITHHELD)? {
-            return Ok(false);
-        }
-        if !remote.has(WANTED)? {
-            remote.mark(WANTED)?;
-        }
-        sleep(RETRY_INTERVAL);
-    }
-    Ok(true)
 }
 
 /// Moves the program to the copy, along with search paths such as `PATH`, so that an activated virtualenv stays active.

@@ -12,7 +12,7 @@ use super::fetcher::Fetcher;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::results::{Receipt, Results, local_directory};
-use crate::commands::submit::shipping::{Marker, discard, record_copy};
+use crate::commands::submit::shipping::{Marker, discard};
 use crate::error::CommandError;
 use crate::names::Scope;
 use crate::output::{counted, outln};
@@ -30,12 +30,18 @@ pub(crate) fn fetch(
     let (job, id) = (&view.job, view.job.id);
     let missing = || {
         CommandError::NotFound(format!(
-            "the masters have no files of job {id} for you: it ran in a shared directory, or they were fetched or have expired"
+            "the masters have no files of job {id} for you: it ran without a copy, or they were fetched or have expired"
         ))
     };
     let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else {
         bail!(missing())
     };
+    if shipment.id == 0 && job.spec.returns_output() {
+        let submitter = &shipment.namespace;
+        bail!(CommandError::NotAllowed(format!(
+            "only the submitter of job {id}, {submitter}, can fetch its files"
+        )));
+    }
     if to.is_some() && shipment.continues_sweep && word.trim_start_matches("job:").parse::<JobRef>().is_err()
     {
         bail!(CommandError::Conflict(format!(
@@ -82,7 +88,6 @@ pub(crate) fn fetch(
     results.check_present(id)?;
     outln!("fetched {} to {}", counted(n_files as f64, "file"), directory.display());
     if discards {
-        record_copy(queue, job, &directory)?;
         discard(queue, shipment.id, &shipment.marker(&directory))?;
     }
     Ok(())

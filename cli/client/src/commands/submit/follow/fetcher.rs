@@ -6,15 +6,12 @@
 //! A fetch follows no symlink.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use mesos_batch_api::{
-    IndexSet, Job, JobId, JobRef, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
-};
+use mesos_batch_api::{IndexSet, Job, JobId, JobRef, JobView, Output, Progress, Shipment, State, Watch};
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
 use mesos_batch_shipping::{
     EntryKind, Outputs, Remote, ShipError, Writer, is_credential, is_git_directory, is_results_directory,
@@ -28,9 +25,7 @@ use crate::commands::submit::manifest::{Entry, MANIFEST, Version};
 use crate::commands::submit::results::{
     ChangeTime, LOST, Receipt, create_earlier, describe_loss, earlier, local_directory,
 };
-use crate::commands::submit::shipping::{
-    Marker, OnDemand, Upload, ancestors, discard, progress, repair_shipments,
-};
+use crate::commands::submit::shipping::{Marker, ancestors, discard, progress, repair_shipments};
 use crate::commands::submit::stages::why_outputs_not_in_place;
 use crate::error::CommandError;
 use crate::output::counted;
@@ -85,16 +80,20 @@ struct Unfetched {
 /// A name that already has that suffix gets another, so that no two files collide.
 fn hidden_from_git(path: &Path, kind: EntryKind) -> PathBuf {
     const SUFFIX: &str = ".from-job";
-    let rename = |part: &OsStr, is_special: &dyn Fn(&str) -> bool| {
-        let is_special = part.to_str().is_some_and(|it| is_special(it.trim_end_matches(SUFFIX)));
-        OsString::from_iter([part].into_iter().chain(is_special.then_some(OsStr::new(SUFFIX))))
-    };
-    let path = PathBuf::from_iter(path.iter().map(|it| rename(it, &|it| it.eq_ignore_ascii_case(".git"))));
-    let is_head = |name: &str| {
-        kind != EntryKind::Directory
-            && (name == "HEAD" || cfg!(target_os = "macos") && name.eq_ignore_ascii_case("HEAD"))
-    };
-    path.with_file_name(rename(path.file_name().unwrap_or_default(), &is_head))
+    let mut hidden = PathBuf::new();
+    let mut parts = path.iter().peekable();
+    while let Some(part) = parts.next() {
+        let name = part.to_str().unwrap_or_default();
+        let stem = name.trim_end_matches(SUFFIX);
+        let is_head = stem == "HEAD" || cfg!(target_os = "macos") && stem.eq_ignore_ascii_case("HEAD");
+        let is_file = parts.peek().is_none() && kind != EntryKind::Directory;
+        if stem.eq_ignore_ascii_case(".git") || is_head && (is_file || stem != name) {
+            hidden.push(format!("{name}{SUFFIX}"));
+        } else {
+            hidden.push(part);
+        }
+    }
+    hidden
 }
 
 /// Where the files of a job go.
@@ -291,12 +290,10 @@ pub(super) struct Fetcher<'a> {
     warnings: Warnings,
     /// Whether the files of the job's dependencies must come first. They go only to the directory of the submission.
     awaits_dependencies: bool,
-    /// Dropping it stops the uploads.
-    _upload: Option<OnDemand>,
 }
 
 impl<'a> Fetcher<'a> {
-    /// Also uploads the directory if a worker asks for it. Returns `None` if the job has nothing left to fetch.
+    /// Returns `None` if the job has nothing left to fetch.
     pub(super) fn start(
         queue: &'a QueueSession,
         job: &'a Job,
@@ -304,15 +301,7 @@ impl<'a> Fetcher<'a> {
     ) -> anyhow::Result<Option<Fetcher<'a>>> {
         let Some((shipment, results)) = job.spec.shipment.as_ref().zip(results) else { return Ok(None) };
         let Some(marker) = Marker::read(&shipment.marker(results))? else { return Ok(None) };
-        let mut fetcher = Fetcher::new(queue, job, shipment, results, marker)?;
-        if matches!(shipment.mode, ShipMode::Auto | ShipMode::Always) {
-            let (root, results) = (fetcher.to.root.clone(), fetcher.to.results.clone());
-            let required = fetcher.marker.required.clone();
-            let upload =
-                Upload { shipment: shipment.id, role: job.spec.role.clone(), root, results, required };
-            fetcher._upload = Some(upload.on_demand(queue.clone(), shipment.is_uploaded)?);
-        }
-        Ok(Some(fetcher))
+        Fetcher::new(queue, job, shipment, results, marker).map(Some)
     }
 
     pub(super) fn new(
@@ -349,7 +338,6 @@ impl<'a> Fetcher<'a> {
             warnings: Warnings::default(),
             awaits_dependencies: local_directory(job)
                 .is_some_and(|it| std::path::absolute(it).is_ok_and(|it| it == results)),
-            _upload: None,
         })
     }
 
@@ -387,7 +375,7 @@ impl<'a> Fetcher<'a> {
     /// Takes successes whose rows the history has dropped, for which only the loss of the whole shipment shows.
     pub(super) fn check_unseen(&mut self, tasks: &IndexSet) -> anyhow::Result<()> {
         if !tasks.is_empty()
-            && self.shipment.is_uploaded
+            && self.job.spec.runs_in_copy()
             && !Remote::new(self.queue, self.shipment.id).has(INPUT)?
         {
             self.lost.insert_all(tasks);
@@ -525,11 +513,7 @@ impl<'a> Fetcher<'a> {
     ) -> Result<(), ShipError> {
         let remote = Remote::new(self.queue, self.shipment.id);
         let restarts = results.iter().map(|it| it.restarts).fold(restarts, u32::max);
-        // Without outputs, a later attempt may be writing to these paths, in the shared directory.
-        let newest = results
-            .iter()
-            .max_by_key(|it| it.restarts)
-            .filter(|it| it.restarts == restarts || save.is_some());
+        let newest = results.iter().max_by_key(|it| it.restarts);
         if let Some(result @ &ArchiveName { restarts: restarts @ 1.., .. }) = newest {
             // An attempt that was killed has returned nothing, so the files may be from an attempt before it.
             let previous = (1..=restarts).rev().find(|n| self.marker.has_attempt(result, n - 1));
@@ -547,7 +531,7 @@ impl<'a> Fetcher<'a> {
     }
 }
 
-/// Returns the number of restarts before the latest attempt that has started, by array index. An attempt in the shared directory
+/// Returns the number of restarts before the latest attempt that has started, by array index. An attempt that runs or was killed
 /// has no result, so only the queue knows about it.
 fn latest_attempts(queue: &QueueSession, job: &Job, indices: IndexSet) -> anyhow::Result<BTreeMap<u32, u32>> {
     let rows =

@@ -18,9 +18,7 @@ pub(crate) use self::cp::fetch;
 use self::fetcher::Fetcher;
 use super::output::LiveOutput;
 use super::results::{Journal, Receipt, Results, is_superseded, local_directory, removed_meanwhile};
-use super::shipping::{
-    mention_foreign, mention_unfetched, record_copy, recreate_results, runs_in_copy, unfetched_ancestors,
-};
+use super::shipping::{mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors};
 use super::stages::{self, why_outputs_not_in_place};
 use super::{array_tasks, interrupt, job_of};
 use crate::commands::jobs::describe::{self, overall_state};
@@ -205,14 +203,13 @@ impl<'a> Follower<'a> {
                 unseen.remove_all(fetcher.lost());
             }
             record_expired(results, &unseen)?;
-            record_copy(&queue, self.job, &results.directory)?;
             results.close(fetcher.as_ref().map(|it| it.lost().clone()).unwrap_or_default())?;
         } else {
             mention_unfetched(&queue, self.job);
         }
         if let ([row], None) = (&view.rows[..], &self.job.spec.array)
             && (row.state, row.n_archives) == (State::OutOfMemory, 0)
-            && runs_in_copy(&queue, self.job)
+            && self.job.spec.runs_in_copy()
         {
             let id = self.job.id;
             eprintln!(

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::ensure;
 use mesos_batch_api::{
-    Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobSpec, JobView, Shipment, State,
+    Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobSpec, JobView, ShipMode, Shipment, State,
 };
 use mesos_batch_shipping::protocol::{DISCARDED, INPUT};
 use mesos_batch_shipping::{Outputs, Remote, is_results_directory, is_withheld};
@@ -29,12 +29,12 @@ pub(super) struct Inherited {
     pub(super) outputs: BTreeSet<String>,
     /// The results directories that are passed on. Each is passed whole, because a program would take a part for the whole.
     pub(super) results: BTreeSet<String>,
-    /// Whether a job that has been fetched ran in a copy. A worker finds that out for the others.
-    pub(super) follows_copy: bool,
-    /// The jobs whose files are not all in the directory yet, oldest first.
+    /// Where each of the jobs runs, by its ID or name.
+    pub(super) modes: BTreeMap<String, ShipMode>,
+    /// The jobs whose files are still on the masters, oldest first.
     pub(super) shipments: Vec<InheritedShipment>,
-    /// Whether one of them has outputs.
-    pub(super) has_unfetched_outputs: bool,
+    /// A job with `--chdir` whose stdout is not here yet.
+    pub(super) unfetched_output: Option<JobId>,
 }
 
 impl Inherited {
@@ -51,7 +51,7 @@ impl Inherited {
         let mut lineages = BTreeMap::<JobId, BTreeSet<JobId>>::new();
         let (mut fetched, mut unfetched) = (Deliveries::new(root, ChangeTime::default()), Vec::new());
         for view in ancestors(queue, spec, root)? {
-            let (has_ended, job) = (overall_state(&view).is_terminal(), view.job);
+            let (state, job) = (overall_state(&view), view.job);
             let mut lineage = BTreeSet::new();
             for parent in parents(&job.spec) {
                 // An ID that no job has may be the raw ID of an array's task.
@@ -63,14 +63,10 @@ impl Inherited {
                 lineage.extend(id.and_then(|it| lineages.get(&it)).into_iter().flatten());
             }
             lineages.insert(job.id, lineage);
-            let Some(shipment) = &job.spec.shipment else {
-                if !has_ended && Path::new(&job.directory) == root {
-                    unfetched.push((job, ChangeTime::default()));
-                }
-                continue;
-            };
+            inherited.modes.insert(job.id.to_string(), job.spec.ship_mode());
+            let Some(shipment) = &job.spec.shipment else { continue };
             let (id, results, has_outputs) = (job.id, local_directory(&job), !shipment.outputs.is_empty());
-            let directory = copy_of(id, root).unwrap_or(Path::new(&job.directory));
+            let directory = copy_of(id, root).unwrap_or(Path::new(job.submit_directory()));
             // A relative path means that the job is from here, even if the directory has been renamed.
             let is_from_here = directory == root || results.as_ref().is_some_and(|it| it.is_relative());
             if shipment.id == 0 || !is_from_here {
@@ -88,31 +84,37 @@ impl Inherited {
                 );
                 continue;
             }
+            let is_awaited = results.as_ref().is_some_and(|it| shipment.marker(it).exists());
+            if !job.spec.runs_in_copy() {
+                if is_awaited && job.spec.returns_output() {
+                    inherited.unfetched_output = Some(id);
+                }
+                continue;
+            }
+            if !is_superseded(&job) {
+                inherited.pass_results(root, &job.spec.name)?;
+            }
+            inherited.outputs.extend(shipment.outputs.iter().cloned());
             let remote = Remote::new(queue, shipment.id);
             let is_stored = remote.has(INPUT)? && !remote.has(DISCARDED)?;
-            let is_awaited = results.as_ref().is_some_and(|it| shipment.marker(it).exists());
             ensure!(
-                is_stored || !is_awaited || !shipment.is_uploaded,
+                is_stored || !is_awaited,
                 CommandError::Conflict(format!(
                     "the masters no longer have the files of job {id}; submit it again, unless `mesos wait {id}` succeeds"
                 ))
             );
             if !is_stored && !is_awaited {
                 results.iter().try_for_each(|it| fetched.load(id, &std::path::absolute(it)?))?;
-            } else if has_outputs || !has_ended || has_stored_files(queue, shipment)? {
+            } else if has_outputs || !state.is_terminal() || has_stored_files(queue, shipment)? {
                 let receipt = results.map(|it| Receipt::read(&it)).transpose()?.flatten();
                 unfetched.push((job.clone(), receipt.unwrap_or_default().shipped_at));
-            }
-            inherited.outputs.extend(shipment.outputs.iter().cloned());
-            if !is_superseded(&job) {
-                inherited.pass_results(root, &job.spec.name)?;
             }
         }
         // A job whose results are all here is no dependency in `spec`, and the queue may have forgotten it.
         for Stage { name, receipt } in stages::lineage(root, names)? {
             inherited.outputs.extend(receipt.outputs);
             inherited.pass_results(root, &name)?;
-            inherited.follows_copy |= receipt.ran_in_copy;
+            inherited.modes.insert(name.clone(), receipt.mode);
             if let Some(id) = receipt.id.filter(|id| !lineages.contains_key(id)) {
                 fetched.load(id, &results_directory(&name))?;
             }
@@ -123,9 +125,8 @@ impl Inherited {
             // The directory may be another job's by the time the new job starts.
             let is_taken = earlier.spec.name == spec.name || is_superseded(&earlier);
             let ships_results = !is_taken && inherited.results.contains(&results);
-            let Shipment { id, mode, outputs, is_uploaded, .. } = earlier.spec.shipment.unwrap_or_default();
+            let Shipment { id, outputs, .. } = earlier.spec.shipment.unwrap_or_default();
             let lineage = lineages.remove(&job).unwrap_or_default();
-            inherited.has_unfetched_outputs |= !outputs.is_empty();
             let mut follows = IndexSet::default();
             for (position, earlier) in (0..).zip(&inherited.shipments) {
                 if lineage.contains(&earlier.job) {
@@ -142,16 +143,7 @@ impl Inherited {
                     "job {job} may replace over {RIVALS_MAX} outputs of the other dependencies; run `mesos wait {job}` first"
                 ))
             );
-            inherited.shipments.push(InheritedShipment {
-                id,
-                job,
-                results,
-                ships_results,
-                mode,
-                is_uploaded,
-                follows,
-                rivals,
-            });
+            inherited.shipments.push(InheritedShipment { id, job, results, ships_results, follows, rivals });
         }
         Ok(inherited)
     }

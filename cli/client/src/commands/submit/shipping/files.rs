@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use mesos_batch_api::{Job, JobRow, JobView, Output, Shipment};
-use mesos_batch_shipping::protocol::{ArchiveName, DISCARDED, INPUT, SHARED};
+use mesos_batch_shipping::protocol::{ArchiveName, DISCARDED, INPUT};
 use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 
 use super::Marker;
@@ -29,7 +29,7 @@ pub(crate) fn mention_unfetched(queue: &QueueSession, job: &Job) {
 
 /// Tells a user who has waited for another submitter's job that its files have not come here.
 pub(crate) fn mention_foreign(job: &Job) {
-    if let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id == 0 && it.is_uploaded) {
+    if let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id == 0 && job.spec.returns_output()) {
         eprintln!(
             "the job's files were not fetched: only its submitter, {}, can fetch them",
             shipment.namespace
@@ -38,8 +38,8 @@ pub(crate) fn mention_foreign(job: &Job) {
 }
 
 /// Reminds a user who resumes or retries a job that it does not see later edits.
-pub(crate) fn mention_old_copy(queue: &QueueSession, job: &Job) {
-    if runs_in_copy(queue, job) {
+pub(crate) fn mention_old_copy(job: &Job) {
+    if job.spec.runs_in_copy() {
         eprintln!("job {} uses the directory as it was shipped; only a new job sees later edits", job.id);
     }
 }
@@ -54,52 +54,29 @@ pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Resul
         let (remote, original) =
             (Remote::new(queue, shipment.id), Path::new(job.submit_directory()).join(name));
         let has_marker = [Path::new(name), &original].iter().any(|it| shipment.marker(it).exists());
-        let is_lost = shipment.is_uploaded && !remote.has(INPUT)?;
         let refusal =
             |why| CommandError::Conflict(format!("job {id} cannot be requeued: {why}; submit it again"));
         if !has_marker && is_superseded(job) {
             bail!(refusal(format!("another job has taken over `{name}`")));
-        } else if is_lost && !has_marker {
+        } else if job.spec.runs_in_copy() && !remote.has(INPUT)? {
             bail!(refusal(LOST.to_owned()));
-        } else if is_lost {
-            eprintln!(
-                "warning: the masters no longer have the directory of job {id}; run `mesos wait {id}` to ship it again"
-            );
+        }
+        for dependency in &shipment.after {
+            if !Remote::new(queue, dependency.id).has(INPUT)? {
+                bail!(refusal(format!("the masters no longer have the files of job {}", dependency.job)));
+            }
         }
     }
-    mention_old_copy(queue, job);
+    mention_old_copy(job);
     Ok(())
 }
 
 /// Returns whether the output in `results` may be from an earlier attempt than the row's.
-pub(crate) fn has_stale_output(
-    queue: &QueueSession,
-    job: &Job,
-    results: &Path,
-    row: &JobRow,
-) -> anyhow::Result<bool> {
+pub(crate) fn has_stale_output(job: &Job, results: &Path, row: &JobRow) -> anyhow::Result<bool> {
     let Some(shipment) = job.spec.shipment.as_ref().filter(|_| row.restarts > 0) else { return Ok(false) };
     let Some(marker) = Marker::read(&shipment.marker(results))? else { return Ok(false) };
     let is_fetched = row.state.is_terminal() && row.n_archives > 0 && marker.has_files_of(row);
-    Ok(!is_fetched && runs_in_copy(queue, job))
-}
-
-/// Returns false if that is unknown.
-pub(crate) fn runs_in_copy(queue: &QueueSession, job: &Job) -> bool {
-    let remote = job.spec.shipment.as_ref().map(|it| Remote::new(queue, it.id));
-    remote.is_some_and(|it| matches!((it.has(INPUT), it.has(SHARED)), (Ok(true), Ok(false))))
-}
-
-/// Notes in the job's receipt what the masters forget when they discard its files.
-pub(crate) fn record_copy(queue: &QueueSession, job: &Job, results: &Path) -> anyhow::Result<()> {
-    let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id != 0) else { return Ok(()) };
-    let remote = Remote::new(queue, shipment.id);
-    if let Some(receipt) = Receipt::read(results)?.filter(|it| !it.ran_in_copy && !it.is_collected)
-        && shipment.mode.ran_only_in_copies(remote.has(INPUT)?, remote.has(SHARED)?)
-    {
-        Receipt { ran_in_copy: true, ..receipt }.write(results)?;
-    }
-    Ok(())
+    Ok(!is_fetched && job.spec.returns_output())
 }
 
 /// Creates the results directory again if the job was submitted from the current directory, and it has been removed.
@@ -114,7 +91,7 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
         && let Some(_lock) = Results::lock(directory)?
     {
         eprintln!(
-            "warning: {name:?} was removed; it gets what the masters still have, and no --output is copied into place"
+            "warning: {name:?} is not here; it gets what the masters still have, and no --output is copied into place"
         );
         Marker::default().write(&shipment.marker(directory))?;
         let (id, outputs) = (Some(job.id), shipment.outputs.clone());
@@ -125,6 +102,7 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
             submitted_at: job.submitted_at,
             sequence,
             outputs,
+            mode: shipment.mode,
             is_recreated: true,
             ..Receipt::new()
         }

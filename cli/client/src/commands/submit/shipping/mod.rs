@@ -12,16 +12,16 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use mesos_batch_api::{IndexSet, JobRow};
 use mesos_batch_shipping::protocol::{ArchiveName, Operation, Reply, Request, StoreError};
-use mesos_batch_shipping::{Required, ShipError, Transport};
+use mesos_batch_shipping::{ShipError, Transport};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::dependencies::{ancestors, unfetched_ancestors};
 pub(crate) use self::files::check_retry;
 pub(super) use self::files::{
     discard, discard_unused, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched,
-    record_copy, recreate_results, runs_in_copy,
+    recreate_results,
 };
-pub(super) use self::upload::{OnDemand, Upload, list_input, prepare};
+pub(super) use self::upload::{list_input, prepare};
 use super::results::open_if_present;
 use crate::commands::jobs::session::QueueSession;
 use crate::output::now;
@@ -80,13 +80,10 @@ pub(super) fn progress(verb: &'static str) -> impl Fn(f64) {
     }
 }
 
-/// The content of a shipment's [marker](mesos_batch_api::Shipment::marker): what has been fetched. Workers check only that the
-/// file exists.
+/// The content of a shipment's [marker](mesos_batch_api::Shipment::marker): what has been fetched.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Marker {
-    /// For an upload on demand.
-    pub(super) required: Required,
     /// Whether the results were fetched after the job had ended.
     pub(super) is_collected: bool,
     /// The sequence numbers of the fetched results, by worker.

@@ -1,113 +1,187 @@
-//! Decides when to upload the working directory, and uploads it.
+//! Decides where a job runs, and uploads the working directory for a job in a copy.
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use indicatif::HumanBytes;
 use libprocess::Upid;
-use mesos_batch_api::{InheritedShipment, ShipMode, Shipment, Submission};
-use mesos_batch_shipping::protocol::{INPUT, WANTED, WITHHELD};
+use mesos_batch_api::{JobSpec, ShipMode, Shipment, Submission};
+use mesos_batch_shipping::protocol::INPUT;
 use mesos_batch_shipping::{InvalidOutput, Outputs, Remote, Required, ShipError, Tree, is_git_directory};
 
 use super::dependencies::Inherited;
 use super::{Marker, progress};
 use crate::commands::jobs::session::QueueSession;
-use crate::commands::submit::flags::{ShipFlags, SubmitFlags, When};
+use crate::commands::submit::flags::{SubmitFlags, When};
 use crate::commands::submit::results::{Receipt, results_directory};
 use crate::commands::submit::stages;
 use crate::error::CommandError;
 use crate::output::{counted, outln};
+use crate::poll::retry_during_outage;
 
-/// The types in statfs(2) of NFS, Lustre, GPFS, CephFS, BeeGFS, CIFS and SMB2.
-const NETWORK_FILESYSTEMS: [u32; 7] =
-    [0x6969, 0x0bd0_0bd0, 0x4750_4653, 0x00c3_6400, 0x1983_0326, 0xff53_4d42, 0xfe53_4d42];
-const TOO_LARGE_ADVICE: &str =
-    "list large files in .gitignore or .mesosignore; --dry-run shows what is shipped";
-const SHARED_ONLY: &str = "the job runs only on agents that share this directory";
-/// Nobody can upload on demand for a detached job, so a directory up to this size is uploaded as a precaution.
-const PRECAUTION_BYTES_MAX: u64 = 8 << 20;
-/// The masters are asked whether a worker wants the directory at doubling intervals between these bounds.
-const POLL_MIN: Duration = Duration::from_millis(100);
-const POLL_MAX: Duration = Duration::from_secs(3);
+const TOO_LARGE_ADVICE: &str = "list large files in .gitignore or .mesosignore, or pass --ship=never if the nodes share this \
+    directory; --dry-run shows what is shipped";
 
-/// Decides how a job gets its directory, and what is uploaded for it.
+/// How a job that the queue has checked gets its directory.
+struct Plan {
+    shipment: Shipment,
+    /// Only for a job in a copy.
+    upload: Option<Upload>,
+    /// The queue's warnings. It repeats them at the submission.
+    warnings: Vec<String>,
+}
+
+/// Changes nothing, so that a refusal costs no upload, and leaves the results of an earlier job alone.
 #[expect(clippy::disallowed_methods, reason = "not an actor")]
 fn plan(
     queue: &QueueSession,
     flags: &SubmitFlags,
     submission: &Submission,
-) -> anyhow::Result<(Shipment, Upload)> {
-    let (root, ShipFlags { ship, outputs }) = (std::env::current_dir()?, &flags.shipping);
+    continues_sweep: bool,
+) -> anyhow::Result<Plan> {
+    let (root, outputs) = (std::env::current_dir()?, &flags.shipping.outputs);
     if let Some(path) =
         outputs.iter().find(|it| Path::new(it).ancestors().any(|it| is_git_directory(&root.join(it))))
     {
         bail!(CommandError::Usage(format!("--output={path}: {}", InvalidOutput::Git)));
     }
     let inherited = Inherited::of(queue, &submission.spec, &stages::names(queue, &flags.after)?, &root)?;
-    let needs_copy = if Shipment::copy_around(flags.chdir.as_ref().map_or(&root, Path::new)).is_some() {
-        Some("it is submitted from another job's temporary copy")
-    } else if !outputs.is_empty() {
-        Some("it has --output")
-    } else {
-        inherited.has_unfetched_outputs.then_some("the outputs of a dependency are not here yet")
-    };
-    let refusal = |why, flag| {
-        CommandError::Usage(format!("the job needs a copy of this directory, because {why}; omit {flag}"))
-    };
-    let mode = match (needs_copy, ship) {
-        (Some(why), _) if flags.chdir.is_some() => bail!(refusal(why, "--chdir")),
-        (Some(why), When::Never) => bail!(refusal(why, "--ship=never")),
-        (None, _) if flags.chdir.is_some() => ShipMode::OutputOnly,
-        (None, When::Auto) if !inherited.follows_copy => ShipMode::Auto,
-        (None, When::Never) => ShipMode::Never,
-        _ => ShipMode::Always,
-    };
-    if matches!(ship, When::Always)
-        && let Some(InheritedShipment { job, .. }) =
-            inherited.shipments.iter().find(|it| it.mode != ShipMode::Always)
-    {
+    let mode = choose_mode(queue, flags, submission, &root, &inherited)?;
+    check_mode(mode, flags, &root, &inherited)?;
+    let results = results_directory(&submission.spec.name);
+    let began_in_copies = Receipt::read(&results)?.is_some_and(|it| it.mode == ShipMode::Always);
+    if continues_sweep && began_in_copies != (mode == ShipMode::Always) {
+        let (place, flag) =
+            if began_in_copies { ("in copies", "always") } else { ("without a copy", "never") };
         bail!(CommandError::Conflict(format!(
-            "job {job} may run in this directory itself, so a job after it cannot be shielded from later edits. Run `mesos wait {job}` first, \
-             or give both jobs --ship=always"
+            "the first tasks of this sweep ran {place}, so their files are not where the others' would be. Pass --ship={flag}, or move {} \
+             elsewhere to run all tasks",
+            results.display()
         )));
     }
-    let is_elsewhere = flags.chdir.as_ref().is_some_and(|it| !root.join(it).starts_with(&root));
     let shipment = Shipment {
         id: rand::random_range(1..1 << 53),
         mode,
         outputs: outputs.clone(),
-        inherited_outputs: Vec::from_iter(inherited.outputs.iter().cloned()),
-        inherited_results: Vec::from_iter(inherited.results),
-        after: if is_elsewhere { Vec::new() } else { inherited.shipments },
+        after: inherited.shipments,
+        continues_sweep,
         ..Shipment::default()
     };
+    let spec = JobSpec { shipment: Some(shipment.clone()), ..submission.spec.clone() };
+    let warnings = queue.submit(Submission { dry_run: true, spec, ..submission.clone() })?.warnings;
+    if mode != ShipMode::Always {
+        return Ok(Plan { shipment, upload: None, warnings });
+    }
     let upload = Upload {
         shipment: shipment.id,
         role: submission.spec.role.clone(),
         root,
-        results: results_directory(&submission.spec.name),
+        results,
         required: Required {
             outputs: Outputs::new(inherited.outputs.into_iter().chain(outputs.clone())),
-            results: shipment.inherited_results.clone(),
+            results: Vec::from_iter(inherited.results),
         },
     };
-    Ok((shipment, upload))
+    Ok(Plan { shipment, upload: Some(upload), warnings })
 }
 
-/// `mesos submit --dry-run`: prints the files that a copy would have.
+/// How far the jobs before it have come has no part in this, so the same commands give the same result.
+fn choose_mode(
+    queue: &QueueSession,
+    flags: &SubmitFlags,
+    submission: &Submission,
+    root: &Path,
+    inherited: &Inherited,
+) -> anyhow::Result<ShipMode> {
+    let follows = |mode| inherited.modes.values().any(|it| *it == mode);
+    let avoids_directory = why_copy(flags, root).is_some()
+        || submission.program.image.is_some()
+        || follows(ShipMode::Always)
+        || follows(ShipMode::OutputOnly);
+    let is_in_place = match flags.shipping.ship {
+        When::Always => false,
+        When::Never => true,
+        When::Auto if avoids_directory => false,
+        When::Auto if follows(ShipMode::Never) && flags.chdir.is_none() => true,
+        When::Auto => is_own_cluster(queue, submission)?,
+    };
+    Ok(match (is_in_place, &flags.chdir) {
+        (true, _) => ShipMode::Never,
+        (false, Some(_)) => ShipMode::OutputOnly,
+        (false, None) => ShipMode::Always,
+    })
+}
+
+/// Fails if the job would miss files in this mode.
+fn check_mode(
+    mode: ShipMode,
+    flags: &SubmitFlags,
+    root: &Path,
+    inherited: &Inherited,
+) -> Result<(), CommandError> {
+    if mode != ShipMode::Always
+        && let Some(why) = why_copy(flags, root)
+    {
+        let advice = if flags.chdir.is_some() { "omit --chdir" } else { "pass --ship=always" };
+        return Err(CommandError::Usage(format!(
+            "the job needs a copy of this directory, because {why}; {advice}"
+        )));
+    }
+    // The queue checks only dependencies, which a stage is not once it has been fetched.
+    for (job, earlier) in &inherited.modes {
+        mode.check_follows(job, *earlier).map_err(|it| CommandError::Usage(it.to_string()))?;
+    }
+    let runs_here = flags.chdir.as_ref().is_none_or(|it| Path::new(it).starts_with(root));
+    match inherited.unfetched_output {
+        Some(job) if runs_here => Err(CommandError::Conflict(format!(
+            "the output of job {job} comes to this directory only with `mesos wait {job}`; run that first, or give both jobs --ship=never"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Returns why the job can run only in a copy.
+fn why_copy(flags: &SubmitFlags, root: &Path) -> Option<&'static str> {
+    if matches!(flags.shipping.ship, When::Always) {
+        Some("it has --ship=always")
+    } else if !flags.shipping.outputs.is_empty() {
+        Some("it has --output")
+    } else {
+        let directory = flags.chdir.as_ref().map_or(root, Path::new);
+        Shipment::copy_around(directory).map(|_| "it is submitted from another job's temporary copy")
+    }
+}
+
+/// Returns whether the whole cluster is on this machine, and would run the job as this Unix user.
+fn is_own_cluster(queue: &QueueSession, submission: &Submission) -> anyhow::Result<bool> {
+    let is_local = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
+    let has_local_master =
+        queue.master.first().resolve().is_ok_and(|all| all.iter().any(|it| is_local(it.ip())));
+    if !has_local_master
+        || queue.submit(Submission { dry_run: true, ..submission.clone() })?.owner.user
+            != mesos_driver::user()
+    {
+        return Ok(false);
+    }
+    // A client that may not list the agents, such as a job, gets a copy.
+    let agents = retry_during_outage(|| queue.master.agents()).unwrap_or_default();
+    let is_local_agent = |pid: &str| Upid::parse_ip(pid).is_some_and(|it| is_local(it.address().ip()));
+    Ok(!agents.is_empty() && agents.iter().all(|it| is_local_agent(it.pid())))
+}
+
+/// `mesos submit --dry-run`: checks the job, and prints the files that a copy would have.
 pub(crate) fn list_input(
     queue: &QueueSession,
     flags: &SubmitFlags,
     submission: &Submission,
 ) -> anyhow::Result<()> {
-    let (shipment, upload) = plan(queue, flags, submission)?;
-    if matches!(shipment.mode, ShipMode::Never | ShipMode::OutputOnly) {
-        eprintln!("would ship nothing");
+    let Plan { upload, warnings, .. } = plan(queue, flags, submission, false)?;
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let Some(upload) = upload else {
+        eprintln!("would ship nothing: the job would run in {} on its nodes", submission.program.directory);
         return Ok(());
-    }
+    };
     let mut tree = upload.scan(u64::MAX).map_err(|it| upload.explain(it))?;
     upload.remove_unreadable(&mut tree);
     let files = Vec::from_iter(
@@ -125,74 +199,28 @@ pub(crate) fn list_input(
     tree.check_size(limit).map_err(|it| upload.explain(it))
 }
 
-/// Writes the marker to the job's results directory, and uploads the working directory unless all agents seem to share it.
+/// Checks the job, writes the marker to its results directory, and uploads the working directory if the job runs in a copy.
 pub(crate) fn prepare(
     queue: &QueueSession,
     flags: &SubmitFlags,
     submission: &Submission,
+    continues_sweep: bool,
 ) -> anyhow::Result<Shipment> {
-    let (mut shipment, upload) = plan(queue, flags, submission)?;
-    // The caller is about to retire the results of that job, which a refusal could not undo.
-    if Receipt::read(&upload.results)?.is_some_and(|it| it.id.is_some()) {
-        let mut checked = Submission { dry_run: true, ..submission.clone() };
-        checked.spec.shipment = Some(shipment.clone());
-        queue.submit(checked)?;
-    }
-    Marker { required: upload.required.clone(), ..Marker::default() }
-        .write(&shipment.marker(&upload.results))?;
-    let may_share = shipment.mode == ShipMode::Auto && submission.program.image.is_none();
-    match shipment.mode {
-        ShipMode::Never | ShipMode::OutputOnly => {}
-        _ if may_share && seems_shared(queue, &upload.root) => {
-            shipment.is_uploaded = flags.detach
-                && upload.scan(PRECAUTION_BYTES_MAX).and_then(|tree| upload.send(queue, &tree)).is_ok();
-        }
-        _ => match upload.run(queue) {
-            Ok(()) => shipment.is_uploaded = true,
-            // This machine may export the directory to the agents.
-            Err(error @ ShipError::TooLarge { .. }) if may_share => {
-                eprintln!("warning: {SHARED_ONLY}: {}", upload.explain(error));
-                shipment.mode = ShipMode::Never;
-            }
-            Err(error) => return Err(upload.explain(error)),
-        },
+    let Plan { shipment, upload, .. } = plan(queue, flags, submission, continues_sweep)?;
+    Marker::default().write(&shipment.marker(&results_directory(&submission.spec.name)))?;
+    if let Some(upload) = upload {
+        upload.run(queue).map_err(|it| upload.explain(it))?;
     }
     Ok(shipment)
 }
 
-/// Returns the `f_type` of statfs(2).
-#[cfg(target_os = "linux")]
-fn filesystem_type(directory: &Path) -> Option<u32> {
-    Some(nix::sys::statfs::statfs(directory).ok()?.filesystem_type().0 as u32)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn filesystem_type(_: &Path) -> Option<u32> {
-    None
-}
-
-/// A guess that only postpones the upload. Each worker looks for the marker.
-fn seems_shared(queue: &QueueSession, directory: &Path) -> bool {
-    let is_local = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
-    if filesystem_type(directory).is_some_and(|it| NETWORK_FILESYSTEMS.contains(&it)) {
-        return true;
-    }
-    // The master comes first, which spares a large cluster the list of its agents.
-    queue.master.first().resolve().is_ok_and(|addresses| addresses.iter().any(|it| is_local(it.ip())))
-        && queue.master.agents().is_ok_and(|agents| {
-            agents
-                .iter()
-                .all(|agent| Upid::parse_ip(agent.pid()).is_some_and(|pid| is_local(pid.address().ip())))
-        })
-}
-
-pub(crate) struct Upload {
-    pub(crate) shipment: u64,
-    pub(crate) role: String,
-    pub(crate) root: PathBuf,
+struct Upload {
+    shipment: u64,
+    role: String,
+    root: PathBuf,
     /// The results directory, relative to `root`. It is not shipped.
-    pub(crate) results: PathBuf,
-    pub(crate) required: Required,
+    results: PathBuf,
+    required: Required,
 }
 
 impl Upload {
@@ -204,7 +232,8 @@ impl Upload {
         let mut tree = self.scan(self.remote(queue).limit()?)?;
         self.remove_unreadable(&mut tree);
         self.check_search_path(&tree);
-        let n_sent = self.send(queue, &tree)?;
+        let n_sent =
+            self.remote(queue).with_progress(&progress("shipping")).upload(INPUT, &self.root, &tree)?;
         let (files, size) = (counted(tree.paths().len() as f64, "file"), tree.archive_bytes());
         eprintln!(
             "shipped {files} ({}, of which {} had to be sent)",
@@ -223,7 +252,7 @@ impl Upload {
     }
 
     fn scan(&self, limit: u64) -> Result<Tree, ShipError> {
-        let tree = Tree::input(&self.root, None, &self.required, std::slice::from_ref(&self.results), limit)?;
+        let tree = Tree::input(&self.root, &self.required, std::slice::from_ref(&self.results), limit)?;
         let outputs = &self.required.outputs;
         let is_output = |real: PathBuf| real.strip_prefix(&self.root).is_ok_and(|it| outputs.covers(it));
         let leads_elsewhere = |link: PathBuf| link.is_symlink() && !link.canonicalize().is_ok_and(is_output);
@@ -254,42 +283,4 @@ impl Upload {
             }
         }
     }
-
-    /// Returns how many bytes were sent.
-    fn send(&self, queue: &QueueSession, tree: &Tree) -> Result<u64, ShipError> {
-        self.remote(queue).with_progress(&progress("shipping")).upload(INPUT, &self.root, tree)
-    }
-
-    /// Starts a thread that uploads whenever a worker asks for the directory. After a restore, workers ask again.
-    pub(crate) fn on_demand(self, queue: QueueSession, mut is_uploaded: bool) -> std::io::Result<OnDemand> {
-        let (stop, stopped) = channel();
-        let run = move || {
-            let (remote, mut interval) = (self.remote(&queue), POLL_MIN);
-            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                interval = POLL_MAX.min(2 * interval);
-                // The follower reports an outage of the masters.
-                if remote.has(INPUT).unwrap_or(true) || !remote.has(WANTED).unwrap_or(false) {
-                    continue;
-                }
-                if std::mem::replace(&mut is_uploaded, true) {
-                    eprintln!(
-                        "warning: the masters have lost the job's directory, so it is shipped again as it is now"
-                    );
-                }
-                if let Err(error) = self.run(&queue) {
-                    eprintln!("warning: {SHARED_ONLY}: {}", self.explain(error));
-                    // Without this record, the workers time out.
-                    let _ = remote.mark(WITHHELD);
-                    return;
-                }
-            }
-        };
-        std::thread::Builder::new().name("upload".to_owned()).spawn(run)?;
-        Ok(OnDemand { _stop: stop })
-    }
-}
-
-/// Dropping it stops the thread.
-pub(crate) struct OnDemand {
-    _stop: Sender<()>,
 }

@@ -1,0 +1,351 @@
+//! The paths of `--output`.
+
+use super::run;
+
+#[test]
+fn only_declared_outputs_leave_the_results_directory() {
+    let output = run("echo secret > .gitignore; echo old | tee secret input model > /dev/null
+        mesos submit --name=a --output=model -- 'test ! -e secret && echo new | tee input model secret made > /dev/null'
+        cat input secret model; ls . a.results/1");
+    assert_eq!(
+        output,
+        "old\nold\nnew\n.:\na.results\ninput\nmodel\nsecret\n\na.results/1:\ninput\nmade\nmodel\nsecret\n"
+    );
+}
+
+#[test]
+fn failed_jobs_destroy_no_version_of_an_output() {
+    let output = run("echo good > model
+        for n in 1 2; do mesos submit --name=a --output=model -- 'echo bad >> model; false' || true; done
+        for it in a.results/earlier/*/before/model model; do echo $(cat $it); done");
+    assert_eq!(output, "good\ngood bad\ngood bad bad\n");
+}
+
+#[test]
+fn a_job_makes_no_directory_a_git_repository() {
+    let output = run("mesos submit --name=a --output=out -- 'mkdir out; echo ref: refs/heads/main > out/HEAD; ln -s out/HEAD .' >&2 || echo $?
+        find . -name 'HEAD*' | sort");
+    assert_eq!(output, "9\n./a.results/1/HEAD.from-job\n./a.results/1/out/HEAD.from-job\n");
+}
+
+#[test]
+fn a_sweep_remembers_an_output_that_it_has_withheld() {
+    let output =
+        run("sweep() { mesos submit --name=s --array=$1 --output='o-{}' $2 -- 'echo job > o-{}' >&2; }
+        sweep 1 -d; echo mine > o-1; mesos wait s >&2 || echo $?; sweep 1-2 || echo $?
+        cp s.results/1/o-1 .; sweep 1-2; mesos submit --name=b --after=s -- cat o-1 o-2");
+    assert_eq!(output, "9\n6\njob\njob\n");
+}
+
+#[test]
+fn a_sweep_does_not_succeed_without_an_output() {
+    let output = run("sweep() { mesos submit --name=s --array=$1 --output='o-{}' -- 'echo {} > o-{}' >&2; }
+        sweep 1-2; rm o-2; sweep 1-2 || echo $?; sweep 1-3 || echo $?; sweep 1,3
+        cp s.results/2/o-2 .; sweep 1-3; cat o-*");
+    assert_eq!(output, "6\n6\n1\n2\n3\n");
+}
+
+#[test]
+fn no_command_succeeds_while_an_output_is_missing_or_is_from_an_unrelated_job() {
+    let output = run("sweep() { mesos submit --name=s --array=1-2 --output='o-{}' -- 'echo {} > o-{}'; }
+        both() { mesos wait s >&2 && echo -n 0 || echo -n $?; sweep >&2 && echo 0 || echo $?; }
+        sweep >&2; both
+        rm o-1; both; cp s.results/1/o-1 .; both
+        mesos submit --name=other --output=o-2 -- 'echo other > o-2'; both; cp s.results/2/o-2 .
+        mesos submit --name=next --after=s --output='o-*' -- 'rm o-1; echo next > o-2'; both");
+    assert_eq!(output, "00\n96\n00\n96\n00\n");
+}
+
+#[test]
+fn only_the_outputs_that_a_job_has_now_count_whatever_their_names() {
+    let output = run(
+        r#"job() { mesos submit --name=a $1 -- 'mkdir -p out/.git raw; touch out/.git/x "raw/$(printf "\351")"; cat ok' >&2; }
+        job --output=out || echo $?; touch ok; job --output=raw; mesos wait a >&2; ls raw | wc -l"#,
+    );
+    assert_eq!(output, "9\n1\n");
+}
+
+#[test]
+fn no_output_is_taken_for_delivered_after_its_results_were_removed() {
+    let output = run("echo stale > o; mesos submit -d --name=a --output=o --output=p -- 'echo new | tee o > p' >&2; rm -r a.results
+        mesos wait a >&2 || echo $?; mesos submit --name=b --after=a -- cat o || echo $?
+        cat o; test ! -e p; cp a.results/1/? .; mesos wait a >&2; mesos submit --name=b --after=a -- cat o");
+    assert_eq!(output, "9\n6\nstale\nnew\n");
+}
+
+#[test]
+fn the_nodes_of_a_job_cannot_overwrite_an_output_unnoticed() {
+    let output = run("mesos submit --name=same --nodes=2 --output=config -- srun sh -c 'echo 1 > config'
+        mesos submit --name=a --nodes=2 --output=all -- srun sh -c 'echo $SLURM_PROCID >> all' || echo $?");
+    assert_eq!(output, "9\n");
+}
+
+#[test]
+fn an_output_keeps_no_file_of_an_attempt_that_two_retries_have_replaced() {
+    let output = run(r#"task='n=${SLURM_RESTART_COUNT:-0}; rm -rf out; mkdir out; touch out/$n; test $n = 2'
+        mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
+        until sacct -nXj 1 -o State | grep -q FAILED; do sleep 0.05; done
+        mesos retry -y a >&2; mesos wait a >&2; ls out a.results/earlier/job-1/1.attempt-1/out"#);
+    assert_eq!(output, "a.results/earlier/job-1/1.attempt-1/out:\n0\n\nout:\n2\n");
+}
+
+#[test]
+fn a_failed_retry_deletes_no_file_that_the_job_has_started_with() {
+    let output = run(
+        r#"task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo b > out/model; else rm out/model; touch out/log; fi; false'
+        mesos submit -d --hold --name=a --output=out -- 'mkdir out; echo a > out/model' >&2
+        mesos submit -d --name=b --after=a --output=out -- "$task" >&2; mesos promote a >&2
+        mesos wait b >&2 || mesos retry -y b >&2; for job in b a; do mesos wait $job >&2 || echo $?; done; cat out/model"#,
+    );
+    assert_eq!(output, "9\n9\nb\n", "the file stays, although the retry has discarded its version");
+}
+
+#[test]
+fn a_version_that_a_retry_has_discarded_is_not_in_place() {
+    let output = run(r#"mkdir out; echo before > out/x
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo failed > out/x; else rm out/x; touch out/y; fi; false'
+        mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
+        mesos wait a >&2 || chmod g+w out/x; mesos wait a >&2 || echo $?; cat out/x
+        cp a.results/earlier/job-1/before/out/x out; mesos wait a >&2 || echo $?"#);
+    assert_eq!(output, "9\nfailed\n1\n");
+}
+
+#[test]
+fn a_deletion_is_saved_although_the_attempt_has_written_nothing() {
+    let output = run(r#"mkdir out; touch out/shipped
+        task='case ${SLURM_RESTART_COUNT:-0} in 0) rm out/shipped; false;; 1) echo has $(ls out); touch out/partial; false;; 2) rm out/partial; false;; 3) echo has $(ls out); touch out/whole;; esac'
+        mesos submit --name=a --output=out -- "$task" >&2 || true
+        for n in 1 2 3; do mesos retry -y a >&2; mesos wait a >&2 || true; done
+        cat a.results/1.out.attempt-2 a.results/1.out; ls out"#);
+    assert_eq!(output, "has\nhas\nwhole\n");
+}
+
+#[test]
+fn a_retry_deletes_nothing_that_another_node_has_saved() {
+    let output = run(r#"mkdir out; echo old > out/1
+        echo 'rm out/1; echo new > out/$SLURM_NODEID' > rank
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh rank; false; else cat out/0 out/1; fi'
+        mesos submit --name=a --nodes=2 --output=out -- "$task" >&2 || mesos retry -y a >&2
+        mesos wait a >&2; cat a.results/1.out"#);
+    assert_eq!(output, "new\nnew\n");
+}
+
+#[test]
+fn a_retry_starts_without_what_the_failed_attempt_has_deleted() {
+    let output = run(r#"mkdir -p q/todo; touch q/todo/1 q/todo/2
+        task='mkdir -p q/done; next=$(ls q/todo | head -n 1); mv q/todo/$next q/done; echo $next >> q/log; test $next = 2'
+        mesos submit --name=a --output=q -- "$task" >&2 || ls q/todo
+        mesos retry -y a >&2; mesos wait a >&2; cat q/log; find q -type f | sort"#);
+    assert_eq!(output, "1\n2\n1\n2\nq/done/1\nq/done/2\nq/log\n");
+}
+
+#[test]
+fn the_nodes_and_tasks_of_a_job_may_each_clear_their_common_output() {
+    let output = run(r#"mkdir out; touch out/0 out/1 out/stale
+        mesos submit --name=a --nodes=2 --output=out -- srun sh -c 'rm out/*; echo a > out/$SLURM_PROCID'
+        mesos submit --name=b --array=0-1 --output=out -- 'rm out/*; echo b > out/{}' >&2; grep . out/*"#);
+    assert_eq!(output, "out/0:b\nout/1:b\n");
+}
+
+#[test]
+fn a_file_of_another_node_that_a_retry_has_renamed_or_replaced_does_not_come_back() {
+    let output = run(r#"echo 'mkdir -p out; echo $SLURM_NODEID > out/$1$SLURM_NODEID' > rank
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh rank a; srun sh rank b; srun sh rank c; false
+            else srun sh rank b; mv out/a1 out/renamed; rm out/a0 out/b1; echo new > out/c1; fi'
+        mesos submit --name=a --nodes=2 --output=out -- "$task" >&2 || mesos retry -y a >&2
+        mesos wait a >&2; grep . out/*"#);
+    assert_eq!(
+        output, "out/b0:0\nout/b1:1\nout/c0:0\nout/c1:new\nout/renamed:1\n",
+        "the other node has written `b1` again"
+    );
+}
+
+#[test]
+fn a_temporary_file_that_was_saved_is_no_change_of_an_output() {
+    let output = run(r#"mkdir out; touch out/stale
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh -c "touch out/tmp\$SLURM_NODEID"; false; else rm out/tmp*; fi'
+        mesos submit --name=a --nodes=2 --retries=1 --output=out -- "$task" 2>&1 | grep -om1 'has not written its output `out`'"#);
+    assert_eq!(output, "has not written its output `out`\n");
+}
+
+#[test]
+fn an_unreadable_directory_in_an_output_fails_the_job_and_replaces_no_save() {
+    let output = run(
+        r#"task='if [ -z "$SLURM_RESTART_COUNT" ]; then mkdir -p ck/sub; echo kept > ck/sub/w; false; else touch ck/log; chmod 644 ck/*; fi'
+        mesos submit --retries=1 --output=ck -- "$task" 2>&1 | grep -om1 '`ck/sub` is not readable'; cat ck/sub/w"#,
+    );
+    assert_eq!(output, "`ck/sub` is not readable\nkept\n");
+}
+
+#[test]
+fn braces_in_an_output_are_placeholders_or_are_refused() {
+    let output = run("for flags in '--output={a,b}' '--output=o{}' '--grid=seed=1 --output={sed}' '--grid=seed=1 --output=o{seed}{#}'; do
+            mesos submit $flags -- 'touch o1{#} {seed}' >&2 && echo 0 || echo $?
+        done");
+    assert_eq!(output, "2\n2\n2\n0\n");
+}
+
+#[test]
+fn a_job_whose_results_a_later_job_has_taken_over_has_no_outputs_in_place() {
+    let output = run("job() { N=$1 mesos submit $2 --name=a --output=o -- 'echo $N > o; exit $N' >&2; }
+        job 0; job 1 || true; cd ..; mv project moved; cd moved; mesos wait 1 >&2 || echo $?
+        job 0 -d; mesos wait 1 3 >&2 || cat o");
+    assert_eq!(output, "9\n0\n");
+}
+
+#[test]
+fn an_empty_directory_is_no_output() {
+    let output =
+        run("mesos submit --output=out -- mkdir -p out/run 2>&1 | grep -om1 'has not written its output'");
+    assert_eq!(output, "has not written its output\n");
+}
+
+#[test]
+fn a_change_of_permissions_does_not_write_an_output() {
+    let output = run("echo old > m
+        mesos submit --name=a --output=m -- 'chmod 600 m; ln m l' 2>&1 | grep -o 'has not written'
+        mesos submit --name=b --output=m -- touch m >&2");
+    assert_eq!(output, "has not written\n");
+}
+
+#[test]
+fn a_file_replaces_a_directory_in_an_output() {
+    let output = run("mkdir -p out/d/e; echo old > out/d/e/f
+        mesos submit --name=a --output=out -- 'rm -r out/d; echo new > out/d' >&2
+        cat out/d a.results/earlier/job-1/before/out/d/e/f");
+    assert_eq!(output, "new\nold\n");
+}
+
+#[test]
+fn a_retry_and_a_resubmission_start_with_the_outputs_even_if_they_are_ignored() {
+    let output = run("echo state > .gitignore
+        step() { N=$1 mesos submit --output=state/n --retries=1 -- 'mkdir -p state; echo x >> state/n; test $(wc -l < state/n) = $N'; }
+        step 2; step 4; wc -l < state/n");
+    assert_eq!(output, "4\n");
+}
+
+#[test]
+fn each_node_of_a_gang_returns_its_own_files() {
+    let output = run("mesos submit --name=a --output='rank-*' --nodes=2 -- srun sh -c 'echo $SLURM_PROCID | tee rank-$SLURM_PROCID > same'
+        cat rank-0 rank-1 a.results/1/same a.results/1.node-1/same");
+    assert_eq!(output, "0\n1\n0\n1\n");
+}
+
+#[test]
+fn outputs_are_saved_while_the_job_runs_and_survive_its_worker() {
+    let output = run(
+        r#"id=$(mesos submit -d --name=a --output=ck -- "cat ck && exit; echo saved > ck; exec sleep 9$$")
+        until [ -e ck ]; do mesos cp $id >&2; done
+        kill -9 $(ps -o ppid= -p $(pgrep -xf "sleep 9$$"))
+        mesos wait $id >&2; cat a.results/1.out"#,
+    );
+    assert_eq!(output, "saved\n");
+}
+
+#[test]
+fn outputs_come_back_after_a_time_limit() {
+    let output = run(
+        r#"mesos submit --output=ck --time=1secs -- 'trap "echo last > ck; exit" TERM; sleep 100 & wait' || cat ck"#,
+    );
+    assert_eq!(output, "last\n");
+}
+
+#[test]
+fn a_retry_sets_aside_the_files_of_the_failed_attempt() {
+    let output = run("mesos submit --output='o{}' --array=1-2 --name=a -- 'echo ${SLURM_RESTART_COUNT-0} > o{}; grep -q 1 o{}' >&2 || cat o1
+        mesos retry a >&2
+        mesos wait a >&2
+        cat o1 o2 a.results/2/o2 a.results/earlier/job-1/2.attempt-1/o2");
+    assert_eq!(output, "0\n1\n1\n1\n0\n");
+}
+
+#[test]
+fn a_virtualenv_is_no_result_and_a_private_output_stays_private() {
+    let output = run("echo secret > key; chmod 600 key
+        mesos submit --output=key --name=a -- 'mkdir .venv; touch .venv/pyvenv.cfg; echo job > key; chmod 644 key'
+        stat -c %a key; ls -A a.results/1");
+    assert_eq!(output, "600\nkey\n");
+}
+
+#[test]
+fn no_output_is_written_through_a_symlink() {
+    let output =
+        run("id=$(mesos submit -d --name=a --output=out/x -- 'mkdir out; echo job > out/x'); ln -s .. out
+        mesos wait $id 2>&1 | grep -o 'is a symlink'; test ! -e ../x; cat a.results/1/out/x
+        mesos submit --name=b --output=out/y -- true 2>&1 | grep -o 'no output is saved'
+        rm out; mesos wait $id >&2; cat out/x");
+    assert_eq!(output, "is a symlink\njob\nno output is saved\njob\n");
+}
+
+#[test]
+fn a_wait_elsewhere_does_not_succeed_without_the_outputs() {
+    let output = run("id=$(mesos submit -d --output=made -- 'echo 1 > made'); mv ../project ../hidden; mkdir ../other; cd ../other
+        mesos wait $id >&2 || echo $?
+        cd ../hidden; mesos wait $id >&2; cat made");
+    assert_eq!(output, "9\n1\n");
+}
+
+#[test]
+fn an_output_that_is_a_symlink_has_its_content_or_fails_the_job() {
+    let output = run("echo old > best
+        mesos submit --output=best --output=ck -- 'echo new > ep3; ln -sf ep3 best; mkdir ck; touch ck/1; ln -s 1 ck/last; ln -s / ck/root' 2>&1 |
+            grep -o 'the output `ck/root` is a symlink'
+        cat best; ls -F ck; mesos wait 1 >&2 || echo failed");
+    assert_eq!(output, "the output `ck/root` is a symlink\nnew\n1\nlast@\nfailed\n");
+}
+
+#[test]
+fn a_job_starts_with_the_unfetched_output_of_an_earlier_job() {
+    let output = run("id=$(mesos submit -d --name=a --output=ck -- 'echo a >> ck')
+        until sacct -nXj $id -o State | grep -q COMPLETED; do sleep 0.05; done
+        mesos submit --name=b --output=ck -- 'echo b >> ck'; cat ck");
+    assert_eq!(output, "a\nb\n");
+}
+
+#[test]
+fn a_job_waits_for_the_output_of_a_cancelled_job() {
+    let output = run(
+        r#"id=$(mesos submit -d --name=a --output=ck -- 'trap "sleep 2; echo last > ck; exit" TERM; echo up; sleep 100 & wait')
+        until mesos logs $id | grep -q up; do sleep 0.05; done; mesos stop --yes $id >&2
+        mesos submit --name=b --output=ck -- 'cat ck; echo next > ck'"#,
+    );
+    assert_eq!(output, "last\n");
+}
+
+#[test]
+fn array_tasks_cannot_overwrite_an_output_unnoticed() {
+    let output = run("mesos submit --name=same --array=1-2 --output=config -- 'echo 1 > config' >&2
+        mesos submit -d --hold --name=a --array=1-2 --output=all -- 'echo {} > all' >&2
+        id=$(mesos submit -d --name=b --after=a -- true); mesos promote a >&2
+        until mesos show $id | grep -q 'different versions'; do sleep 0.05; done
+        mesos wait a >&2 || echo $?");
+    assert_eq!(output, "9\n");
+}
+
+#[test]
+fn a_fetch_keeps_what_another_job_has_delivered() {
+    let output = run("mesos submit -d --hold --name=early --output=f -- 'echo early > f' >&2
+        mesos submit -d --hold --name=same --output=f -- 'echo late > f' >&2
+        mesos submit --name=late --output=f -- 'echo late > f'
+        mesos promote early same >&2; mesos wait same >&2
+        mesos wait early >&2 || echo $?; cat f early.results/1/f");
+    assert_eq!(output, "9\nlate\nearly\n");
+}
+
+#[test]
+fn a_job_that_empties_its_output_or_fails_on_another_node_deletes_nothing() {
+    let output = run("mkdir d; touch d/a d/b
+        mesos submit --name=empties --output=d -- 'rm d/*; false | cat' || ls d
+        mesos submit --name=gang --nodes=2 --output=d -- 'srun rm -f d/a; false' || ls d");
+    assert_eq!(output, "a\nb\n".repeat(2));
+}
+
+#[test]
+fn two_versions_of_an_output_collide_although_two_commands_fetch_them() {
+    let output = run(r#"gate=$PWD/../gate
+        mesos submit -d --name=a --array=1-2 --at-once=1 --output=f -- "[ {} = 1 ] || until [ -e $gate ]; do sleep 0.1; done; echo {} > f" >&2
+        until [ -e f ]; do mesos cp a >&2 || sleep 0.1; done
+        touch $gate
+        mesos wait a >&2 || echo $?"#);
+    assert_eq!(output, "9\n");
+}

@@ -1,0 +1,310 @@
+//! What a job gets of the jobs of its `--after`.
+
+use mesos_testkit::binary;
+
+use super::run;
+
+#[test]
+fn no_stage_starts_without_a_part_of_its_input() {
+    let output = run("for part in .git .aws; do
+            mesos submit --name=a$part --output=out -- \"mkdir -p out/$part; touch out/$part/config out/data\" >&2 || echo $?
+            mesos submit --name=b --after=a$part -- true >&2 || echo $?
+        done; ls -A out");
+    assert_eq!(output, "9\n6\n9\n6\ndata\n");
+}
+
+#[test]
+fn a_stage_continues_with_its_own_version_of_its_input() {
+    let output = run("mesos submit --name=a --output=ckpt -- 'echo a > ckpt' >&2
+        for n in 1 2 3; do
+            mesos submit --name=b --after=a --output=ckpt -- 'echo b >> ckpt; [ $(wc -l < ckpt) = 3 ]' >&2 || echo $?
+        done; echo $(cat ckpt)");
+    assert_eq!(output, "1\n6\na b b\n");
+}
+
+#[test]
+fn a_job_is_fetched_although_an_output_of_its_dependency_is_not_in_place() {
+    let output =
+        run("mesos submit -d --hold --name=a --output=d --output=x -- 'mkdir -p d; echo a | tee d/a > x' >&2
+        b() { mesos submit $1 --name=b --array=1 --after=a --output=d -- 'cp x d/b' >&2; }; b -d
+        mkdir d; echo mine | tee d/a > x; mesos promote a >&2
+        mesos wait b >&2 || echo $?; b || echo $?; cat d/b
+        cp a.results/1/d/a d; mesos wait b >&2 || echo $?; cp a.results/1/x .; mesos wait b a >&2");
+    assert_eq!(output, "9\n6\na\n9\n");
+}
+
+#[test]
+fn a_job_gets_the_results_that_a_wait_for_its_dependency_would_fetch() {
+    let output = run(r#"top=$PWD/..
+        task="echo out {}\$SLURM_RESTART_COUNT; echo {} | tee f o{} >/dev/null; [ {} = 1 -o -e $top/fixed ] || { touch old; echo old >&2; false; }"
+        sweep() { mesos submit $1 --name=a --output='o{}' --array=1-2 -- "$task" >&2; }
+        list() { mesos submit $2 --name=$1 --after=a -- 'grep -r . a.results/?/ a.results/?.??? | sort; ls a.results/?' >&2; }
+        sweep || sweep || touch $top/fixed; mesos retry -y a >&2; list early -d
+        mesos wait early >&2; list late; diff early.results/1.out late.results/1.out; grep : early.results/1.out"#);
+    let expected = "1.out:out 1\n1/f:1\n1/o1:1\n2.out:out 21\n2/f:2\n2/o2:2\n1:\n2:\n";
+    assert_eq!(output.replace("a.results/", ""), expected);
+}
+
+#[test]
+fn a_copy_has_no_incomplete_journal() {
+    let output = run("mesos submit -d --hold --ship=always --name=a -- echo >&2
+        mesos submit -d --ship=always --name=b --after=a -- 'echo a.results/*.out a.results/*.jsonl' >&2
+        mesos promote a >&2; mesos wait b >&2; cat b.results/1.out");
+    assert_eq!(output, "a.results/1.out a.results/*.jsonl\n");
+}
+
+/// Task 1 is fetched before the later job is submitted, and task 2 is not.
+#[test]
+fn a_job_gets_all_current_results_of_its_dependency_or_none() {
+    let output = run(
+        r#"for rule in '.gitignore *.results' '.gitignore loss' '.mesosignore loss' '.mesosignore a.results'; do
+            rm -rf .*ignore *.results ok; echo "${rule#* }" > ${rule% *}
+            sweep() { mesos submit $1 --ship=always --name=a --array=1-2 -- 'touch loss; [ {} = 1 -o -e ok ]' >&2; }
+            list() { mesos submit $1 --name=b --after=a -- 'echo $(find . -name loss | sort)'; }
+            sweep || touch ok; sweep '-d --hold'; list -d >&2
+            mesos promote a >&2; mesos wait b >&2; cat b.results/1.out; list
+        done; echo a.results/*/loss
+        echo 'a.results/*' > .mesosignore; list 2>&1 | grep -o 'all or none'"#,
+    );
+    let all = "./a.results/1/loss ./a.results/2/loss\n";
+    assert_eq!(output, all.repeat(6) + "\n\na.results/1/loss a.results/2/loss\nall or none\n");
+}
+
+#[test]
+fn a_stage_that_is_named_by_its_id_passes_on_the_ignored_outputs_before_it() {
+    let output = run("echo data > .gitignore; mesos submit --name=a --output=data -- 'echo 1 > data' >&2
+        mesos submit --name=b --after=a -- true >&2; mesos submit --after=2 -- cat data");
+    assert_eq!(output, "1\n");
+}
+
+#[test]
+fn a_sweep_gets_no_further_tasks_once_its_input_has_changed() {
+    let output = run("prep() { mesos submit --name=prep --output=d -- 'echo >> d' >&2; }
+        fit() { mesos submit --name=fit --after=prep --array=$1 -- true; }
+        prep; fit 1-2 >&2; prep; fit 3-4 2>&1 | grep -o 'older than job prep'");
+    assert_eq!(output, "older than job prep\n");
+}
+
+#[test]
+fn a_pipeline_ends_with_its_last_version_and_never_misses_a_file() {
+    let output = run("mesos submit -d --hold --name=a --output=f -- 'echo a > f' >&2
+        mesos submit -d --name=b --output=f --after=a -- 'echo b >> f' >&2
+        mesos promote a >&2
+        mesos submit --after=b -- cat f
+        mesos wait a b >&2
+        cat f*");
+    assert_eq!(output, "a\nb\na\nb\n");
+}
+
+#[test]
+fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
+    let output = run(&format!(
+        "echo 0 > checkpoint
+        mesos submit --output=checkpoint --name=first -- '{} submit -d --name=next \\
+            --after=$SLURM_JOB_ID -- cp checkpoint seen && echo 1 > checkpoint' >&2
+        mesos wait 2 >&2; mesos cp 2 . >&2; cat next.results/1/seen
+        mkdir sub; id=$(cd sub; mesos submit -d --output=data -- 'echo new > data')
+        mesos submit --after=$id -- cat sub/data > ../refusal 2>&1 || cat ../refusal >&2
+        grep -o 'submit both jobs' ../refusal
+        mesos wait $id >&2; mesos submit --ship=always -- cat sub/data",
+        binary().display()
+    ));
+    assert_eq!(output, "1\nsubmit both jobs\nnew\n");
+}
+
+#[test]
+fn a_job_that_leaves_its_output_as_it_was_fails_and_no_dependent_starts() {
+    let output = run("echo stale > model; for n in 1 2; do
+            mesos submit -d --hold --name=a$n --output=model --nodes=$n -- true >&2
+            mesos submit -d --name=b$n --after=a$n -- true >&2; mesos promote a$n >&2
+            mesos wait a$n 2>&1 | grep -om1 'has not written its output `model`'
+            mesos wait b$n 2>&1 | grep -om1 cancelled
+        done
+        mesos submit --output=model -- 'touch model; cat model'");
+    assert_eq!(output, "has not written its output `model`\ncancelled\n".repeat(2) + "stale\n");
+}
+
+#[test]
+fn a_dependency_with_outputs_in_an_unrelated_directory_is_refused() {
+    let output = run("mkdir a b; id=$(cd a; mesos submit -d --output=data -- 'echo new > data')
+        cd b; for flag in --ship=auto --chdir=/; do mesos submit $flag --after=$id -- true 2>&1 | grep -o 'submit both jobs'; done
+        cd ../a; mesos submit --chdir=/ --after=$id -- true 2>&1 | grep -o 'runs in a copy'");
+    assert_eq!(output, "submit both jobs\nsubmit both jobs\nruns in a copy\n");
+}
+
+#[test]
+fn a_task_without_its_own_output_fails_and_no_dependent_starts() {
+    let output = run("echo stale > o2; mesos submit -d --hold --name=a --array=1-3 --at-once=1 --output='o{}' -- '[ {} = 2 ] || touch o{}' >&2
+        mesos submit -d --name=b --after=a -- 'echo started' >&2; mesos promote a >&2
+        mesos wait a > ../summary 2>&1 || grep -o '2 succeeded, 1 failed' ../summary
+        mesos why a 2>&1 | grep -om1 'has not written its output `o2`'
+        mesos wait b 2>&1 | grep -o cancelled");
+    assert_eq!(output, "2 succeeded, 1 failed\nhas not written its output `o2`\ncancelled\n");
+}
+
+#[test]
+fn a_job_gets_the_unfetched_files_of_an_indirect_dependency() {
+    let output = run("echo old > x; mesos submit -d --output=x --name=a -- 'echo new > x' >&2
+        mesos submit -d --name=b --after=a -- true >&2
+        mesos submit --ship=always --name=c --after=b -- 'cat x'");
+    assert_eq!(output, "new\n");
+}
+
+#[test]
+fn following_a_job_fetches_its_dependencies_first() {
+    let output = run("for n in 1 2; do
+            rm -rf parts; echo 0 > f
+            N=$n mesos submit -d --output=parts --output=f --name=a -- 'mkdir -p parts; touch parts/$N; echo 1 > f' >&2
+            mesos submit --output=f --name=b --after=a -- 'ls parts; echo 0 > f'
+            mesos submit --output=g --name=c --after=b --array=1 -- cp f g 2>&1 | grep -o 'older than job b' || cat g
+        done");
+    assert_eq!(output, "1\n0\n2\nolder than job b\n");
+}
+
+#[test]
+fn an_array_that_is_older_than_its_dependency_is_refused() {
+    let output = run("prep() { N=$1 mesos submit --name=prep --output=data -- 'echo $N > data' >&2; }
+        fit() { mesos submit $1 --name=fit --after=prep --array=1-2 --output='f{}' -- cp data 'f{}' >&2; }
+        prep 1; fit; fit; cat f2
+        prep 2; fit || echo $?; fit -d || echo $?
+        rm -r fit.results; fit; cat f2");
+    assert_eq!(output, "1\n6\n6\n2\n");
+}
+
+#[test]
+fn a_retried_pipeline_is_fetched_in_order() {
+    let output = run("echo 0 > f
+        mesos submit -d --hold --output=ck --output=f --output=n --name=a -- '[ -e ck ] || { touch ck; exit 3; }; sleep 0.3; echo 1 | tee f n' >&2
+        mesos submit -d --output=f --name=b --after=a -- 'echo 0 > f' >&2
+        mesos promote a >&2; mesos wait b >&2 || echo cancelled
+        mesos retry a >&2; mesos retry b >&2; mesos wait b >&2; cat f n");
+    assert_eq!(output, "cancelled\n0\n1\n");
+}
+
+#[test]
+fn a_dependent_job_gets_the_ignored_outputs_of_a_resumed_array() {
+    let output = run(r#"echo '*.model' > .gitignore; task='[ {} = 1 -o -e ok ] && touch {}.model'
+        mesos submit --output='{}.model' --name=a --array=1-2 -- "$task" >&2 || touch ok
+        mesos submit -d --output='{}.model' --name=a --array=1-2 -- "$task" >&2
+        for n in 1 2; do mesos submit --ship=always --after=a -- 'echo *.model'; done"#);
+    assert_eq!(output, "1.model 2.model\n1.model 2.model\n");
+}
+
+#[test]
+fn a_stale_stage_is_noticed_whatever_the_clock_has_said() {
+    let output =
+        run(r#"prep() { echo $1 > in; mesos submit --name=prep --output=d -- cp in d > /dev/null; }; prep 1
+        mesos submit --name=fit --after=prep --output=f -- 'cp d f' > /dev/null
+        # As if the master's clock had been far ahead.
+        sed -i 's/"submitted_at":"2/"submitted_at":"3/' fit.results/job.json
+        grep -c '"submitted_at":"3' fit.results/job.json
+        prep 2
+        mesos submit --after=fit -- cat f 2>&1 | grep -o 'older than .prep.'"#);
+    assert_eq!(output, "1\nolder than `prep`\n");
+}
+
+#[test]
+fn a_wait_fails_for_a_stage_that_after_would_refuse() {
+    let output =
+        run(r#"prep() { echo $1 > in; mesos submit --name=prep --output=d -- cp in d > /dev/null; }; prep 1
+        mesos submit --name=fit --after=prep --output=f -- cp d f > /dev/null
+        wait_for() { mesos wait fit > /dev/null 2> ../errors || echo $?; grep -o "$1" ../errors; }
+        prep 2; wait_for 'older than'
+        rm -r d prep.results; wait_for 'were removed'"#);
+    assert_eq!(output, "9\nolder than\n9\nwere removed\n");
+}
+
+#[test]
+fn a_job_does_not_start_with_one_of_two_versions_of_an_output() {
+    let output = run(
+        r#"for name in x y; do mesos submit -d --hold --name=$name --output=f -- "echo $name > f" >&2; done
+        id=$(mesos submit -d --after=x,y -- cat f); mesos promote x y >&2
+        until mesos show $id | grep -q 'jobs 1 and 2 have written different versions'; do sleep 0.05; done
+        mesos wait x >&2; mesos wait y >&2 || echo $?; cat f"#,
+    );
+    assert_eq!(output, "9\nx\n");
+}
+
+#[test]
+fn what_a_stage_deletes_in_its_outputs_stays_deleted_unless_it_fails() {
+    let output = run("mkdir d; touch d/shipped
+        mesos submit -d --hold --name=a --output=d -- 'mkdir d/tmp; touch d/tmp/x d/kept' >&2
+        mesos submit -d --name=b --after=a --output=d -- 'rm -r d/tmp d/shipped' >&2
+        mesos submit -d --name=c --after=b -- 'ls d' >&2
+        mesos promote a >&2; mesos wait c >&2; cat c.results/1.out; ls d
+        for end in false true; do mesos submit --name=$end --output=d -- \"rm -r d; $end\" || ls d; done");
+    assert_eq!(output, "kept\n".repeat(4));
+}
+
+#[test]
+fn a_job_does_not_start_with_one_of_two_versions_if_the_other_was_fetched() {
+    let output = run(r#"mesos submit -d --hold --name=y --output=f -- 'echo y > f' >&2
+        mesos submit --name=x --output=f -- 'echo x > f'
+        id=$(mesos submit -d --after=x,y -- cat f); mesos promote y >&2
+        until mesos show $id | grep -q 'jobs 2 and 1 have written different versions'; do sleep 0.05; done
+        mesos submit -d --hold --name=successor --after=x --output=f -- 'echo successor > f' >&2
+        mesos submit -d --name=last --after=successor -- cat f >&2; mesos promote successor >&2
+        mesos wait last >&2; mesos logs last"#);
+    assert_eq!(output, "successor\n");
+}
+
+#[test]
+fn a_stage_starts_with_the_outputs_of_all_fetched_stages_or_is_refused() {
+    let output = run(r#"echo data > .gitignore
+        a() { mesos submit --name=a --output=data -- 'mkdir -p data; echo 1 > data/x; echo 2 > data/y' >&2; }
+        b() { mesos submit --name=b --after=a --output=sum -- 'cat data/* > sum' >&2; }
+        c() { mesos submit --name=c --after=b --ship=always -- 'cat data/* | wc -l' 2> ../why || grep -o "$1" ../why; }
+        a; b; c
+        mv data/y ..; c 'data/y`, an output of `a`, is no longer here'
+        mv ../y data; c
+        a; c '`b` are older than `a`'
+        b; c"#);
+    assert_eq!(output, "2\ndata/y`, an output of `a`, is no longer here\n2\n`b` are older than `a`\n2\n");
+}
+
+#[test]
+fn a_stage_is_refused_if_an_output_before_it_has_other_contents() {
+    let output = run(r#"mesos submit --name=a --output=x -- 'echo a > x' >&2
+        after_a() { mesos submit --after=a --ship=always "$@" 2> ../why || grep -o 'has changed' ../why; }
+        touch x; after_a --name=b -- cat x
+        echo edit > x; after_a --name=d --output=x -- cat x
+        cp a.results/1/x x; for n in 1 2; do after_a --name=c --output=x -- 'echo c >> x; echo $(cat x)'; done
+        after_a --name=b -- cat x"#);
+    assert_eq!(output, "a\nhas changed\na c\nhas changed\nhas changed\n");
+}
+
+#[test]
+fn a_stage_is_not_reattached_after_its_input_was_submitted_again() {
+    let output = run(r#"a() { mesos submit --name=a --output=x -- 'date > x' >&2; }
+        b() { mesos submit --name=b --after=a "$@" -- sleep 600; }
+        a; b --detach >&2; a
+        b 2>&1 | grep -o 'job 2 still uses an older run of a'"#);
+    assert_eq!(output, "job 2 still uses an older run of a\n");
+}
+
+#[test]
+fn a_stale_stage_is_also_refused_by_its_id_and_without_its_results() {
+    let output = run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=$1 -- "date > $1" 2>&1; }
+        stage a >&2; stage b 1 >&2; stage c b >&2; stage a >&2
+        stage d 2 | grep -o 'older than `a`'
+        rm -r b.results; stage d b | grep -o 'job 2 were removed'
+        stage d c | grep -o '`c` depends on, were removed'"#);
+    assert_eq!(output, "older than `a`\njob 2 were removed\n`c` depends on, were removed\n");
+}
+
+#[test]
+fn a_sweep_keeps_its_dependencies_and_checks_them_although_it_has_finished() {
+    let output = run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=$1 -- "date > $1" >&2; }
+        sweep() { mesos submit --name=s "$@" -- true >&2 && echo 0 || echo refused; }
+        stage a; stage b a; sweep --array=1 --after=b; sweep --array=1-2; sweep --array=1 --after=a
+        sweep --array=1 --after=b; stage a; sweep --array=1 --after=b"#);
+    assert_eq!(output, "0\nrefused\nrefused\n0\nrefused\n");
+}
+
+#[test]
+fn stages_can_run_in_a_loop() {
+    let output =
+        run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=log -- "echo $1 >> log" >&2; }
+        stage a; stage b a; stage c b; stage a c; stage b a; stage c b; echo $(cat log)"#);
+    assert_eq!(output, "a b c a b c\n");
+}
