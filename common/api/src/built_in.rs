@@ -21,5 +21,8 @@ pub mod volume {
 /// The principal of the batch queue. No account can have this name.
 pub const BATCH_PRINCIPAL: &str = "jobs";
 
+/// The variable that gives a batch worker the `Entrypoint` of its image, as a JSON array.
+pub const ENTRYPOINT_VARIABLE: &str = "MESOS_IMAGE_ENTRYPOINT";
+
 /// The variable that gives a batch worker the path of the file in which its cgroup counts `oom_kill`.
 pub const OOM_EVENTS_VARIABLE: &str = "MESOS_OOM_EVENTS";

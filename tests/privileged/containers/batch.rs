@@ -8,7 +8,9 @@ use super::*;
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
     let (test, images, dir) = ("batch_image", shared_dir(), shared_dir());
-    TestImage::default().save(&images.path().join("test:1.tar"));
+    let mut image = TestImage::default();
+    image.config["config"]["Entrypoint"] = serde_json::json!(["bin/sh", "-c", "echo entered {} $0 $1"]);
+    image.save(&images.path().join("test:1.tar"));
     let registry = format!("--docker_registry={}", images.path().display());
     let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,cgroups/mem";
     let (cluster, _) = cluster(test, &[isolation, "--image_providers=docker", &registry]);
@@ -38,6 +40,17 @@ fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
     assert_eq!(step.stdout, "two", "{step:?}");
     run("slurm srun --jobid=2 --chdir=/ /bin/sh -c", ": > $MESOS_SANDBOX/grow");
     wait_for("2", "OUT_OF_MEMORY");
+
+    let output = run("submit --image=test:1 --name=entry --array=7 -- word", "{}");
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_eq!(
+        fs::read_to_string(dir.path().join("entry.results/7.out")).expect("output"),
+        "entered {} word 7\n"
+    );
+    for flag in ["--chdir=/tmp", "--ship=never"] {
+        let refused = run(&format!("submit --image=test:1 --name=lost {flag} --"), "echo > file");
+        assert!(refused.code == Some(2) && refused.stderr.contains("--volume="), "{refused:?}");
+    }
     eventually_is(SOON, "no cgroup is left", 0, || groups(test).len());
     remove_roots(test);
 }

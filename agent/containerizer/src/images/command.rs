@@ -41,11 +41,7 @@ impl ImageCommand {
         runtime: &ExecutionParameters,
         semantics: ImageSemantics,
     ) -> Result<ImageCommand, RuntimeError> {
-        let (mut entrypoint, mut cmd) = (runtime.entrypoint.clone(), runtime.cmd.clone());
-        if entrypoint == [""] {
-            // This is how a Dockerfile resets the entrypoint of its base image.
-            entrypoint.clear();
-        }
+        let (mut entrypoint, mut cmd) = (runtime.effective_entrypoint().to_vec(), runtime.cmd.clone());
         let stop_signal = match semantics {
             ImageSemantics::Docker => {
                 let text = &runtime.stop_signal;
