@@ -216,6 +216,8 @@ fn a_job_cannot_follow_the_outputs_of_a_teammate() {
     assert_eq!(first.code, Some(0), "{first:?}");
     let refused = submit(&bob, &["--name=second", &format!("--after={}", first.stdout.trim())]);
     assert!(refused.code == Some(6) && refused.stderr.contains("belong to its submitter"), "{refused:?}");
+    let refused = bob.run(&["cp", first.stdout.trim(), &dir.path().join("bob").display().to_string()]);
+    assert!(refused.code == Some(4) && refused.stderr.contains("only the submitter"), "{refused:?}");
     // Nor can a teammate continue it, and take its tasks for fetched.
     mia.ok(&["stop", first.stdout.trim(), "--yes"]);
     let refused = submit(&bob, &["--name=first", "--output=f"]);
@@ -236,7 +238,9 @@ fn a_member_is_not_denied_the_sandbox_of_an_unreachable_task() {
         ["agent_id", "framework_id", "id"].map(|key| task[key].as_str().expect("an ID"));
     let path = format!("/relay/files/{agent}/browse?path=/frameworks/{framework}/executors/{id}/runs/latest");
     let (status, body) = cluster.request(cluster.port, "GET", &path, Some(&cluster.member().token), "");
+    let logs = cluster.member().run(&["logs", id]);
     cluster.agents[0].signal("-CONT");
+    assert!(logs.code == Some(5) && logs.stderr.contains("does not respond"), "{logs:?}");
     assert!(status == 404 && body.contains("is not registered"), "{status}: {body}");
 }
 

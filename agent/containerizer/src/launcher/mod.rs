@@ -203,7 +203,7 @@ fn drop_inherited_state(plan: &LaunchPlan, user: &Identity) -> Result<(), Launch
     if plan.is_in_image {
         umask(Mode::from_bits_truncate(0o022));
     }
-    // This program's allocator has disabled them, which would last across execve(2).
+    // This program's allocator has disabled transparent huge pages, which would last across execve(2).
     nix::sys::prctl::set_thp_disable(false).map_err(step("enable transparent huge pages"))
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn apply(
         }
     }
     let timeout = timeout.filter(|_| action == Action::Cancel && !flags.dry_run);
-    let outcome = queue.control(&jobs, action, flags.dry_run)?;
+    let outcome = queue.control(&jobs, action.clone(), flags.dry_run)?;
     crate::output::record("jobs", &outcome);
     let (refused, mut unconfirmed) = (outcome.refused, Vec::new());
     for job in &jobs {
@@ -47,7 +47,10 @@ pub(crate) fn apply(
             unconfirmed.extend(describe::lost_attempts(&view).map(|it| format!("job {job} {it}")));
         }
         if refusal.is_none() {
-            outln!("{job}: {}{done}", if flags.dry_run { "will be " } else { "" });
+            let is_running =
+                action == Action::Hold && overall_state(&queue.view(job.clone())?) == State::Running;
+            let note = if is_running { "; what has started keeps running" } else { "" };
+            outln!("{job}: {}{done}{note}", if flags.dry_run { "will be " } else { "" });
         }
     }
     let named = |id: &JobId| {

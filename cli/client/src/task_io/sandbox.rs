@@ -234,6 +234,9 @@ impl Task {
     /// Like [`sandbox`](Self::sandbox), but does not look up an agent in `relayed`, the IDs of those that the master
     /// has been found to relay to.
     pub fn sandbox_with(&self, client: &Client, relayed: &mut BTreeSet<String>) -> anyhow::Result<Sandbox> {
+        if self.state == "unreachable" {
+            bail!(CommandError::AgentUnreachable(self.agent_id.clone()));
+        }
         let is_relayed = relayed.contains(&self.agent_id);
         let source = if is_relayed { Source::Agent(self.agent_id.clone()) } else { self.source(client)? };
         if let Source::Agent(id) = &source {

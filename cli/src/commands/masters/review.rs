@@ -201,7 +201,7 @@ fn compare_agents(registry: &Registry, pending: &PendingRestore, state: &GetStat
         }
     }
     registry.gone().for_each(|(id, _)| _ = missing.remove(id));
-    let detail = "it has not reregistered; when it does, its tasks that are newer than the backup are killed";
+    let detail = "it has not reregistered; until it does, its tasks that are newer than the backup keep running, and no command stops them";
     differences.extend(missing.into_iter().map(|id| Consequence::Unknown.of(format!("agent {id}"), detail)));
     differences
 }
