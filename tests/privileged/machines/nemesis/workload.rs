@@ -347,7 +347,7 @@ fn check_singleton(dir: &Path) -> String {
 
 fn start_array(dir: &Path) -> Daemon {
     let log = File::create(dir.join("array.log")).expect("a log file");
-    // A backup has no shipped files, so after a restore the client has to upload them again.
+    // A backup has no shipped files, so a restore fails the tasks that need a new worker.
     let shipped = dir.join("shipped");
     fs::create_dir_all(&shipped).expect("a directory");
     fs::write(shipped.join("script"), format!("[ -e {}/hurry ] || sleep 3", dir.display())).expect("written");
@@ -373,13 +373,17 @@ fn check_array(dir: &Path, array: &mut Daemon, was_restored: bool) {
     if code == Some(4) {
         code = start_array(dir).wait(SOON).code();
     }
-    // A restore loses the results that the client has not fetched. It says so, and the same command runs those tasks again.
-    if code == Some(9) && was_restored {
-        start_array(dir).wait(SOON);
+    // A restore loses the input, and the results that the client has not fetched. It says so, and the same command runs those tasks again.
+    let has_reported_loss = lines(dir.join("array.log")).iter().any(|it| it.contains("lost in a restore"));
+    let runs_again = matches!(code, Some(1 | 9)) && was_restored && has_reported_loss;
+    if runs_again {
+        assert_eq!(start_array(dir).wait(SOON).code(), Some(0), "{:?}", lines(dir.join("array.log")).last());
     }
-    let step = |line: &String| serde_json::from_str::<Value>(line).expect("JSON")["step"].as_u64();
-    let mut steps: Vec<_> =
-        lines(dir.join("shipped/array.results/results.jsonl")).iter().filter_map(step).collect();
+    let journal = lines(dir.join("shipped/array.results/results.jsonl"));
+    let results = journal.iter().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    // A task that has failed in the first job has a line for each job.
+    let last_results = results.filter(|it| !runs_again || it["exit"] == 0);
+    let mut steps = Vec::from_iter(last_results.filter_map(|it| it["step"].as_u64()));
     steps.sort_unstable();
     assert_eq!(steps, Vec::from_iter(1..=ARRAY_STEPS), "{:?}", lines(dir.join("array.log")).last());
 }
