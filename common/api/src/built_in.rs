@@ -24,5 +24,8 @@ pub const BATCH_PRINCIPAL: &str = "jobs";
 /// The variable that gives a batch worker the `Entrypoint` of its image, as a JSON array.
 pub const ENTRYPOINT_VARIABLE: &str = "MESOS_IMAGE_ENTRYPOINT";
 
+/// The variable that gives a batch worker the digest of its image.
+pub const DIGEST_VARIABLE: &str = "MESOS_IMAGE_DIGEST";
+
 /// The variable that gives a batch worker the path of the file in which its cgroup counts `oom_kill`.
 pub const OOM_EVENTS_VARIABLE: &str = "MESOS_OOM_EVENTS";

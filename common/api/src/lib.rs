@@ -36,6 +36,7 @@ pub mod filter;
 pub mod flag;
 pub mod hooks;
 pub mod ids;
+pub mod image_name;
 pub mod inspection;
 pub mod json;
 pub mod lease;

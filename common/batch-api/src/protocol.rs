@@ -238,6 +238,9 @@ pub struct Report {
     /// Why this node cannot run the job, although another node might.
     #[serde(skip_serializing_if = "is_default")]
     pub unusable: Option<String>,
+    /// The digest of the worker's image, if it has one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub image_digest: Option<String>,
     /// The highest sequence number that the worker has taken.
     #[serde(skip_serializing_if = "is_default")]
     pub received: u64,

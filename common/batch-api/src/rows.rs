@@ -120,6 +120,9 @@ pub struct Job {
     /// Where its output goes.
     #[serde(skip_serializing_if = "is_default")]
     pub output: crate::Output,
+    /// The digest of the image that its first worker has got, such as `sha256:…`. All its tasks and attempts run that image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub image_digest: Option<String>,
 }
 
 impl Job {

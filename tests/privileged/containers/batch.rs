@@ -9,7 +9,7 @@ use super::*;
 fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
     let (test, images, dir) = ("batch_image", shared_dir(), shared_dir());
     let mut image = TestImage::default();
-    image.config["config"]["Entrypoint"] = serde_json::json!(["bin/sh", "-c", "echo entered {} $0 $1"]);
+    image.config["config"]["Entrypoint"] = serde_json::json!(["bin/sh", "-c", "echo entered {} $0"]);
     image.save(&images.path().join("test:1.tar"));
     let registry = format!("--docker_registry={}", images.path().display());
     let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,cgroups/mem";
@@ -41,14 +41,38 @@ fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
     run("slurm srun --jobid=2 --chdir=/ /bin/sh -c", ": > $MESOS_SANDBOX/grow");
     wait_for("2", "OUT_OF_MEMORY");
 
-    let output = run("submit --image=test:1 --name=entry --array=7 -- word", "{}");
+    let output = run("submit --image=test:1 --name=entry --array=7 --", "word{}");
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(
         fs::read_to_string(dir.path().join("entry.results/7.out")).expect("output"),
-        "entered {} word 7\n"
+        "entered {} word7\n"
     );
-    for flag in ["--chdir=/tmp", "--ship=never"] {
-        let refused = run(&format!("submit --image=test:1 --name=lost {flag} --"), "echo > file");
+
+    // A job keeps its image, and the next job gets the new `latest`.
+    let mut push = |color: &str| {
+        image.config["config"]["Env"] = serde_json::json!(["PATH=/bin", format!("COLOR={color}")]);
+        image.save(&images.path().join("moving:latest.tar"));
+    };
+    let submit = |name: &str| {
+        run(&format!("submit --image=moving:latest --name={name} --"), "echo $COLOR; false").stdout
+    };
+    push("old");
+    assert_eq!(submit("first"), "old\n");
+    push("new");
+    assert_eq!(submit("second"), "new\n");
+    assert_eq!(run("retry --yes", "first").code, Some(0));
+    run("wait", "first");
+    let outputs = ["1.out.attempt-1", "1.out"]
+        .map(|it| fs::read_to_string(dir.path().join("first.results").join(it)).ok());
+    assert_eq!(outputs.each_ref().map(Option::as_deref), [Some("old\n"); 2]);
+
+    for flags in [
+        "--image=test:1 --chdir=/tmp",
+        "--image=test:1 --ship=never",
+        "--image=test:1 --volume=/srv:/data --chdir=/data/../tmp",
+        "--chdir=/dev/shm",
+    ] {
+        let refused = run(&format!("submit --name=lost {flags} --"), "echo > file");
         assert!(refused.code == Some(2) && refused.stderr.contains("--volume="), "{refused:?}");
     }
     eventually_is(SOON, "no cgroup is left", 0, || groups(test).len());

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use mesos_api::built_in::ENTRYPOINT_VARIABLE;
+use mesos_api::built_in::{DIGEST_VARIABLE, ENTRYPOINT_VARIABLE};
 use mesos_api::v1::ContainerId;
 use mesos_checkpoint::Layout;
 use nix::mount::MsFlags;
@@ -190,6 +190,7 @@ fn environment(config: &ContainerConfig, image: &Image) -> BTreeMap<String, Stri
         if let Some(program) = entrypoint.first_mut().filter(|it| it.contains('/')) {
             *program = Path::new("/").join(&image.runtime.working_dir).join(&*program).display().to_string();
         }
+        all.insert(DIGEST_VARIABLE.to_owned(), image.digest.clone());
         all.insert(ENTRYPOINT_VARIABLE.to_owned(), serde_json::json!(entrypoint).to_string());
     }
     all

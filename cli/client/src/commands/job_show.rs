@@ -106,6 +106,7 @@ pub(crate) fn show(queue: &QueueSession, selected: &JobRef, is_json: bool) -> an
         ("submitted", format!("{} ago", span(now() - seconds(job.submitted_at)))),
     ];
     facts.extend((job.owner.name() != job.owner.user).then(|| ("Unix user", job.owner.user.clone())));
+    facts.extend(job.image_digest.clone().map(|digest| ("image", digest)));
     facts.extend(job.spec.time_limit_secs.map(|secs| ("time limit", span(secs as f64))));
     match &view.rows[..] {
         [row] if job.spec.array.is_none() || selected.indices.is_some() => {

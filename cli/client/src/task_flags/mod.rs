@@ -69,7 +69,8 @@ impl TaskFlags {
     /// Returns the command if it is a line for the shell. With `execs_words`, a plain word bypasses the shell, which an image
     /// need not have.
     pub fn shell_line(&self, execs_words: bool) -> Option<&str> {
-        let is_word = |text: &str| text.chars().all(|it| it.is_alphanumeric() || "-_./=:,@+".contains(it));
+        // With `{}#`, a word stays a word when a sweep puts a placeholder in it.
+        let is_word = |text: &str| text.chars().all(|it| it.is_alphanumeric() || "-_./=:,@+{}#".contains(it));
         match &self.arguments[..] {
             [line] if !(execs_words && is_word(line)) => Some(line),
             _ => None,

@@ -116,7 +116,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     }
     if flags.work_dir.is_none() && flags.chaos.is_none() && !flags.quiet {
         eprintln!(
-            "sandboxes and persistent volumes are deleted when this cluster stops; --work-dir keeps them"
+            "sandboxes, persistent volumes and the unfetched results of jobs are deleted when this cluster stops; --work-dir keeps them"
         );
     }
     let (stored_masters, stored_agents) = flags.work_dir.as_deref().map(stored_size).unwrap_or_default();

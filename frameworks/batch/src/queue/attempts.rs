@@ -115,8 +115,13 @@ impl Queue {
     }
 
     fn accept_report(&mut self, id: SlotId, n: usize, mut report: Report, now: Timestamp) {
-        let Some(slot) = self.slots.get_mut(&id) else { return };
         validate::trim_report(&mut report);
+        let has_right_image = self.pin_image(id, report.image_digest.take());
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        if !has_right_image {
+            // Without its report, the slot does not pass the start barrier. The next launch names the digest.
+            return self.effects.push(slot.workers[n].kill());
+        }
         let (mut outcomes, unusable) = (std::mem::take(&mut report.outcomes), report.unusable.take());
         slot.clients.keep_alive(&std::mem::take(&mut report.clients.keys));
         let worker = &mut slot.workers[n];
@@ -144,6 +149,19 @@ impl Queue {
                 outcomes.into_iter().for_each(|outcome| self.accept_outcome(id, n, outcome, now));
             }
         }
+    }
+
+    /// Stores the first digest that a worker of the slot's job reports. Returns false for any other, which a tag may have on another node.
+    fn pin_image(&mut self, id: SlotId, digest: Option<String>) -> bool {
+        let record = self.slots.get(&id).and_then(|slot| self.jobs.get_mut(&slot.job));
+        let (Some(record), Some(digest)) = (record, digest) else { return true };
+        if let Some(pinned) = &record.job.image_digest {
+            return *pinned == digest;
+        }
+        record.job.image_digest = Some(digest);
+        let job = record.job.id;
+        self.touch(job);
+        true
     }
 
     /// Passes the start barrier once all workers are ready.

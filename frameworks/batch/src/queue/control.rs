@@ -229,7 +229,7 @@ impl Queue {
                     if update.dependencies.is_some() && job.spec.runs_in_copy() {
                         return Err(InvalidRequest::DependenciesOfCopy(job.id).into());
                     }
-                    self.check_same_files(&job.spec, update.dependencies.as_deref().unwrap_or_default())?;
+                    self.check_same_files(job, update.dependencies.as_deref().unwrap_or_default())?;
                     n_bytes += serde_json::to_string(update).map_err(InvalidRequest::from)?.len();
                     self.check_limits(&job.owner, 0, n_bytes)?;
                 }

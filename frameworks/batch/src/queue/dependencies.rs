@@ -165,11 +165,15 @@ impl Queue {
     /// Refuses the `dependencies` of a job if it would not see their files.
     pub(super) fn check_same_files(
         &self,
-        spec: &JobSpec,
+        job: &Job,
         dependencies: &[Dependency],
     ) -> Result<(), InvalidRequest> {
-        for (found, target) in dependencies.iter().filter_map(|it| self.resolve(target_of(it)?)) {
-            spec.ship_mode().check_follows(target.id, found.job().spec.ship_mode())?;
+        let targets = dependencies.iter().filter_map(|it| Some(self.resolve(target_of(it)?)?.1.id));
+        let namesakes = self.dependencies.namesakes.get(&name_key(job));
+        let namesakes =
+            namesakes.filter(|_| dependencies.contains(&Dependency::Singleton)).into_iter().flatten();
+        for found in targets.chain(namesakes.copied()).filter_map(|id| self.find(id)) {
+            job.spec.ship_mode().check_follows(found.job().id, found.job().spec.ship_mode())?;
         }
         Ok(())
     }

@@ -53,10 +53,10 @@ pub enum InvalidRequest {
     #[error(transparent)]
     MixedPipeline(#[from] mesos_batch_api::MixedPipeline),
     #[error(
-        "`{0}` would be a directory of the container, and what the job writes there would be lost. Mount it with --volume={0}:{0}, or \
-         run the job in a copy, without --chdir and --ship=never"
+        "`{0}` would be a directory of the container, and what the job writes there would be lost. Choose another, mount it with \
+         --volume={0}:{0}, or let `mesos submit` run the job in a copy"
     )]
-    DirectoryInImage(String),
+    DirectoryInContainer(String),
     #[error(
         "the copy of job {0} was made for the dependencies that it has; submit it again with another --after"
     )]

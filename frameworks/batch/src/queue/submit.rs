@@ -72,10 +72,10 @@ impl Queue {
             // Another attempt would have no client.
             (spec.origin, spec.no_requeue, spec.retries) = (Origin::Interactive, true, 0);
         }
-        self.check_same_files(&spec, &spec.dependencies)?;
         let mut warnings = self.check_dependencies(&spec)?;
         warnings.extend(self.planner.quota_warning(&spec));
         let mut job = self.new_job(spec, owner.clone(), display_command(&program), now);
+        self.check_same_files(&job, &job.spec.dependencies)?;
         (job.directory, job.output) = (program.directory.clone(), program.output.clone());
         job.submitted_from =
             Some(program.submit_directory.clone()).filter(|it| !it.is_empty() && *it != job.directory);

@@ -1,10 +1,10 @@
 //! The bounds on what users and workers send.
 
-use std::path::Path;
+use std::path::{Component, Path};
 
 use mesos_batch_api::protocol::Report;
 use mesos_batch_api::{
-    Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Request, StepRow, Submission,
+    Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Program, Request, StepRow, Submission,
 };
 
 use super::{InvalidRequest, QueueError};
@@ -77,14 +77,20 @@ pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> 
     if (inherits_files || !outputs.is_empty()) && !spec.runs_in_copy() {
         return Err(InvalidRequest::FilesWithoutCopy);
     }
-    if program.image.is_some() && spec.shipment.is_some() {
-        let is_mounted =
-            |path: &str| program.volumes.iter().any(|it| Path::new(path).starts_with(&it.container_path));
-        if let Some(path) = spec.node_directories(program).into_iter().find(|it| !is_mounted(it)) {
-            return Err(InvalidRequest::DirectoryInImage(path.to_owned()));
-        }
+    if let Some(path) = spec.node_directories(program).into_iter().find(|it| vanishes(it, spec, program)) {
+        return Err(InvalidRequest::DirectoryInContainer(path.to_owned()));
     }
     Ok(program.sweep.check_outputs(outputs, spec.array.is_some())?)
+}
+
+/// Returns whether a directory would belong to the job's container, and not to its node.
+fn vanishes(directory: &str, spec: &JobSpec, program: &Program) -> bool {
+    let directory = Path::new(directory);
+    let is_in_image = program.image.is_some() && spec.shipment.is_some();
+    let is_private = directory.starts_with("/dev/shm") && !spec.access.is_login;
+    let is_mounted = !directory.components().any(|it| it == Component::ParentDir)
+        && program.volumes.iter().any(|it| directory.starts_with(&it.container_path));
+    (is_in_image || is_private) && !is_mounted
 }
 
 /// Checks the parts of a job that can change after its submission.
@@ -145,7 +151,7 @@ pub(super) fn shorten(text: &str, chars_max: usize) -> String {
 pub(super) fn trim_report(report: &mut Report) {
     let messages = report.outcomes.iter_mut().map(|it| &mut it.message);
     let endpoint = report.endpoint.iter_mut().flat_map(|it| [&mut it.address, &mut it.key.0]);
-    for text in messages.chain(endpoint).chain(&mut report.unusable) {
+    for text in messages.chain(endpoint).chain(&mut report.unusable).chain(&mut report.image_digest) {
         *text = shorten(text, TEXT_MAX);
     }
     if let Some(running) = &mut report.running {

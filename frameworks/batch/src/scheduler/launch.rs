@@ -4,7 +4,6 @@ use std::path::Path;
 
 use mesos_api::built_in::BATCH_WORKER_COMMAND;
 use mesos_api::hooks::{JOB_COMMAND_LABEL, JOB_ID_LABEL};
-use mesos_api::json;
 use mesos_api::process_options::{JobProfile, ProcessOptions};
 use mesos_api::resources::Resources;
 use mesos_api::v1::value::Scalar;
@@ -12,6 +11,7 @@ use mesos_api::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo,
     container_info, image,
 };
+use mesos_api::{image_name, json};
 use mesos_batch_api::Program;
 use mesos_batch_api::protocol::{Launch, with_version};
 use mesos_driver::OfferRemainder;
@@ -37,7 +37,7 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
         executor_id: id.into(),
         name: Some(job.spec.name.clone()),
         command: Some(command),
-        container: container(&launch.program),
+        container: container(&launch.program, job.image_digest.as_deref()),
         resources: of_executor.unwrap_or_default().to_messages(),
         ..ExecutorInfo::default()
     };
@@ -74,11 +74,16 @@ pub(crate) fn command(program: &Program, user: &str) -> CommandInfo {
     }
 }
 
-pub(crate) fn container(program: &Program) -> Option<ContainerInfo> {
-    let image = program.image.clone().map(|name| Image {
-        r#type: image::Type::Docker as i32,
-        docker: Some(image::Docker { name, ..image::Docker::default() }),
-        ..Image::default()
+/// Until a job has a `digest`, `latest` is resolved again, as at the deploy of a service.
+pub(crate) fn container(program: &Program, digest: Option<&str>) -> Option<ContainerInfo> {
+    let image = program.image.as_ref().map(|name| {
+        let name = digest.map_or_else(|| name.clone(), |it| image_name::pinned(name, it));
+        Image {
+            r#type: image::Type::Docker as i32,
+            cached: Some(!image_name::is_latest(&name)),
+            docker: Some(image::Docker { name, ..image::Docker::default() }),
+            ..Image::default()
+        }
     });
     (image.is_some() || !program.volumes.is_empty()).then(|| ContainerInfo {
         r#type: container_info::Type::Mesos as i32,

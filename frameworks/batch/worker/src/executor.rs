@@ -291,6 +291,7 @@ impl Task {
 
     fn take_report(&self, repeats: bool) -> Report {
         let mut report = self.shared.take_report(repeats);
+        report.image_digest = std::env::var(mesos_api::built_in::DIGEST_VARIABLE).ok();
         report.unusable.clone_from(&self.unusable);
         if let Some(steps) = &self.steps {
             (report.endpoint, report.clients) = (Some(steps.endpoint()), steps.take_used_keys());

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mesos_api::image_name;
 use mesos_api::process_options::{ImageHealthCheck, ResolvedImage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -132,11 +133,6 @@ impl HealthTiming {
     }
 }
 
-/// Returns `NAME:TAG@DIGEST`.
-pub(crate) fn pinned_name(reference: &str, image: &ResolvedImage) -> String {
-    format!("{}@{}", reference.split('@').next().unwrap_or_default(), image.digest)
-}
-
 impl Image {
     pub(crate) fn docker(&self) -> Option<&DockerOptions> {
         if let ImageMode::Docker(options) = &self.mode { Some(options) } else { None }
@@ -163,16 +159,16 @@ impl ServiceSpec {
 
     /// Returns whether every deploy resolves the tag again. The Compose specification says so for the tag `latest` too.
     pub(crate) fn always_pulls(&self) -> bool {
-        self.template.image.as_ref().is_some_and(|image| {
-            let name = image.name.rsplit('/').next().unwrap_or_default();
-            self.pull.always || name.split_once(':').is_none_or(|(_, tag)| tag == "latest")
-        })
+        self.template
+            .image
+            .as_ref()
+            .is_some_and(|image| self.pull.always || image_name::is_latest(&image.name))
     }
 
     /// Returns the spec that the instances of the service `id` are launched from with this image.
     pub(crate) fn with_image(&self, id: &PathId, image: &ResolvedImage) -> ServiceSpec {
         let mut spec = self.clone();
-        spec.template.image.iter_mut().for_each(|it| it.name = pinned_name(&it.name, image));
+        spec.template.image.iter_mut().for_each(|it| it.name = image_name::pinned(&it.name, &image.digest));
         spec.pull.always = false;
         for path in image.volumes.iter().filter(|path| !self.mounts_at(path)) {
             spec.add_anonymous_volume(id, path);

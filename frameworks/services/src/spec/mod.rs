@@ -29,7 +29,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use checks::{Check, HealthCheck, HttpProbe, PortRef, Probe, ReadinessCheck};
 pub use id::{PathId, PathIdError};
-pub(crate) use image::pinned_name;
 pub use image::{DockerOptions, HealthTiming, Image, ImageMode, PullPolicy};
 pub use invalid::{Invalid, Problem};
 pub use lifecycle::{Backoff, Condition, Mode, Restart, RestartPolicy, ScaleDown, Schedule, Unreachable};

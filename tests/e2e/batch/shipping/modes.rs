@@ -32,12 +32,13 @@ fn a_job_of_sbatch_and_a_job_in_a_copy_cannot_follow_each_other() {
         r#"copy=$(mesos submit -d --hold --output=o -- touch o); other=$(sbatch --parsable --hold --wrap true)
         refused() { "$@" 2>&1 | grep -c 'would not see the same files'; }
         refused sbatch --dependency=afterok:$copy --wrap 'cat o'
+        refused sbatch --dependency=singleton --job-name=touch --wrap 'cat o'
         refused scontrol update job=$other dependency=afterany:$copy
         refused mesos submit --name=b --output=o --after=$other -- touch o
         scontrol update job=$copy dependency=afterok:$other 2>&1 | grep -c 'another --after'
         sbatch --parsable --dependency=afterok:$(mesos submit -d --name=b --after=$other -- true) --wrap true"#,
     );
-    assert_eq!(output, "1\n1\n1\n1\n4\n");
+    assert_eq!(output, "1\n1\n1\n1\n1\n4\n");
 }
 
 #[test]

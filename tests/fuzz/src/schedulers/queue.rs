@@ -39,7 +39,7 @@ pub(super) fn requests() -> Vec<(&'static str, Value)> {
         |job: &Value, action: Value| ("/queue/control", json!({"filter": {"jobs": [job]}, "action": action}));
     vec![
         submit(array),
-        submit(json!({"request": gang})),
+        submit(json!({"name": "g", "request": gang})),
         submit(dependent),
         ("/queue/await", json!({"id": 1})),
         ("/queue/attach", json!({"id": 1, "key": "AAAA"})),

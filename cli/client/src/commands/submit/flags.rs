@@ -139,7 +139,7 @@ pub(super) enum When {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("expected an absolute path, such as /tmp")]
+#[error("expected an absolute path, such as /srv/data")]
 struct RelativePath;
 
 fn absolute(path: &str) -> Result<String, RelativePath> {

@@ -21,7 +21,7 @@ pub(super) struct Worker {
     pub(super) launch: Launch,
     pub(super) signals: Vec<i32>,
     pub(super) is_stopped: bool,
-    report: Report,
+    pub(super) report: Report,
     pub(super) attempts: VecDeque<Attempt>,
     /// The run time of the first attempt, once it has started.
     elapsed_ms: Option<u64>,
@@ -314,8 +314,11 @@ impl Cluster {
         match effect {
             Effect::Launch { launch, .. } => {
                 for (node_index, node) in launch.nodes.iter().enumerate() {
-                    let worker =
+                    let mut worker =
                         Worker { launch: Launch { node_index, ..*launch.clone() }, ..Worker::default() };
+                    // A tag stands for another image on each node.
+                    let digest = launch.job.image_digest.as_ref().unwrap_or(&node.agent_id);
+                    worker.report.image_digest = launch.program.image.as_ref().map(|_| digest.clone());
                     assert!(self.workers.insert(node.task_id.clone(), worker).is_none());
                     if self.broken.contains(&node.agent_id) {
                         self.terminate(&node.task_id, TaskState::TaskFailed);

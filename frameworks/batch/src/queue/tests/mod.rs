@@ -267,6 +267,26 @@ fn the_files_of_a_dependency_are_kept_while_a_job_can_be_retried() {
 }
 
 #[test]
+fn all_workers_of_a_job_run_one_image() {
+    let gang = with(job(500, 0), |spec| spec.request.nodes = Some(2));
+    for mut submission in [array(job(500, 0), "1-20"), gang] {
+        let mut cluster = Cluster::new(0);
+        submission.program.image = Some("app:1".to_owned());
+        let id = cluster.submit(submission);
+        let (mut reported, mut ran) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
+        for _ in 0..600 {
+            cluster.step();
+            for worker in cluster.workers.values() {
+                reported.insert(worker.report.image_digest.clone());
+                ran.extend(worker.attempts.front().map(|_| worker.report.image_digest.clone()));
+            }
+        }
+        assert!(reported.len() > 1 && cluster.rows(id).iter().all(|it| it.state == State::Completed));
+        assert_eq!(Vec::from_iter(ran), [cluster.queue.find(id).unwrap().job().image_digest.clone()]);
+    }
+}
+
+#[test]
 fn a_job_without_its_output_fails_on_any_number_of_nodes() {
     for n_nodes in [1, 2] {
         let mut cluster = Cluster::new(0);

@@ -31,7 +31,7 @@ impl Identity {
         }
         access::check_run(&self.permissions, Some(role), Some(&user))?;
         let (program, mut needs) = (&submission.program, Needs::default());
-        let (command, container) = (Some(launch::command(program, &user)), launch::container(program));
+        let (command, container) = (Some(launch::command(program, &user)), launch::container(program, None));
         needs.add(command.as_ref(), container.as_ref(), Nesting::TopLevel);
         let secrets = secrets(TaskInfo { command, container, ..TaskInfo::default() });
         let privileges = needs.privileges.iter().map(ToString::to_string).collect();

@@ -70,7 +70,7 @@ impl Services {
                 (revision.services[id], spec.written.pinned_reference().unwrap_or_default());
             // Services with the same tag get the same digest, so only the first of them asks for the tag.
             let name = match resolved.get(&(version, reference)) {
-                Some(image) => crate::spec::pinned_name(reference, image),
+                Some(image) => mesos_api::image_name::pinned(reference, &image.digest),
                 None if references.insert(reference) => reference.to_owned(),
                 None => continue,
             };
