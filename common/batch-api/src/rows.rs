@@ -117,6 +117,9 @@ pub struct Job {
     /// The submitter's directory, if that is not the working directory.
     #[serde(skip_serializing_if = "is_default")]
     pub submitted_from: Option<String>,
+    /// For a job with a shipment, the submitter's hostname. Two machines may have different directories at one path.
+    #[serde(skip_serializing_if = "is_default")]
+    pub submit_host: String,
     /// Where its output goes.
     #[serde(skip_serializing_if = "is_default")]
     pub output: crate::Output,

@@ -79,6 +79,9 @@ impl Queue {
         (job.directory, job.output) = (program.directory.clone(), program.output.clone());
         job.submitted_from =
             Some(program.submit_directory.clone()).filter(|it| !it.is_empty() && *it != job.directory);
+        if job.spec.shipment.is_some() {
+            job.submit_host.clone_from(&program.submit_host);
+        }
         let program = EncodedProgram::new(owner.name(), program).map_err(InvalidRequest::from)?;
         let what = "the size of the command, its environment and its values in bytes";
         validate::at_most(what, program.n_bytes(), PROGRAM_BYTES_MAX)?;

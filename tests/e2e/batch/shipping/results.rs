@@ -220,3 +220,28 @@ fn a_command_with_other_variables_does_not_follow_the_earlier_job() {
         RATE=2 mesos submit --hold --name=a -- printenv RATE 2>&1 | grep -o 'mesos wait 1'");
     assert_eq!(output, "mesos wait 1\n");
 }
+
+#[test]
+fn a_job_from_the_same_path_on_another_machine_is_not_taken_for_one_from_here() {
+    let site = Site::start();
+    let directory = run_on(&site, "mesos submit --name=a -- false >&2 || pwd -P");
+    for (id, name) in [(1, "a"), (2, "b")] {
+        let submission = serde_json::json!({
+            "spec": {"name": name, "origin": "submit", "is_held": true, "shipment": {"id": id}},
+            "program": {
+                "command": {"argv": ["true"]}, "directory": directory.trim(), "submit_host": "laptop",
+                "output": {"directory": format!("{name}.results")},
+            },
+        });
+        let (cluster, body) = (&site.cluster, submission.to_string());
+        let (status, reply) =
+            cluster.request(cluster.port, "POST", "/jobs/queue/submit", Some(&cluster.member().token), &body);
+        assert_eq!(status, 200, "{reply}");
+    }
+    let output = site.run(&format!(
+        "cd project; for verb in wait 'stop --yes'; do {0} $verb a 2>&1 | grep -o 'job [12]' | sort -u; done
+        {0} stop --yes b >&2; {0} wait b >&2; ls",
+        mesos_testkit::binary().display()
+    ));
+    assert_eq!(output, "job 1\njob 2\njob 1\njob 2\na.results\n");
+}

@@ -1,6 +1,6 @@
 //! Lists the jobs that a [name](mesos_api::names) could mean.
 //!
-//! In each directory, a name stands for the caller's active jobs with that name, or else for the latest. Array indices may follow an
+//! In each directory of each machine, a name stands for the caller's active jobs with that name, or else for the latest. Array indices may follow an
 //! ID or a name, as in `12_3` and `train_3`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,8 @@ impl Search<'_> {
         // The active jobs first, and then the newest.
         views.sort_by_key(|it| !is_active(it));
         let mut directories = BTreeSet::new();
-        views.retain(|it| directories.insert(it.job.submit_directory().to_owned()) || is_active(it));
+        let directory = |it: &JobView| (it.job.submit_host.clone(), it.job.submit_directory().to_owned());
+        views.retain(|it| directories.insert(directory(it)) || is_active(it));
         (views, by)
     }
 

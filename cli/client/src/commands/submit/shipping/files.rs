@@ -85,6 +85,7 @@ pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
     let directory = Path::new(name);
     // The job may be another user's, who must not choose where this user writes.
     let is_here = is_results_directory(directory)
+        && nix::unistd::gethostname().is_ok_and(|it| it.to_string_lossy() == job.submit_host)
         && std::env::current_dir().is_ok_and(|it| it == Path::new(job.submit_directory()));
     if is_here
         && !directory.exists()
