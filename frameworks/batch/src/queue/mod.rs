@@ -200,8 +200,8 @@ impl Queue {
         self.jobs.values().map(|record| &record.job)
     }
 
-    /// Returns the namespaces and IDs of the shipments that the masters must keep: those of the active jobs, and those that a job
-    /// inherits, for as long as it can be retried.
+    /// Returns the namespaces and IDs of the shipments that the masters must keep. An active job needs its own shipment and its
+    /// inherited shipments. A job that can be retried needs its inherited shipments.
     pub(crate) fn needed_shipments(&self) -> BTreeSet<(String, u64)> {
         let mut needed = BTreeSet::new();
         for id in self.jobs.keys().copied().chain(self.programs.with_shipments()) {
