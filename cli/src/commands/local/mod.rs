@@ -21,7 +21,7 @@ use crate::http::scheme;
 use crate::local_cluster::{Cluster, ClusterOptions, stored_size};
 use crate::output::outln;
 use crate::{Mesos, flags, keys, logging};
-use mesos_cli::commands::status;
+use mesos_cli::commands::{status, submit};
 
 /// Refresh interval of the status lines.
 const LIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,7 +70,8 @@ pub(crate) struct LocalFlags {
     #[arg(long = "dns-port", value_name = "PORT")]
     dns_port: Option<u16>,
     /// Work directory, from which the cluster restarts with its agents, stacks and data. Defaults to a temporary
-    /// directory that is deleted on exit, including all persistent volumes.
+    /// directory that is deleted on exit, including all persistent volumes. Without --secure, the results that your jobs
+    /// have returned are fetched before that.
     #[arg(long = "work-dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
     /// Resources of each agent, e.g. cpus:2;mem:1024. Defaults to this host's resources. Ports are divided
@@ -114,9 +115,11 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     if !flags.access.trusted_networks.is_empty() {
         flags.access.log(flags.secure);
     }
-    if flags.work_dir.is_none() && flags.chaos.is_none() && !flags.quiet {
+    let is_temporary = flags.work_dir.is_none();
+    if is_temporary && flags.chaos.is_none() && !flags.quiet {
+        let whose = if flags.secure { "" } else { "other users' " };
         eprintln!(
-            "sandboxes, persistent volumes and the unfetched results of jobs are deleted when this cluster stops; --work-dir keeps them"
+            "sandboxes, persistent volumes and {whose}unfetched job results are deleted when this cluster stops; --work-dir keeps them"
         );
     }
     let (stored_masters, stored_agents) = flags.work_dir.as_deref().map(stored_size).unwrap_or_default();
@@ -176,10 +179,13 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     let live = if is_watched && !flags.quiet { Some(LiveStatus::start(&cluster)?) } else { None };
     let ended = wait_for(end).flatten();
     drop(live);
-    match ended {
-        Some(reason) => Err(anyhow::anyhow!(reason).context("the master failed")),
-        None => Ok(ExitCode::SUCCESS),
+    if let Some(reason) = ended {
+        return Err(anyhow::anyhow!(reason).context("the master failed"));
     }
+    if is_temporary && !flags.secure {
+        submit::fetch_remaining(&Client::of(&cluster.masters()?)?)?;
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Live status lines about the cluster, shown on a terminal.

@@ -1,6 +1,23 @@
 //! `NAME.results`, and the commands that fetch it.
 
+use mesos_testkit::{Local, SOON, capture, eventually_is, mesos, shared_dir};
+
 use super::{Site, run, run_on};
+
+#[test]
+fn a_temporary_cluster_fetches_the_results_before_it_deletes_them() {
+    let (local, dir) = (Local::start(&[]), shared_dir());
+    let master = format!("127.0.0.1:{}", local.port);
+    let run = |words: &[&str]| capture(mesos().args(words).current_dir(&dir).env("MESOS_MASTER", &master));
+    let submitted = run(&["submit", "--detach", "--name=a", "--output=model", "--", "echo done | tee model"]);
+    assert_eq!(submitted.code, Some(0), "{submitted:?}");
+    let state = || run(&["slurm", "sacct", "-nPX", "-oState", "-j1"]).stdout;
+    eventually_is(SOON, "the job has ended", "COMPLETED\n".to_owned(), state);
+    drop(local);
+    for path in ["model", "a.results/1.out"] {
+        assert_eq!(std::fs::read_to_string(dir.path().join(path)).expect(path), "done\n");
+    }
+}
 
 #[test]
 fn a_job_that_empties_its_directory_keeps_its_output() {

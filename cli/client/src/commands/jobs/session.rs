@@ -29,7 +29,7 @@ pub struct QueueSession {
     timeout: Duration,
 }
 
-fn with_history(filter: Filter) -> Query {
+pub(crate) fn with_history(filter: Filter) -> Query {
     Query {
         filter,
         ended_since: Some(Timestamp(0)),

@@ -20,6 +20,7 @@ use mesos_batch_api::{Dependency, IndexSet, JobRef, JobView, Output, Program, St
 
 pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
+pub use self::follow::fetch_remaining;
 pub(crate) use self::follow::{fetch, wait};
 pub(crate) use self::output::{print_output, stderr_tail};
 use self::results::{ChangeTime, Inputs, Journal, RECEIPT, Receipt, Results, Script, results_directory};

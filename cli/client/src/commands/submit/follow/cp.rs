@@ -3,19 +3,55 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
-use mesos_batch_api::{JobRef, Output};
+use anyhow::{Context, bail, ensure};
+use mesos_batch_api::{Filter, Job, JobRef, JobView, Output, Query};
 use mesos_batch_shipping::Remote;
 use mesos_batch_shipping::protocol::DISCARDED;
 
 use super::fetcher::Fetcher;
+use crate::client::Client;
 use crate::commands::jobs::describe::overall_state;
-use crate::commands::jobs::session::QueueSession;
-use crate::commands::submit::results::{Receipt, Results, local_directory};
-use crate::commands::submit::shipping::{Marker, discard};
+use crate::commands::jobs::session::{QueueSession, with_history};
+use crate::commands::submit::results::{Receipt, Results, is_superseded, local_directory};
+use crate::commands::submit::shipping::{Marker, discard, has_stored_files};
 use crate::error::CommandError;
 use crate::names::Scope;
 use crate::output::{counted, outln};
+
+/// Fetches what this user has not collected of any job, before the cluster is deleted.
+///
+/// # Errors
+///
+/// Fails if the queue does not answer, or if any files could not be fetched. Each job's reason goes to stderr.
+pub fn fetch_remaining(master: &Client) -> anyhow::Result<()> {
+    let queue = &QueueSession::patient(master);
+    let query = Query { is_newest_first: false, ..with_history(Filter::default()) };
+    let mut n_lost = 0;
+    for JobView { job, .. } in queue.retry(|| queue.api.query_all(&query))?.jobs {
+        if let Err(error) = fetch_unless_collected(queue, &job) {
+            eprintln!("job {}: {error:#}", job.id);
+            n_lost += 1;
+        }
+    }
+    ensure!(
+        n_lost == 0,
+        "the unfetched files of {} are deleted with the cluster",
+        counted(n_lost.into(), "job")
+    );
+    Ok(())
+}
+
+fn fetch_unless_collected(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
+    let Some(shipment) = job.spec.shipment.as_ref().filter(|_| job.spec.returns_output()) else {
+        return Ok(());
+    };
+    // The masters keep the files of a failed job for a retry.
+    let marker = local_directory(job).map(|it| Marker::read(&shipment.marker(&it))).transpose()?.flatten();
+    if marker.is_some_and(|it| it.is_collected) || is_superseded(job) || !has_stored_files(queue, shipment)? {
+        return Ok(());
+    }
+    fetch(queue, &job.id.to_string(), None, false)
+}
 
 /// Fetches to the directory that the job was submitted from, or only its results to `to`. Then deletes the masters' copy if
 /// `discards`.

@@ -15,6 +15,7 @@ use mesos_batch_shipping::{Outputs, Writer};
 use mesos_driver::run::ProgressObserver;
 
 pub(crate) use self::cp::fetch;
+pub use self::cp::fetch_remaining;
 use self::fetcher::Fetcher;
 use super::output::LiveOutput;
 use super::results::{Journal, Receipt, Results, is_superseded, local_directory, removed_meanwhile};

@@ -14,7 +14,7 @@ use crate::commands::submit::results::{LOST, Receipt, Results, is_superseded};
 use crate::commands::submit::stages::next_sequence;
 use crate::error::CommandError;
 
-pub(super) fn has_stored_files(queue: &QueueSession, shipment: &Shipment) -> Result<bool, ShipError> {
+pub(crate) fn has_stored_files(queue: &QueueSession, shipment: &Shipment) -> Result<bool, ShipError> {
     let records = Remote::new(queue, shipment.id).records()?;
     Ok(records.iter().any(|it| ArchiveName::parse(it).is_some()) && !records.iter().any(|it| it == DISCARDED))
 }

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::dependencies::{ancestors, unfetched_ancestors};
 pub(crate) use self::files::check_retry;
 pub(super) use self::files::{
-    discard, discard_unused, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched,
-    recreate_results,
+    discard, discard_unused, has_stale_output, has_stored_files, mention_foreign, mention_old_copy,
+    mention_unfetched, recreate_results,
 };
 pub(super) use self::upload::{list_input, prepare};
 use super::results::open_if_present;
