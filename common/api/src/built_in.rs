@@ -21,9 +21,6 @@ pub mod volume {
 /// The principal of the batch queue. No account can have this name.
 pub const BATCH_PRINCIPAL: &str = "jobs";
 
-/// The variable that gives a batch worker the `Entrypoint` of its image, as a JSON array.
-pub const ENTRYPOINT_VARIABLE: &str = "MESOS_IMAGE_ENTRYPOINT";
-
 /// The variable that gives a batch worker the digest of its image.
 pub const DIGEST_VARIABLE: &str = "MESOS_IMAGE_DIGEST";
 

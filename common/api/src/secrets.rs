@@ -4,7 +4,7 @@
 //! *resolves* the reference by adding the value, but only in the message that launches the task.
 
 use crate::v1::{
-    CommandInfo, ContainerInfo, Environment, ExecutorInfo, HealthCheck, Image, Secret, TaskInfo,
+    CommandInfo, ContainerInfo, Environment, ExecutorInfo, HealthCheck, Image, Secret, TaskInfo, secret,
 };
 
 /// The form in which a secret's value is used.
@@ -14,6 +14,12 @@ pub enum Usage {
     Variable,
     /// A mounted file, or a Docker config file with registry credentials.
     File,
+}
+
+/// Returns a reference to the secret with this name, such as `TEAM/NAME`.
+pub fn reference(name: &str) -> Secret {
+    let reference = Some(secret::Reference { name: name.to_owned(), key: None });
+    Secret { r#type: Some(secret::Type::Reference as i32), reference, value: None }
 }
 
 /// Returns the secrets of a task's command, checks and container. See also [`of_executor`].

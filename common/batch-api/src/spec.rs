@@ -292,6 +292,9 @@ pub struct Program {
     /// An OCI image to run in.
     #[serde(skip_serializing_if = "is_default")]
     pub image: Option<String>,
+    /// The secret with the credentials for the image's registry, in the format of Docker's `config.json`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pull_secret: Option<String>,
     /// Mounted in the container on each node.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "messages")]
     #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]

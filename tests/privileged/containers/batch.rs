@@ -9,7 +9,8 @@ use super::*;
 fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
     let (test, images, dir) = ("batch_image", shared_dir(), shared_dir());
     let mut image = TestImage::default();
-    image.config["config"]["Entrypoint"] = serde_json::json!(["bin/sh", "-c", "echo entered {} $0"]);
+    image.config["config"]["Entrypoint"] =
+        serde_json::json!(["/bin/sh", "-c", "echo instead of the command"]);
     image.save(&images.path().join("test:1.tar"));
     let registry = format!("--docker_registry={}", images.path().display());
     let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,cgroups/mem";
@@ -41,20 +42,18 @@ fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
     run("slurm srun --jobid=2 --chdir=/ /bin/sh -c", ": > $MESOS_SANDBOX/grow");
     wait_for("2", "OUT_OF_MEMORY");
 
-    let output = run("submit --image=test:1 --name=entry --array=7 --", "word{}");
-    assert_eq!(output.code, Some(0), "{output:?}");
-    assert_eq!(
-        fs::read_to_string(dir.path().join("entry.results/7.out")).expect("output"),
-        "entered {} word7\n"
-    );
+    let output = run("submit --image=test:1 --name=words -- cat", "/etc/name");
+    assert_eq!((output.code, &*output.stdout), (Some(0), "two"), "{output:?}");
 
-    // A job keeps its image, and the next job gets the new `latest`.
+    // A job keeps its image, and the next job gets the new version of the tag.
     let mut push = |color: &str| {
-        image.config["config"]["Env"] = serde_json::json!(["PATH=/bin", format!("COLOR={color}")]);
-        image.save(&images.path().join("moving:latest.tar"));
+        image.config["config"]["Env"] =
+            serde_json::json!(["PATH=/bin", format!("COLOR={color}"), "CUDA_VISIBLE_DEVICES=0"]);
+        image.save(&images.path().join("moving:dev.tar"));
     };
     let submit = |name: &str| {
-        run(&format!("submit --image=moving:latest --name={name} --"), "echo $COLOR; false").stdout
+        run(&format!("submit --image=moving:dev --name={name} --"), "echo $COLOR$CUDA_VISIBLE_DEVICES; false")
+            .stdout
     };
     push("old");
     assert_eq!(submit("first"), "old\n");

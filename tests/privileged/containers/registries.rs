@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mesos_testkit::{Daemon, SOON, eventually, free_port};
+use mesos_testkit::{Cluster, Daemon, SOON, TEAM, capture, eventually, free_port, shared_dir};
 use serde_json::{Value, json};
 
 use super::docker::ACCOUNT;
@@ -141,4 +141,33 @@ fn images_are_pulled_with_and_without_tls_and_credentials() {
     framework.until("open", "TASK_FINISHED");
     let failed = framework.until("unknown", "TASK_FAILED");
     assert!(failed.message().contains("certificate"), "{failed:?}");
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_job_pulls_with_its_secret() {
+    require("/usr/bin/docker-registry");
+    let (storage, project) = (tempfile::tempdir().expect("a directory"), shared_dir());
+    fs::write(storage.path().join("accounts"), ACCOUNT).expect("written");
+    let [(_open, open), (_closed, host)] = [false, true].map(|it| registry(storage.path(), false, it));
+    push(storage.path(), &open);
+    let cluster = Cluster::builder().agent_flags(&[&format!("--docker_registry=http://{host}")]).start();
+    let (member, config) = (cluster.member(), storage.path().join("config.json"));
+    let accounts = json!({ "auths": { host: { "username": "alice", "password": "secret" } } });
+    fs::write(&config, accounts.to_string()).expect("written");
+    let run = |script: &str| {
+        let script = format!("{} {script}", mesos_testkit::binary().display());
+        capture(member.program("sh".as_ref()).args(["-c", &script]).current_dir(&project))
+    };
+    let stored = run(&format!("secrets set {TEAM}/registry < {}", config.display()));
+    assert_eq!(stored.code, Some(0), "{stored:?}");
+    let submit =
+        |flag: &str| run(&format!("submit --image=test:1 {flag} -- 'read name < /etc/name; echo $name'"));
+
+    let pulled = submit(&format!("--pull-secret={TEAM}/registry"));
+    assert_eq!((pulled.code, &*pulled.stdout), (Some(0), "two\n"), "{pulled:?}");
+    for (flag, why) in [("", "pull secret"), ("--pull-secret=other/registry", "other/registry")] {
+        let refused = submit(flag);
+        assert!(refused.code != Some(0) && refused.stderr.contains(why), "{refused:?}");
+    }
 }

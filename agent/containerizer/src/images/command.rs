@@ -41,7 +41,11 @@ impl ImageCommand {
         runtime: &ExecutionParameters,
         semantics: ImageSemantics,
     ) -> Result<ImageCommand, RuntimeError> {
-        let (mut entrypoint, mut cmd) = (runtime.effective_entrypoint().to_vec(), runtime.cmd.clone());
+        let (mut entrypoint, mut cmd) = (runtime.entrypoint.clone(), runtime.cmd.clone());
+        if entrypoint == [""] {
+            // This is how a Dockerfile resets the entrypoint of its base image.
+            entrypoint.clear();
+        }
         let stop_signal = match semantics {
             ImageSemantics::Docker => {
                 let text = &runtime.stop_signal;

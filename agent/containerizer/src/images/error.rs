@@ -14,7 +14,7 @@ use crate::host::secrets::SecretError;
 pub(crate) enum PullError {
     #[error(transparent)]
     Reference(#[from] InvalidReference),
-    #[error("the image's `config`")]
+    #[error("the image's pull secret")]
     Credentials(#[from] CredentialsError),
     #[error("cannot pull the image `{image}` from {url}")]
     Registry { image: String, url: RedactedUri, source: RegistryError },
@@ -97,14 +97,16 @@ pub(crate) enum RegistryError {
     #[error("digest mismatch: expected {digest}, found sha256:{found}")]
     DigestMismatch { digest: String, found: String },
     #[error(
-        "the registry requires credentials, or has rejected them; check the image's `config` or --docker_config"
+        "the registry requires credentials, or has rejected them; check the pull secret, or the agent's --docker_config"
     )]
     Unauthorized,
     #[error("the registry's challenge has no `realm`")]
     NoRealm,
     #[error("refusing to send credentials to a token endpoint without TLS")]
     InsecureRealm,
-    #[error("the registry returned no token; set credentials in the image's `config` or --docker_config")]
+    #[error(
+        "the registry returned no token; set credentials in a pull secret, or in the agent's --docker_config"
+    )]
     NoToken,
     #[error("the pull was cancelled")]
     Cancelled,

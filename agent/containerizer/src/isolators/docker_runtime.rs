@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use mesos_api::built_in::{DIGEST_VARIABLE, ENTRYPOINT_VARIABLE};
+use mesos_api::built_in::DIGEST_VARIABLE;
 use mesos_api::v1::ContainerId;
 use mesos_checkpoint::Layout;
 use nix::mount::MsFlags;
@@ -181,19 +181,8 @@ fn environment(config: &ContainerConfig, image: &Image) -> BTreeMap<String, Stri
         .filter_map(|it| it.split_once('='))
         .filter(|it| !is_reserved(it.0) && *it != ("HOME", ""));
     let home = config.account.iter().map(|account| ("HOME", account.home.as_str()));
-    let mut all: BTreeMap<_, _> =
-        home.chain(of_image).map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    // The container's command is the worker, which starts the job's.
-    if config.job_profile().is_some() {
-        let mut entrypoint = image.runtime.effective_entrypoint().to_vec();
-        // The job does not start in the image's directory, where `./entrypoint.sh` is.
-        if let Some(program) = entrypoint.first_mut().filter(|it| it.contains('/')) {
-            *program = Path::new("/").join(&image.runtime.working_dir).join(&*program).display().to_string();
-        }
-        all.insert(DIGEST_VARIABLE.to_owned(), image.digest.clone());
-        all.insert(ENTRYPOINT_VARIABLE.to_owned(), serde_json::json!(entrypoint).to_string());
-    }
-    all
+    let digest = config.job_profile().map(|_| (DIGEST_VARIABLE, image.digest.as_str()));
+    home.chain(of_image).chain(digest).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// Explains that the container does not run as its image's user or lacks its other users, if that is so.

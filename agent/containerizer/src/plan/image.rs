@@ -64,13 +64,6 @@ pub struct ExecutionParameters {
     pub(crate) healthcheck: Option<ImageHealthCheck>,
 }
 
-impl ExecutionParameters {
-    /// A Dockerfile resets the entrypoint of its base image with `[""]`.
-    pub(crate) fn effective_entrypoint(&self) -> &[String] {
-        if self.entrypoint == [""] { &[] } else { &self.entrypoint }
-    }
-}
-
 fn null_is_empty<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
     Ok(Option::<T>::deserialize(from)?.unwrap_or_default())
 }

@@ -42,7 +42,7 @@ pub struct TaskFlags {
     #[command(flatten)]
     pub(crate) secrets: SecretReferenceFlags,
     /// Command to run. A single argument is run by the shell: 'date >> log'. Several are a program and its arguments.
-    /// With an image, several arguments or one plain word replace the image's command, as in `docker run`.
+    /// One plain word is a program too. A service's program follows its image's entrypoint, as in `docker run`; a job's does not.
     #[arg(value_name = "COMMAND", last = true)]
     pub arguments: Vec<String>,
 }
@@ -69,7 +69,7 @@ impl TaskFlags {
     /// Returns the command if it is a line for the shell. With `execs_words`, a plain word bypasses the shell, which an image
     /// need not have.
     pub fn shell_line(&self, execs_words: bool) -> Option<&str> {
-        // With `{}#`, a word stays a word when a sweep puts a placeholder in it.
+        // With `{}#`, a placeholder of a sweep does not make a word need the shell.
         let is_word = |text: &str| text.chars().all(|it| it.is_alphanumeric() || "-_./=:,@+{}#".contains(it));
         match &self.arguments[..] {
             [line] if !(execs_words && is_word(line)) => Some(line),

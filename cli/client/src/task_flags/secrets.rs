@@ -1,7 +1,8 @@
 //! The flags that give secrets to a service, a job or a task.
 
 use clap::{ArgAction, Args};
-use mesos_api::v1::{Secret, Volume, environment, secret, volume};
+use mesos_api::secrets::reference;
+use mesos_api::v1::{Volume, environment, volume};
 use mesos_auth::directory::secrets::{SecretError, SecretName};
 use mesos_services::spec::{EnvValue, Mount, MountSource, TaskTemplate};
 
@@ -50,7 +51,7 @@ impl SecretReferenceFlags {
             name: variable.clone(),
             r#type: Some(environment::variable::Type::Secret as i32),
             value: None,
-            secret: Some(reference(name)),
+            secret: Some(reference(&name.to_string())),
         })
     }
 
@@ -61,15 +62,10 @@ impl SecretReferenceFlags {
             container_path: path.clone(),
             source: Some(volume::Source {
                 r#type: Some(volume::source::Type::Secret as i32),
-                secret: Some(reference(name)),
+                secret: Some(reference(&name.to_string())),
                 ..Default::default()
             }),
             ..Default::default()
         })
     }
-}
-
-fn reference(name: &SecretName) -> Secret {
-    let reference = Some(secret::Reference { name: name.to_string(), key: None });
-    Secret { r#type: Some(secret::Type::Reference as i32), reference, value: None }
 }

@@ -63,6 +63,12 @@ pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> 
         _ => {}
     }
     at_most("the length of the idempotency key", key.len(), 128)?;
+    at_most("the length of the submitter's hostname", program.submit_host.len(), TEXT_MAX)?;
+    at_most(
+        "the length of the pull secret's name",
+        program.pull_secret.as_ref().map_or(0, String::len),
+        TEXT_MAX,
+    )?;
     at_most(
         "the length of the directory",
         program.directory.len().max(program.submit_directory.len()),

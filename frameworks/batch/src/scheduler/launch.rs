@@ -11,7 +11,7 @@ use mesos_api::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo,
     container_info, image,
 };
-use mesos_api::{image_name, json};
+use mesos_api::{image_name, json, secrets};
 use mesos_batch_api::Program;
 use mesos_batch_api::protocol::{Launch, with_version};
 use mesos_driver::OfferRemainder;
@@ -74,14 +74,15 @@ pub(crate) fn command(program: &Program, user: &str) -> CommandInfo {
     }
 }
 
-/// Until a job has a `digest`, `latest` is resolved again, as at the deploy of a service.
+/// A tag is always resolved by the registry, so that a job's image does not depend on what its node has pulled before.
 pub(crate) fn container(program: &Program, digest: Option<&str>) -> Option<ContainerInfo> {
     let image = program.image.as_ref().map(|name| {
         let name = digest.map_or_else(|| name.clone(), |it| image_name::pinned(name, it));
+        let config = program.pull_secret.as_deref().map(secrets::reference);
         Image {
             r#type: image::Type::Docker as i32,
-            cached: Some(!image_name::is_latest(&name)),
-            docker: Some(image::Docker { name, ..image::Docker::default() }),
+            cached: Some(name.contains('@')),
+            docker: Some(image::Docker { name, config, ..image::Docker::default() }),
             ..Image::default()
         }
     });

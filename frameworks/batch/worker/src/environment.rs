@@ -25,9 +25,8 @@ const CA_FILE: &str = "authority.crt";
 const GPUS_MAX: u32 = 254;
 
 /// The variables that configure the executor driver. A Mesos program in the job would read some of them as its own flags.
-const DRIVER_VARIABLES: [&str; 13] = [
+const DRIVER_VARIABLES: [&str; 12] = [
     mesos_api::built_in::DIGEST_VARIABLE,
-    mesos_api::built_in::ENTRYPOINT_VARIABLE,
     mesos_api::built_in::OOM_EVENTS_VARIABLE,
     "LIBPROCESS_IP",
     "LIBPROCESS_PORT",
@@ -99,16 +98,16 @@ pub(crate) fn of_main_process(launch: &Launch, node: &NodeShare, container: Envi
     let Launch { job, program, .. } = launch;
     let mut all = program.env.clone();
     crate::scratch::forget_inherited(&mut all, job.spec.origin);
-    if all.contains_key("SLURM_JOB_GPUS") || job.spec.origin == Origin::Submit {
-        // These are the devices of the submitter's machine, or of the job that has submitted this job.
-        all.remove("CUDA_VISIBLE_DEVICES");
-    }
     all.remove(STEP_VARIABLE);
     all.retain(|name, _| !describes_job(name) && program.secret_env.iter().all(|it| it.name != *name));
     for (name, value) in container {
         if program.image.is_some() || name.starts_with("MESOS_") || !all.contains_key(&name) {
             all.insert(name, value);
         }
+    }
+    if program.env.contains_key("SLURM_JOB_GPUS") || job.spec.origin == Origin::Submit {
+        // These are the devices of the submitter's machine, of the image's author, or of the job that has submitted this job.
+        all.remove("CUDA_VISIBLE_DEVICES");
     }
     all.extend(job_variables(job, &launch.cluster_name, &launch.nodes));
     all.extend(submit_variables(&program.submit_directory, &program.submit_host));

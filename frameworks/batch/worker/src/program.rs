@@ -9,7 +9,6 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use mesos_api::built_in::ENTRYPOINT_VARIABLE;
 use mesos_batch_api::protocol::{Attempt, Launch};
 use mesos_batch_api::{Command, Origin};
 use mesos_process_tree::ProcessGroup;
@@ -22,7 +21,6 @@ use crate::spawn::{Limits, Spawner};
 
 /// What the main processes of all attempts have in common.
 pub(crate) struct MainProgram {
-    entrypoint: Vec<String>,
     argv: Vec<String>,
     /// `NAME=VALUE`, by name.
     env: BTreeMap<String, CString>,
@@ -55,7 +53,6 @@ impl MainProgram {
         };
         let search_path = variables.get("PATH").cloned().unwrap_or_default();
         Ok(Some(MainProgram {
-            entrypoint: entrypoint(launch)?,
             argv,
             env: encode(variables)?,
             search_path,
@@ -75,7 +72,6 @@ impl MainProgram {
             (Origin::Submit, Some(index)) => launch.program.sweep.arguments(&self.argv, index),
             _ => self.argv.clone(),
         };
-        let words = [self.entrypoint.clone(), words].concat();
         let name = words.first().ok_or(WorkerError::NoCommand)?;
         let argv = words.iter().map(|word| CString::new(word.as_str())).collect::<Result<Vec<_>, _>>()?;
         let variables = environment::of_attempt(launch, attempt);
@@ -110,16 +106,6 @@ impl MainProgram {
                 Ok(path)
             }
         }
-    }
-}
-
-/// Returns the entrypoint of the job's image. As for a service, a line for the shell replaces it, and so does a script.
-fn entrypoint(launch: &Launch) -> Result<Vec<String>, WorkerError> {
-    let takes_arguments =
-        matches!(launch.program.command, Command::Argv(_)) && !launch.program.sweep.is_shell;
-    match std::env::var(ENTRYPOINT_VARIABLE) {
-        Ok(json) if takes_arguments => serde_json::from_str(&json).map_err(WorkerError::Launch),
-        _ => Ok(Vec::new()),
     }
 }
 

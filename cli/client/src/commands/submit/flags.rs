@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{ArgAction, Args, ValueEnum};
+use mesos_auth::directory::secrets::SecretName;
 use mesos_batch_api::{
     Array, Command, Gpus, JobSpec, Memory, Program, Request, Submission, Sweep, Warning, hostlist,
 };
@@ -97,10 +98,13 @@ pub(crate) struct SubmitFlags {
     resources: String,
     #[command(flatten)]
     task: Box<TaskFlags>,
-    /// Docker or OCI image to run in, e.g. python:3. The image's environment variables override yours. Its entrypoint gets
-    /// the command as arguments, and starts in the job's directory; a line for the shell replaces the entrypoint.
+    /// Docker or OCI image to run in, e.g. python:3. As with `apptainer exec`, only your command runs: if it needs the image's
+    /// entrypoint, begin with that. The image's environment variables override yours. Each job gets the current version of the tag.
     #[arg(long = "image", value_name = "NAME")]
     image: Option<String>,
+    /// Secret from `mesos secrets` with the credentials for the image's registry: the config.json of `docker login`.
+    #[arg(long = "pull-secret", value_name = "TEAM/NAME", requires = "image")]
+    pull_secret: Option<SecretName>,
     /// Working directory on each agent, which need not be shared. Files written there stay on the agent. With --image, it must be in a --volume.
     #[arg(long = "chdir", value_name = "DIR", value_parser = absolute)]
     pub(super) chdir: Option<String>,
@@ -239,6 +243,7 @@ impl SubmitFlags {
             directory: self.chdir.clone().unwrap_or(own.directory),
             requires_user: self.tenancy.user.is_some(),
             image: self.image.clone(),
+            pull_secret: self.pull_secret.as_ref().map(SecretName::to_string),
             volumes: self.task.task_volumes()?,
             secret_env: self.task.secrets.variables().collect(),
             warning: self.warn_before.map(|before| Warning {

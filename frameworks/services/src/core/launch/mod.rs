@@ -8,7 +8,7 @@ mod process;
 mod task;
 
 pub(crate) use environment::{ExtraVariables, variable_name};
-use mesos_api::v1::{Label, Labels, Resource, Secret, secret};
+use mesos_api::v1::{Label, Labels, Resource, Secret};
 pub(crate) use needs::needs_of;
 pub(super) use task::{pull_task, task};
 
@@ -29,6 +29,5 @@ fn labels(labels: &crate::spec::Labels) -> Labels {
 
 /// Builds a secret reference, which the agent resolves. The value never passes through the scheduler's messages or store.
 fn secret(name: &str) -> Secret {
-    let reference = secret::Reference { name: name.trim_start_matches('/').to_owned(), key: None };
-    Secret { r#type: Some(secret::Type::Reference as i32), reference: Some(reference), value: None }
+    mesos_api::secrets::reference(name.trim_start_matches('/'))
 }
