@@ -11,6 +11,7 @@ use mesos_batch_api::{
 };
 
 use super::Credential;
+use super::attempts::SILENT_TICKS_MAX;
 use super::record::Record;
 use super::selection::Selection;
 use super::slot::{self, Slot};
@@ -247,7 +248,16 @@ impl Queue {
         let row = record.group_row(indices);
         let expected_start = record.job.spec.begin.max(record.backoff.launch_at).filter(|at| *at > now);
         if is_placed {
-            JobRow { message: "starting".to_owned(), expected_start: Some(now), ..row }
+            let mut workers =
+                self.slots_of(record).filter(|it| !it.has_passed_barrier).flat_map(|it| it.live_workers());
+            match workers.find(|it| it.n_silent_ticks > SILENT_TICKS_MAX) {
+                Some(late) => {
+                    let message =
+                        format!("{} is slow to start it, and may be pulling its image", late.node.host);
+                    JobRow { message, ..row }
+                }
+                None => JobRow { message: "starting".to_owned(), expected_start: Some(now), ..row },
+            }
         } else if let Some(until) = self.fenced_until(record.job.id) {
             let message = "the queue was restored from a backup, and an earlier attempt may still be running"
                 .to_owned();

@@ -122,7 +122,7 @@ pub(super) fn names(queue: &QueueSession, words: &[String]) -> anyhow::Result<Ve
                 || !is_local && !shipment.outputs.is_empty() && (remote.has(DISCARDED)? || !remote.has(INPUT)?))
         {
             bail!(CommandError::Conflict(format!(
-                "the results of job {} were removed, or replaced by a later job. Submit `{}` again, or omit --after to use the directory as it is",
+                "the results of job {} were removed, were replaced by a later job, or are on another machine. Submit `{}` again, or omit --after to use the directory as it is",
                 job.id, job.spec.name
             )));
         }

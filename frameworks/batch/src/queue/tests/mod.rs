@@ -267,6 +267,21 @@ fn the_files_of_a_dependency_are_kept_while_a_job_can_be_retried() {
 }
 
 #[test]
+fn a_slow_launch_names_its_node_and_promises_no_start() {
+    let mut cluster = Cluster::new(0);
+    let mut submission = job(500, 0);
+    submission.program.image = Some("app:1".to_owned());
+    let id = cluster.submit(submission);
+    while cluster.workers.is_empty() {
+        cluster.step();
+    }
+    cluster.workers.values_mut().for_each(|it| it.is_stopped = true);
+    cluster.run(60);
+    let row = cluster.row(id);
+    assert!(row.message.contains("is slow to start it") && row.expected_start.is_none(), "{row:?}");
+}
+
+#[test]
 fn all_workers_of_a_job_run_one_image() {
     let gang = with(job(500, 0), |spec| spec.request.nodes = Some(2));
     for mut submission in [array(job(500, 0), "1-20"), gang] {
