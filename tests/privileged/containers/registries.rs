@@ -145,12 +145,15 @@ fn images_are_pulled_with_and_without_tls_and_credentials() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
-fn a_job_pulls_with_its_secret() {
+fn a_job_pulls_with_its_secret_and_a_digest_needs_no_registry() {
     require("/usr/bin/docker-registry");
     let (storage, project) = (tempfile::tempdir().expect("a directory"), shared_dir());
     fs::write(storage.path().join("accounts"), ACCOUNT).expect("written");
-    let [(_open, open), (_closed, host)] = [false, true].map(|it| registry(storage.path(), false, it));
-    push(storage.path(), &open);
+    let [(_open, open), (closed, host)] = [false, true].map(|it| registry(storage.path(), false, it));
+    let mut image = TestImage::with(&["/bin/sh"]);
+    // The test image has no `/tmp`, in which a job gets its home directory.
+    image.config["config"]["Volumes"] = json!({"/tmp": {}});
+    push_as(storage.path(), &open, &image, "1");
     let cluster = Cluster::builder().agent_flags(&[&format!("--docker_registry=http://{host}")]).start();
     let (member, config) = (cluster.member(), storage.path().join("config.json"));
     let accounts = json!({ "auths": { host: { "username": "alice", "password": "secret" } } });
@@ -162,12 +165,18 @@ fn a_job_pulls_with_its_secret() {
     let stored = run(&format!("secrets set {TEAM}/registry < {}", config.display()));
     assert_eq!(stored.code, Some(0), "{stored:?}");
     let submit =
-        |flag: &str| run(&format!("submit --image=test:1 {flag} -- 'read name < /etc/name; echo $name'"));
+        |flags: &str| run(&format!("submit {flags} -- 'read name < /etc/name; : > ~/.cache && echo $name'"));
 
-    let pulled = submit(&format!("--pull-secret={TEAM}/registry"));
+    let pulled = submit(&format!("--image=test:1 --pull-secret={TEAM}/registry"));
     assert_eq!((pulled.code, &*pulled.stdout), (Some(0), "two\n"), "{pulled:?}");
     for (flag, why) in [("", "pull secret"), ("--pull-secret=other/registry", "other/registry")] {
-        let refused = submit(flag);
+        let refused = submit(&format!("--image=test:1 {flag}"));
         assert!(refused.code != Some(0) && refused.stderr.contains(why), "{refused:?}");
     }
+
+    drop(closed);
+    let shown = run("show 1").stdout;
+    let digest = shown.split_whitespace().find(|it| it.starts_with("sha256:")).expect("the digest");
+    let cached = submit(&format!("--image=test@{digest}"));
+    assert_eq!((cached.code, &*cached.stdout), (Some(0), "two\n"), "{cached:?}");
 }

@@ -73,8 +73,10 @@ pub(super) fn is_record_of(path: &Path, reference: &Reference) -> bool {
     path.file_name().and_then(|it| it.to_str()?.rsplit('+').next()) == Some(&record_name(reference))
 }
 
+/// A digest identifies an image, whatever tag stands before it.
 fn record_name(reference: &Reference) -> String {
-    reference.to_string().replace('/', "%")
+    let tag = reference.tag.clone().filter(|_| reference.digest.is_none());
+    Reference { tag, ..reference.clone() }.to_string().replace('/', "%")
 }
 
 /// Returns the names of the layers with these digests. Like a chain ID of the OCI image spec, a name also covers the

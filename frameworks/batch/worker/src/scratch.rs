@@ -69,8 +69,9 @@ impl Scratch {
         if !env.get("TMPDIR").is_some_and(|it| is_writable(it)) {
             env.insert("TMPDIR".to_owned(), path(TMP));
         }
-        // A home directory that is only readable may have the user's packages.
-        if has_copy && env.get("HOME").is_none_or(|it| access(it.as_str(), AccessFlags::X_OK).is_err()) {
+        // A home directory that is only readable may have the user's packages. `/` is that of a user whom the image does not know.
+        let is_home = |it: &String| it != "/" && access(it.as_str(), AccessFlags::X_OK).is_ok();
+        if has_copy && !env.get("HOME").is_some_and(is_home) {
             env.insert("HOME".to_owned(), path(HOME));
         }
         // Open MPI and MPICH start the ranks in `PWD` if it leads to the working directory.
