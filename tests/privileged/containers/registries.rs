@@ -151,8 +151,17 @@ fn a_job_pulls_with_its_secret_and_a_digest_needs_no_registry() {
     fs::write(storage.path().join("accounts"), ACCOUNT).expect("written");
     let [(_open, open), (closed, host)] = [false, true].map(|it| registry(storage.path(), false, it));
     let mut image = TestImage::with(&["/bin/sh"]);
-    // The test image has no `/tmp`, in which a job gets its home directory.
-    image.config["config"]["Volumes"] = json!({"/tmp": {}});
+    // A job gets its home directory in `/tmp`, which the test image lacks.
+    let mut tmp = tar::Header::new_gnu();
+    tmp.set_path("tmp").expect("a path");
+    tmp.set_entry_type(tar::EntryType::Directory);
+    tmp.set_mode(0o1777);
+    tmp.set_uid(0);
+    tmp.set_gid(0);
+    tmp.set_size(0);
+    tmp.set_cksum();
+    image.layers[0].splice(..0, *tmp.as_bytes());
+    image.config["config"]["Volumes"] = json!({"/etc": {}});
     push_as(storage.path(), &open, &image, "1");
     let cluster = Cluster::builder().agent_flags(&[&format!("--docker_registry=http://{host}")]).start();
     let (member, config) = (cluster.member(), storage.path().join("config.json"));
@@ -179,4 +188,6 @@ fn a_job_pulls_with_its_secret_and_a_digest_needs_no_registry() {
     let digest = shown.split_whitespace().find(|it| it.starts_with("sha256:")).expect("the digest");
     let cached = submit(&format!("--image=test@{digest}"));
     assert_eq!((cached.code, &*cached.stdout), (Some(0), "two\n"), "{cached:?}");
+    let lost = run(&format!("submit --image=test@{digest} -- 'echo > /etc/result'"));
+    assert!(lost.code != Some(0) && lost.stderr.contains("Permission denied"), "{lost:?}");
 }

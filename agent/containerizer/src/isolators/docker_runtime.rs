@@ -306,8 +306,10 @@ impl Isolator for DockerRuntime {
         let in_sandbox = matches!(built_in, Some("default" | "batch"))
             || working_dir.is_empty() && (!is_docker || has_volume_only_in_sandbox(config));
         let directory = if in_sandbox { sandbox.clone() } else { Path::new("/").join(working_dir) };
+        // A job would take a writable volume for a place to leave its results.
+        let has_anonymous = is_docker && config.job_profile().is_none();
         // These are mounted first, so that only the image's own files are copied.
-        let anonymous = if is_docker { anonymous_volumes(config, image, &place) } else { Ok(Vec::new()) };
+        let anonymous = if has_anonymous { anonymous_volumes(config, image, &place) } else { Ok(Vec::new()) };
         let anonymous = anonymous.map_err(failed("create the image's volumes"))?;
         let passwd = self.passwd(config, image, &place).map_err(failed("add the user to /etc/passwd"))?;
         Ok(Preparation {
