@@ -306,7 +306,7 @@ impl Isolator for DockerRuntime {
         let in_sandbox = matches!(built_in, Some("default" | "batch"))
             || working_dir.is_empty() && (!is_docker || has_volume_only_in_sandbox(config));
         let directory = if in_sandbox { sandbox.clone() } else { Path::new("/").join(working_dir) };
-        // A job would take a writable volume for a place to leave its results.
+        // Anonymous volumes are deleted with the container, so a job would lose any results that it wrote there.
         let has_anonymous = is_docker && config.job_profile().is_none();
         // These are mounted first, so that only the image's own files are copied.
         let anonymous = if has_anonymous { anonymous_volumes(config, image, &place) } else { Ok(Vec::new()) };

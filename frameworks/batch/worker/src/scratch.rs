@@ -69,7 +69,8 @@ impl Scratch {
         if !env.get("TMPDIR").is_some_and(|it| is_writable(it)) {
             env.insert("TMPDIR".to_owned(), path(TMP));
         }
-        // A home directory that is only readable may have the user's packages. `/` is that of a user whom the image does not know.
+        // Keep a read-only home directory, because it may contain the user's packages. `HOME` defaults to `/` if the UID has no
+        // entry in the image's /etc/passwd.
         let is_home = |it: &String| it != "/" && access(it.as_str(), AccessFlags::X_OK).is_ok();
         if has_copy && !env.get("HOME").is_some_and(is_home) {
             env.insert("HOME".to_owned(), path(HOME));
