@@ -8,6 +8,11 @@ permissions:
   contents: read
 
 jobs:
+  checks:
+    uses: ./.github/workflows/ci.yml
+    with:
+      all: true
+
   build:
     strategy:
       matrix:
@@ -19,7 +24,7 @@ jobs:
       image: rust:1-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Check that the tag names the version
         run: test "$GITHUB_REF_NAME" = "v$(cargo pkgid --package mesos | sed 's/.*[#@]//')"
       - run: apt-get update
@@ -30,20 +35,21 @@ jobs:
           "target/packages/mesos-${GITHUB_REF_NAME#v}-linux-$(uname -m)" pi
           apt-get install -y ./target/packages/*.deb
           mesos pi
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/packages
           if-no-files-found: error
 
   publish:
-    needs: build
+    needs: [checks, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      # Each artifact gets its own directory, provided that there are several.
+      - uses: actions/download-artifact@v8
       - name: Merge and verify the checksums
         run: |
           cat ./*/SHA256SUMS >SHA256SUMS
