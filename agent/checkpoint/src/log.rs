@@ -14,7 +14,11 @@ use std::path::PathBuf;
 use super::{CheckpointError, Disk, Write};
 
 const MAGIC: &[u8; 8] = b"MESOSLOG";
+/// The version of the file and of its records. [`Log::open`] is the place for a migration, which must replace the file, because an
+/// append writes this version into the header.
 const VERSION: u32 = 1;
+/// The version of release 1.0.0, which every later release reads.
+const OLDEST_VERSION: u32 = 1;
 const HEADER_BYTES: usize = 24;
 /// The size and the checksum of a record.
 const PREFIX_BYTES: usize = 8;
@@ -30,8 +34,8 @@ pub enum Damage {
     /// The header is incomplete or has a wrong checksum.
     #[error("it has no valid header")]
     Header,
-    /// Another release has written the file, in this version of the format.
-    #[error("it has version {0} of the format, and this agent reads version {VERSION}")]
+    /// A later release has written the file, in this version of the format.
+    #[error("it has version {0} of the format, and this agent reads {OLDEST_VERSION} to {VERSION}")]
     Version(u32),
     /// The record at this offset is incomplete, or has a wrong checksum or content.
     #[error("the record at byte {0} is cut off or corrupt")]
@@ -153,7 +157,7 @@ fn length_in(bytes: &[u8]) -> Result<u64, Damage> {
         is_intact.then_some((u32::from_le_bytes(*version), u64::from_le_bytes(*length)))
     };
     match fields() {
-        Some((VERSION, length)) => Ok(length),
+        Some((version, length)) if (OLDEST_VERSION..=VERSION).contains(&version) => Ok(length),
         Some((other, _)) => Err(Damage::Version(other)),
         None => Err(Damage::Header),
     }

@@ -22,8 +22,10 @@ use super::{ImageSettings, layer};
 use crate::host::paths::make_private;
 use crate::plan::{ContainerConfig, Image};
 
-/// The version of the store's contents. An image of another version is pulled again.
+/// The version of the store's contents. [`Store::find`] is the place for a migration. An image of a later version is pulled again.
 pub(crate) const FORMAT: u32 = 3;
+/// The version of release 1.0.0, which every later release reads. An image's source may be gone, so a new pull is no migration.
+const OLDEST_FORMAT: u32 = 3;
 
 /// The content of `images/NAME`.
 #[derive(Serialize, Deserialize)]
@@ -166,8 +168,11 @@ impl Store {
     /// Returns an image if it and all of its layers are in the store.
     pub(super) fn find(&self, reference: &Reference) -> Option<Arc<Image>> {
         let ImageRecord { format, image } = read(&self.image(reference)).ok()?;
+        if !(OLDEST_FORMAT..=FORMAT).contains(&format) {
+            return None;
+        }
         let image = self.in_use.add(image);
-        (format == FORMAT && image.layers.iter().all(|name| self.has(name))).then_some(image)
+        image.layers.iter().all(|name| self.has(name)).then_some(image)
     }
 
     /// Returns whether a layer is in the store.

@@ -17,8 +17,12 @@ use super::Directory;
 use super::nodes::NodeRole;
 use super::teams::{Level, Team};
 
-/// The first line of an encoded copy, with the version of its format.
-const COPY_HEADER: &str = "mesos directory 1";
+/// The first line of an encoded copy, up to the version.
+const COPY_MAGIC: &str = "mesos directory ";
+/// The version of an encoded copy. [`Directory::decode_copy`] is the place for a migration.
+const COPY_VERSION: u32 = 1;
+/// The version of release 1.0.0, which every later release reads.
+const OLDEST_COPY_VERSION: u32 = 1;
 
 /// What a directory remembers of its last restore.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -35,8 +39,10 @@ pub struct Restore {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)] // The messages document the variants.
 pub enum InvalidCopy {
-    #[error("it does not start with `{COPY_HEADER}`, so it is damaged or from another release")]
-    Format,
+    #[error(
+        "it has format version {0}, but this build reads {OLDEST_COPY_VERSION} to {COPY_VERSION}; use the release that wrote it"
+    )]
+    Version(u32),
     #[error("it is damaged")]
     Damaged,
 }
@@ -59,11 +65,17 @@ enum TeamGrant {
     User(String),
 }
 
+/// Returns the version and the body of an encoded copy.
+fn split_copy(text: &[u8]) -> Option<(u32, &str)> {
+    let (version, body) = str::from_utf8(text).ok()?.strip_prefix(COPY_MAGIC)?.split_once('\n')?;
+    Some((version.parse().ok()?, body.strip_suffix('\n')?))
+}
+
 impl Directory {
     /// Encodes the copy that a master stores with its keys. It lacks the secrets, which those keys would decrypt.
     pub fn encode_copy(&self) -> String {
         let copy = Directory { secrets: BTreeMap::new(), restore: None, ..self.clone() };
-        format!("{COPY_HEADER}\n{}\n", STANDARD.encode(copy.encode_to_vec()))
+        format!("{COPY_MAGIC}{COPY_VERSION}\n{}\n", STANDARD.encode(copy.encode_to_vec()))
     }
 
     /// Reverses [`encode_copy`](Self::encode_copy).
@@ -72,8 +84,10 @@ impl Directory {
     ///
     /// See [`InvalidCopy`].
     pub fn decode_copy(text: &[u8]) -> Result<Directory, InvalidCopy> {
-        let body = text.strip_prefix(COPY_HEADER.as_bytes()).and_then(|it| it.strip_prefix(b"\n"));
-        let body = body.ok_or(InvalidCopy::Format)?.strip_suffix(b"\n").ok_or(InvalidCopy::Damaged)?;
+        let (version, body) = split_copy(text).ok_or(InvalidCopy::Damaged)?;
+        if !(OLDEST_COPY_VERSION..=COPY_VERSION).contains(&version) {
+            return Err(InvalidCopy::Version(version));
+        }
         let bytes = STANDARD.decode(body).map_err(|_| InvalidCopy::Damaged)?;
         Directory::decode(&*bytes).map_err(|_| InvalidCopy::Damaged)
     }
@@ -414,11 +428,12 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_is_truncated_or_of_another_format_is_refused() {
+    fn a_copy_that_is_truncated_or_of_a_newer_version_is_refused() {
         let directory = history().1;
         let text = directory.encode_copy();
         assert_eq!(Directory::decode_copy(text.as_bytes()), Ok(directory));
         assert!((0..text.len()).all(|n| Directory::decode_copy(&text.as_bytes()[..n]).is_err()));
-        assert_eq!(Directory::decode_copy(text.replacen('1', "2", 1).as_bytes()), Err(InvalidCopy::Format));
+        let newer = text.replacen(&COPY_VERSION.to_string(), &(COPY_VERSION + 1).to_string(), 1);
+        assert_eq!(Directory::decode_copy(newer.as_bytes()), Err(InvalidCopy::Version(COPY_VERSION + 1)));
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::protocol::{ARCHIVE_VERSION, StoreError};
+use crate::protocol::{ARCHIVE_VERSION, OLDEST_ARCHIVE_VERSION, StoreError};
 
 /// Why a transfer has failed. The text includes the cause, because it may become a job's message.
 #[derive(Debug, thiserror::Error)]
@@ -38,8 +38,8 @@ pub enum ShipError {
     #[error("the masters sent corrupt data")]
     Corrupt,
     #[error(
-        "the archive has format version {0}, but this build reads only format version {ARCHIVE_VERSION}; \
-         use the same release of `mesos` to submit, to run and to fetch a job"
+        "the archive has format version {0}, but this build reads {OLDEST_ARCHIVE_VERSION} to {ARCHIVE_VERSION}; \
+         upgrade `mesos` on this machine"
     )]
     Version(u8),
     #[error("invalid archive: {0}")]

@@ -11,8 +11,11 @@ use sha2::{Digest, Sha256};
 
 use crate::error::size;
 
-/// The first byte of an archive, before its tar data. Increase it when a build could misread what the previous build wrote.
+/// The first byte of an archive, before its tar data. `Remote::download_to` is the place for a migration. The web UI reads archives
+/// too, in `queue/files.js`.
 pub const ARCHIVE_VERSION: u8 = 1;
+/// The version of release 1.0.0, which every later release reads.
+pub(crate) const OLDEST_ARCHIVE_VERSION: u8 = 1;
 /// The maximum size of a chunk or a record.
 pub const OBJECT_BYTES_MAX: usize = 640 << 10;
 /// The highest limit for the files of a team. It bounds the length of a record's list of chunks.

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use crate::chunks::{ChunkReader, ChunkWriter, Manifest};
 use crate::protocol::{
-    ARCHIVE_VERSION, ArchiveName, Data, LIMIT_BYTES_MAX, NAMES_MAX, Operation, Reply, Request,
+    ARCHIVE_VERSION, ArchiveName, Data, LIMIT_BYTES_MAX, NAMES_MAX, OLDEST_ARCHIVE_VERSION, Operation, Reply,
+    Request,
 };
 use crate::unpack::Unpacker;
 use crate::{Deletions, EntryKind, ShipError, Tree};
@@ -94,7 +95,7 @@ impl<'a> Remote<'a> {
     /// Unpacks a record into the directory `root`. Each file appears atomically.
     ///
     /// # Errors
-    /// `Missing` without the record; `Version` for another format; `File` if an entry cannot be written, after unpacking the other entries.
+    /// `Missing` without the record; `Version` for the format of a later release; `File` if an entry cannot be written, after unpacking the other entries.
     pub fn download(self, record: &str, root: &Path) -> Result<(), ShipError> {
         self.download_to(record, root, |path, _| vec![path.to_owned()])
     }
@@ -110,7 +111,7 @@ impl<'a> Remote<'a> {
         let manifest = self.manifest(&self.read(Operation::GetRecord(record.to_owned()))?)?;
         let (mut archive, mut version) = (ChunkReader::new(self, &manifest.data, self.progress), [0]);
         archive.read_exact(&mut version).map_err(ShipError::archive)?;
-        if version[0] != ARCHIVE_VERSION {
+        if !(OLDEST_ARCHIVE_VERSION..=ARCHIVE_VERSION).contains(&version[0]) {
             return Err(ShipError::Version(version[0]));
         }
         let staging_name = crate::tree::staging_name(self.shipment);

@@ -10,7 +10,12 @@ use sha2::{Digest, Sha256};
 use crate::raft::{Image, StateMachine};
 use crate::state::Registry;
 
-const HEADER: &[u8] = b"mesos registry backup 1\n";
+/// The header line, up to the version.
+const MAGIC: &str = "mesos registry backup ";
+/// The version of the file, apart from that of the state machine in it. [`Backup::decode`] is the place for a migration.
+const VERSION: u32 = 1;
+/// The version of release 1.0.0, which every later release reads.
+const OLDEST_VERSION: u32 = 1;
 
 /// Why bytes are not a usable backup.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +23,11 @@ pub enum BackupError {
     /// The header is missing.
     #[error("it is not a file of `mesos admin masters backup`")]
     UnknownFormat,
+    /// A later release has written the file, in this version of the format.
+    #[error(
+        "it has format version {0}, but this build reads {OLDEST_VERSION} to {VERSION}; use the release that wrote it"
+    )]
+    Version(u32),
     /// The checksum does not match.
     #[error("its checksum is wrong, so it is truncated or corrupt")]
     Checksum,
@@ -68,8 +78,9 @@ impl Backup {
     pub fn encode(&self) -> Vec<u8> {
         let &Backup { taken_at_ms, index, term, .. } = self;
         let contents = Contents { taken_at_ms, index, term, image: self.state.to_image() }.encode_to_vec();
-        let checksum = Sha256::new().chain_update(HEADER).chain_update(&contents).finalize();
-        [HEADER, &contents[..], &checksum[..]].concat()
+        let header = format!("{MAGIC}{VERSION}\n");
+        let checksum = Sha256::new().chain_update(&header).chain_update(&contents).finalize();
+        [header.as_bytes(), &contents[..], &checksum[..]].concat()
     }
 
     /// Verifies and decodes the contents of a file.
@@ -78,9 +89,14 @@ impl Backup {
     ///
     /// See [`BackupError`].
     pub fn decode(bytes: &[u8]) -> Result<Backup, BackupError> {
-        let rest = bytes.strip_prefix(HEADER).ok_or(BackupError::UnknownFormat)?;
+        let header = bytes.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
+        let version = version_in(header).ok_or(BackupError::UnknownFormat)?;
+        if !(OLDEST_VERSION..=VERSION).contains(&version) {
+            return Err(BackupError::Version(version));
+        }
+        let rest = &bytes[header.len()..];
         let (contents, checksum) = rest.split_last_chunk::<32>().ok_or(BackupError::Checksum)?;
-        if Sha256::new().chain_update(HEADER).chain_update(contents).finalize()[..] != checksum[..] {
+        if Sha256::new().chain_update(header).chain_update(contents).finalize()[..] != checksum[..] {
             return Err(BackupError::Checksum);
         }
         let Contents { taken_at_ms, index, term, image } =
@@ -90,9 +106,20 @@ impl Backup {
     }
 }
 
+fn version_in(header: &[u8]) -> Option<u32> {
+    str::from_utf8(header).ok()?.strip_prefix(MAGIC)?.strip_suffix('\n')?.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_newer_version_is_refused_by_name() {
+        let newer = VERSION + 1;
+        let decoded = Backup::decode(format!("{MAGIC}{newer}\n").as_bytes());
+        assert!(matches!(decoded, Err(BackupError::Version(version)) if version == newer));
+    }
 
     #[test]
     fn any_truncation_or_changed_byte_is_detected() {

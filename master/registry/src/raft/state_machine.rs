@@ -11,15 +11,17 @@ use super::Ancestry;
 use crate::state::{Batch, FrameworkOwner, PendingRestore, Refused, Registry, RegistryOperation};
 
 /// The version of all that the masters store, including the schedulers' entries. Logs, backups and new members all begin with a
-/// snapshot, so that is where it is checked. Increase it when a build could misread what the previous build wrote. The test
-/// `a_backup_of_this_format_version_is_read` notices that.
+/// snapshot, so [`StateMachine::from_image`] checks it, and is the place for a migration.
 const FORMAT_VERSION: u32 = 2;
+/// The version of release 1.0.0, which every later release reads.
+const OLDEST_FORMAT_VERSION: u32 = 2;
 
 /// Why a snapshot or a log entry cannot be applied to the state machine.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReplayError {
     #[error(
-        "the state has format version {found}, but this build reads only format version {FORMAT_VERSION}; use the build that wrote it"
+        "the state has format version {found}, but this build reads {OLDEST_FORMAT_VERSION} to {FORMAT_VERSION}; \
+         use the release that wrote it"
     )]
     Format { found: u32 },
     #[error("the registry in the snapshot cannot be read ({error})")]
@@ -148,8 +150,9 @@ impl StateMachine {
 
     /// Deserializes a state machine. The error describes what is wrong with the image.
     pub(crate) fn from_image(image: &Image) -> Result<StateMachine, ReplayError> {
+        let is_known = (OLDEST_FORMAT_VERSION..=FORMAT_VERSION).contains(&image.format);
         // An unused disk has an empty image.
-        if image.format != FORMAT_VERSION && *image != Image::default() {
+        if !is_known && *image != Image::default() {
             return Err(ReplayError::Format { found: image.format });
         }
         let registry = RegistryProto::decode(&*image.registry)
@@ -176,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_format_version_is_refused_by_name() {
+    fn an_unknown_format_version_is_refused_by_name() {
         for format in [0, FORMAT_VERSION + 1] {
             let image = Image { format, master_term: 1, ..StateMachine::default().to_image() };
             let error = StateMachine::from_image(&image).unwrap_err().to_string();
