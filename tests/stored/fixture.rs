@@ -73,7 +73,7 @@ impl Fixture {
     }
 
     pub(crate) fn master(&self) -> String {
-        format!("localhost:{}", self.master_port)
+        format!("127.0.0.1:{}", self.master_port)
     }
 
     /// `mesos`, in the directory from which the jobs were submitted, and as the account that has last signed in.
@@ -105,6 +105,7 @@ impl Fixture {
             format!("--port={}", self.master_port),
             format!("--masters={}", self.master()),
             "--agent_reregister_timeout=1hrs".to_owned(),
+            "--hostname=127.0.0.1".to_owned(),
             "--services".to_owned(),
             format!("--services_port={}", free_port()),
         ];
@@ -127,6 +128,7 @@ impl Fixture {
             format!("--master={}", self.master()),
             format!("--docker_registry={}", self.path("no-images").display()),
             "--resources=cpus:16;mem:8192;disk:8192;ports:[31000-31100]".to_owned(),
+            "--hostname=localhost".to_owned(),
             "--attributes=rack:r1".to_owned(),
             "--switch_user=false".to_owned(),
             "--registration_backoff_factor=100ms".to_owned(),
@@ -137,7 +139,7 @@ impl Fixture {
     fn start_daemon(&mut self, role: &str, flags: &[String]) {
         let log = fs::File::create(self.path(&format!("{role}.log"))).expect("a log file");
         let work_dir = format!("--work_dir={}", self.path("machine").join(role).display());
-        let mut command = self.mesos(&[role, &work_dir, "--ip=127.0.0.1", "--hostname=localhost"]);
+        let mut command = self.mesos(&[role, &work_dir, "--ip=127.0.0.1"]);
         self.daemons.push(Daemon::start(command.args(flags).stderr(log)));
     }
 
