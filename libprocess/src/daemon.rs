@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 pub use crate::actor::ask::CANCELLED as ASK_CANCELLED;
 use crate::actor::context::Context;
+pub use crate::actor::context::with_sender;
 use crate::actor::handlers::Registration;
 use crate::actor::process::Process;
 #[cfg(feature = "http")]

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use libprocess::daemon::DaemonContext;
+use libprocess::daemon::{DaemonContext, with_sender};
 use libprocess::{Context, Delivery, Future, Message, MessagePath, Origin, Upid, quoted};
 use mesos_api::internal::{
     ExecutorToFrameworkMessage, ReconnectExecutorMessage, RegisterExecutorMessage, ReregisterExecutorMessage,
@@ -141,8 +141,8 @@ enum SocketOwner {
 /// Wraps a message handler so that it runs only if the message comes from the executor's container.
 pub(crate) fn authenticated<M: FromExecutor>(
     handler: fn(&mut Agent, &Upid, M, &mut Context<Agent>),
-) -> impl Fn(&mut Agent, &Upid, M, &mut Context<Agent>) + Send + 'static {
-    move |agent, from, message, ctx| {
+) -> impl Fn(&mut Agent, M, &mut Context<Agent>) + Send + 'static {
+    with_sender(move |agent: &mut Agent, from, message: M, ctx| {
         // Without a connection, the sender is on the agent's own node or in a simulation.
         let Some(delivery) = ctx.take_delivery() else { return handler(agent, from, message, ctx) };
         let Some(origin) = delivery.origin() else { return agent.refuse_driver(from, ctx) };
@@ -153,7 +153,7 @@ pub(crate) fn authenticated<M: FromExecutor>(
         if queue.len() == 1 {
             agent.handle_waiting(origin, ctx);
         }
-    }
+    })
 }
 
 fn driver_of(executor: &Executor) -> Option<&Upid> {

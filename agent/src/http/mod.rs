@@ -31,7 +31,9 @@ pub(crate) fn install(gate: AuthPolicy, ctx: &mut Context<Agent>) {
     let operator = operator.streamed("application/recordio");
     ctx.route_with("/api/v1", operator, operator::call);
     // The same calls as libprocess messages, from the default executor.
-    ctx.open_to(&[libprocess::Peer::Anonymous], |ctx| ctx.install_from(authenticated(Agent::on_agent_call)));
+    ctx.open_to(&[libprocess::Peer::Anonymous], |ctx| {
+        ctx.install::<mesos_executors::AgentCall>(authenticated(Agent::on_agent_call))
+    });
     let exec = help("A WebSocket for running a command in a task's container.")
         .only(Method::GET)
         .realm(Realm::ReadWrite);

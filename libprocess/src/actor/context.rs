@@ -140,10 +140,7 @@ impl<P: Process> Context<P> {
         &mut self,
         handler: impl Fn(&mut P, &Upid, M, &mut Context<P>) + Send + 'static,
     ) {
-        self.install(move |process, message, ctx| {
-            let from = ctx.sender.clone().unwrap_or_else(Upid::anonymous);
-            handler(process, &from, message, ctx);
-        });
+        self.install(with_sender(handler));
     }
 
     /// Returns the process that has sent or asked the current message, or `None` outside a message handler. Its ID is empty if the
@@ -459,5 +456,15 @@ impl<A> Deferred<A> {
 impl<A> Clone for Deferred<A> {
     fn clone(&self) -> Self {
         Deferred { process: self.process.clone(), event: self.event.clone() }
+    }
+}
+
+/// Adapts a handler that also takes the sender's PID, so that it fits [`Context::install`]. See [`Context::install_from`].
+pub fn with_sender<P: Process, M: Message>(
+    handler: impl Fn(&mut P, &Upid, M, &mut Context<P>) + Send + 'static,
+) -> impl Fn(&mut P, M, &mut Context<P>) + Send + 'static {
+    move |process, message, ctx| {
+        let from = ctx.sender.clone().unwrap_or_else(Upid::anonymous);
+        handler(process, &from, message, ctx);
     }
 }

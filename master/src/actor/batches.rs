@@ -8,8 +8,9 @@ use mesos_api::internal::{
     AcknowledgementBatchMessage, StatusUpdateAcknowledgementMessage, StatusUpdateBatchMessage,
 };
 
+use super::Master;
+use super::handlers::guarded;
 use super::send::send_agent;
-use super::{Master, on};
 use crate::cluster::Cluster;
 use crate::cluster::effect::AgentMessage;
 
@@ -41,7 +42,7 @@ impl Master {
         let apply = |cluster: &mut Cluster, from: &Upid, batch: StatusUpdateBatchMessage| {
             batch.messages.into_iter().for_each(|message| cluster.status_update(from, message));
         };
-        on(apply)(self, from, batch, ctx);
+        guarded(apply)(self, from, batch, ctx);
     }
 
     /// Sends a message to an agent. An acknowledgement joins those that the events now in the mailbox cause, but no later

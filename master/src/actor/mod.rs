@@ -5,6 +5,7 @@ mod authentication;
 mod batches;
 mod credentials;
 mod effects;
+mod handlers;
 mod hosted;
 mod http;
 mod leading;
@@ -26,19 +27,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authentication::{WaitingRegistrations, after_authentication};
+use authentication::WaitingRegistrations;
+use handlers::{on, on_driver_call, on_registration};
 use lease::LeaseGate;
 use libprocess::access::Network;
-use libprocess::daemon::DaemonContext;
+use libprocess::daemon::{DaemonContext, with_sender};
 use libprocess::metrics::Counter;
 use libprocess::{Context, Deferred, Message, Peer, Pid, Process, Promise, Time, Upid};
 use mesos_allocator::AllocatorProcess;
 use mesos_api::internal::*;
 use mesos_api::problems::ProblemReport;
 use mesos_api::release::ReleaseRequest;
+use mesos_api::v0::scheduler;
 use mesos_api::v1::TaskState;
 use mesos_auth::cram_md5;
 use mesos_capacity::CapacityRequest;
+use mesos_discovery::AgentFeatures;
 use mesos_http::files::PathResolver;
 use mesos_registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, Registrar};
 use rate_limits::RateLimits;
@@ -171,37 +175,37 @@ impl Process for Master {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.open_to(&[Peer::Anonymous], |ctx| {
             // Schedulers.
-            ctx.install_from(after_authentication(on(Cluster::register_framework), |_| true));
-            ctx.install_from(after_authentication(on(Cluster::reregister_framework), |_| true));
-            ctx.install_from(on(Cluster::unregister_framework));
-            ctx.install_from(on(Cluster::deactivate_framework_message));
-            ctx.install_from(on(Cluster::resource_request));
-            ctx.install_from(on(Cluster::launch_tasks));
-            ctx.install_from(on(Cluster::revive_offers));
-            ctx.install_from(on(Cluster::kill_task));
-            ctx.install_from(on(Cluster::acknowledge_status));
-            ctx.install_from(on(Cluster::framework_to_executor));
-            ctx.install_from(on(Cluster::reconcile_tasks));
-            ctx.install_from(after_authentication(on(Cluster::driver_call), |call| call.subscribe.is_some()));
+            ctx.install::<RegisterFrameworkMessage>(on_registration(Cluster::register_framework));
+            ctx.install::<ReregisterFrameworkMessage>(on_registration(Cluster::reregister_framework));
+            ctx.install::<UnregisterFrameworkMessage>(on(Cluster::unregister_framework));
+            ctx.install::<DeactivateFrameworkMessage>(on(Cluster::deactivate_framework_message));
+            ctx.install::<ResourceRequestMessage>(on(Cluster::resource_request));
+            ctx.install::<LaunchTasksMessage>(on(Cluster::launch_tasks));
+            ctx.install::<ReviveOffersMessage>(on(Cluster::revive_offers));
+            ctx.install::<KillTaskMessage>(on(Cluster::kill_task));
+            ctx.install::<StatusUpdateAcknowledgementMessage>(on(Cluster::acknowledge_status));
+            ctx.install::<FrameworkToExecutorMessage>(on(Cluster::framework_to_executor));
+            ctx.install::<ReconcileTasksMessage>(on(Cluster::reconcile_tasks));
+            ctx.install::<scheduler::Call>(on_driver_call());
             ctx.install_raw(ProblemReport::name(), Self::problem_report);
-            ctx.install_from(Self::authenticate);
+            ctx.install::<AuthenticateMessage>(with_sender(Self::authenticate));
         });
         ctx.open_to(&[Peer::Member], |ctx| {
             // Agents. Their pongs go to the observer.
-            ctx.install_from(after_authentication(on(Cluster::register_agent), |_| true));
+            ctx.install::<RegisterSlaveMessage>(on_registration(Cluster::register_agent));
             ctx.install_raw(ReregisterSlaveMessage::name(), Self::reregister_after_authentication);
-            ctx.install_from(on(Cluster::unregister_slave));
-            ctx.install_from(on(Cluster::update_agent));
-            ctx.install_from(on(Cluster::agent_health));
-            ctx.install_from(on(Cluster::renew_lease));
-            ctx.install_from(on(Cluster::agent_features));
-            ctx.install_from(on(Cluster::status_update));
-            ctx.install_from(Self::status_updates);
-            ctx.install_from(on(Cluster::operation_status));
-            ctx.install_from(on(Cluster::executor_message));
-            ctx.install_from(on(Cluster::executor_exited));
+            ctx.install::<UnregisterSlaveMessage>(on(Cluster::unregister_slave));
+            ctx.install::<UpdateSlaveMessage>(on(Cluster::update_agent));
+            ctx.install::<AgentHealthMessage>(on(Cluster::agent_health));
+            ctx.install::<RenewLeaseMessage>(on(Cluster::renew_lease));
+            ctx.install::<AgentFeatures>(on(Cluster::agent_features));
+            ctx.install::<StatusUpdateMessage>(on(Cluster::status_update));
+            ctx.install::<StatusUpdateBatchMessage>(with_sender(Self::status_updates));
+            ctx.install::<UpdateOperationStatusMessage>(on(Cluster::operation_status));
+            ctx.install::<ExecutorToFrameworkMessage>(on(Cluster::executor_message));
+            ctx.install::<ExitedExecutorMessage>(on(Cluster::executor_exited));
         });
-        ctx.install(Self::submit_scheduler);
+        ctx.install::<SubmitSchedulerRequest>(Self::submit_scheduler);
         ctx.install_raw(CapacityRequest::name(), Self::capacity_request);
         ctx.install_raw(ReleaseRequest::name(), Self::release_request);
 
@@ -286,28 +290,6 @@ impl Process for Master {
         if let Some(allocator) = self.allocator.take() {
             ctx.terminate(&allocator);
         }
-    }
-}
-
-/// Adapts a cluster event method into a rate-limited, lease-checked message handler.
-fn on<M: Message>(
-    event: impl Fn(&mut Cluster, &Upid, M) + Copy + Send + 'static,
-) -> impl Fn(&mut Master, &Upid, M, &mut Context<Master>) + Copy + Send + 'static {
-    move |master, from, message, ctx| {
-        let principal = master.cluster.frameworks.principal_at(from).map(str::to_owned);
-        if let Some(principal) = &principal {
-            master.per_framework.count_message(principal, false, ctx);
-        }
-        let (sender, size) = (from.clone(), master.size_of(from, &message));
-        master.within_rate_limit(from, Some(size), ctx, move |master, ctx| {
-            if !master.act_on_message(ctx, move |cluster| event(cluster, &sender, message)) {
-                // The sender retries, with this master or the next leader.
-                return master.count(Cow::Borrowed("master/dropped_messages"), ctx);
-            }
-            if let Some(principal) = &principal {
-                master.per_framework.count_message(principal, true, ctx);
-            }
-        });
     }
 }
 
