@@ -515,3 +515,22 @@ fn after_shutdown_the_port_is_free_and_connections_are_closed() {
     let again = Node::builder().listen(address.to_string()).start().unwrap();
     assert_eq!(Client::new(&again).get("/health").status, 200);
 }
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn an_incomplete_head_times_out_and_an_empty_line_does_not() {
+    let (node, _) = node();
+    let mut idle = Client::new(&node);
+    idle.send("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nx\r\n");
+    assert_eq!(idle.receive().status, 200);
+    let mut on_first_request = Client::new(&node);
+    let mut on_second_request = Client::new(&node);
+    assert_eq!(on_second_request.get("/echo").status, 200);
+    on_first_request.send("GET /echo HT");
+    on_second_request.send("GET /echo HT");
+    for stalled in [&mut on_first_request, &mut on_second_request] {
+        assert_eq!(stalled.receive().status, 408);
+        assert!(stalled.is_closed());
+    }
+    assert_eq!(idle.get("/echo").status, 200);
+}

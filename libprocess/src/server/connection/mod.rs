@@ -23,12 +23,6 @@ use crate::net::client_ip;
 use crate::net::unhandled::Unhandled;
 use crate::tls::{CertificateSubject, Socket};
 
-/// Timeout for a request head, in seconds from its first byte. There is no idle timeout, because a framework
-/// may have nothing to send for as long as its tasks run.
-const HEAD_SECS: u32 = 15;
-/// A connection's first head has no timeout up to this many bytes, because the connection can still be
-/// evicted.
-const SHORT_HEAD: usize = 8 << 10;
 /// Base timeout for a request body, in seconds. Each [`BODY_RATE`] bytes received add one second.
 const BODY_SECS: u32 = 60;
 /// Minimum transfer rate of a request body, in bytes per second.
@@ -37,6 +31,8 @@ const BODY_RATE: u64 = 16 << 10;
 const WRITE_SECS: u32 = 60;
 /// Maximum bytes of a rejected request to read and discard, so that the client can read the error response.
 const MAX_DISCARDED: usize = 4 << 20;
+/// Timeout for discarding them, in seconds.
+const DISCARD_SECS: u32 = 15;
 
 /// A coarse one-second clock for the timeouts of one arbiter's connections.
 #[derive(Default)]
@@ -94,8 +90,6 @@ pub(crate) struct State {
     /// Whether a request is being served. If so, new bytes belong to a later request.
     serving: Cell<bool>,
     read_by: Cell<u32>,
-    /// Bytes of the current request head read so far.
-    head_read: Cell<usize>,
     write_by: Cell<u32>,
     body_since: Cell<u32>,
     body_read: Cell<u64>,
@@ -137,7 +131,6 @@ impl State {
             waiting: Cell::new(false),
             serving: Cell::new(false),
             read_by: Cell::new(NEVER),
-            head_read: Cell::new(0),
             write_by: Cell::new(NEVER),
             body_since: Cell::new(0),
             body_read: Cell::new(0),
@@ -209,7 +202,6 @@ impl State {
     /// Starts a request after its head was read. `body` is the body's framing.
     pub(crate) fn begin(&self, body: Framing) {
         self.serving.set(true);
-        self.head_read.set(0);
         self.discard.set(None);
         self.framing.set(body);
         if body == Framing::Done {
@@ -233,15 +225,6 @@ impl State {
     /// closes immediately.
     fn socket_ended(&self) -> bool {
         self.framing.get() == Framing::Socket && self.discard.get().is_some()
-    }
-
-    /// Records `n` more bytes of the head, and arms the head timeout if it applies.
-    fn head_progress(&self, n: usize) {
-        let read = self.head_read.get() + n;
-        self.head_read.set(read);
-        if self.read_by.get() == NEVER && (self.permit.is_kept() || read > SHORT_HEAD) {
-            self.read_by.set(self.in_secs(HEAD_SECS));
-        }
     }
 
     /// Records `n` more bytes of the body, and extends the read deadline.
@@ -299,7 +282,7 @@ impl State {
         let read_all = self.framing.get() == Framing::Done;
         self.discard.set((!read_all).then_some(MAX_DISCARDED));
         // The body may not be written yet. The write timeout covers that.
-        self.read_by.set(if read_all { NEVER } else { self.in_secs(HEAD_SECS) });
+        self.read_by.set(if read_all { NEVER } else { self.in_secs(DISCARD_SECS) });
         if self.waiting.get() || self.closing.get() || self.socket_ended() {
             self.wake();
         }

@@ -1,7 +1,7 @@
 //! A socket wrapper that feeds the HTTP parser one request at a time and enforces timeouts.
 //!
-//! The HTTP library has no timeout for a client that stops reading or stalls in its second request, and it
-//! loops on a client that pipelines far ahead. This module handles these cases.
+//! actix-http times out a request's head, but neither its body nor a client that stops reading. For why it gets one
+//! request at a time, see [`Framing`].
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::empty_host::EmptyHost;
-use super::{HEAD_SECS, NEVER, State, Ticker, WRITE_SECS};
+use super::{NEVER, State, Ticker, WRITE_SECS};
 use crate::access::Denied;
 use crate::base::backoff::Backoff;
 use crate::http::response_stream::Watch;
@@ -152,16 +152,15 @@ impl AsyncRead for Connection {
         let in_head = matches!(framing, Framing::Head { .. });
         let taken = framing.take(read);
         match framing {
-            Framing::Done if in_head => {
-                // Set before the parser reads the head, so that no byte after the head is read too early.
-                this.state.serving.set(true);
-                // `begin` replaces this deadline, but is not called if the parser rejects the head.
-                this.state.read_by.set(this.state.in_secs(HEAD_SECS));
-            }
+            // Set before the parser reads the head, so that no byte after the head is read too early.
+            Framing::Done if in_head => this.state.serving.set(true),
             Framing::Done => this.state.body_complete(),
-            // Empty lines between requests are ignored.
-            Framing::START => {}
-            Framing::Head { .. } => this.state.head_progress(read.len()),
+            Framing::START => {
+                // Some clients send an empty line after a body. The parser would time it out as the start of a head.
+                buf.set_filled(start);
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             _ => {}
         }
         if taken < read.len() {
@@ -251,7 +250,7 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::server::connection::{BODY_RATE, BODY_SECS, SHORT_HEAD};
+    use crate::server::connection::{BODY_RATE, BODY_SECS};
     use crate::server::connection_limit::ConnectionLimit;
 
     async fn pair() -> (TcpStream, Connection, Rc<Ticker>) {
@@ -286,44 +285,7 @@ mod tests {
         }
     }
 
-    /// Sends one request and answers it.
-    async fn serve_one(client: &mut TcpStream, connection: &mut Connection) {
-        client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-        read_some(connection).await;
-        connection.state().begin(Framing::Done);
-        connection.state().finish(false);
-    }
-
     const AN_HOUR: u32 = 3600;
-
-    #[actix_rt::test]
-    async fn incomplete_head_times_out() {
-        let (mut client, mut connection, ticker) = pair().await;
-        serve_one(&mut client, &mut connection).await;
-        client.write_all(b"GET / HT").await.unwrap();
-        assert_eq!(read_some(&mut connection).await, b"GET / HT");
-        for _ in 1..HEAD_SECS {
-            ticker.tick();
-        }
-        assert!(read(&mut connection).await.is_none());
-        ticker.tick();
-        assert_eq!(read(&mut connection).await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
-    }
-
-    #[actix_rt::test]
-    async fn the_first_head_has_no_time_limit_unless_it_is_long() {
-        let (mut client, mut connection, ticker) = pair().await;
-        let wait = || (0..AN_HOUR).for_each(|_| ticker.tick());
-        wait();
-        client.write_all(b"GET / HT").await.unwrap();
-        assert_eq!(read_some(&mut connection).await, b"GET / HT");
-        wait();
-        assert!(read(&mut connection).await.is_none());
-        client.write_all(&[b'x'; SHORT_HEAD]).await.unwrap();
-        read_some(&mut connection).await;
-        wait();
-        assert!(read(&mut connection).await.unwrap().is_err());
-    }
 
     #[actix_rt::test]
     async fn slow_handler_or_idle_client_does_not_time_out() {
@@ -337,11 +299,6 @@ mod tests {
         assert!(read(&mut connection).await.is_none());
         state.finish(false);
         assert!(read(&mut connection).await.is_none());
-        wait();
-        assert!(read(&mut connection).await.is_none());
-        // Some clients send an extra CRLF after a body.
-        client.write_all(b"\r\n").await.unwrap();
-        read_some(&mut connection).await;
         wait();
         assert!(read(&mut connection).await.is_none());
         // The same holds for a request with a body.
