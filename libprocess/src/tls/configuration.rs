@@ -109,7 +109,7 @@ impl Tls {
         let chain = certificates(&identity.certificate)?;
         let own = chain.first().and_then(|own| CertificateSubject::of(own));
         let roots = self.root_store()?;
-        let server = ServerConfig::builder_with_provider(provider.clone())
+        let server = ServerConfig::builder_with_provider(without_p384(&provider))
             .with_protocol_versions(&self.versions())
             .map_err(|_| TlsError::Versions)?;
         let server = match &roots {
@@ -218,6 +218,14 @@ impl Tls {
         }
         Ok(Arc::new(provider))
     }
+}
+
+/// A rustls server chooses P-384 whenever a client supports it, whichever key share the client has sent. That costs a second
+/// round trip and milliseconds of CPU. Every client supports P-256 (RFC 8446, section 9.1).
+fn without_p384(provider: &CryptoProvider) -> Arc<CryptoProvider> {
+    let mut provider = provider.clone();
+    provider.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
+    Arc::new(provider)
 }
 
 /// Maps an OpenSSL cipher name to a cipher suite. Returns `None` for unsupported or insecure ciphers.

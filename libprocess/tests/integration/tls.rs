@@ -15,6 +15,7 @@ use mesos_testkit::eventually;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
+use tokio_rustls::rustls::{ClientConnection, HandshakeKind, NamedGroup, StreamOwned};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -86,11 +87,28 @@ impl TestCa {
         Tls::new(self.path(&files[0].0), self.path(&files[1].0), self.path("ca.crt"))
     }
 
-    fn curl(&self, url: &str, more: &[&str]) -> (bool, String) {
-        let ca = self.path("ca.crt");
-        let ca = ca.to_str().unwrap();
-        run("curl", &[&["-sS", "--noproxy", "*", "--max-time", "10", "--cacert", ca, url], more].concat())
+    /// Returns the settings of a client that trusts this CA, and has no certificate.
+    fn anonymous(&self) -> Tls {
+        Tls::anonymous(Some(self.path("ca.crt")))
     }
+}
+
+/// Connects to `node`, whose certificate must be valid for `host`.
+fn connect(client: &Tls, node: &Node, host: &'static str) -> StreamOwned<ClientConnection, TcpStream> {
+    let session = ClientConnection::new(client.http_client().unwrap(), host.try_into().unwrap()).unwrap();
+    let socket = TcpStream::connect(node.address()).unwrap();
+    socket.set_read_timeout(Some(SOON)).unwrap();
+    StreamOwned::new(session, socket)
+}
+
+/// Returns the body of the counter's page over HTTPS.
+fn https_get(client: &Tls, node: &Node, host: &'static str) -> std::io::Result<String> {
+    let mut stream = connect(client, node, host);
+    stream.write_all(GET.as_bytes())?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (_, body) = response.split_once("\r\n\r\n").unwrap();
+    Ok(body.to_owned())
 }
 
 /// Whether the program succeeds, and what it prints.
@@ -143,9 +161,7 @@ fn nodes_exchange_messages_and_serve_https_on_one_port() {
     send(&first, &second, Count(2, vec![7; 8 << 20]));
     eventually(SOON, "an answer", || sum(&first) == 3);
     assert_eq!(sum(&second), 2);
-    let (ok, page) = ca.curl(&format!("https://{}/counter", b.address()), &[]);
-    assert!(ok, "{page}");
-    assert_eq!(page, "counts", "{page}");
+    assert_eq!(https_get(&ca.anonymous(), &b, "127.0.0.1").unwrap(), "counts");
     let refused = plain(&b, GET);
     assert!(refused.starts_with("HTTP/1.1 426 "), "{refused}");
     assert!(refused.ends_with("use https:// in front of it."), "{refused}");
@@ -204,7 +220,7 @@ fn downgrade_allows_plaintext_nodes() {
 fn the_name_in_a_clients_certificate_is_known_and_can_be_required() {
     let ca = TestCa::new();
     let tls = Tls { require_client_certificate: true, ..ca.sign("node", &["127.0.0.1"]) };
-    ca.sign("alice", &[]);
+    let alice = ca.sign("alice", &[]);
     let seen = Arc::new(Mutex::new(Vec::new()));
     let node = node(tls);
     counter(&node);
@@ -213,11 +229,8 @@ fn the_name_in_a_clients_certificate_is_known_and_can_be_required() {
         noted.lock().unwrap().push(request.certificate.map(str::to_owned));
         Ok(None)
     }));
-    let url = format!("https://{}/counter", node.address());
-    let (certificate, key) = (ca.path("alice.crt"), ca.path("alice.key"));
-    let files = ["--cert", certificate.to_str().unwrap(), "--key", key.to_str().unwrap()];
-    assert!(!ca.curl(&url, &[]).0);
-    assert!(ca.curl(&url, &files).0);
+    assert!(https_get(&ca.anonymous(), &node, "127.0.0.1").is_err());
+    assert_eq!(https_get(&alice, &node, "127.0.0.1").unwrap(), "counts");
     assert_eq!(*seen.lock().unwrap(), [Some("alice".to_owned())]);
 }
 
@@ -226,12 +239,11 @@ fn a_renewed_certificate_is_used_without_a_restart() {
     let ca = TestCa::new();
     let node = node(ca.sign("node", &["127.0.0.1"]));
     counter(&node);
-    let url = format!("https://localhost:{}/counter", node.address().port());
-    let (ok, why) = ca.curl(&url, &[]);
-    assert!(!ok, "the name is not in the certificate: {why}");
+    let ask = || https_get(&ca.anonymous(), &node, "localhost");
+    let why = ask().unwrap_err().to_string();
     assert!(why.contains("localhost"), "the name is not in the certificate: {why}");
     ca.sign("node", &["127.0.0.1", "localhost"]);
-    eventually(SOON, "the new certificate is used", || ca.curl(&url, &[]).0);
+    eventually(SOON, "the new certificate is used", || ask().is_ok());
 }
 
 #[test]
@@ -244,17 +256,44 @@ fn replaced_ca_in_directory_is_reloaded() {
     let tls = Tls { ca: Some(ca_dir.clone()), require_client_certificate: true, ..tls };
     let node = node(tls);
     counter(&node);
-    next.sign("alice", &[]);
-    let (certificate, key) = (next.path("alice.crt"), next.path("alice.key"));
-    let files = ["--cert", certificate.to_str().unwrap(), "--key", key.to_str().unwrap()];
-    let ask = || ca.curl(&format!("https://{}/counter", node.address()), &files).0;
+    let alice = Tls { ca: Some(ca.path("ca.crt")), ..next.sign("alice", &[]) };
+    let ask = || https_get(&alice, &node, "127.0.0.1").is_ok();
     assert!(!ask());
     fs::write(ca_dir.join("1.crt"), next.issuer.pem()).unwrap();
     eventually(SOON, "the new CA is trusted", ask);
 }
 
+#[test]
+fn a_handshake_takes_one_round_trip() {
+    let ca = TestCa::new();
+    let node = node(ca.sign("node", &["127.0.0.1"]));
+    let mut stream = connect(&ca.anonymous(), &node, "127.0.0.1");
+    stream.conn.complete_io(&mut stream.sock).unwrap();
+    assert_eq!(stream.conn.handshake_kind(), Some(HandshakeKind::Full));
+    assert_eq!(stream.conn.negotiated_key_exchange_group().unwrap().name(), NamedGroup::X25519);
+}
+
+#[test]
+#[ignore = "needs curl: cargo xtask long"]
+fn curl_verifies_a_node_and_presents_its_own_certificate() {
+    let ca = TestCa::new();
+    let node = node(Tls { require_client_certificate: true, ..ca.sign("node", &["127.0.0.1"]) });
+    counter(&node);
+    ca.sign("alice", &[]);
+    let file = |name: &str| ca.path(name).display().to_string();
+    let url = format!("https://{}/counter", node.address());
+    let curl =
+        |flags: &[&str]| run("curl", &[&["-sS", "--noproxy", "*", "--max-time", "10", &url], flags].concat());
+    let trust = ["--cacert", &file("ca.crt")];
+    let identity = ["--cert", &file("alice.crt"), "--key", &file("alice.key")];
+    assert!(!curl(&trust).0);
+    assert!(!curl(&identity).0);
+    assert_eq!(curl(&[&trust[..], &identity].concat()), (true, "counts".to_owned()));
+}
+
 /// Apache Mesos uses OpenSSL, so its configurable ciphers are OpenSSL's.
 #[test]
+#[ignore = "needs openssl: cargo xtask long"]
 fn openssl_negotiates_tls_1_2_cipher_with_rsa_key() {
     let dir = tempfile::tempdir().unwrap();
     let at = |file: &str| dir.path().join(file).to_str().unwrap().to_owned();
