@@ -25,6 +25,7 @@ impl Agent {
         self.recover_standalone(std::mem::take(&mut recovered.standalone), ctx);
         let (over, write_error) = (recovered.over.clone(), recovered.write_error.take());
         let has_moved = recovered.identity.had_other_address(&self.workload.settings.ip);
+        self.workload.now = ctx.wall_time().as_secs_f64();
         let updates = self.workload.recover(recovered);
         if has_moved {
             self.workload.address_changed();

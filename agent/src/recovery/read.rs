@@ -103,6 +103,11 @@ impl Reader<'_> {
         let (log, damage) = TaskLog::open(self.disk.clone(), path.clone(), self.agent_id().as_ref())?;
         let has_rebooted = self.text(&self.layout.boot_id())?.is_some_and(|then| then != boot_id);
         let lost = match damage {
+            // A reboot can tear the log, but does not change its version.
+            Some(source @ Damage::Version(_)) => {
+                self.tolerate(CheckpointError::Damaged { path, source })?;
+                Some("a later release has written the agent's task log, so it has killed its tasks")
+            }
             _ if has_rebooted => Some("the machine of the agent was restarted"),
             // Without an ID, the agent has no tasks.
             _ if self.recovered.info.is_none() => None,
