@@ -10,7 +10,10 @@ use super::upid::Upid;
 use crate::base::backoff::Backoff;
 use crate::future::Future;
 
+/// The version of a record. [`Claim::read`] is the place for a migration.
 const FORMAT: u8 = 1;
+/// The version of release 1.0.0, which every later release reads.
+const OLDEST_FORMAT: u8 = 1;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -27,7 +30,7 @@ pub(crate) enum StateError {
     TooLarge(usize),
     #[error("a newer instance has loaded it")]
     Fenced,
-    #[error("the stored record has an unknown format")]
+    #[error("the stored record has an unknown format; a later release may have saved it")]
     UnknownFormat,
     #[error("{0}")]
     Codec(String),
@@ -98,8 +101,10 @@ impl Claim {
             }
         };
         let Some(stored) = stored else { return Ok(Record::default()) };
-        let header = stored.value.strip_prefix(&[FORMAT]).and_then(<[u8]>::split_first_chunk);
-        let (epoch, value) = header.ok_or(StateError::UnknownFormat)?;
+        let Some((OLDEST_FORMAT..=FORMAT, rest)) = stored.value.split_first() else {
+            return Err(StateError::UnknownFormat);
+        };
+        let (epoch, value) = rest.split_first_chunk().ok_or(StateError::UnknownFormat)?;
         Ok(Record { version: Some(stored.version), epoch: u64::from_le_bytes(*epoch), value: value.to_vec() })
     }
 
