@@ -16,7 +16,6 @@ pub struct Activity {
     /// The handled events, by receiver, name and sender. At most 10,000 entries.
     pub flows: Vec<FlowActivity>,
     /// The traffic whose sender `flows` cannot show: messages to other nodes, and dispatches. At most 10,000 entries.
-    #[serde(default)]
     pub sent: Vec<SentActivity>,
     /// The number of events that did not fit into `flows` or `sent`.
     pub omitted: u64,

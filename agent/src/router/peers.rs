@@ -140,25 +140,45 @@ impl Reachability {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use mesos_discovery::{PublishedPort, StackMember, Target};
 
     use super::*;
 
     /// `/web` is published, on the agents 1 to 3. `/db` is on agent 2, in a stack that has no instance elsewhere.
     fn table() -> ServiceTable {
-        let on = |n: u8| {
-            let target =
-                json!({ "published": 80, "protocol": "tcp", "host_port": 31000, "container_port": 80 });
-            json!({ "agent_id": n.to_string(), "agent_ip": format!("10.0.0.{n}"), "is_published": true, "targets": [target] })
+        let target = Target {
+            published: 80,
+            protocol: Protocol::Tcp,
+            loopback_only: false,
+            host_port: Some(31000),
+            container_port: 80,
         };
-        let port = json!({ "port": 80, "protocol": "tcp", "loopback_only": false });
-        let stack =
-            json!({ "stack": "/s", "names": [], "virtual_ip": "198.19.0.2", "networks": { "/s": [] } });
-        let services = json!({
-            "/web": { "published": [port], "instances": { "1": on(1), "2": on(2), "3": on(3) } },
-            "/db": { "stack": stack, "instances": { "2": on(2) } },
-        });
-        serde_json::from_value(json!({ "services": services })).unwrap()
+        let on = |n: u8| {
+            let instance = Instance {
+                agent_id: n.to_string(),
+                agent_ip: Some([10, 0, 0, n].into()),
+                is_published: true,
+                targets: vec![target],
+                ..Instance::default()
+            };
+            (n.to_string(), instance)
+        };
+        let port =
+            PublishedPort { port: 80, protocol: Protocol::Tcp, loopback_only: false, local_only: false };
+        let stack = StackMember {
+            stack: "/s".to_owned(),
+            names: Vec::new(),
+            virtual_ip: [198, 19, 0, 2].into(),
+            networks: [("/s".to_owned(), Default::default())].into(),
+            is_ingress: false,
+        };
+        let web =
+            Service { published: vec![port], instances: [on(1), on(2), on(3)].into(), ..Service::default() };
+        let db = Service { stack: Some(stack), instances: [on(2)].into(), ..Service::default() };
+        ServiceTable {
+            services: [("/web".to_owned(), web), ("/db".to_owned(), db)].into(),
+            ..ServiceTable::default()
+        }
     }
 
     fn direct(instance: &Instance) -> Option<Path> {

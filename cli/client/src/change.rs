@@ -28,7 +28,6 @@ pub(crate) struct Agent {
     #[serde(default)]
     pub(crate) host: String,
     pub(crate) state: String,
-    #[serde(default)]
     pub(crate) tasks: f64,
     /// Whether `tasks` may leave out tasks that the client is not allowed to view.
     #[serde(skip)]

@@ -31,13 +31,9 @@ impl Kind {
     /// Every kind.
     pub const ALL: &[Kind] = &[Kind::Stack, Kind::Service, Kind::Job];
 
-    /// Parses a kind's name. `app` is Marathon's word for a service.
+    /// Parses a kind's name.
     pub fn parse(word: &str) -> Option<Kind> {
-        Kind::ALL
-            .iter()
-            .copied()
-            .find(|it| it.to_string() == word)
-            .or((word == "app").then_some(Kind::Service))
+        Kind::ALL.iter().copied().find(|kind| kind.to_string() == word)
     }
 }
 

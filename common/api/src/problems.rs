@@ -35,13 +35,10 @@ pub struct ProblemRequest {
     /// no status update tells a scheduler that the state of their tasks is unknown.
     pub absent_agents: BTreeSet<String>,
     /// The agents that the scheduler should [vacate](crate::vacate), by ID.
-    #[serde(default)]
     pub vacating_agents: BTreeMap<String, VacateReason>,
     /// Whether any role has a quota. Then an offer may be only a part of what its agent has free, and other agents make none.
-    #[serde(default)]
     pub has_quotas: bool,
     /// The number of agents that can make offers.
-    #[serde(default)]
     pub n_active_agents: usize,
 }
 

@@ -443,6 +443,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: cargo xtask long"]
     fn elements_without_content_do_not_fill_the_memory() {
         use v1::scheduler::call::Accept;
         let operations = |n: usize| [0x12, 0].repeat(n);

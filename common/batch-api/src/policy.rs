@@ -28,7 +28,6 @@ pub struct Policy {
     /// How many CPUs the jobs without GPUs leave for each GPU of a node. Only a job that could otherwise never run takes them.
     pub cpus_per_gpu: u32,
     /// By team, how many bytes its shipped files may take on each master. See [`Policy::file_limit`].
-    #[serde(default)]
     pub file_limits: BTreeMap<String, u64>,
 }
 

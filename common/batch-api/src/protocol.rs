@@ -45,7 +45,6 @@ pub fn check_version(message: &[u8]) -> Result<&[u8], OtherVersion> {
 
 /// Everything that a worker needs to start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Launch {
     /// The job that the worker belongs to.
     pub job: Job,
@@ -65,7 +64,6 @@ pub struct Launch {
 
 /// How a command in a job, such as `sbatch` or `scontrol requeue`, reaches the queue.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct QueueAccess {
     /// `HOST:PORT,…`
     pub masters: String,
@@ -131,7 +129,6 @@ impl AttemptId {
 
 /// The keys from outside the gang that may start steps. A worker closes the connections of all others.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ClientKeys {
     /// Increases with each change.
     pub version: u64,
@@ -210,7 +207,6 @@ pub enum Termination {
 
 /// A signal for an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Signal {
     /// Increases for each worker, so that a signal is delivered once.
     pub id: u64,
@@ -323,7 +319,6 @@ pub struct OutputStatus {
 
 /// What a client needs to start steps in a running attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Allocation {
     /// The job.
     pub job: Job,

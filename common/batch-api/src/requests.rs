@@ -43,7 +43,6 @@ pub struct Submission {
 
 /// The job is durable.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct Submitted {
     /// The job's ID.
     pub id: JobId,
@@ -115,7 +114,6 @@ impl From<JobId> for Cursor {
 
 /// A page of jobs. The rows of an array can continue on the next page.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct Listing {
     /// The jobs that have matching rows.
     pub jobs: Vec<JobView>,
@@ -196,7 +194,6 @@ pub struct Update {
 
 /// The outcome of a [`Control`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct Controlled {
     /// The jobs that the action applied to.
     pub changed: Vec<JobId>,
@@ -241,7 +238,6 @@ pub struct Watch {
 
 /// The changes to a job since the previous [`Watch`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct Progress {
     /// Terminal rows after the cursor, in the order in which they ended. A retried task appears again.
     pub results: Vec<JobRow>,

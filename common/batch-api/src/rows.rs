@@ -64,25 +64,23 @@ pub enum Reason {
 
 /// A job, with the rows that a [`Query`](crate::Query) selected.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct JobView {
     /// What all rows have in common.
     pub job: Job,
     /// A single job has one row. An array has one for each task that has started, and rows for groups of other tasks.
     pub rows: Vec<JobRow>,
     /// On request, the attempts of those rows before their latest. One that was requeued on request is `Cancelled`, by nobody.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub earlier_attempts: Vec<JobRow>,
     /// For an array, all its indices by state, whatever the query selected.
     pub indices: BTreeMap<State, IndexSet>,
     /// Where an attempt of a selected task may still run, whatever the rows say.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub lost_workers: Vec<LostWorker>,
 }
 
 /// A worker that the queue has given up, because its agent was unreachable or after a restore, and that may not have terminated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct LostWorker {
     /// Where it is.
     pub node: NodeShare,
@@ -303,7 +301,6 @@ pub struct StepRow {
 
 /// The nodes and settings of the queue.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct ClusterView {
     /// The cluster's name.
     pub name: String,
@@ -319,7 +316,6 @@ pub struct ClusterView {
 
 /// An agent, as the queue sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct NodeRow {
     /// The agent's hostname.
     pub host: String,
@@ -350,7 +346,6 @@ pub enum NodeState {
 
 /// A user's consumption within a role.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct UserUsage {
     /// The role that was charged.
     pub role: String,

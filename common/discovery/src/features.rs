@@ -74,7 +74,6 @@ pub struct ClusterFeatures {
     /// The number of their distinct addresses.
     pub machines: usize,
     /// The number of agents that have just registered, and are about to report their features.
-    #[serde(default)]
     pub pending: usize,
     /// The number of agents that lack each feature, unless it is 0.
     pub missing: BTreeMap<Feature, usize>,

@@ -40,8 +40,6 @@ pub enum Refusal {
     NotAdministrator,
     #[error("another services scheduler manages this cluster's addresses; deploy the service there")]
     OtherScheduler,
-    #[error("the master does not distribute addresses; upgrade the masters")]
-    Unsupported,
 }
 
 /// What an agent has applied. Sent after each [`TableUpdate`], and whenever the failures change.

@@ -13,7 +13,6 @@ use crate::{Routes, Subnet};
 
 /// The addresses of services. Masters have all of it, and agents have [a part](Service::for_agents).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ServiceTable {
     /// The framework that runs the services. Task IDs are unique only within it.
     pub framework_id: String,
@@ -54,7 +53,6 @@ pub struct TeamUsers {
 
 /// The addresses of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Service {
     /// The team that owns it.
     pub team: Option<String>,
@@ -113,7 +111,6 @@ pub struct StackMember {
     /// Its networks by their cluster-wide names, such as `eng/shop-default`, each with its further names there.
     pub networks: BTreeMap<String, BTreeSet<String>>,
     /// Whether it is a proxy that gets the routes of all services, and may connect to those services.
-    #[serde(default)]
     pub is_ingress: bool,
 }
 
@@ -167,7 +164,6 @@ pub struct PublishedPort {
     /// Whether the port answers only on each agent's loopback address.
     pub loopback_only: bool,
     /// Whether an agent forwards only to its own instances, which then see the client's address.
-    #[serde(default)]
     pub local_only: bool,
 }
 
@@ -179,7 +175,6 @@ impl fmt::Display for PublishedPort {
 
 /// The addresses of one running copy of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Instance {
     /// The ID of its first task. For a service, it is also the ID of the command executor.
     pub task_id: String,
@@ -196,7 +191,7 @@ pub struct Instance {
     /// Where the published ports lead. An instance of an older version may lack some.
     pub targets: Vec<Target>,
     /// For each of [`Routes::services`], the URL at which an ingress reaches this instance.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub upstreams: BTreeMap<String, String>,
     /// Whether it reaches nothing but the services on its networks.
     pub is_internal: bool,
@@ -232,7 +227,6 @@ pub struct Target {
     /// See [`PublishedPort::protocol`].
     pub protocol: Protocol,
     /// See [`PublishedPort::loopback_only`].
-    #[serde(default)]
     pub loopback_only: bool,
     /// The port at [`Instance::agent_ip`], if the instance has a host port.
     pub host_port: Option<u16>,

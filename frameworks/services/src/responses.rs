@@ -118,7 +118,6 @@ pub struct ServiceRow {
 
 /// The runs of a service that has a schedule. It is also stored with the service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct ScheduleStatus {
     /// The cron expression.
     pub cron: String,

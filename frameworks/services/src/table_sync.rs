@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use libprocess::Promise;
-use mesos_discovery::{Refusal, TableStatus};
+use mesos_discovery::TableStatus;
 
 use crate::scheduler::{Calls, ServiceScheduler};
 use mesos_host::{DeferredEffect, Hosted, PendingWrites};
@@ -22,12 +22,9 @@ impl ServiceScheduler {
 
     /// Starts an exchange with the master, unless one is in progress.
     pub(crate) fn sync_table(&mut self, calls: &mut Calls<'_>) {
-        // The embedded scheduler also feeds the masters' DNS. Another scheduler may have masters of Apache Mesos.
-        let is_embedded = self.is_embedded();
         let table = &mut self.directory.table;
         let Some(id) = calls.framework_id().filter(|_| calls.is_connected()) else { return };
-        let is_needed = is_embedded || table.has_routed;
-        if !is_needed || self.is_syncing {
+        if self.is_syncing {
             return;
         }
         self.is_syncing = true;
@@ -49,19 +46,10 @@ impl ServiceScheduler {
         PendingWrites::write(self, calls);
     }
 
-    pub(crate) fn is_embedded(&self) -> bool {
-        self.framework.principal.as_deref() == Some(crate::ID)
-    }
-
     fn table_sent(&mut self, reply: Option<TableStatus>, calls: &mut Calls<'_>) {
-        let is_embedded = self.is_embedded();
         let table = &mut self.directory.table;
-        match reply {
-            Some(status) => table.set_status(status),
-            None if !is_embedded && table.status.received.is_none() => {
-                table.status.refusal = Some(Refusal::Unsupported)
-            }
-            None => {}
+        if let Some(status) = reply {
+            table.set_status(status);
         }
         self.is_syncing = !table.is_settled(table.versioned.revision());
         if self.is_syncing {

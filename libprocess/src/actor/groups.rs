@@ -157,7 +157,6 @@ struct Announcement {
     membership: Membership,
     peers: Vec<Address>,
     /// From a hub: the memberships of all nodes.
-    #[serde(default)]
     relayed: BTreeMap<Address, Membership>,
 }
 

@@ -387,18 +387,21 @@ mod tests {
     #[test]
     fn an_ingress_is_stale_until_its_agent_has_the_table() {
         let mut it = Fixture::new();
-        let service = |value| serde_json::from_value::<Service>(value).unwrap();
-        let stack = |is_ingress| serde_json::json!({"stack": "/s", "names": [], "networks": {}, "virtual_ip": "198.19.0.1", "is_ingress": is_ingress});
-        let instances = serde_json::json!({"i": {"agent_id": "a", "is_published": false}});
-        it.scheduler.set_service(
-            "/ingress",
-            Some(&service(serde_json::json!({"stack": stack(true), "instances": instances}))),
-        );
-        it.exchange(2);
-        let web = Service {
-            routes: Some(Default::default()),
-            ..service(serde_json::json!({"stack": stack(false)}))
+        let in_stack = |is_ingress| {
+            let member = mesos_discovery::StackMember {
+                stack: "/s".to_owned(),
+                names: Vec::new(),
+                networks: BTreeMap::new(),
+                virtual_ip: [198, 19, 0, 1].into(),
+                is_ingress,
+            };
+            Service { stack: Some(member), ..Service::default() }
         };
+        let instance = mesos_discovery::Instance { agent_id: "a".to_owned(), ..Default::default() };
+        let ingress = Service { instances: [("i".to_owned(), instance)].into(), ..in_stack(true) };
+        it.scheduler.set_service("/ingress", Some(&ingress));
+        it.exchange(2);
+        let web = Service { routes: Some(Default::default()), ..in_stack(false) };
         it.scheduler.set_service("/web", Some(&web));
         assert_eq!(it.exchange(0).stale_ingress, None);
         it.now += TIMEOUT;

@@ -14,7 +14,6 @@ use super::image::Account;
 
 /// How a container's program was launched. Newer agents read the records of older ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct LaunchRecord {
     pub(crate) environment: BTreeMap<String, String>,
     /// See [`ContainerConfig::user`](crate::plan::config::ContainerConfig::user).

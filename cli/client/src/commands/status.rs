@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn a_cluster_is_described_in_two_lines() {
         let summary = r#"{"cluster":"prod","leader":"m2:5050","masters":["m1:5050","m2:5050"],"agents":212,"tasks":4310,
-            "problems":0,"unreachable_agents":0,"frameworks":1,"roles":1,"offers":0,"machines":0,"states":{},
+            "trusted_networks":[],"problems":0,"unreachable_agents":0,"frameworks":1,"roles":1,"offers":0,"machines":0,"states":{},
             "resources":{"cpus":{"total":100.0,"used":71.0,"offered":0.0,"largest":24.0,"on":"a31"},
                 "mem":{"total":1000.0,"used":580.0,"offered":0.0},
                 "disk":{"total":0.0,"used":0.0,"offered":0.0},"gpus":{"total":0.0,"used":0.0,"offered":0.0}}}"#;

@@ -33,7 +33,7 @@ pub(crate) fn split_path<'a>(client: &Client, text: &'a str) -> Option<(&'a str,
     }
     match rest.split_once(':') {
         Some((name, path)) => Some((&text[..first.len() + 1 + name.len()], path)),
-        // A service may itself be called `app`.
+        // A service may itself be called `job`.
         None => sandbox_task(client, first).is_ok().then_some((first, rest)),
     }
 }

@@ -30,7 +30,6 @@ const NOT_A_FILE: &str = "invalid READ_FILE response";
 pub struct Task {
     pub(crate) id: String,
     /// The ID of its service.
-    #[serde(default)]
     pub(crate) service: Option<String>,
     pub(crate) state: String,
     #[serde(default)]

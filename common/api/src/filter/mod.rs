@@ -207,8 +207,6 @@ impl Term {
         let fields = match key.to_ascii_lowercase().as_str() {
             "" => Vec::new(),
             "since" => owned(&TIMES),
-            // Marathon's word, as in `names::Kind::parse`.
-            "app" => owned(&["service"]),
             key => vec![key.to_owned(), format!("{key}_id")],
         };
         let values: Vec<_> =

@@ -303,10 +303,8 @@ pub struct ProblemRow<'a> {
     /// CLI command that shows more.
     pub command: Cow<'a, str>,
     /// A stable name for this kind of problem, such as `crashing`.
-    #[serde(default)]
     pub kind: Cow<'a, str>,
     /// The runbook's page and anchor, relative to the documentation.
-    #[serde(default)]
     pub runbook: Cow<'a, str>,
     /// The affected service, such as `/shop/web`.
     #[serde(skip_serializing_if = "Option::is_none")]

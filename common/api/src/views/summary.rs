@@ -19,7 +19,6 @@ pub struct Summary {
     /// `HOST:PORT` of every master.
     pub masters: Vec<String>,
     /// The master's `--trusted_networks`, in CIDR notation.
-    #[serde(default)]
     pub trusted_networks: Vec<String>,
     /// Number of rows in `/views/problems`.
     pub problems: usize,

@@ -74,7 +74,6 @@ pub struct RoleShare {
     /// DRF weight.
     pub weight: f64,
     /// The role with the highest priority is offered resources first.
-    #[serde(default)]
     pub priority: i32,
     /// `share / weight`. Among equal priorities, the role with the smallest value is offered resources first.
     pub weighted: f64,

@@ -25,7 +25,6 @@ const REREGISTRATION_SECS: u64 = 30;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct ContestedClaim {
     job: JobId,
-    #[serde(default)]
     role: String,
     /// By agent ID.
     resources: BTreeMap<String, Amounts>,

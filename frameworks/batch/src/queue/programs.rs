@@ -64,7 +64,7 @@ pub(super) struct Retained {
     /// The ID of the job's shipment.
     pub(super) shipment: Option<u64>,
     /// Whether the owner has discarded that shipment, without which the job cannot start.
-    #[serde(default, rename = "is_released")]
+    #[serde(rename = "is_released")]
     pub(super) is_discarded: bool,
 }
 

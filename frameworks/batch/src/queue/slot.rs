@@ -53,14 +53,13 @@ impl Stop {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Worker {
     pub(super) node: NodeShare,
     /// The outcomes that wait for the rest of the gang, by sequence number.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) outcomes: BTreeMap<u64, Outcome>,
     /// Whether it has terminated, or its agent is lost.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_gone: bool,
     /// The latest report to this leader, without its outcomes.
     #[serde(skip)]
@@ -86,11 +85,10 @@ impl Worker {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Slot {
     pub(super) job: JobId,
     pub(super) workers: Vec<Worker>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) clients: Clients,
     pub(super) launched_at: Timestamp,
     /// When the first of `attempts` started, by the queue's clock.
@@ -99,24 +97,24 @@ pub(super) struct Slot {
     pub(super) attempts: BTreeMap<u64, u32>,
     pub(super) last_sequence: u64,
     /// By sequence number.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) stops: BTreeMap<u64, Stop>,
     /// The signals that some worker has not acknowledged.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) signals: Vec<Signal>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) last_signal: u64,
     /// Whether the start barrier may have been passed. Until then, no process of the job runs.
-    #[serde(rename = "is_released", skip_serializing_if = "is_default")]
+    #[serde(default, rename = "is_released", skip_serializing_if = "is_default")]
     pub(super) has_passed_barrier: bool,
     /// Whether the slot may get further tasks of its array.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_reusable: bool,
     /// Whether the workers are ahead of a restored backup, so that they must be killed.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_condemned: bool,
     /// Whether a worker failed on a healthy agent.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) has_crashed: bool,
     /// Whether the slot has left its job, and only waits for its workers to exit.
     #[serde(skip)]

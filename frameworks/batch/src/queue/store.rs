@@ -36,7 +36,6 @@ pub(super) struct Counters {
     pub(super) job: JobId,
     pub(super) slot: SlotId,
     /// After a [restore](super::restore), the jobs up to this ID wait for their orphans. Otherwise 0.
-    #[serde(default)]
     pub(super) fenced_job: JobId,
 }
 

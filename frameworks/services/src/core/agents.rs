@@ -142,7 +142,7 @@ impl KnownAgents {
 }
 
 impl Services {
-    /// Notes that the master will soon report whether there are quotas. A master of Apache Mesos does not.
+    /// Notes that the master will soon report whether there are quotas.
     pub(crate) fn await_report(&mut self) {
         self.agents.quotas = Quotas::Unreported;
     }

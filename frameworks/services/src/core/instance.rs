@@ -47,10 +47,8 @@ pub(crate) struct Instance {
     /// Persistent volumes, which outlive the instance's tasks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) volumes: Vec<LocalVolume>,
-    #[serde(default)]
     pub(crate) phase: Phase,
     /// Whether the volumes are destroyed when the instance terminates.
-    #[serde(default)]
     pub(crate) is_wiped: bool,
     /// Whether the agent with its volumes was marked gone. It waits until they return, or are abandoned.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -59,7 +57,6 @@ pub(crate) struct Instance {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) spare_since: Option<Timestamp>,
     /// Whether the instance has stayed ready for the minimum time since its launch.
-    #[serde(default)]
     pub(crate) is_stable: bool,
     /// See `ManagedService::is_published`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -133,7 +130,7 @@ pub(crate) struct Task {
     /// Whether the task has health checks.
     pub(crate) is_checked: bool,
     /// The last reported state. After a scheduler restart it applies until reconciliation updates it.
-    #[serde(default, serialize_with = "write_state", deserialize_with = "read_state")]
+    #[serde(serialize_with = "write_state", deserialize_with = "read_state")]
     pub(crate) state: Option<TaskState>,
     /// When the task entered this state.
     pub(crate) since: Timestamp,

@@ -33,7 +33,6 @@ pub(crate) struct ManagedService {
     /// The wall-clock time of the latest change. Its version may be later.
     pub(crate) changed_at: Timestamp,
     /// Set when the service is deleted, while its instances are being killed.
-    #[serde(default)]
     pub(crate) is_being_deleted: bool,
     pub(crate) status: Status,
     #[serde(skip)]
@@ -82,10 +81,8 @@ pub(crate) struct Status {
     pub(crate) template_id: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_loss: Option<DataLoss>,
-    #[serde(default)]
     pub(super) rollout: Rollout,
     /// The number of stable instances. It does not drop when instances die during an upgrade, so that they are restored.
-    #[serde(default)]
     pub(super) capacity: usize,
     /// Assigned when the service joins a stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]

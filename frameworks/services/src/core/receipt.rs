@@ -17,18 +17,17 @@ const LABEL: &str = "mesos.receipt";
 
 /// What an instance needs besides its spec and its agent.
 #[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Receipt {
     /// See [`Services::template_hash`].
     pub(super) template: String,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) image: Option<ResolvedImage>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) ports: Vec<u16>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) overlay_ip: Option<Ipv4Addr>,
     /// The service's address, which other tasks may have resolved.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) virtual_ip: Option<Ipv4Addr>,
 }
 

@@ -11,7 +11,7 @@ use crate::stacks::Fault;
 
 /// The exits of the current template. They are stored, so that a failover runs nothing twice.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Exits {
     /// The agent ID of each instance that exited with status 0.
     completed: Vec<String>,

@@ -21,8 +21,6 @@ pub(crate) struct Publication {
     route_changes: BTreeMap<PathId, Option<Revision>>,
     /// The services that have closed a port, each with that revision, until it is confirmed.
     port_closures: BTreeMap<PathId, Option<Revision>>,
-    /// Whether any service has been routed since the scheduler started.
-    pub(crate) has_routed: bool,
     /// A change may move a port between services. The old service keeps it until its last instance has stopped.
     port_owners: BTreeMap<(u16, Protocol), PathId>,
     waiting_for_ports: BTreeSet<PathId>,
@@ -87,7 +85,6 @@ impl Publication {
             self.port_closures.insert(id.clone(), self.versioned.revision());
         }
         let (is_routed, revision) = (entry.is_some_and(|it| it.is_routed()), self.versioned.revision());
-        self.has_routed |= is_routed;
         if !is_routed {
             self.routed.remove(id);
         } else if has_changed {

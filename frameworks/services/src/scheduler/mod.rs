@@ -258,9 +258,7 @@ impl Scheduler for ServiceScheduler {
         let now = self.now(calls);
         self.directory.table.begin(calls.uuid().as_u64_pair().0);
         self.services.set_salt(calls.uuid());
-        if self.is_embedded() {
-            self.services.await_report();
-        }
+        self.services.await_report();
         self.services.resume(now);
         self.after_change(calls);
         calls.after(TICK, Self::tick);

@@ -46,7 +46,7 @@ There is a warning only for the first file of at most 4 MiB that the command nam
 
 Exit codes: a single job's own status; for an array, 0 if all tasks succeed and 1 otherwise; 4 if TLS or authentication is required, 5 if
 no master answers within a minute, 8 after --dry-run, 9 if its results are lost before all are fetched, or a path of --output is missing or in conflict.")]
-#[command(mut_arg("role", |it| it.long("team").alias("role").value_name("TEAM").help("Team that the job belongs to. Defaults to yours (`mesos admin teams use`)")))]
+#[command(mut_arg("role", |it| it.long("team").value_name("TEAM").help("Team that the job belongs to. Defaults to yours (`mesos admin teams use`)")))]
 pub(crate) struct SubmitFlags {
     /// Name of the job. Defaults to the program's name, numbered if another command has results under that name.
     #[arg(long = "name")]

@@ -49,7 +49,6 @@ pub(super) struct Inputs {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) parameters: Vec<Parameter>,
     /// A single job is recorded as task 1, but has neither that task's placeholders nor its variables.
-    #[serde(default)]
     pub(super) is_array: bool,
 }
 
@@ -88,9 +87,7 @@ struct Line {
     error: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     values: BTreeMap<String, String>,
-    #[serde(default)]
     secs: f64,
-    #[serde(default)]
     agent: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     ended_at: Option<Timestamp>,
@@ -117,17 +114,14 @@ pub(super) struct Receipt {
     /// The idempotency key. It is stored before the submission, so that a crash cannot lead to a second job.
     pub(super) key: String,
     /// The SHA-256 of the request. Only the same request stands for this submission.
-    #[serde(default)]
     pub(super) request: String,
     /// `None` until the queue has responded.
     pub(super) id: Option<JobId>,
     /// Tells the job from a job with the same ID in another cluster.
     pub(super) submitted_at: Timestamp,
     /// Orders the stages of a directory. Clocks go back, and job IDs start over in another cluster.
-    #[serde(default)]
     pub(super) sequence: u64,
     /// When the directory was shipped, by the clock of its filesystem.
-    #[serde(default)]
     pub(super) shipped_at: ChangeTime,
     /// Whether the job's end has been reported.
     pub(super) is_collected: bool,
@@ -136,10 +130,8 @@ pub(super) struct Receipt {
     pub(super) lost: IndexSet,
     /// Whether `mesos wait` has written it from the queue's record. Another job may have submitted that job with any outputs, so
     /// none is copied into place.
-    #[serde(default)]
     pub(super) is_recreated: bool,
     /// Where the job runs. So do the rest of its sweep, and the jobs after it.
-    #[serde(default)]
     pub(super) mode: ShipMode,
     /// Whether the job was submitted with `--detach`.
     pub(super) is_detached: bool,

@@ -179,7 +179,8 @@ mod tests {
         "reasons":[{"agents":180,"because":"others hold everything","detail":"marathon on 31"},
             {"agents":31,"because":"spark declined the free resources","detail":""}],
         "help":[{"what":"spark revives its offers","effect":"Clears its 31 offer filters."}],
-        "turns":[{"role":"web","share":0.4,"weight":4.0,"weighted":0.1},{"role":"analytics","share":0.2,"weight":1.0,"weighted":0.2}]}"#;
+        "turns":[{"role":"web","share":0.4,"weight":4.0,"priority":0,"weighted":0.1},
+            {"role":"analytics","share":0.2,"weight":1.0,"priority":0,"weighted":0.2}]}"#;
 
     #[test]
     fn an_answer_names_the_reasons_and_what_would_help() {

@@ -82,7 +82,6 @@ pub(super) fn progress(verb: &'static str) -> impl Fn(f64) {
 
 /// The content of a shipment's [marker](mesos_batch_api::Shipment::marker): what has been fetched.
 #[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Marker {
     /// Whether the results were fetched after the job had ended.
     pub(super) is_collected: bool,

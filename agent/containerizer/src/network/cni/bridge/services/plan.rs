@@ -188,31 +188,65 @@ impl Plan {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use serde_json::json;
+    use mesos_discovery::{StackMember, Target};
 
     use super::*;
 
     /// `/shop/web` is on machine 1 and, withdrawn, on machine 2. `/shop/db` and `/blog/db` are on machine 2. `/plain`
     /// has host ports on machines 1 and 2.
     pub(crate) fn table() -> ServiceTable {
-        let instance = |machine: u8, overlay: Option<u8>, is_published: bool| {
-            let targets = [(80, "tcp"), (53, "udp")].map(|(published, protocol)| {
-                json!({ "published": published, "protocol": protocol, "host_port": 31000, "container_port": 8000 })
-            });
-            json!({ "agent_ip": format!("10.0.0.{machine}"), "overlay_ip": overlay.map(overlay_ip),
-                    "is_published": is_published, "targets": targets })
+        let target = |published, protocol| Target {
+            published,
+            protocol,
+            loopback_only: false,
+            host_port: Some(31000),
+            container_port: 8000,
         };
-        let member = |stack: &str, name: &str, n| json!({ "stack": stack, "names": [name], "virtual_ip": overlay_ip(n), "networks": { stack: [] } });
-        let port = |port: u16, protocol: &str| json!([{ "port": port, "protocol": protocol, "loopback_only": false }]);
-        let services = json!({
-            "/shop/web": { "stack": member("/shop", "web", 10), "published": port(80, "tcp"),
-                           "instances": { "a": instance(1, Some(11), true), "b": instance(2, Some(12), false) } },
-            "/shop/db": { "stack": member("/shop", "db", 20), "instances": { "a": instance(2, Some(21), true) } },
-            "/blog/db": { "stack": member("/blog", "db", 30), "instances": { "a": instance(2, Some(31), true) } },
-            "/plain": { "published": port(53, "udp"),
-                        "instances": { "a": instance(1, None, true), "b": instance(2, None, true) } },
-        });
-        serde_json::from_value(json!({ "agents": ["10.0.0.1", "10.0.0.3"], "services": services })).unwrap()
+        let instance = |id: &str, machine: u8, overlay: Option<u8>, is_published: bool| {
+            let instance = Instance {
+                agent_ip: Some([10, 0, 0, machine].into()),
+                overlay_ip: overlay.map(overlay_ip),
+                is_published,
+                targets: vec![target(80, Protocol::Tcp), target(53, Protocol::Udp)],
+                ..Instance::default()
+            };
+            (id.to_owned(), instance)
+        };
+        let member = |stack: &str, name: &str, n| StackMember {
+            stack: stack.to_owned(),
+            names: vec![name.to_owned()],
+            virtual_ip: overlay_ip(n),
+            networks: [(stack.to_owned(), BTreeSet::new())].into(),
+            is_ingress: false,
+        };
+        let port = |port, protocol| PublishedPort { port, protocol, loopback_only: false, local_only: false };
+        let web = Service {
+            stack: Some(member("/shop", "web", 10)),
+            published: vec![port(80, Protocol::Tcp)],
+            instances: [instance("a", 1, Some(11), true), instance("b", 2, Some(12), false)].into(),
+            ..Service::default()
+        };
+        let db = |stack: &str, n: u8| Service {
+            stack: Some(member(stack, "db", n)),
+            instances: [instance("a", 2, Some(n + 1), true)].into(),
+            ..Service::default()
+        };
+        let plain = Service {
+            published: vec![port(53, Protocol::Udp)],
+            instances: [instance("a", 1, None, true), instance("b", 2, None, true)].into(),
+            ..Service::default()
+        };
+        let services = [
+            ("/shop/web", web),
+            ("/shop/db", db("/shop", 20)),
+            ("/blog/db", db("/blog", 30)),
+            ("/plain", plain),
+        ];
+        ServiceTable {
+            agents: [[10, 0, 0, 1].into(), [10, 0, 0, 3].into()].into(),
+            services: services.map(|(id, service)| (id.to_owned(), service)).into(),
+            ..ServiceTable::default()
+        }
     }
 
     fn overlay_ip(n: u8) -> Ipv4Addr {
