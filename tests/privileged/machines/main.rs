@@ -13,7 +13,9 @@ mod soak;
 mod stack;
 mod stalls;
 mod teams;
+mod tour;
 mod trials;
+mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
