@@ -251,15 +251,11 @@ fn messages_from_other_processes_are_ignored() {
 /// A tenant's port rule can lead an executor's address to the tenant. Apache's protocol sends each message to that address.
 #[test]
 fn no_task_goes_to_a_process_outside_the_container_that_answers_at_the_executors_address() {
-    use std::io::{BufRead, BufReader, Read};
-    use std::process::{Command, Stdio};
-    let listen = "import socket\nsocket.setdefaulttimeout(120)\ns = socket.create_server(('127.0.0.1', 0))\nprint(s.getsockname()[1], flush=True)\n\
-                  c = s.accept()[0]\nprint('connected', flush=True)\nwhile data := c.recv(65536): print(data, flush=True)";
-    let mut thief = Command::new("python3").args(["-c", listen]).stdout(Stdio::piped()).spawn().unwrap();
-    let mut stolen = BufReader::new(thief.stdout.take().unwrap());
-    let mut line = || stolen.by_ref().lines().next().unwrap().unwrap();
+    use std::io::Read;
+    let thief = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    thief.set_nonblocking(true).unwrap();
     let cluster = AgentFixture::start();
-    let (agent, port) = (cluster.agent.upid(), line());
+    let (agent, port) = (cluster.agent.upid(), thief.local_addr().unwrap().port());
     // `Host` is empty, as in older versions of Apache Mesos.
     let register = format!(
         r#"exec bash -c 'exec 3<>/dev/tcp/{}/{}; printf "POST /{}/mesos.internal.RegisterExecutorMessage HTTP/1.1\r\nHost: \r\nLibprocess-From: executor(1)@127.0.0.1:{port}\r\nContent-Length: 10\r\n\r\n\x0a\x03\x0a\x01F\x12\x03\x0a\x01e" >&3; exec sleep 98757.1'"#,
@@ -268,10 +264,12 @@ fn no_task_goes_to_a_process_outside_the_container_that_answers_at_the_executors
         agent.id()
     );
     cluster.run(&framework(), task("classified", &register));
-    assert_eq!(line(), "connected");
+    let (mut stolen, _) =
+        mesos_testkit::eventually_ok(mesos_testkit::SOON, "the agent connects", || thief.accept());
     cluster.stop();
-    thief.kill().and_then(|()| thief.wait()).unwrap();
-    let mut received = String::new();
-    stolen.read_to_string(&mut received).unwrap();
+    stolen.set_read_timeout(Some(mesos_testkit::SOON)).unwrap();
+    let mut received = Vec::new();
+    stolen.read_to_end(&mut received).unwrap();
+    let received = String::from_utf8_lossy(&received);
     assert!(!received.contains("classified"), "{received}");
 }

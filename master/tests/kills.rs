@@ -2,7 +2,7 @@
 //! each kill, the registry must hold a prefix of the requested operations that includes every acknowledged
 //! one.
 //!
-//! `KILLS=5000 cargo test -p mesos-master --test kills -- --nocapture` sets the number of kills.
+//! `SEEDS=5000 cargo test --workspace --test kills -- --nocapture` sets the number of kills.
 //! `KILLS_SEED=7` seeds their timing.
 #![allow(clippy::unwrap_used, reason = "a test says what is wrong by failing")]
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
@@ -142,7 +142,7 @@ fn number(line: &str, what: &str) -> Option<usize> {
 #[test]
 fn acknowledged_operations_survive_every_kill() {
     let from_env = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let (n_kills, seed) = (from_env("KILLS").unwrap_or(300), from_env("KILLS_SEED").unwrap_or(1));
+    let (n_kills, seed) = (u64::from(mesos_testkit::n_seeds(40, 300)), from_env("KILLS_SEED").unwrap_or(1));
     let mut rng = StdRng::seed_from_u64(seed);
     let directory = tempfile::tempdir().unwrap();
     // Lower and upper bounds on the number of operations in the registry.

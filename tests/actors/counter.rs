@@ -97,7 +97,7 @@ pub(crate) fn a_second_copy_on_a_cluster_ends_the_first() {
 }
 
 pub(crate) fn in_a_simulation_with_faults() {
-    sim::check(0..12, |sim| {
+    sim::check(mesos_testkit::seeds(1, 12), |sim| {
         let [program, nodes @ ..] = [1, 2, 3].map(|n| sim.node(([10, 0, 0, n], 5051).into()));
         let start = |sim: &mut sim::Simulation| {
             let (cluster, agents) = Cluster::simulated(program::types(), sim, program).unwrap();

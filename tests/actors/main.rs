@@ -8,7 +8,7 @@ mod program;
 mod real;
 mod simulated;
 
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::{Arguments, Completion, Trial};
 
 macro_rules! trials {
     ($($test:path),* $(,)?) => {
@@ -19,32 +19,34 @@ macro_rules! trials {
     };
 }
 
+/// Acts as `#[ignore = "slow: cargo xtask long"]`. The harness prints a reason only for a test that ignores itself when it runs.
+fn ignore_as_slow(trial: Trial, arguments: &Arguments) -> Trial {
+    if arguments.ignored || arguments.include_ignored {
+        return trial.with_ignored_flag(true);
+    }
+    Trial::ignorable_test(trial.name(), || Ok(Completion::ignored_with("slow: cargo xtask long")))
+}
+
 fn main() {
     // Lets a test make the executable unusable on one agent.
     if std::env::var_os(real::BROKEN_AGENT).is_some() {
         std::process::exit(127);
     }
     let _ = program::types().run_if_executor();
-    let trials = trials![
-        guarantees::modes::placed_on_a_secure_cluster,
-        guarantees::modes::placed_in_one_process,
+    let mut trials = trials![
         guarantees::modes::placed_in_a_simulation,
         guarantees::modes::on_one_node,
         guarantees::modes::between_nodes,
         guarantees::modes::between_simulated_nodes,
-        counter::on_a_secure_cluster_that_loses_an_agent_and_its_master,
         counter::in_one_process_across_runs,
         counter::a_second_copy_in_one_process_is_refused,
-        counter::a_second_copy_on_a_cluster_ends_the_first,
         counter::in_a_simulation_with_faults,
         real::the_program_runs_in_one_process,
         real::the_program_runs_on_a_cluster,
         real::invalid_actors_are_refused,
-        real::a_task_has_its_options_and_a_busy_actor_is_not_flooded,
         real::a_killed_process_is_restarted,
         real::an_actor_moves_when_its_machine_dies,
         real::an_actor_keeps_its_state_when_a_secure_master_restarts,
-        real::a_program_that_cannot_run_fails_once_or_uses_another_agent,
         real::an_agent_downloads_the_program_once_for_all_runs,
         real::a_blocked_actor_delays_no_other_and_fails_the_shutdown,
         simulated::messages_arrive_once_and_in_order_despite_losses,
@@ -63,5 +65,18 @@ fn main() {
         simulated::a_stop_between_two_instances_reports_the_failure_of_the_first,
         simulated::messages_wait_until_an_agent_has_room,
     ];
-    libtest_mimic::run(&Arguments::from_args(), trials).exit();
+    let slow = trials![
+        real::a_program_that_cannot_run_fails_once_or_uses_another_agent,
+        guarantees::modes::placed_in_one_process,
+        guarantees::modes::placed_on_a_secure_cluster,
+        counter::on_a_secure_cluster_that_loses_an_agent_and_its_master,
+        counter::a_second_copy_on_a_cluster_ends_the_first,
+        real::a_task_has_its_options_and_a_busy_actor_is_not_flooded,
+    ];
+    let mut arguments = Arguments::from_args();
+    if let (None, Ok(n_threads)) = (arguments.test_threads, std::env::var("RUST_TEST_THREADS")) {
+        arguments.test_threads = n_threads.parse().ok();
+    }
+    trials.extend(slow.into_iter().map(|trial| ignore_as_slow(trial, &arguments)));
+    libtest_mimic::run(&arguments, trials).exit();
 }

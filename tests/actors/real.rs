@@ -18,6 +18,8 @@ impl Wait for RealTime {
     }
 }
 
+const IN_OWN_PROCESS: &str = "TEST_IN_OWN_PROCESS";
+
 fn options(port: u16) -> ConnectOptions {
     let mut options = ConnectOptions::new(&format!("127.0.0.1:{port}")).unwrap();
     options.timeout = SOON;
@@ -245,6 +247,13 @@ pub(crate) fn an_agent_downloads_the_program_once_for_all_runs() {
 }
 
 pub(crate) fn a_blocked_actor_delays_no_other_and_fails_the_shutdown() {
+    // All clusters in a process share the threads for actors, and this test blocks one for good.
+    if std::env::var_os(IN_OWN_PROCESS).is_none() {
+        let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
+        alone.env(IN_OWN_PROCESS, "1").arg("a_blocked_actor_delays_no_other");
+        assert!(kit::output_of(&mut alone).contains("1 passed"));
+        return;
+    }
     let cluster = Cluster::in_process(program::types()).unwrap();
     let stop_timeout = Duration::from_millis(100);
     let blocked =

@@ -5,6 +5,7 @@ use std::time::Duration;
 use libprocess::sim::{self, SimNode, Simulation};
 use libprocess::{Context, Future, FutureError, Process, StopError, Upid};
 use mesos_actors::{ActorError, ActorOptions, ActorRef, Cluster, SimulatedAgents};
+use mesos_testkit::seeds;
 
 use crate::program::{self, Counter, RESOURCES, Request, Wait};
 
@@ -30,14 +31,14 @@ fn node_of(sim: &mut Simulation, actor: &ActorRef) -> SimNode {
 }
 
 pub(crate) fn the_program_runs_in_a_simulation() {
-    sim::check(0..20, |sim| {
+    sim::check(seeds(2, 20), |sim| {
         sim.expect_panics();
         program::run(&start(sim).0, sim);
     });
 }
 
 pub(crate) fn an_actor_survives_crashes_and_lost_messages() {
-    sim::check(0..20, |sim| {
+    sim::check(seeds(2, 20), |sim| {
         let (cluster, agents) = start(sim);
         sim.network().loss(0.2);
         let counter = cluster.spawn("counter", Counter(7), RESOURCES).unwrap();
@@ -55,7 +56,7 @@ pub(crate) fn an_actor_survives_crashes_and_lost_messages() {
 }
 
 pub(crate) fn an_actor_is_replaced_only_after_a_long_stall() {
-    sim::check(0..5, |sim| {
+    sim::check(seeds(2, 5), |sim| {
         let (cluster, _) = start(sim);
         let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
         let node = node_of(sim, &counter);
@@ -73,7 +74,7 @@ pub(crate) fn an_actor_is_replaced_only_after_a_long_stall() {
 }
 
 pub(crate) fn a_stop_between_two_instances_reports_the_failure_of_the_first() {
-    sim::check(0..5, |sim| {
+    sim::check(seeds(2, 5), |sim| {
         let [program, node] = [1, 2].map(|n| sim.node(([10, 0, 0, n], 5051).into()));
         let (cluster, agents) = Cluster::simulated(program::types(), sim, program).unwrap();
         agents.add(sim, node, AGENT).unwrap();
@@ -90,7 +91,7 @@ pub(crate) fn a_stop_between_two_instances_reports_the_failure_of_the_first() {
 }
 
 pub(crate) fn messages_wait_until_an_agent_has_room() {
-    sim::check(0..5, |sim| {
+    sim::check(seeds(2, 5), |sim| {
         let (cluster, _) = start(sim);
         let running = ["one", "two"].map(|name| cluster.spawn(name, Counter(0), AGENT).unwrap());
         assert_ne!(node_of(sim, &running[0]), node_of(sim, &running[1]));
@@ -104,7 +105,7 @@ pub(crate) fn messages_wait_until_an_agent_has_room() {
 }
 
 pub(crate) fn messages_arrive_once_and_in_order_despite_losses() {
-    sim::check(0..10, |sim| {
+    sim::check(seeds(2, 10), |sim| {
         let (cluster, _) = start(sim);
         let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
         let (program, agent) = (sim.node_at(cluster.node().address()).unwrap(), node_of(sim, &counter));
@@ -123,7 +124,7 @@ pub(crate) fn messages_arrive_once_and_in_order_despite_losses() {
 }
 
 pub(crate) fn an_unreachable_instance_is_replaced() {
-    sim::check(0..5, |sim| {
+    sim::check(seeds(2, 5), |sim| {
         let (cluster, _) = start(sim);
         let options = ActorOptions { unreachable_timeout: MINUTE / 4, ..RESOURCES.into() };
         let counter = cluster.spawn("counter", Counter(0), options).unwrap();
@@ -151,7 +152,7 @@ pub(crate) fn a_shutdown_reports_a_failure_that_the_program_has_not_seen() {
 }
 
 pub(crate) fn a_shutdown_stops_a_receiver_after_its_newer_sender() {
-    sim::check(0..10, |sim| {
+    sim::check(seeds(2, 10), |sim| {
         let (cluster, _) = start(sim);
         let [sink, source] =
             ["sink", "source"].map(|name| cluster.spawn(name, Counter(0), RESOURCES).unwrap());
@@ -165,7 +166,7 @@ pub(crate) fn a_shutdown_stops_a_receiver_after_its_newer_sender() {
 }
 
 pub(crate) fn a_shutdown_reports_a_message_to_a_receiver_that_has_stopped() {
-    sim::check(0..5, |sim| {
+    sim::check(seeds(2, 5), |sim| {
         let (cluster, _) = start(sim);
         let [source, sink] =
             ["source", "sink"].map(|name| cluster.spawn(name, Counter(0), RESOURCES).unwrap());
@@ -175,7 +176,7 @@ pub(crate) fn a_shutdown_reports_a_message_to_a_receiver_that_has_stopped() {
 }
 
 pub(crate) fn a_stop_reports_a_failure_of_its_last_message() {
-    sim::check(0..5, |sim| {
+    sim::check(seeds(2, 5), |sim| {
         sim.expect_panics();
         let (cluster, _) = start(sim);
         let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
@@ -205,7 +206,7 @@ impl Process for Watcher {
 }
 
 pub(crate) fn a_late_link_from_another_node_learns_of_a_stall() {
-    sim::check(0..5, |sim| {
+    sim::check(seeds(2, 5), |sim| {
         let (cluster, _) = start(sim);
         let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
         let (stalled, other) = (node_of(sim, &counter), sim.node(([10, 0, 0, 9], 5051).into()));

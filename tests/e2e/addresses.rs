@@ -3,8 +3,10 @@
 use std::net::TcpListener;
 
 use mesos_testkit::{Cluster, Daemon, SOON, capture, eventually, free_port, get, mesos, wait_for_problem};
+use simple_dns::TYPE;
 
-use super::apps::{resolved, serves};
+use super::apps::serves;
+use super::dns::resolved;
 
 #[test]
 fn addresses_follow_an_upgrade_and_outlive_the_masters() {
@@ -43,7 +45,7 @@ fn addresses_follow_an_upgrade_and_outlive_the_masters() {
     let (code, text) = run(&["run", "--update", "web", "--", &serves("two")]);
     assert!(code == 0 && text.contains(&format!("published at {port}/tcp")), "{code}: {text}");
     eventually(SOON, "the new version answers", || page().as_deref() == Some("two\n"));
-    let resolves = |n: usize| resolved(dns_ports[n], "web.marathon.mesos", "A") == "127.0.0.1";
+    let resolves = |n: usize| resolved(dns_ports[n], "web.marathon.mesos", TYPE::A) == "127.0.0.1";
     eventually(SOON, "every master has the name", || (0..3).all(resolves));
     eventually(SOON, "the name is saved", || {
         let saved =

@@ -2,12 +2,15 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use mesos_testkit::{Cluster, Daemon, SOON, capture, eventually, free_port, get, get_json};
 use serde_json::{Value, json};
+use simple_dns::TYPE;
+
+use crate::dns::resolved;
+use crate::programs::file_server;
 
 /// A cluster with the service scheduler.
 struct AppsFixture {
@@ -81,7 +84,7 @@ const SMALL: [&str; 2] = ["--cpus=0.1", "--mem=32"];
 
 /// A shell command that serves this text.
 pub(super) fn serves(text: &str) -> String {
-    format!("echo {text} > index.html; exec python3 -m http.server $PORT0")
+    format!("echo {text} > index.html; {}", file_server())
 }
 
 #[test]
@@ -115,7 +118,7 @@ fn app_is_run_upgraded_rolled_back_and_removed() {
     let shown = world.check(&["show", "web"], 0, "1 of 1");
     assert_eq!(shown.matches(".instance-").count(), 1, "{shown}");
     world.check(&["show", "wob"], 3, "no stack, service or job is named `wob`");
-    world.check(&["logs", "app:/dev/web"], 0, "GET /index.html");
+    world.check(&["logs", "service:/dev/web"], 0, "GET /index.html");
 
     world.check(&["rm", "web"], 2, "1 service to remove; pass --yes to confirm");
     world.check(&["rm", "web", "--yes"], 0, "/dev/web: removed");
@@ -148,6 +151,7 @@ fn a_bad_version_is_rolled_back_and_a_good_canary_is_promoted() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn repeating_a_failed_deployment_fails() {
     let world = AppsFixture::start("29900-29909");
     let dir = tempfile::tempdir().expect("a directory");
@@ -254,14 +258,7 @@ fn an_app_that_waits_says_why() {
     let fails = ["run", "fails", SMALL[0], SMALL[1], "--", "exit 17"];
     let text = world.check(&fails, 1, "the last failure, on ");
     assert!(text.contains("17"), "{text}");
-    world.check(&["why", "app:/dev/fails"], 0, "An instance failed");
-}
-
-/// Queries the DNS server on this port.
-pub(super) fn resolved(port: u16, name: &str, kind: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/e2e/resolve.py");
-    let done = Command::new("python3").arg(path).args([&*port.to_string(), name, kind]).output();
-    String::from_utf8_lossy(&done.expect("python runs").stdout).trim().to_owned()
+    world.check(&["why", "service:/dev/fails"], 0, "An instance failed");
 }
 
 #[test]
@@ -278,14 +275,14 @@ fn dns_resolves_an_app_wherever_it_runs() {
         0,
         "1 running",
     );
-    let found = |name: &str, kind: &str| resolved(dns_port, name, kind);
+    let found = |name: &str, kind| resolved(dns_port, name, kind);
     let first = format!("127.0.0.1:{}", world.ports("50/cluster")[0]);
-    eventually(SOON, "it has a name", || found("cluster-50.marathon.mesos", "A") == "127.0.0.1");
-    assert_eq!(found("_cluster-50._tcp.marathon.mesos", "SRV"), first);
-    assert_eq!(found("_http._cluster-50._tcp.marathon.mesos", "SRV"), first);
-    assert_eq!(found("cluster-50.marathon.mesos", "AAAA"), "", "there is no such address, but the name");
-    assert_eq!(found("other.marathon.mesos", "A"), "NXDOMAIN");
-    assert_eq!(found("example.org", "A"), "REFUSED");
+    eventually(SOON, "it has a name", || found("cluster-50.marathon.mesos", TYPE::A) == "127.0.0.1");
+    assert_eq!(found("_cluster-50._tcp.marathon.mesos", TYPE::SRV), first);
+    assert_eq!(found("_http._cluster-50._tcp.marathon.mesos", TYPE::SRV), first);
+    assert_eq!(found("cluster-50.marathon.mesos", TYPE::AAAA), "", "there is no such address, but the name");
+    assert_eq!(found("other.marathon.mesos", TYPE::A), "NXDOMAIN");
+    assert_eq!(found("example.org", TYPE::A), "REFUSED");
     let at = |apps: Value| apps[0]["instances"][0]["endpoints"][0].as_str().unwrap_or_default().to_owned();
     while at(events()) != first {}
 
@@ -294,20 +291,20 @@ fn dns_resolves_an_app_wherever_it_runs() {
     let is_connected = || get_json(world.cluster.port, "/frameworks")["frameworks"][0]["connected"] == true;
     eventually(SOON, "the scheduler stops", || !is_connected());
     eventually(SOON, "the scheduler restarts", is_connected);
-    assert_eq!(found("_cluster-50._tcp.marathon.mesos", "SRV"), first);
+    assert_eq!(found("_cluster-50._tcp.marathon.mesos", TYPE::SRV), first);
     let mut events = endpoints(port);
     assert_eq!(at(events()), first);
     world.check(&["restart", "cluster"], 0, "1 running");
     let second = format!("127.0.0.1:{}", world.ports("50/cluster")[0]);
     assert_ne!(first, second);
-    let is_moved = || found("_cluster-50._tcp.marathon.mesos", "SRV") == second;
+    let is_moved = || found("_cluster-50._tcp.marathon.mesos", TYPE::SRV) == second;
     eventually(SOON, "its new port is known", is_moved);
     while at(events()) != second {}
 
     // A malformed query is ignored and does no harm.
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     socket.send_to(&[0xff; 4000], ("127.0.0.1", dns_port)).expect("it is sent");
-    assert_eq!(found("cluster-50.marathon.mesos", "A"), "127.0.0.1");
+    assert_eq!(found("cluster-50.marathon.mesos", TYPE::A), "127.0.0.1");
 }
 
 /// Subscribes to the endpoints stream. The returned closure reads the next event, a list of apps.
@@ -324,6 +321,7 @@ fn endpoints(port: u16) -> impl FnMut() -> Value {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn data_loss_is_announced_and_no_ops_fail() {
     let world = AppsFixture::start("29700-29709");
     let directory = tempfile::tempdir().expect("a directory");
@@ -476,6 +474,7 @@ fn a_change_is_refused_if_the_stack_has_another_revision_than_expected() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn marathon_clients_roll_back_a_group_whose_history_is_kept() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
     let get = |path: &str| mesos_testkit::get_json(apps.cluster.port, &format!("/services/v2/{path}"));
@@ -569,6 +568,7 @@ fn a_change_is_repeated_only_while_it_has_had_no_effect() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_deploy_retries_a_failed_rollback_whose_cause_was_repaired() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION, "--resources=cpus:2;mem:2048"]);
     let directory = tempfile::tempdir().unwrap();
@@ -615,6 +615,7 @@ fn a_compose_command_runs_on_an_agent_without_isolation() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_import_without_disk_says_so_and_leaves_nothing_behind_on_sigterm() {
     let apps = AppsFixture::open(&[], &[NO_ISOLATION, "--resources=cpus:1;mem:512;disk:1500"]);
     let directory = tempfile::tempdir().unwrap();
@@ -631,7 +632,7 @@ fn an_import_without_disk_says_so_and_leaves_nothing_behind_on_sigterm() {
     eventually(Duration::from_secs(60), "it names the disk", || {
         std::fs::read_to_string(&log).unwrap().contains("of disk beside the volume")
     });
-    Command::new("kill").args(["-TERM", &import.id().to_string()]).status().unwrap();
+    mesos_testkit::signal(import.id(), "-TERM");
     assert!(!import.wait().unwrap().success());
     eventually(SOON, "its service is removed", || !apps.run(&["ps"]).1.contains("volume-copy-"));
 }

@@ -108,6 +108,7 @@ fn a_program_adds_hooks_and_a_process_to_the_command() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_controller_a_hook_and_a_policy_work_on_a_secure_cluster_through_a_failover() {
     let sensors = tempfile::tempdir().expect("a directory");
     let sensor = sensors.path().join("temperature");

@@ -9,6 +9,7 @@ use mesos_testkit::{Cluster, Daemon, SOON, eventually, eventually_some, free_por
 const DONE: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_result_of_pi_is_the_same_when_leaders_are_killed() {
     let mut cluster = Cluster::builder().masters(3).workers(2).dedicated_masters().start();
     let (member, masters) = (cluster.member(), cluster.address());
@@ -59,6 +60,7 @@ fn an_agent_registers_with_another_master_when_its_file_changes() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn commands_and_agents_report_the_address_where_no_master_answers() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = format!("127.0.0.1:{}", free_port());

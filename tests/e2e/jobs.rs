@@ -80,6 +80,7 @@ fn all_commands_take_the_same_task_flags() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn runs_go_on_after_a_launch_is_lost_with_the_master_and_the_agent() {
     let (mut cluster, shared) = (Cluster::start(), mesos_testkit::shared_dir());
     let ticks = shared.path().join("ticks");

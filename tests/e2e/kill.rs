@@ -65,6 +65,7 @@ fn a_killed_agent_loses_its_tasks_within_the_ping_timeout() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn tasks_of_a_killed_driver_are_killed() {
     let cluster = Cluster::open();
     let command = unique_sleep();

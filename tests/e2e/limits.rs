@@ -50,6 +50,7 @@ fn a_framework_with_a_huge_name_or_many_roles_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_accept_with_a_huge_offer_id_or_many_tasks_is_refused() {
     let cluster = lone_master();
     let subscribe = r#"{"type":"SUBSCRIBE","subscribe":{"framework_info":{"user":"root","name":"n"}}}"#;

@@ -52,8 +52,7 @@ fn a_task_survives_killed_and_stopped_leaders() {
     let mut execute = Daemon::start(
         mesos()
             .args(["execute", &format!("--master={list}"), &format!("--command={command}")])
-            .stdout(Stdio::null())
-            .stderr(Stdio::inherit()),
+            .stdout(Stdio::null()),
     );
     // On a busy host leadership may change at any time, so each step looks up the leader again.
     let ports = Vec::from_iter(cluster.machines.iter().map(|machine| machine.port));

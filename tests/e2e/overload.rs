@@ -32,6 +32,7 @@ fn health(stream: &mut TcpStream) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn connections_without_a_request_are_closed_first_when_there_are_too_many() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
     // This file descriptor limit leaves room for 192 connections.
@@ -67,6 +68,7 @@ fn memory(of: &Daemon, what: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_thousand_subscribers_of_whom_a_tenth_never_read_cost_little() {
     libprocess::open_files::raise_limit();
     let cluster = Cluster::open();
@@ -102,6 +104,7 @@ fn a_thousand_subscribers_of_whom_a_tenth_never_read_cost_little() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn half_sent_bodies_take_a_limited_part_of_the_memory() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
     let master = Daemon::start(&mut master_command(port, dir.path()));

@@ -1,7 +1,11 @@
 //! TLS and authentication without `mesos init`: with the operator's own certificates and accounts, and in `mesos local`.
 
+use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use libprocess::Tls;
+use mesos_client::HttpClient;
 use mesos_testkit::{Daemon, OwnCertificates, SOON, address_list, capture, eventually, free_port, mesos};
 
 fn text(output: &Output) -> String {
@@ -17,6 +21,22 @@ fn curl(words: &[&str]) -> String {
     let output =
         Command::new("curl").args(["-sS", "--noproxy", "*", "--max-time", "10"]).args(words).output();
     text(&output.expect("curl is needed for this test"))
+}
+
+/// Sends JSON over TLS, and follows a redirect to the leader. Returns the status and the body.
+fn https(client: &HttpClient, address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
+    let mut connection = client.connect(&address.parse().unwrap(), SOON).unwrap();
+    let response = connection.request(method, path, &[("Content-Type", "application/json")], body.as_bytes());
+    let response = response.unwrap().into_text().unwrap();
+    if let (307, Some(location)) = (response.status, response.header("Location")) {
+        let leader = location.split('/').nth(2).expect("the URL has a host");
+        return https(client, leader, method, path, body);
+    }
+    (response.status, response.body)
+}
+
+fn trusting(ca: impl Into<PathBuf>) -> HttpClient {
+    HttpClient::new().with_tls(&Tls::anonymous(Some(ca.into()))).unwrap()
 }
 
 struct Secure {
@@ -80,6 +100,7 @@ impl Drop for Secure {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn masters_an_agent_and_frameworks_work_together_over_tls() {
     let cluster = Secure::start(&[]);
     let (code, said) = cluster.run(&["execute", "--command=echo hello"]);
@@ -100,8 +121,12 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
     inside.args(["exec", "long"]).args(&flags).args(["--", "echo", "inside"]).stdin(Stdio::null());
     let said = text(&inside.output().expect("it runs"));
     assert!(said.contains("inside"), "{said}");
+}
 
-    // curl trusts the master only with the cluster's CA certificate.
+#[test]
+#[ignore = "needs curl: cargo xtask long"]
+fn curl_needs_the_clusters_ca_and_an_account() {
+    let cluster = Secure::start(&[]);
     let ca = cluster.keys.file("authority.crt").display().to_string();
     let health = format!("https://{}/health", cluster.first());
     assert_eq!(curl(&["--cacert", &ca, "-o", "/dev/null", "-w", "%{http_code}", &health]), "200");
@@ -146,20 +171,16 @@ fn changing_services_requires_authentication() {
         ("MESOS_SERVICES_PORT", "0"),
         ("MESOS_SWITCH_USER", "false"),
     ]);
-    let ca = cluster.keys.file("authority.crt").display().to_string();
-    let apps = format!("https://{}/services/v2/apps", cluster.first());
-    let ask = |more: &[&str]| {
-        let all = ["--cacert", &ca, "--location-trusted", "-H", "Content-Type: application/json", &apps];
-        curl(&[&all[..], more].concat())
-    };
-    let app = ["-d", r#"{"id":"web","cmd":"exec sleep 600","cpus":0.1,"mem":32}"#];
-    let text = ask(&app);
-    assert!(text.contains("401"), "{text:?}");
-    let account = ["--user", "admin:secret"];
-    eventually(SOON, "the scheduler serves", || ask(&account).contains(r#""apps":"#));
-    let created = ask(&[&account[..], &app].concat());
+    let anonymous = trusting(cluster.keys.file("authority.crt"));
+    let admin =
+        anonymous.clone().with_authorization(format!("Basic {}", BASE64_STANDARD.encode("admin:secret")));
+    let apps = |client, method, body| https(client, cluster.first(), method, "/services/v2/apps", body);
+    let app = r#"{"id":"web","cmd":"exec sleep 600","cpus":0.1,"mem":32}"#;
+    eventually(SOON, "the scheduler serves", || apps(&admin, "GET", "").0 == 200);
+    assert_eq!(apps(&anonymous, "POST", app).0, 401);
+    let (_, created) = apps(&admin, "POST", app);
     assert!(created.contains(r#""id":"/web""#), "{created}");
-    eventually(SOON, "the app runs", || ask(&account).contains(r#""tasksRunning":1"#));
+    eventually(SOON, "the app runs", || apps(&admin, "GET", "").1.contains(r#""tasksRunning":1"#));
 }
 
 #[test]
@@ -189,8 +210,7 @@ fn a_secure_local_cluster_has_accounts_and_restarts_with_them() {
             );
         }
         assert!(as_admin(&["admin", "accounts"]).1.contains("alice"));
-        let actual = curl(&["--cacert", &ca, &format!("https://127.0.0.1:{port}/state")]);
-        assert!(actual.contains("401"), "{actual:?}");
+        assert_eq!(https(&trusting(&ca), &format!("127.0.0.1:{port}"), "GET", "/state", "").0, 401);
         let (code, said) = as_admin(&["execute", "--command=true"]);
         assert_eq!(code, Some(0), "{said}");
         local.signal("-TERM");

@@ -2,7 +2,7 @@
 //! `tests/privileged/machines/stalls.rs` covers one-minute stalls, network outages, and more kinds of frameworks.
 
 use std::fs::File;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use mesos_api::v1::{CommandInfo, HealthCheck, TaskInfo, health_check};
@@ -32,8 +32,10 @@ fn contained(cluster: &Cluster) -> Vec<u32> {
 }
 
 fn signal(pids: &[u32], signal: &str) {
-    // Fails for a check that has exited meanwhile.
-    Command::new("kill").arg(signal).args(pids.iter().map(u32::to_string)).output().expect("kill runs");
+    for pid in pids {
+        // A check may have exited meanwhile.
+        mesos_testkit::try_signal(pid.cast_signed(), signal);
+    }
 }
 
 /// Adds a health check that kills the task on its first failure. A check is nearly always in progress, so one
@@ -99,6 +101,7 @@ fn stall(victim: Victim) {
 
 /// A single test, so that the stalls run concurrently on any number of cores.
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn stall_of_any_process_loses_no_tasks() {
     std::thread::scope(|scope| {
         for victim in [Victim::Master, Victim::Agent, Victim::Executors, Victim::Scheduler] {
@@ -130,6 +133,7 @@ fn a_check_that_is_cut_short_by_the_exit_of_its_task_does_not_count() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn execute_prints_the_final_output_after_a_stall_of_the_agent() {
     let cluster = Cluster::builder().open().master_flags(&LONG_AGENT_TIMEOUT).start();
     let port = cluster.port;

@@ -94,9 +94,16 @@ fn the_output_and_files_of_tasks_are_read() {
         let metadata = std::fs::metadata(copies.join(name)).expect("a copy");
         assert_eq!(std::os::unix::fs::MetadataExt::mode(&metadata) & 0o777, 0o700, "{name}");
     }
+}
 
-    // A stalled agent is named, and does not prevent a debug bundle.
-    let bundle = copies.join("debug.tar.gz");
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn a_stalled_agent_is_named_and_does_not_prevent_a_debug_bundle() {
+    let cluster = Cluster::open();
+    let framework = Framework::start(cluster.port);
+    framework.launch("writes", "sleep 1000");
+    framework.until("writes", "TASK_RUNNING");
+    let bundle = cluster.dir.path().join("debug.tar.gz");
     cluster.agents[0].signal("-STOP");
     let files = run(&cluster, &["files", "writes"]);
     let debug = run(&cluster, &["debug", "--for=0s", &format!("--out={}", bundle.display())]);
@@ -403,6 +410,7 @@ fn output_is_followed_from_before_the_start_to_the_end_even_if_the_agent_restart
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn execute_follows_output_across_rotations_or_reports_the_gap() {
     let cluster = Cluster::start();
     let execute = |kept: u32| {
@@ -456,6 +464,7 @@ fn a_task_that_removes_its_stdout_file_loses_only_what_was_in_it_and_says_so() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_tail_of_a_log_may_be_megabytes_long() {
     let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
@@ -565,12 +574,13 @@ fn execute_streams_task_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn logs_end_although_the_task_keeps_writing() {
     let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     // Each request for its output finds a new line.
     for name in ["one", "two"] {
-        framework.launch(name, "python3 -uc 'import time\nwhile True: print(1); time.sleep(0.001)'");
+        framework.launch(name, "while :; do echo 1; sleep 0.001; done");
         framework.until(name, "TASK_RUNNING");
         eventually(SOON, "its output", || run(&cluster, &["logs", "--tail=1", name]).1.starts_with('1'));
     }

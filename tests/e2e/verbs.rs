@@ -40,6 +40,7 @@ impl Shell {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn every_verb_takes_every_name() {
     let shell = Shell::start();
     let id = format!("/{TEAM}/shop/db");
@@ -89,6 +90,7 @@ fn every_verb_takes_every_name() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stack_is_shown_logged_stopped_and_removed_as_one() {
     let shell = Shell::start();
     let [first, second] = ["first", "second"].map(|it| shell.directory.path().join(it).display().to_string());
@@ -124,6 +126,7 @@ fn a_stack_is_shown_logged_stopped_and_removed_as_one() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn what_has_crashed_or_failed_stays_visible() {
     let shell = Shell::start();
     let crash = shell.directory.path().join("crash");
@@ -148,6 +151,7 @@ fn what_has_crashed_or_failed_stays_visible() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_search_covers_rotated_files_and_every_task_of_a_sweep() {
     let cluster =
         Cluster::builder().agent_flags(&["--resources=cpus:4;mem:4096", "--max_stdout_size=64KB"]).start();
@@ -181,6 +185,7 @@ fn a_search_covers_rotated_files_and_every_task_of_a_sweep() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_usage_of_a_service_outlasts_its_instances() {
     let shell = Shell::start();
     shell.service("web", "exec sleep 1000");
@@ -220,6 +225,7 @@ fn a_command_without_an_output_of_its_own_prints_a_report_as_json() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn every_list_takes_the_same_filter_and_flags() {
     let shell = Shell::start();
     shell.service("web", "exec sleep 1000");
@@ -316,6 +322,7 @@ fn the_tasks_of_a_sweep_are_merged_by_time() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn logs_take_several_names_and_follow_a_crash_loop() {
     let shell = Shell::start();
     shell.service("web", "echo served; exec sleep 1000");
@@ -354,6 +361,7 @@ fn what_is_said_of_a_job_is_so() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_output_that_was_edited_here_is_kept() {
     let shell = Shell::start();
     let submit = ["submit", "--name=fit", "-d", "--ship=always", "--output=model", "--", "echo job > model"];

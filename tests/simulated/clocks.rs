@@ -19,6 +19,7 @@ fn problems(world: &mut SimulatedCluster) -> String {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn only_the_daemon_with_the_wrong_clock_is_reported() {
     let mut world = cluster(1);
     // The masters' clocks would drift apart by seconds.

@@ -1,5 +1,5 @@
 //! Simulated clusters: three masters, agents and a framework run on one thread, in virtual time, with seeded faults.
-//! `CLUSTER_SEEDS=10000 cargo test --workspace --test simulated` sets the number of seeds, `CLUSTER_SEED=17` runs only that one.
+//! `SEEDS=10000 cargo test --workspace --test simulated` sets the number of seeds, and `SEED=17` runs only that one.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)] // A test.
 
 mod batch;
@@ -14,9 +14,9 @@ mod stalls;
 mod upgrade;
 mod world;
 
-use std::ops::Range;
 use std::time::Duration;
 
+use mesos_testkit::seeds;
 use world::{SimulatedCluster, Summary};
 
 /// How long faults are injected.
@@ -65,44 +65,34 @@ fn run_cluster(seed: u64) -> Summary {
     }
 }
 
-/// Returns the seeds selected by the environment, or else `n` seeds.
-fn seeds(n: u64) -> Range<u64> {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    match number("CLUSTER_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("CLUSTER_SEEDS").unwrap_or(n),
-    }
-}
-
 #[test]
 fn acknowledged_operator_calls_survive_failover() {
-    seeds(8).for_each(operator::run);
+    seeds(1, 8).for_each(operator::run);
 }
 
 #[test]
 fn services_are_started_once_while_leaders_die() {
-    seeds(20).for_each(services::run);
+    seeds(1, 20).for_each(services::run);
 }
 
 #[test]
 fn services_stay_spread_under_a_quota() {
-    seeds(5).for_each(services::spread_under_quota);
+    seeds(1, 5).for_each(services::spread_under_quota);
 }
 
 #[test]
 fn services_are_replaced_when_their_agent_dies_with_the_leader() {
-    seeds(10).for_each(services::lose_leader_and_agent);
+    seeds(1, 10).for_each(services::lose_leader_and_agent);
 }
 
 #[test]
 fn an_upgrade_keeps_its_capacity_while_everything_around_it_dies() {
-    upgrade::run_all(seeds(20));
+    upgrade::run_all(seeds(2, 20));
 }
 
-/// Each seed takes about a second. For a long run, set `CLUSTER_SEEDS`.
 #[test]
 fn random_histories_of_services_keep_their_invariants() {
-    let seeds = seeds(6);
+    let seeds = seeds(1, 6);
     let n_seeds = seeds.end - seeds.start;
     let n_withdrawals: u64 = seeds.map(histories::run).sum();
     println!("{n_seeds} histories: {n_withdrawals} planned withdrawals");
@@ -111,7 +101,7 @@ fn random_histories_of_services_keep_their_invariants() {
 
 #[test]
 fn clusters_heal_and_lose_nothing() {
-    let seeds = seeds(60);
+    let seeds = seeds(2, 60);
     let n_seeds = seeds.end - seeds.start;
     let n_threads = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
     let parts: Vec<_> = (0..n_threads)

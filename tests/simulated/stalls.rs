@@ -154,20 +154,21 @@ fn stalls_and_outages_of_up_to_a_minute_lose_no_tasks() {
     use Victim::*;
     let victims =
         [(1, Leader), (3, Leader), (3, Standby), (1, Agent), (3, Agent), (1, Executors), (1, Scheduler)];
-    let mut seed = 0;
-    for (n_masters, victim) in victims {
+    let mut cases = Vec::new();
+    for span in [60, 21, 5] {
         for fault in [Fault::Stop, Fault::Outage] {
-            for span in [5, 21, 60] {
-                seed += 1;
-                let when = format!("{fault:?} of {victim:?} for {span} s, {n_masters} masters, seed {seed}");
-                let mut cluster = StallFixture::running(seed, n_masters);
-                cluster.inject(fault, victim, secs(span));
-                // Longer than the timeouts that the fault may have started.
-                cluster.sim.run_for(secs(100));
-                cluster.assert_undisturbed(&when);
-                cluster.assert_usable(&when);
-            }
+            cases.extend(victims.map(|(n_masters, victim)| (span, fault, n_masters, victim)));
         }
+    }
+    for seed in mesos_testkit::seeds(4, cases.len() as u32) {
+        let (span, fault, n_masters, victim) = cases[seed as usize % cases.len()];
+        let when = format!("{fault:?} of {victim:?} for {span} s, {n_masters} masters, seed {seed}");
+        let mut cluster = StallFixture::running(seed, n_masters);
+        cluster.inject(fault, victim, secs(span));
+        // Longer than the timeouts that the fault may have started.
+        cluster.sim.run_for(secs(100));
+        cluster.assert_undisturbed(&when);
+        cluster.assert_usable(&when);
     }
 }
 
@@ -188,6 +189,7 @@ fn a_task_is_launched_although_a_node_stalls_while_its_executor_starts() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn executors_reconnect_to_an_agent_that_has_not_restarted() {
     for (seed, stall) in (0..).zip([0, 60]) {
         let mut cluster = StallFixture::running(seed, 1);

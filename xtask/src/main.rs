@@ -55,7 +55,7 @@ const TASKS: &[Task] = &[
     },
     Task {
         name: "privileged",
-        about: "Run the ignored tests in their own namespaces (root)",
+        about: "Run the tests that need root, in their own namespaces",
         script: "tests/privileged/run \"$@\"",
     },
     Task {
@@ -75,10 +75,14 @@ const TASKS: &[Task] = &[
         script: "SOAK_JOBS=${1:-50000} tests/privileged/machines/run soak:: --nocapture",
     },
     Task {
+        name: "long",
+        about: "Run the tests that are slow, or need programs such as curl; takes [FILTER]",
+        script: "tests/long \"$@\"",
+    },
+    Task {
         name: "simulations",
-        about: "Simulate more clusters, upgrades and groups of masters than the tests do; takes [SEEDS], by default 200",
-        script: "CLUSTER_SEEDS=${1:-200} cargo test --workspace --test simulated -- --nocapture clusters_heal an_upgrade
-                 REGISTRY_SEEDS=${1:-200} cargo test --workspace --lib groups_keep -- --nocapture",
+        about: "Run the randomized tests with all their seeds, of which `cargo test` tries a few; takes [SEEDS [FILTER]]",
+        script: "SEEDS=${1:-all} cargo test --workspace --lib --test simulated --test actors --test integration --test kills -- $2",
     },
     suite!("clients", "compat/clients", "Test with third-party clients of Mesos and Marathon"),
     suite!("mixed", "compat/mixed", "Test with peers that speak Apache Mesos's wire protocol"),

@@ -172,6 +172,7 @@ fn while_paused_updates_are_only_stored_and_resuming_sends_the_oldest_ones_again
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn updates_without_a_uuid_or_beyond_the_limit_are_refused() {
     let mut streams = running();
     let mut nameless = update("t", 1, TaskState::TaskRunning);
@@ -193,6 +194,7 @@ fn updates_without_a_uuid_or_beyond_the_limit_are_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_number_of_tasks_is_limited_for_updates_of_executors_but_not_of_the_agent() {
     let mut streams = Streams::default();
     let of = |task: usize, source: Source| {

@@ -362,7 +362,7 @@ fn format_offers(offers: &Offers) -> String {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: mesos_testkit::n_seeds(40, 500), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn the_same_script_leads_to_the_same_offers(

@@ -130,6 +130,8 @@ fn check_first(cluster: &AllocatorFixture, framework: &str) -> Result<(), TestCa
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(mesos_testkit::n_seeds(24, 256)))]
+
     #[test]
     fn explanations_agree_with_cycles(
         history in prop::collection::vec(statement(), 1..60),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_allocator::Options;
 use mesos_api::resources::Resources;
+use mesos_testkit::n_seeds;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use rand::{RngExt, SeedableRng};
@@ -217,7 +218,7 @@ fn few(cases: u32) -> ProptestConfig {
 }
 
 proptest! {
-    #![proptest_config(few(60))]
+    #![proptest_config(few(n_seeds(15, 60)))]
 
     /// With one agent and tasks that never finish, frameworks get exactly the tasks of progressive filling.
     #[test]
@@ -237,7 +238,7 @@ fn fixed_seed(cases: u32) -> ProptestConfig {
 }
 
 proptest! {
-    #![proptest_config(fixed_seed(16))]
+    #![proptest_config(fixed_seed(n_seeds(2, 16)))]
 
     /// While tasks start and finish, a framework averages at most one task fewer than under progressive
     /// filling. With several agents the bound is one task per agent, because of fragmentation. Other
@@ -319,7 +320,7 @@ impl StarvationScenario {
 }
 
 proptest! {
-    #![proptest_config(few(60))]
+    #![proptest_config(few(n_seeds(15, 60)))]
 
     /// **The bound.** `m` frameworks, each in its own role, compete with a waiting framework. The waiting
     /// framework is offered its demand within `m + 1` cycles of the last time used resources on the agent

@@ -142,6 +142,8 @@ fn run(mut world: World, steps: &[Action]) -> World {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(mesos_testkit::n_seeds(24, 256)))]
+
     #[test]
     fn no_role_launches_while_a_higher_priority_waits(steps in history(), seed: u64) {
         for Launch { role, priorities, n_wanted, .. } in run(World::new(None, seed), &steps).launches {

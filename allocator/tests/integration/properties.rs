@@ -160,6 +160,8 @@ impl Model {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(mesos_testkit::n_seeds(24, 256)))]
+
     #[test]
     fn only_eligible_resources_are_offered_and_all_are_recovered(
         history in prop::collection::vec(statement(), 1..80),

@@ -113,6 +113,7 @@ fn each_update_is_acknowledged_once() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_run_without_a_master_fails_after_a_minute() {
     let node = Node::local().unwrap();
     let clock = node.clock();

@@ -82,6 +82,7 @@ fn a_run_fails_soon_if_no_executor_starts() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_long_task_is_computed_in_steps() {
     let (summary, _) = run_with(1, options(1, 110_000_000), Faults::default());
     assert_eq!(summary.unwrap().estimate.inside, count_inside(7, 0..110_000_000));

@@ -24,6 +24,7 @@ fn a_panic_reaches_the_waiting_caller() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_long_chain_of_futures_does_not_overflow_the_stack() {
     fn read(pages: u32, ctx: &mut Context<Idle>) -> Future<()> {
         match pages {

@@ -93,6 +93,7 @@ fn truncated_response_does_not_look_complete() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn connection_is_reused_and_replaced_when_the_peer_closes_it() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let here = Node::builder().listen("127.0.0.1:0").start().unwrap();

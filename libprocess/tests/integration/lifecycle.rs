@@ -159,7 +159,7 @@ fn a_parsed_reference_reaches_the_current_process_with_the_id() {
 fn the_next_holder_of_an_id_keeps_its_own_links_and_waits() {
     let node = Node::local().unwrap();
     let (watcher, exits) = watcher(&node);
-    for round in 0..2_000 {
+    for round in 0..mesos_testkit::n_seeds(200, 2_000) as usize {
         let old = node.spawn_on(round, "x", Idle).unwrap();
         node.terminate(&old);
         let new = loop {

@@ -134,7 +134,7 @@ fn messages_of_one_sender_keep_their_order_also_while_connecting() {
 
 #[test]
 fn two_nodes_can_connect_to_each_other_at_the_same_time() {
-    for _ in 0..20 {
+    for _ in 0..mesos_testkit::n_seeds(3, 20) {
         let (a, b) = (node(), node());
         let ((x, x_exits), (y, y_exits)) = (peer(&a, "x"), peer(&b, "y"));
         let (to_x, to_y) = (remote(&x), remote(&y));
@@ -273,6 +273,7 @@ impl Proxy {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn partition_is_detected_quickly_and_loses_no_link_or_message() {
     let a = undisturbed_node();
     let (b, proxy) = Proxy::before(Runtime::new(1).unwrap());

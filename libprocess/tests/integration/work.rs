@@ -296,6 +296,7 @@ fn a_simulation_names_what_it_cannot_replay() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_graceful_shutdown_waits_for_a_peer_that_does_not_read_or_reports_it() {
     use crate::support::{block, listening};
 

@@ -331,6 +331,7 @@ fn metrics_report_suppressed_roles_and_operations() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_subscriber_that_does_not_read_is_cut_off() {
     let cluster = SchedulerApiFixture::start();
     let idle = Scheduler::subscribe(cluster.address(), &subscribe(framework()), false);

@@ -279,6 +279,7 @@ fn removals_are_rate_limited_and_canceled_by_a_pong() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_paused_master_marks_no_agent_unreachable() {
     for seed in 0..3 {
         let mut world = world(seed, 2);
@@ -356,6 +357,7 @@ fn hosts_are_offered_while_they_are_on_the_whitelist() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn agents_rejected_by_a_full_queue_retry_at_staggered_times() {
     const N_AGENTS: usize = 1_200;
     const ROOM: usize = 1_000;

@@ -13,6 +13,7 @@ fn run(scenario: &str, changes: &[(&str, &str)]) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_framework_has_its_mandatory_slots_after_the_time_of_one_task() {
     let outcome = run("mandatory", &[]);
     let waits = &outcome.frameworks[1].waits;
@@ -22,6 +23,7 @@ fn a_framework_has_its_mandatory_slots_after_the_time_of_one_task() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn only_a_weighted_lottery_gives_each_framework_its_part() {
     let thirds = [1.0 / 3.0; 3];
     for (scenario, parts) in
@@ -41,6 +43,7 @@ fn only_a_weighted_lottery_gives_each_framework_its_part() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn reserved_slots_keep_short_tasks_from_waiting_for_long_ones() {
     let changes = [("first.short", "10mins"), ("count.short", "100"), ("end", "20mins")];
     let [shared, reserved] = ["short-tasks", "short-tasks-reserved"]
@@ -51,6 +54,7 @@ fn reserved_slots_keep_short_tasks_from_waiting_for_long_ones() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn less_than_the_largest_task_is_left_of_an_agent() {
     for scenario in ["fragments", "fragments-central"] {
         let outcome = run(scenario, &[("end", "5mins"), ("count.node", "30")]);
@@ -60,6 +64,7 @@ fn less_than_the_largest_task_is_left_of_an_agent() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn jobs_finish_sooner_in_a_shared_cluster_than_in_a_quarter_of_it() {
     let changes = [
         ("count.facebook", "5"),
@@ -78,6 +83,7 @@ fn jobs_finish_sooner_in_a_shared_cluster_than_in_a_quarter_of_it() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn waiting_for_a_node_with_the_data_makes_tasks_local() {
     let local = |scenario, patience| {
         let outcome =
@@ -106,6 +112,7 @@ fn preemption_restores_a_guarantee() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_priority_lets_a_burst_have_the_whole_cluster() {
     let changes = [("end", "8mins"), ("first.urgent", "1mins"), ("tasks.urgent", "100")];
     let [strict, fair] =

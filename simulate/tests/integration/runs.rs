@@ -55,6 +55,7 @@ fn all_jobs_complete_and_the_shares_are_equal() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_same_seed_gives_the_same_bytes() {
     let [one, same, other] =
         ["7", "7", "8"].map(|seed| vec![(String::new(), run(TWO_TEAMS, &[("seed", seed)]))]);
@@ -64,6 +65,7 @@ fn the_same_seed_gives_the_same_bytes() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_weight_of_two_gives_twice_the_share() {
     // Long, because the framework that registers first begins with the whole cluster.
     let endless = TWO_TEAMS.replace("\"uniform 50 150\"", "3000").replace("title", "end = \"1hrs\"\ntitle");
@@ -74,6 +76,7 @@ fn a_weight_of_two_gives_twice_the_share() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn quota_limits_and_guarantees_are_enforced() {
     let endless = TWO_TEAMS.replace("\"uniform 50 150\"", "3000").replace("title", "end = \"20mins\"\ntitle");
     let limited = run(&endless, &[("limit.ads", "cpus:8;mem:8192")]);
@@ -137,6 +140,7 @@ fn a_quota_of_an_unknown_resource_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_gang_above_its_quota_limit_stops_the_run() {
     let changes =
         [("together.web", "true"), ("tasks.web", "4"), ("limit.web", "cpus:2"), ("refuse.web", "10mins")];
@@ -155,6 +159,7 @@ fn gang_scheduled_tasks_wait_for_each_other() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stuck_run_stops_early() {
     let text = TWO_TEAMS.replace("name = \"web\"", "name = \"web\"\nlimit = \"cpus:0.5;mem:8192\"");
     let outcome = run(&text, &[]);
@@ -164,6 +169,7 @@ fn a_stuck_run_stops_early() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn all_scenarios_of_the_paper_begin_to_run() {
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/paper")).unwrap();
     for path in files.map(|file| file.unwrap().path()).filter(|path| path.extension().unwrap() == "toml") {

@@ -65,6 +65,7 @@ fn near(what: &str, measured: f64, theory: f64, tolerance: f64) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn elastic_framework_among_constant_tasks() {
     let it = measure("elastic-constant", &[], 1);
     near("ramp-up", it.ramp_up, 1.0, MODEL);
@@ -73,6 +74,7 @@ fn elastic_framework_among_constant_tasks() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn elastic_framework_among_exponential_tasks() {
     const SEEDS: u64 = 5;
     let it = measure("elastic-exponential", &[], SEEDS);
@@ -106,6 +108,7 @@ fn rigid_framework_among_constant_tasks() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn rigid_framework_among_exponential_tasks() {
     const SEEDS: u64 = 20;
     let it = measure("rigid-exponential", &[], SEEDS);

@@ -155,7 +155,7 @@ fn run_placed(cluster: Cluster, world: World) {
 }
 
 fn simulate(scenario: impl Fn(&mut Simulation)) {
-    sim::check(0..3, |sim| {
+    sim::check(mesos_testkit::seeds(1, 3), |sim| {
         sim.expect_panics();
         scenario(sim);
     });

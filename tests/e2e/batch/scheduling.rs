@@ -20,6 +20,7 @@ fn a_short_job_backfills_and_a_long_job_waits_for_the_gang() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_gang_starts_although_one_offer_would_use_up_its_quota() {
     let site = Site::start();
     site.cluster.admin().ok(&["admin", "quota", "set", TEAM, "--limit", "cpus:2", "--yes"]);

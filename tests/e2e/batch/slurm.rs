@@ -34,6 +34,7 @@ fn jobs_are_submitted_changed_and_accounted() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_node_that_is_set_down_requeues_its_job() {
     let site = Site::start();
     wait_for(&site, "sinfo -ho %D", "2");
@@ -51,6 +52,7 @@ fn a_node_that_is_set_down_requeues_its_job() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn without_a_master_no_job_is_reported_as_gone() {
     let master = format!("127.0.0.1:{}", free_port());
     let (code, text) =

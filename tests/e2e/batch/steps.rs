@@ -25,6 +25,7 @@ fn steps_within_salloc_need_no_master() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_step_kills_the_daemons_that_it_leaves() {
     let (site, sleep) = (Site::start(), unique_sleep());
     let step = format!("srun sh -c \"setsid -f {sleep}; until [ -e go ]; do sleep 0.05; done\"");
@@ -38,6 +39,7 @@ fn a_step_kills_the_daemons_that_it_leaves() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_signal_to_srun_ends_its_ranks_and_its_job() {
     let (site, sleep) = (Site::start(), unique_sleep());
     for (signal, code) in [("-TERM", Some(143)), ("-KILL", None)] {
@@ -51,12 +53,14 @@ fn a_signal_to_srun_ends_its_ranks_and_its_job() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn one_failure_can_terminate_all_ranks() {
     let script = "srun -N2 -K sh -c '[ $SLURM_PROCID = 0 ] && exit 3; exec sleep 100'; echo $?";
     assert_eq!(Site::start().run(script), "143\n");
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_step_has_the_limits_of_srun_and_can_be_cancelled_alone() {
     let (site, sleep) = (Site::start(), unique_sleep());
     let script = format!("ulimit -Sn 222; srun --overlap {sleep} & srun --overlap {sleep}");

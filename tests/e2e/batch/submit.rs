@@ -147,6 +147,7 @@ fn a_single_job_acts_like_a_local_command() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_interrupted_submit_fetches_the_files_although_its_pipe_is_closed() {
     let shell = Shell::new();
     let terminal = std::fs::File::create(shell.directory.path().join("terminal")).unwrap();
@@ -172,6 +173,7 @@ fn an_interrupted_execute_prints_the_last_output_of_its_task() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_warning_reaches_a_program_behind_a_shell() {
     let shell = Shell::new();
     shell.write("train.sh", "trap 'echo saved; exit' USR1; while :; do sleep 0.1; done");

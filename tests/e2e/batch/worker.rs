@@ -23,6 +23,7 @@ fn a_script_has_the_submitters_limits_and_leaves_no_daemon() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_whose_output_cannot_be_opened_does_not_run() {
     let script =
         "sbatch -QW -o missing/out --wrap 'touch ran' 2>err; echo $?; grep -c missing/out err; [ ! -e ran ]";
@@ -30,6 +31,7 @@ fn a_job_whose_output_cannot_be_opened_does_not_run() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_child_can_write_a_checkpoint_after_its_cancelled_script_has_died() {
     let (site, sleep) = (Site::start(), unique_sleep());
     let child = format!("trap 'sleep 0.3; echo saved' TERM; {sleep} & wait");
@@ -43,6 +45,7 @@ fn a_child_can_write_a_checkpoint_after_its_cancelled_script_has_died() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_killed_worker_leaves_no_process_and_its_job_starts_again() {
     let (site, sleep) = (Site::start(), unique_sleep());
     let job = format!("[ $SLURM_RESTART_COUNT ] && exit; setsid {sleep} & {sleep} & wait");
@@ -56,12 +59,13 @@ fn a_killed_worker_leaves_no_process_and_its_job_starts_again() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn jobs_and_tasks_may_use_transparent_huge_pages() {
-    // 42 is `PR_GET_THP_DISABLE`.
-    let output = super::Site::start().run(&format!(
-        "echo 'import ctypes; print(\"disabled\", ctypes.CDLL(None).prctl(42, 0, 0, 0, 0))' > thp.py
-        {0} submit -- python3 thp.py; {0} execute --command=\"python3 -c '$(cat thp.py)'\" | grep disabled",
-        mesos_testkit::binary().display()
-    ));
-    assert_eq!(output, "disabled 0\ndisabled 0\n");
+    let show = "grep THP_enabled /proc/self/status";
+    let site = super::Site::start();
+    let mesos = mesos_testkit::binary();
+    let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
+    let expected = format!("THP_enabled:\t{}\n", u8::from(has_huge_pages));
+    assert_eq!(site.run(&format!("{} submit -- {show}", mesos.display())), expected);
+    assert!(site.run(&format!("{} execute --command='{show}'", mesos.display())).contains(&expected));
 }

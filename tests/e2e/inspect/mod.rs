@@ -422,6 +422,7 @@ fn frame(text: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn web_ui_clients_cannot_overload_a_master() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_port();

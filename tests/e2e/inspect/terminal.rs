@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
+use mesos_testkit::framework::mute_framework;
 use mesos_testkit::{Cluster, Daemon, SOON, eventually, free_port, mesos, program};
 use tempfile::NamedTempFile;
 
@@ -75,20 +76,6 @@ fn output_fits_on_a_terminal_and_is_whole_in_a_pipe() {
         cluster.execute(&long, "true").wait(SOON);
         events.text().contains("long-")
     });
-    // This framework never responds to its offer.
-    let body = serde_json::json!({ "type": "SUBSCRIBE", "subscribe": { "framework_info": { "user": "root", "name": long } } });
-    let url = format!("http://{}/api/v1/scheduler", cluster.address());
-    let mut curl = program(Path::new("curl"));
-    curl.args([
-        "-sN",
-        "--noproxy",
-        "*",
-        "-H",
-        "Content-Type: application/json",
-        "-d",
-        &body.to_string(),
-        &url,
-    ]);
     cluster.execute("backup", "exit 3").wait(SOON);
     events.shows("backup");
     assert!(events.fits());
@@ -98,7 +85,7 @@ fn output_fits_on_a_terminal_and_is_whole_in_a_pipe() {
         run(&cluster, &["admin", "maintenance", "schedule", "S0", "--from=2h", "--for=48h"]).0,
         Some(0)
     );
-    let _framework = Daemon::start(curl.stdout(Stdio::null()));
+    let _framework = mute_framework(cluster.port, &long);
     for (words, on_terminal, in_pipe) in [
         ("offers -o wide", "FRAMEWORK", &*long),
         ("reservations", "RESOURCES", &long),

@@ -79,6 +79,7 @@ fn an_agent_that_cannot_create_sandboxes_gets_no_tasks() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_agent_that_cannot_launch_containers_gets_no_tasks() {
     // With other isolators, the trial would start the supervisor while the binary still works.
     let mut cluster = Cluster::builder().open().agent_flags(&["--isolation=posix/cpu,posix/mem"]).build();
@@ -100,6 +101,7 @@ fn an_agent_that_cannot_launch_containers_gets_no_tasks() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_failed_launches_of_a_tenant_leave_the_agent_healthy() {
     let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);

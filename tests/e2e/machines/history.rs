@@ -1,4 +1,4 @@
-//! Past events, and the names `app:` and `job:` for tasks.
+//! Past events, and the prefix `service:` for tasks.
 
 use mesos_testkit::{Local, SOON, capture, eventually_ok, mesos};
 
@@ -13,7 +13,7 @@ fn wait_for_output(cluster: &Local, words: &[&str], expected: &str) -> String {
 }
 
 #[test]
-fn an_app_names_its_tasks() {
+fn a_service_names_its_tasks() {
     let cluster = Local::start(&["--resources=cpus:4;mem:2048"]);
     wait_for_output(
         &cluster,

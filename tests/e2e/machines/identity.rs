@@ -181,6 +181,7 @@ fn a_copy_of_a_live_agent_is_reported() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_copy_of_a_stopped_agent_is_refused_until_the_operator_adopts_it() {
     let mut it = Fixture::start();
     it.power_off();
@@ -217,6 +218,7 @@ fn a_copy_of_a_stopped_agent_is_refused_until_the_operator_adopts_it() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
     let mut it = Fixture::start();
     it.run(&["agents", "drain", "a1", "--yes"]);
@@ -240,6 +242,7 @@ fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_machine_that_dies_during_maintenance_can_be_marked_gone() {
     let mut it = Fixture::start();
     it.run(&["admin", "maintenance", "start", "a1", "--yes"]);
@@ -301,6 +304,7 @@ fn a_volume_that_disappears_under_its_task_is_reported() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_missing_volume_is_not_replaced_by_an_empty_one() {
     let mut it = Fixture::start();
     let [volumes, unmounted] = ["agent/volumes", "unmounted"].map(|name| it.dir.path().join(name));
@@ -337,6 +341,7 @@ fn volumes_that_the_registry_does_not_know_are_reported() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_app_waits_for_its_mount_disk() {
     let dir = mesos_testkit::shared_dir();
     let [root, unmounted, work_dir] = ["disk", "unmounted", "cluster"].map(|name| dir.path().join(name));

@@ -41,6 +41,7 @@ fn restore(port: u16, dir: &Path) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_restore_changes_nothing_until_it_is_accepted() {
     let mut cluster = Cluster::builder().open().build();
     let (port, dir) = (cluster.port, cluster.dir.path().to_owned());
@@ -99,6 +100,7 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_outcome_and_the_log_of_a_scheduled_run_survive_a_restart() {
     let mut cluster = Cluster::builder().open().build();
     let (port, dir) = (cluster.port, cluster.dir.path().to_owned());
@@ -207,49 +209,4 @@ fn a_backup_to_a_dash_goes_to_stdout() {
     assert!(output.status.success(), "{output:?}");
     fs::write(dir.join("backup"), output.stdout).expect("written");
     restore(port, dir);
-}
-
-/// If this fails, a stored type has changed. Make it read the old form. Or raise `FORMAT_VERSION` and say so in the changelog, and then
-/// replace the backup with `UPDATE_EXPECT=1`.
-#[test]
-fn a_backup_of_this_format_version_is_read() {
-    let mut cluster = Cluster::builder().open().build();
-    let (port, dir) = (cluster.port, cluster.dir.path().to_owned());
-    let start = |dir: &Path| master(port, dir, &["--services", &format!("--services_port={}", free_port())]);
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/e2e/machines/registry.backup");
-    if std::env::var_os("UPDATE_EXPECT").is_some() {
-        cluster.masters[0] = start(&dir);
-        cluster.start_agent(0);
-        cluster.wait_for_agents(1);
-        for seconds in [1000, 2000] {
-            let app = json!({"id": "/shop/db", "cmd": format!("sleep {seconds}"), "cpus": 0.1, "mem": 32, "container": {
-                "type": "MESOS", "volumes": [{"containerPath": "data", "mode": "RW", "persistent": {"size": 10}}]}});
-            fs::write(dir.join("app.json"), app.to_string()).expect("written");
-            run(port, &dir, &["deploy", "app.json", "--yes"], 0);
-        }
-        run(port, &dir, &["run", "mail", "--cpus=0.1", "--cron=@yearly", "--", "true"], 0);
-        // The queue stores the submitter's environment.
-        for flags in [&["--name=done"][..], &["--name=sweep", "--detach", "--hold", "--array=1-3"]] {
-            let mut submit = mesos();
-            submit.env_clear().env("MESOS_MASTER", cluster.address()).current_dir(&dir);
-            let output =
-                capture(submit.args(["submit", "--chdir=/tmp"]).args(flags).args(["--", "/bin/true"]));
-            assert_eq!(output.code, Some(0), "{output:?}");
-        }
-        run(port, &dir, &["admin", "masters", "backup", "backup"], 0);
-        fs::write(&kept, fs::read(dir.join("backup")).expect("a backup")).expect("written");
-        cluster.masters[0].kill();
-    }
-    fs::copy(&kept, dir.join("backup")).expect("copied");
-    restore(port, &dir);
-    cluster.masters[0] = start(&dir.join("new"));
-    wait_for_problem(&cluster.address(), "A restore awaits your review");
-    for (command, expected) in [
-        (&["show", "/shop/db"][..], "sleep 2000"),
-        (&["show", "service:mail"], "@yearly"),
-        (&["show", "job:2"], "/bin/true"),
-    ] {
-        let output = run(port, &dir, command, 0);
-        assert!(output.contains(expected), "{command:?}: {output}");
-    }
 }

@@ -212,6 +212,7 @@ fn masters(it: &mut Operator, cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn every_command_of_the_runbooks_works() {
     let mut cluster = Cluster::builder().master_flags(&["--agent_ping_timeout=2secs"]).start();
     let mut it = Operator::new(cluster.admin());

@@ -37,6 +37,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn status_names_apps_with_their_causes_until_they_are_repaired() {
     let it = Fixture::start();
     let (masters, sleep, repaired) =
@@ -100,6 +101,7 @@ fn status_rejects_a_workload_that_does_not_exist() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn checks_on_the_agent_are_reported_within_their_grace_period() {
     let it = Fixture::start();
     let (masters, sleep, repaired) =
@@ -132,6 +134,7 @@ fn checks_on_the_agent_are_reported_within_their_grace_period() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_app_without_any_instance_is_reported_during_its_deployment() {
     let it = Fixture::start();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -144,6 +147,7 @@ fn an_app_without_any_instance_is_reported_during_its_deployment() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn nothing_is_running_on_a_silent_agent() {
     let it = Fixture::start();
     let (port, masters) = (it.cluster.port, it.cluster.address());
@@ -171,6 +175,7 @@ fn nothing_is_running_on_a_silent_agent() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_scheduler_without_tasks_is_missed_even_after_a_failover() {
     let mut it = Fixture::start();
     let masters = it.cluster.address();
@@ -189,6 +194,7 @@ fn a_scheduler_without_tasks_is_missed_even_after_a_failover() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn status_names_the_masters_that_never_came_back() {
     let mut cluster = Cluster::builder().open().masters(3).dedicated_masters().start();
     eventually(SOON, "all masters have the log", || {

@@ -256,6 +256,7 @@ fn a_clock_that_is_a_year_ahead_deletes_no_token() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_corrupt_log_is_reported_before_the_restart_that_it_fails() {
     let mut cluster = Cluster::builder().start();
     let dir = cluster.machines[0].dir.clone();
@@ -268,6 +269,7 @@ fn a_corrupt_log_is_reported_before_the_restart_that_it_fails() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn status_checks_the_keys_of_every_master() {
     let mut cluster = Cluster::builder().masters(2).start();
     assert_eq!(status_with(&cluster, "- The number of masters is even"), Some(0));
@@ -281,6 +283,7 @@ fn status_checks_the_keys_of_every_master() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn status_checks_the_settings_of_a_master_and_a_lost_backup_is_replaced() {
     let cluster = Cluster::start();
     let (dir, backups) = (&cluster.machines[0].dir, cluster.dir.path().join("backups"));

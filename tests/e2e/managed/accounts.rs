@@ -173,11 +173,13 @@ fn every_revocation_closes_streams_and_drivers() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_removed_account_loses_its_frameworks_and_one_off_commands_but_not_its_services() {
     remove_an_account_with_work(|_| {});
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_namesake_does_not_save_the_work_of_a_removed_account() {
     remove_an_account_with_work(|admin| {
         admin.ok(&[
@@ -194,6 +196,7 @@ fn a_namesake_does_not_save_the_work_of_a_removed_account() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_grace_period_that_would_outlast_a_revocation_needs_a_privilege() {
     let cluster = Cluster::start();
     let (mia, dir) = (cluster.member(), tempfile::tempdir().unwrap());

@@ -4,6 +4,7 @@ use mesos_testkit::{Cluster, SOON, eventually_some};
 use serde_json::{Value, json};
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_admin_of_a_team_does_not_attract_the_work_of_others() {
     let cluster = Cluster::start();
     ["eng", "ops"].into_iter().for_each(|team| cluster.add_team(team));

@@ -43,6 +43,7 @@ fn expire(cluster: &Cluster, keys: &Path, role: NodeRole) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     let cluster = Cluster::start();
     let admin = cluster.admin();
@@ -182,6 +183,7 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_join_that_was_interrupted_after_the_membership_change_resumes() {
     let cluster = Cluster::start();
     let token = cluster.admin().ok(&["admin", "nodes", "token", "--role=master"]);
@@ -194,6 +196,7 @@ fn a_join_that_was_interrupted_after_the_membership_change_resumes() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     let cluster = Cluster::start();
     let (admin, dir) = (cluster.admin(), cluster.dir.path());
@@ -261,6 +264,7 @@ fn restore(cluster: &Cluster, backup: &str) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_second_restore_of_one_backup_reuses_no_ids() {
     let cluster = Cluster::start();
     let (admin, backup) = (cluster.admin(), cluster.dir.path().join("backup").display().to_string());
@@ -281,6 +285,7 @@ fn a_second_restore_of_one_backup_reuses_no_ids() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_removal_is_backed_up_and_outlasts_the_restore_of_an_older_backup() {
     let cluster = Cluster::start();
     let (admin, dir) = (cluster.admin(), cluster.dir.path());
@@ -319,6 +324,7 @@ fn copy_in(keys: &Path) -> Directory {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_master_that_returns_after_a_restore_brings_what_only_it_knows() {
     let cluster = Cluster::start();
     let (admin, mia, port) = (cluster.admin(), cluster.member(), free_port());
@@ -355,6 +361,7 @@ fn a_master_that_returns_after_a_restore_brings_what_only_it_knows() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_master_that_has_lost_its_registry_creates_no_new_cluster() {
     let cluster = Cluster::start();
     let (admin, dir) = (cluster.admin(), cluster.dir.path());
@@ -377,6 +384,7 @@ fn nodes(cluster: &Cluster) -> Vec<(NodeState, bool)> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn nodes_tells_a_replaced_machine_from_its_successor() {
     use NodeState::{Down, Replaced, Up};
     let cluster = Cluster::start();
@@ -391,6 +399,7 @@ fn nodes_tells_a_replaced_machine_from_its_successor() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_leading_master_leaves_and_joins_again() {
     use NodeState::{Revoked, Up};
     let cluster = Cluster::start();

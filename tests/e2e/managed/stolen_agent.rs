@@ -4,7 +4,6 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use libprocess::daemon::DaemonContext;
@@ -96,7 +95,7 @@ fn until_counted(cluster: &Cluster, port: u16, counter: &str, attack: impl Fn())
 
 fn kill(dir: &Path, daemon: &str) {
     let pid = fs::read_to_string(dir.join(format!("{daemon}.pid"))).expect("a PID file");
-    assert!(Command::new("kill").args(["-KILL", pid.trim()]).status().expect("kill runs").success());
+    mesos_testkit::signal(pid.trim().parse().expect("a PID"), "-KILL");
 }
 
 /// Starts a cluster with a second agent, stops that agent, and returns its keys.

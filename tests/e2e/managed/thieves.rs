@@ -63,6 +63,7 @@ fn sandbox_on(machine: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
     let (cluster, dir) = (Cluster::start(), shared_dir());
     let (admin, alice) = (cluster.admin(), alice(&cluster));
@@ -117,6 +118,7 @@ fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_token_ends_with_the_password_of_its_account() {
     let (cluster, dir) = (Cluster::start(), shared_dir());
     let (admin, alice) = (cluster.admin(), alice(&cluster));
@@ -133,6 +135,7 @@ fn a_job_token_ends_with_the_password_of_its_account() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_learns_nothing_of_the_files_that_its_owner_has_shipped_for_another_team() {
     let cluster = Cluster::start();
     let (admin, alice) = (cluster.admin(), alice(&cluster));
@@ -168,6 +171,7 @@ fn a_job_learns_nothing_of_the_files_that_its_owner_has_shipped_for_another_team
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_backup_has_no_credential_and_a_workers_key_ends_with_its_account() {
     let cluster = Cluster::start();
     let (admin, alice) = (cluster.admin(), alice(&cluster));
@@ -200,6 +204,7 @@ fn a_backup_has_no_credential_and_a_workers_key_ends_with_its_account() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_shell_in_a_job_is_audited_and_ends_with_the_token_that_opened_it() {
     let (cluster, dir) = (Cluster::start(), shared_dir());
     let (admin, alice) = (cluster.admin(), alice(&cluster));
@@ -255,6 +260,7 @@ impl Loot {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
     let cluster = Cluster::start();
     let (admin, alice) = (cluster.admin(), alice(&cluster));

@@ -225,6 +225,7 @@ fn a_job_cannot_follow_the_outputs_of_a_teammate() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_member_is_not_denied_the_sandbox_of_an_unreachable_task() {
     let timeouts = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5"];
     let cluster = Cluster::builder().master_flags(&timeouts).start();
@@ -245,6 +246,7 @@ fn a_member_is_not_denied_the_sandbox_of_an_unreachable_task() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn stopping_a_job_fails_while_it_may_run_on_an_unreachable_machine() {
     let timeouts = ["--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5"];
     let (cluster, dir) = (Cluster::builder().master_flags(&timeouts).start(), mesos_testkit::shared_dir());

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use libprocess::{Context, Node, Process};
 use mesos_api::internal::ReconnectExecutorMessage;
@@ -82,6 +81,7 @@ fn damage(log: &Path, kept: Option<f64>) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_damaged_task_log_stops_the_agent_and_is_never_read_as_not_started() {
     for kept in [None, Some(0.0), Some(0.5)] {
         let (mut it, sleep) = (Restarting::start(), unique_sleep());
@@ -98,6 +98,29 @@ fn a_damaged_task_log_stops_the_agent_and_is_never_read_as_not_started() {
         it.start_agent();
         it.until_registered();
     }
+}
+
+#[test]
+fn after_a_reboot_a_task_log_of_a_later_release_is_refused_and_kept() {
+    let mut it = Restarting::start();
+    let framework = it.killed_under(&unique_sleep());
+    fs::write(it.cluster.dir.path().join("agent/meta/boot_id"), "earlier").expect("written");
+    let original = fs::read(it.task_log()).expect("it exists");
+    // The header has 8 bytes of magic, the version, the length, and their checksum.
+    let mut later = original.clone();
+    later[8..12].copy_from_slice(&u32::MAX.to_le_bytes());
+    let checksum = crc32fast::hash(&later[..20]);
+    later[20..24].copy_from_slice(&checksum.to_le_bytes());
+    fs::write(it.task_log(), &later).expect("written");
+
+    let refused = mesos_testkit::capture(&mut it.agent_command());
+    assert!(refused.code != Some(0) && refused.stderr.contains("version 4294967295"), "{refused:?}");
+    assert_eq!(fs::read(it.task_log()).expect("it exists"), later);
+
+    fs::write(it.task_log(), original).expect("written");
+    it.start_agent();
+    let started = framework.until("t", "TASK_RUNNING").timestamp();
+    assert!(framework.until("t", "TASK_GONE").timestamp() > started);
 }
 
 #[test]
@@ -129,7 +152,9 @@ fn a_container_keeps_the_sandbox_of_an_earlier_one_with_its_id() {
     it.stop_agent("-KILL");
     eventually(SOON, "it ends", || {
         let pids = processes_with(&command);
-        pids.iter().for_each(|pid| _ = Command::new("kill").arg(pid.to_string()).status());
+        for pid in &pids {
+            mesos_testkit::try_signal(pid.cast_signed(), "-TERM");
+        }
         pids.is_empty()
     });
     fs::write(it.cluster.dir.path().join("agent/meta/boot_id"), "earlier").expect("written");

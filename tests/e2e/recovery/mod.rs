@@ -94,9 +94,7 @@ fn first_process(framework: &Framework, task: &str) -> u32 {
 
 /// Signals the process group that `leader` leads.
 fn signal(leader: u32, name: &str) {
-    assert!(
-        Command::new("kill").args([name, "--", &format!("-{leader}")]).status().expect("kill runs").success()
-    );
+    assert!(mesos_testkit::try_signal(-leader.cast_signed(), name), "{leader} leads no process group");
 }
 
 #[test]
@@ -156,6 +154,7 @@ fn sigusr1_kills_tasks_and_unregisters_the_agent() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 #[expect(clippy::disallowed_methods, reason = "the moment of the kill is the test")]
 fn an_agent_that_is_killed_at_any_moment_runs_no_task_twice_and_loses_none() {
     let n_kills: u32 = std::env::var("AGENT_KILLS").map_or(12, |n| n.parse().expect("a number"));

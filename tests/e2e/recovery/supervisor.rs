@@ -60,6 +60,7 @@ fn a_task_dies_with_its_supervisor_although_no_agent_runs_and_its_init_is_stoppe
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_agent_does_not_start_while_a_container_of_a_dead_supervisor_is_left() {
     let mut it = Restarting::start();
     let framework = Framework::start(it.cluster.port);
@@ -91,6 +92,7 @@ fn a_supervisor_kills_its_tasks_if_its_directory_is_moved_while_no_agent_runs() 
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stopped_supervisor_makes_its_agent_unhealthy_until_it_continues() {
     let it = Restarting::start();
     let framework = Framework::start(it.cluster.port);
@@ -106,6 +108,7 @@ fn a_stopped_supervisor_makes_its_agent_unhealthy_until_it_continues() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_task_that_resists_sigstop_is_killed_and_delays_no_other_task() {
     let (it, marker) = (Restarting::start(), unique_sleep());
     let framework = Framework::start(it.cluster.port);

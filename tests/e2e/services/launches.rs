@@ -22,7 +22,7 @@ fn an_old_instance_runs_until_the_new_one_is_ready() {
     eventually(SOON, "it runs", || deployments() == json!([]));
     let old = tasks()[0]["id"].clone();
     let change = json!({
-        "cmd": format!("exec python3 -m http.server -d {} $PORT0", dir.path().display()),
+        "cmd": format!("cd {}; {}", dir.path().display(), crate::programs::file_server()),
         "portDefinitions": [{"port": 0, "name": "http-api"}],
         "readinessChecks": [{"path": "/ready", "intervalSeconds": 2, "timeoutSeconds": 1, "preserveLastResponse": true}],
     });

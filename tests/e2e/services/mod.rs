@@ -36,6 +36,7 @@ fn three_masters() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_new_leader_does_not_call_a_cluster_with_an_old_problem_healthy() {
     let mut cluster = three_masters();
     let status = |cluster: &Cluster| cluster.run(&["status"]).into_trimmed();
@@ -57,6 +58,7 @@ fn a_new_leader_does_not_call_a_cluster_with_an_old_problem_healthy() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn new_leader_resumes_a_deployment() {
     const N: u64 = 30;
     let mut cluster = three_masters();
@@ -169,6 +171,7 @@ fn full_store_rejects_changes_and_the_scheduler_keeps_running() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn large_change_is_atomic_across_a_restart() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
     let flags = ["--services", "--services_port=0", "--max_store_size=10MB"];

@@ -29,10 +29,10 @@ struct History {
 }
 
 /// Runs a history for each seed, and names all seeds that fail.
-fn for_seeds(n: u64, run: fn(&mut History)) {
+fn for_seeds(n: u32, run: fn(&mut History)) {
     let fails = |seed: &u64| std::panic::catch_unwind(|| run(&mut History::new(*seed))).is_err();
-    let failed: Vec<u64> = crate::seeds(n).filter(fails).collect();
-    assert!(failed.is_empty(), "repeat with CLUSTER_SEED set to one of {failed:?}");
+    let failed: Vec<u64> = mesos_testkit::seeds(1, n).filter(fails).collect();
+    assert!(failed.is_empty(), "repeat with SEED set to one of {failed:?}");
 }
 
 /// Returns a `JobSpec` with `cpus` on each of `nodes`.

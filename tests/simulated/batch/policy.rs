@@ -104,6 +104,7 @@ fn gangs_neither_deadlock_nor_starve_beside_a_greedy_framework() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn roles_share_by_weight_and_quota_and_their_users_equally() {
     for_seeds(1, |it| {
         let (weight, limit) = (it.world.draw(1..4) as f64, it.world.draw(1..3) as f64);

@@ -89,7 +89,7 @@ pub struct Observer {
 impl Drop for Observer {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            println!("{}\nreplay with CLUSTER_SEED={}", self.history.join("\n"), self.world.sim.seed().0);
+            println!("{}\nreplay with SEED={}", self.history.join("\n"), self.world.sim.seed().0);
         }
     }
 }

@@ -154,11 +154,13 @@ fn sweep(cuts_power: bool) {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_agent_is_killed_at_every_point() {
     sweep(false);
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_power_is_cut_at_every_point() {
     sweep(true);
 }

@@ -1,6 +1,6 @@
 //! Shared test utilities.
 //!
-//! Without features, the crate has no dependencies and provides only [`artifact`] and the functions that poll with a
+//! Without features, the crate has no dependencies and provides only [`artifact`], [`seeds`] and the functions that poll with a
 //! deadline, so any crate's tests can use it. The `cluster` feature adds the harness with which tests and benches start real
 //! daemons. Begin with its `Cluster`.
 //!
@@ -12,9 +12,11 @@
 mod artifacts;
 #[cfg(feature = "cluster")]
 mod harness;
+mod seeds;
 mod wait;
 
 pub use artifacts::artifact;
 #[cfg(feature = "cluster")]
 pub use harness::*;
+pub use seeds::{n_seeds, seeds};
 pub use wait::{SOON, eventually, eventually_is, eventually_ok, eventually_some};

@@ -37,6 +37,7 @@ fn a_peer_that_never_reads_takes_limited_memory_and_delays_no_other() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_peer_with_a_slow_pace_may_be_silent_until_it_is_sent_a_message() {
     let a = undisturbed_node();
     let (linker, exits) = peer(&a, "linker");
@@ -271,6 +272,7 @@ impl Process for Flooded {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_connection_is_not_read_while_it_has_too_many_unhandled_messages() {
     let here = undisturbed_node();
     let there = Node::builder().listen("127.0.0.1:0").runtime(Runtime::new(2).unwrap()).start().unwrap();

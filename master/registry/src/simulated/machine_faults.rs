@@ -115,6 +115,7 @@ fn two_leaders(seed: u64, rate: f64) -> Duration {
 
 /// The lease tolerates 10% clock drift. This test also proves that the check can detect two leaders.
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn two_leaders_exist_only_when_clocks_differ_by_more_than_the_lease_allows() {
     let n_seeds = |rate| (0..20).filter(|seed| !two_leaders(*seed, rate).is_zero()).count();
     assert_eq!(n_seeds(1.1), 0);
@@ -125,6 +126,7 @@ fn two_leaders_exist_only_when_clocks_differ_by_more_than_the_lease_allows() {
 /// A process cannot detect that its machine was suspended together with its clock. Two leaders may then act
 /// for the rest of the lease, as documented in `docs/failover.md`.
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_leader_suspended_with_its_clock_may_act_for_the_rest_of_its_lease() {
     let mut n_seen = 0;
     for seed in 0..10 {

@@ -3,8 +3,7 @@
 //! resume, and the network partitions, drops and delays messages. Meanwhile a client admits and removes
 //! agents, and an operator adds, removes and replaces masters and transfers leadership.
 //!
-//! `REGISTRY_SEEDS=10000 cargo test -p mesos-master --lib registry::simulated` runs that many seeds;
-//! `REGISTRY_SEED=17` runs one.
+//! `SEEDS=10000 cargo test --workspace --lib groups_keep` runs that many seeds, and `SEED=17` runs one.
 
 mod client;
 mod faults;

@@ -54,11 +54,7 @@ fn live(seed: u64, size: usize) -> (usize, usize, [usize; 3], u64) {
 
 #[test]
 fn groups_keep_what_they_acknowledged() {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let seeds = match number("REGISTRY_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("REGISTRY_SEEDS").unwrap_or(100),
-    };
+    let seeds = mesos_testkit::seeds(8, 100);
     let n_seeds = seeds.end - seeds.start;
     let n_threads = std::thread::available_parallelism().map_or(1, |n| n.get());
     let parts: Vec<_> = (0..n_threads)
@@ -169,6 +165,7 @@ fn a_leader_whose_connections_close_is_replaced_within_half_a_second() {
 
 /// A firewall resets the connections of a leader that keeps running. `run_for` checks that no two members hold a lease.
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_leader_whose_connections_are_reset_loses_its_lease_before_it_is_replaced() {
     failover_times(|group, leader| {
         group.reset(leader);
@@ -187,7 +184,7 @@ fn a_leader_whose_connections_are_reset_loses_its_lease_before_it_is_replaced() 
 
 #[test]
 fn neither_a_reset_nor_a_short_stall_causes_an_election() {
-    for seed in 0..10 {
+    for seed in mesos_testkit::seeds(2, 10) {
         let mut group = Group::new(seed, 3, 0);
         group.run_for(Duration::from_secs(4));
         let leader = group.leader().expect("a group without faults has a leader");

@@ -5,7 +5,7 @@
 //! with the views of agents and frameworks. Finally all faults are healed, and all resources must be free
 //! again.
 //!
-//! To run more cases: `PROPTEST_CASES=10000 cargo test -p mesos-master --lib histories`.
+//! To run more cases: `cargo xtask simulations 10000 histories`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -183,12 +183,8 @@ impl History {
     }
 }
 
-fn cases() -> u32 {
-    std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(300)
-}
-
 proptest! {
-    #![proptest_config(ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: mesos_testkit::n_seeds(40, 300), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn the_tables_agree_after_every_event(

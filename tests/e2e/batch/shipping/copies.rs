@@ -3,6 +3,7 @@
 use super::{Site, run, run_on};
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn no_array_task_finds_what_another_has_done_to_its_copy() {
     let output = run(r#"echo input > config; unset TMPDIR
         sweep() { mesos submit --name=$1 --array=1-4 --at-once=1 --output="$1-{}" -- "echo \$(ls -A; ls \$TMPDIR; cat config) > $1-{}; $2" >&2; }
@@ -16,6 +17,7 @@ fn no_array_task_finds_what_another_has_done_to_its_copy() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_neither_reads_nor_replaces_credentials_or_the_hidden_files_of_the_home_directory() {
     let output = run("mkdir -p p/.ssh; echo mine | tee .profile p/.ssh/id > /dev/null
         HOME=$PWD mesos submit --output='*' --name=a -- 'set -e; mkdir p/.ssh; for f in .profile .zshrc p/.ssh/id p/.x; do echo job >> $f; done' || echo $?
@@ -24,6 +26,7 @@ fn a_job_neither_reads_nor_replaces_credentials_or_the_hidden_files_of_the_home_
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn secrets_stay_behind_in_a_worktree_behind_symlinks_and_despite_nested_rules() {
     let output = run("mkdir -p main/.git/info main/.git/worktrees/w w/d w/ssh w/aws .aws/sso; export HOME=$PWD
         echo ../.. > main/.git/worktrees/w/commondir; echo .env > main/.git/info/exclude
@@ -34,6 +37,7 @@ fn secrets_stay_behind_in_a_worktree_behind_symlinks_and_despite_nested_rules() 
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_git_directory_is_neither_read_nor_written() {
     let output = run("mkdir -p .bare/hooks; touch .bare/HEAD; echo 'gitdir: ./.bare' > .git
         mesos submit --output='.b*' --output=sub --name=a -- 'set -e; mkdir .bare .bare/hooks sub sub/.git; touch .bare/hooks/pre-commit' || echo $?
@@ -56,6 +60,7 @@ fn the_limit_of_the_team_bounds_the_input_and_the_results() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn all_nodes_of_a_shipped_job_have_a_home_and_a_private_tmpdir() {
     let output = run(r#"unset TMPDIR; HOME=/no/such/home mesos submit --ship=always --nodes=2 --name=a -- \
             'srun stat -c %a $TMPDIR && srun mkdir -p ~/.cache ~/out' 2> ../warnings
@@ -64,6 +69,7 @@ fn all_nodes_of_a_shipped_job_have_a_home_and_a_private_tmpdir() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_warning_about_home_counts_files_and_tasks() {
     let output = run("HOME=/no/such/home mesos submit --ship=always --array=1-3 -- 'touch ~/a{} ~/b{}' 2>&1");
     for part in ["2 files or directories", "`mesos cp JOB:home DIR`", "3 array tasks had such warnings"] {
@@ -72,6 +78,7 @@ fn the_warning_about_home_counts_files_and_tasks() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_task_does_not_find_what_another_has_left_beside_its_copy() {
     let output = run("for path in '~/ckpt' ../ckpt; do
             HOME=/no/such/home mesos submit --ship=always --array=1-3 --at-once=1 -- \"mkdir $path\" 2> /dev/null

@@ -15,6 +15,7 @@ fn a_job_runs_where_its_dependency_does_and_gets_its_files() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_in_a_copy_and_a_job_without_one_cannot_follow_each_other() {
     let output = run(
         r#"chmod 777 .; for pair in '--ship=never --ship=always' '--ship=always --ship=never' '--chdir=/ --output=o' '--chdir=/ --ship=never'; do
@@ -27,6 +28,7 @@ fn a_job_in_a_copy_and_a_job_without_one_cannot_follow_each_other() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_of_sbatch_and_a_job_in_a_copy_cannot_follow_each_other() {
     let output = run(
         r#"copy=$(mesos submit -d --hold --output=o -- touch o); other=$(sbatch --parsable --hold --wrap true)
@@ -42,6 +44,7 @@ fn a_job_of_sbatch_and_a_job_in_a_copy_cannot_follow_each_other() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_does_not_start_in_the_directory_without_the_output_of_a_job_with_chdir() {
     let output = run(r#"chmod 777 .
         pair() { mesos submit -d --hold --name=$1 $2 --chdir=$PWD -- echo a >&2
@@ -52,6 +55,7 @@ fn a_job_does_not_start_in_the_directory_without_the_output_of_a_job_with_chdir(
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_sweep_is_continued_only_where_it_has_begun() {
     let output = run(r#"chmod 777 .; for pair in 'never always' 'always never'; do
             sweep() { mesos submit --name=s --ship=$1 --array=$2 -- 'touch p-{}'; }
@@ -62,6 +66,7 @@ fn a_sweep_is_continued_only_where_it_has_begun() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn only_a_cluster_of_your_own_runs_a_job_in_place_by_default_and_not_after_a_copy() {
     let (cluster, directory) = (Cluster::open(), shared_dir());
     let script = "for flag in --output=o --ship=always --ship=auto; do for detach in -d ''; do
@@ -78,6 +83,7 @@ fn only_a_cluster_of_your_own_runs_a_job_in_place_by_default_and_not_after_a_cop
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_does_not_run_in_another_directory_of_the_same_path() {
     let output = run("chmod 777 .; echo original > input; top=$(dirname $PWD)
         for ship in always never; do mesos submit -d --hold --name=$ship --ship=$ship -- cp input output >&2; done
@@ -88,6 +94,7 @@ fn a_job_does_not_run_in_another_directory_of_the_same_path() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_that_is_submitted_from_a_copy_outlives_that_copy() {
     let output = run(&format!(
         "gate=$(dirname $PWD)/gate
@@ -102,6 +109,7 @@ fn a_job_that_is_submitted_from_a_copy_outlives_that_copy() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_search_path_follows_the_copy_and_a_large_directory_needs_sharing() {
     let output = run("chmod 777 .; mkdir bin; echo echo tool > bin/tool; chmod +x bin/tool; PATH=$PWD/bin:$PATH
         mesos submit -d --hold --ship=always --name=small -- tool >&2

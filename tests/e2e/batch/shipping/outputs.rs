@@ -14,6 +14,7 @@ fn only_declared_outputs_leave_the_results_directory() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn failed_jobs_destroy_no_version_of_an_output() {
     let output = run("echo good > model
         for n in 1 2; do mesos submit --name=a --output=model -- 'echo bad >> model; false' || true; done
@@ -22,6 +23,7 @@ fn failed_jobs_destroy_no_version_of_an_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_makes_no_directory_a_git_repository() {
     let output = run("mesos submit --name=a --output=out -- 'mkdir out; echo ref: refs/heads/main > out/HEAD; ln -s out/HEAD .' >&2 || echo $?
         find . -name 'HEAD*' | sort");
@@ -29,6 +31,7 @@ fn a_job_makes_no_directory_a_git_repository() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_sweep_remembers_an_output_that_it_has_withheld() {
     let output =
         run("sweep() { mesos submit --name=s --array=$1 --output='o-{}' $2 -- 'echo job > o-{}' >&2; }
@@ -38,6 +41,7 @@ fn a_sweep_remembers_an_output_that_it_has_withheld() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_sweep_does_not_succeed_without_an_output() {
     let output = run("sweep() { mesos submit --name=s --array=$1 --output='o-{}' -- 'echo {} > o-{}' >&2; }
         sweep 1-2; rm o-2; sweep 1-2 || echo $?; sweep 1-3 || echo $?; sweep 1,3
@@ -46,6 +50,7 @@ fn a_sweep_does_not_succeed_without_an_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn no_command_succeeds_while_an_output_is_missing_or_is_from_an_unrelated_job() {
     let output = run("sweep() { mesos submit --name=s --array=1-2 --output='o-{}' -- 'echo {} > o-{}'; }
         both() { mesos wait s >&2 && echo -n 0 || echo -n $?; sweep >&2 && echo 0 || echo $?; }
@@ -57,6 +62,7 @@ fn no_command_succeeds_while_an_output_is_missing_or_is_from_an_unrelated_job() 
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn only_the_outputs_that_a_job_has_now_count_whatever_their_names() {
     let output = run(
         r#"job() { mesos submit --name=a $1 -- 'mkdir -p out/.git raw; touch out/.git/x "raw/$(printf "\351")"; cat ok' >&2; }
@@ -66,6 +72,7 @@ fn only_the_outputs_that_a_job_has_now_count_whatever_their_names() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn no_output_is_taken_for_delivered_after_its_results_were_removed() {
     let output = run("echo stale > o; mesos submit -d --name=a --output=o --output=p -- 'echo new | tee o > p' >&2; rm -r a.results
         mesos wait a >&2 || echo $?; mesos submit --name=b --after=a -- cat o || echo $?
@@ -74,6 +81,7 @@ fn no_output_is_taken_for_delivered_after_its_results_were_removed() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_nodes_of_a_job_cannot_overwrite_an_output_unnoticed() {
     let output = run("mesos submit --name=same --nodes=2 --output=config -- srun sh -c 'echo 1 > config'
         mesos submit --name=a --nodes=2 --output=all -- srun sh -c 'echo $SLURM_PROCID >> all' || echo $?");
@@ -81,6 +89,7 @@ fn the_nodes_of_a_job_cannot_overwrite_an_output_unnoticed() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_output_keeps_no_file_of_an_attempt_that_two_retries_have_replaced() {
     let output = run(r#"task='n=${SLURM_RESTART_COUNT:-0}; rm -rf out; mkdir out; touch out/$n; test $n = 2'
         mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
@@ -90,6 +99,7 @@ fn an_output_keeps_no_file_of_an_attempt_that_two_retries_have_replaced() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_failed_retry_deletes_no_file_that_the_job_has_started_with() {
     let output = run(
         r#"task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo b > out/model; else rm out/model; touch out/log; fi; false'
@@ -101,6 +111,7 @@ fn a_failed_retry_deletes_no_file_that_the_job_has_started_with() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_version_that_a_retry_has_discarded_is_not_in_place() {
     let output = run(r#"mkdir out; echo before > out/x
         task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo failed > out/x; else rm out/x; touch out/y; fi; false'
@@ -111,6 +122,7 @@ fn a_version_that_a_retry_has_discarded_is_not_in_place() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_deletion_is_saved_although_the_attempt_has_written_nothing() {
     let output = run(r#"mkdir out; touch out/shipped
         task='case ${SLURM_RESTART_COUNT:-0} in 0) rm out/shipped; false;; 1) echo has $(ls out); touch out/partial; false;; 2) rm out/partial; false;; 3) echo has $(ls out); touch out/whole;; esac'
@@ -121,6 +133,7 @@ fn a_deletion_is_saved_although_the_attempt_has_written_nothing() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_retry_deletes_nothing_that_another_node_has_saved() {
     let output = run(r#"mkdir out; echo old > out/1
         echo 'rm out/1; echo new > out/$SLURM_NODEID' > rank
@@ -131,6 +144,7 @@ fn a_retry_deletes_nothing_that_another_node_has_saved() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_retry_starts_without_what_the_failed_attempt_has_deleted() {
     let output = run(r#"mkdir -p q/todo; touch q/todo/1 q/todo/2
         task='mkdir -p q/done; next=$(ls q/todo | head -n 1); mv q/todo/$next q/done; echo $next >> q/log; test $next = 2'
@@ -140,6 +154,7 @@ fn a_retry_starts_without_what_the_failed_attempt_has_deleted() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_nodes_and_tasks_of_a_job_may_each_clear_their_common_output() {
     let output = run(r#"mkdir out; touch out/0 out/1 out/stale
         mesos submit --name=a --nodes=2 --output=out -- srun sh -c 'rm out/*; echo a > out/$SLURM_PROCID'
@@ -148,6 +163,7 @@ fn the_nodes_and_tasks_of_a_job_may_each_clear_their_common_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_file_of_another_node_that_a_retry_has_renamed_or_replaced_does_not_come_back() {
     let output = run(r#"echo 'mkdir -p out; echo $SLURM_NODEID > out/$1$SLURM_NODEID' > rank
         task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh rank a; srun sh rank b; srun sh rank c; false
@@ -161,6 +177,7 @@ fn a_file_of_another_node_that_a_retry_has_renamed_or_replaced_does_not_come_bac
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_temporary_file_that_was_saved_is_no_change_of_an_output() {
     let output = run(r#"mkdir out; touch out/stale
         task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh -c "touch out/tmp\$SLURM_NODEID"; false; else rm out/tmp*; fi'
@@ -169,6 +186,7 @@ fn a_temporary_file_that_was_saved_is_no_change_of_an_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_unreadable_directory_in_an_output_fails_the_job_and_replaces_no_save() {
     let output = run(
         r#"task='if [ -z "$SLURM_RESTART_COUNT" ]; then mkdir -p ck/sub; echo kept > ck/sub/w; false; else touch ck/log; chmod 644 ck/*; fi'
@@ -178,6 +196,7 @@ fn an_unreadable_directory_in_an_output_fails_the_job_and_replaces_no_save() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn braces_in_an_output_are_placeholders_or_are_refused() {
     let output = run("for flags in '--output={a,b}' '--output=o{}' '--grid=seed=1 --output={sed}' '--grid=seed=1 --output=o{seed}{#}'; do
             mesos submit $flags -- 'touch o1{#} {seed}' >&2 && echo 0 || echo $?
@@ -186,6 +205,7 @@ fn braces_in_an_output_are_placeholders_or_are_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_whose_results_a_later_job_has_taken_over_has_no_outputs_in_place() {
     let output = run("job() { N=$1 mesos submit $2 --name=a --output=o -- 'echo $N > o; exit $N' >&2; }
         job 0; job 1 || true; cd ..; mv project moved; cd moved; mesos wait 1 >&2 || echo $?
@@ -194,6 +214,7 @@ fn a_job_whose_results_a_later_job_has_taken_over_has_no_outputs_in_place() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_empty_directory_is_no_output() {
     let output =
         run("mesos submit --output=out -- mkdir -p out/run 2>&1 | grep -om1 'has not written its output'");
@@ -201,6 +222,7 @@ fn an_empty_directory_is_no_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_change_of_permissions_does_not_write_an_output() {
     let output = run("echo old > m
         mesos submit --name=a --output=m -- 'chmod 600 m; ln m l' 2>&1 | grep -o 'has not written'
@@ -209,6 +231,7 @@ fn a_change_of_permissions_does_not_write_an_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_file_replaces_a_directory_in_an_output() {
     let output = run("mkdir -p out/d/e; echo old > out/d/e/f
         mesos submit --name=a --output=out -- 'rm -r out/d; echo new > out/d' >&2
@@ -217,6 +240,7 @@ fn a_file_replaces_a_directory_in_an_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_retry_and_a_resubmission_start_with_the_outputs_even_if_they_are_ignored() {
     let output = run("echo state > .gitignore
         step() { N=$1 mesos submit --output=state/n --retries=1 -- 'mkdir -p state; echo x >> state/n; test $(wc -l < state/n) = $N'; }
@@ -225,6 +249,7 @@ fn a_retry_and_a_resubmission_start_with_the_outputs_even_if_they_are_ignored() 
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn each_node_of_a_gang_returns_its_own_files() {
     let output = run("mesos submit --name=a --output='rank-*' --nodes=2 -- srun sh -c 'echo $SLURM_PROCID | tee rank-$SLURM_PROCID > same'
         cat rank-0 rank-1 a.results/1/same a.results/1.node-1/same");
@@ -236,13 +261,15 @@ fn outputs_are_saved_while_the_job_runs_and_survive_its_worker() {
     let output = run(
         r#"id=$(mesos submit -d --name=a --output=ck -- "cat ck && exit; echo saved > ck; exec sleep 9$$")
         until [ -e ck ]; do mesos cp $id >&2; done
-        kill -9 $(ps -o ppid= -p $(pgrep -xf "sleep 9$$"))
+        task=$(dirname $(grep -lszx "9$$" /proc/[0-9]*/cmdline | while read -r file; do grep -lszx sleep $file; done))
+        kill -9 $(sed -n 's/^PPid://p' $task/status)
         mesos wait $id >&2; cat a.results/1.out"#,
     );
     assert_eq!(output, "saved\n");
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn outputs_come_back_after_a_time_limit() {
     let output = run(
         r#"mesos submit --output=ck --time=1secs -- 'trap "echo last > ck; exit" TERM; sleep 100 & wait' || cat ck"#,
@@ -251,6 +278,7 @@ fn outputs_come_back_after_a_time_limit() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_retry_sets_aside_the_files_of_the_failed_attempt() {
     let output = run("mesos submit --output='o{}' --array=1-2 --name=a -- 'echo ${SLURM_RESTART_COUNT-0} > o{}; grep -q 1 o{}' >&2 || cat o1
         mesos retry a >&2
@@ -260,6 +288,7 @@ fn a_retry_sets_aside_the_files_of_the_failed_attempt() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_virtualenv_is_no_result_and_a_private_output_stays_private() {
     let output = run("echo secret > key; chmod 600 key
         mesos submit --output=key --name=a -- 'mkdir .venv; touch .venv/pyvenv.cfg; echo job > key; chmod 644 key'
@@ -268,6 +297,7 @@ fn a_virtualenv_is_no_result_and_a_private_output_stays_private() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn no_output_is_written_through_a_symlink() {
     let output =
         run("id=$(mesos submit -d --name=a --output=out/x -- 'mkdir out; echo job > out/x'); ln -s .. out
@@ -278,6 +308,7 @@ fn no_output_is_written_through_a_symlink() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_wait_elsewhere_does_not_succeed_without_the_outputs() {
     let output = run("id=$(mesos submit -d --output=made -- 'echo 1 > made'); mv ../project ../hidden; mkdir ../other; cd ../other
         mesos wait $id >&2 || echo $?
@@ -286,6 +317,7 @@ fn a_wait_elsewhere_does_not_succeed_without_the_outputs() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_output_that_is_a_symlink_has_its_content_or_fails_the_job() {
     let output = run("echo old > best
         mesos submit --output=best --output=ck -- 'echo new > ep3; ln -sf ep3 best; mkdir ck; touch ck/1; ln -s 1 ck/last; ln -s / ck/root' 2>&1 |
@@ -295,6 +327,7 @@ fn an_output_that_is_a_symlink_has_its_content_or_fails_the_job() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_starts_with_the_unfetched_output_of_an_earlier_job() {
     let output = run("id=$(mesos submit -d --name=a --output=ck -- 'echo a >> ck')
         until sacct -nXj $id -o State | grep -q COMPLETED; do sleep 0.05; done
@@ -303,6 +336,7 @@ fn a_job_starts_with_the_unfetched_output_of_an_earlier_job() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_waits_for_the_output_of_a_cancelled_job() {
     let output = run(
         r#"id=$(mesos submit -d --name=a --output=ck -- 'trap "sleep 2; echo last > ck; exit" TERM; echo up; sleep 100 & wait')
@@ -313,6 +347,7 @@ fn a_job_waits_for_the_output_of_a_cancelled_job() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn array_tasks_cannot_overwrite_an_output_unnoticed() {
     let output = run("mesos submit --name=same --array=1-2 --output=config -- 'echo 1 > config' >&2
         mesos submit -d --hold --name=a --array=1-2 --output=all -- 'echo {} > all' >&2
@@ -323,6 +358,7 @@ fn array_tasks_cannot_overwrite_an_output_unnoticed() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_fetch_keeps_what_another_job_has_delivered() {
     let output = run("mesos submit -d --hold --name=early --output=f -- 'echo early > f' >&2
         mesos submit -d --hold --name=same --output=f -- 'echo late > f' >&2
@@ -333,6 +369,7 @@ fn a_fetch_keeps_what_another_job_has_delivered() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_that_empties_its_output_or_fails_on_another_node_deletes_nothing() {
     let output = run("mkdir d; touch d/a d/b
         mesos submit --name=empties --output=d -- 'rm d/*; false | cat' || ls d
@@ -341,6 +378,7 @@ fn a_job_that_empties_its_output_or_fails_on_another_node_deletes_nothing() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn two_versions_of_an_output_collide_although_two_commands_fetch_them() {
     let output = run(r#"gate=$PWD/../gate
         mesos submit -d --name=a --array=1-2 --at-once=1 --output=f -- "[ {} = 1 ] || until [ -e $gate ]; do sleep 0.1; done; echo {} > f" >&2

@@ -5,6 +5,7 @@ use mesos_testkit::binary;
 use super::run;
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn no_stage_starts_without_a_part_of_its_input() {
     let output = run("for part in .git .aws; do
             mesos submit --name=a$part --output=out -- \"mkdir -p out/$part; touch out/$part/config out/data\" >&2 || echo $?
@@ -14,6 +15,7 @@ fn no_stage_starts_without_a_part_of_its_input() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stage_continues_with_its_own_version_of_its_input() {
     let output = run("mesos submit --name=a --output=ckpt -- 'echo a > ckpt' >&2
         for n in 1 2 3; do
@@ -23,6 +25,7 @@ fn a_stage_continues_with_its_own_version_of_its_input() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_is_fetched_although_an_output_of_its_dependency_is_not_in_place() {
     let output =
         run("mesos submit -d --hold --name=a --output=d --output=x -- 'mkdir -p d; echo a | tee d/a > x' >&2
@@ -34,6 +37,7 @@ fn a_job_is_fetched_although_an_output_of_its_dependency_is_not_in_place() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_gets_the_results_that_a_wait_for_its_dependency_would_fetch() {
     let output = run(r#"top=$PWD/..
         task="echo out {}\$SLURM_RESTART_COUNT; echo {} | tee f o{} >/dev/null; [ {} = 1 -o -e $top/fixed ] || { touch old; echo old >&2; false; }"
@@ -46,6 +50,7 @@ fn a_job_gets_the_results_that_a_wait_for_its_dependency_would_fetch() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_copy_has_no_incomplete_journal() {
     let output = run("mesos submit -d --hold --ship=always --name=a -- echo >&2
         mesos submit -d --ship=always --name=b --after=a -- 'echo a.results/*.out a.results/*.jsonl' >&2
@@ -55,6 +60,7 @@ fn a_copy_has_no_incomplete_journal() {
 
 /// Task 1 is fetched before the later job is submitted, and task 2 is not.
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_gets_all_current_results_of_its_dependency_or_none() {
     let output = run(
         r#"for rule in '.gitignore *.results' '.gitignore loss' '.mesosignore loss' '.mesosignore a.results'; do
@@ -71,6 +77,7 @@ fn a_job_gets_all_current_results_of_its_dependency_or_none() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stage_that_is_named_by_its_id_passes_on_the_ignored_outputs_before_it() {
     let output = run("echo data > .gitignore; mesos submit --name=a --output=data -- 'echo 1 > data' >&2
         mesos submit --name=b --after=a -- true >&2; mesos submit --after=2 -- cat data");
@@ -78,6 +85,7 @@ fn a_stage_that_is_named_by_its_id_passes_on_the_ignored_outputs_before_it() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_sweep_gets_no_further_tasks_once_its_input_has_changed() {
     let output = run("prep() { mesos submit --name=prep --output=d -- 'echo >> d' >&2; }
         fit() { mesos submit --name=fit --after=prep --array=$1 -- true; }
@@ -86,6 +94,7 @@ fn a_sweep_gets_no_further_tasks_once_its_input_has_changed() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_pipeline_ends_with_its_last_version_and_never_misses_a_file() {
     let output = run("mesos submit -d --hold --name=a --output=f -- 'echo a > f' >&2
         mesos submit -d --name=b --output=f --after=a -- 'echo b >> f' >&2
@@ -97,6 +106,7 @@ fn a_pipeline_ends_with_its_last_version_and_never_misses_a_file() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
     let output = run(&format!(
         "echo 0 > checkpoint
@@ -113,6 +123,7 @@ fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_that_leaves_its_output_as_it_was_fails_and_no_dependent_starts() {
     let output = run("echo stale > model; for n in 1 2; do
             mesos submit -d --hold --name=a$n --output=model --nodes=$n -- true >&2
@@ -125,6 +136,7 @@ fn a_job_that_leaves_its_output_as_it_was_fails_and_no_dependent_starts() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_dependency_with_outputs_in_an_unrelated_directory_is_refused() {
     let output = run("mkdir a b; id=$(cd a; mesos submit -d --output=data -- 'echo new > data')
         cd b; for flag in --ship=auto --chdir=/; do mesos submit $flag --after=$id -- true 2>&1 | grep -o 'submit both jobs'; done
@@ -133,6 +145,7 @@ fn a_dependency_with_outputs_in_an_unrelated_directory_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_task_without_its_own_output_fails_and_no_dependent_starts() {
     let output = run("echo stale > o2; mesos submit -d --hold --name=a --array=1-3 --at-once=1 --output='o{}' -- '[ {} = 2 ] || touch o{}' >&2
         mesos submit -d --name=b --after=a -- 'echo started' >&2; mesos promote a >&2
@@ -143,6 +156,7 @@ fn a_task_without_its_own_output_fails_and_no_dependent_starts() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_gets_the_unfetched_files_of_an_indirect_dependency() {
     let output = run("echo old > x; mesos submit -d --output=x --name=a -- 'echo new > x' >&2
         mesos submit -d --name=b --after=a -- true >&2
@@ -151,6 +165,7 @@ fn a_job_gets_the_unfetched_files_of_an_indirect_dependency() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn following_a_job_fetches_its_dependencies_first() {
     let output = run("for n in 1 2; do
             rm -rf parts; echo 0 > f
@@ -162,6 +177,7 @@ fn following_a_job_fetches_its_dependencies_first() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_array_that_is_older_than_its_dependency_is_refused() {
     let output = run("prep() { N=$1 mesos submit --name=prep --output=data -- 'echo $N > data' >&2; }
         fit() { mesos submit $1 --name=fit --after=prep --array=1-2 --output='f{}' -- cp data 'f{}' >&2; }
@@ -172,6 +188,7 @@ fn an_array_that_is_older_than_its_dependency_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_retried_pipeline_is_fetched_in_order() {
     let output = run("echo 0 > f
         mesos submit -d --hold --output=ck --output=f --output=n --name=a -- '[ -e ck ] || { touch ck; exit 3; }; sleep 0.3; echo 1 | tee f n' >&2
@@ -182,6 +199,7 @@ fn a_retried_pipeline_is_fetched_in_order() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_dependent_job_gets_the_ignored_outputs_of_a_resumed_array() {
     let output = run(r#"echo '*.model' > .gitignore; task='[ {} = 1 -o -e ok ] && touch {}.model'
         mesos submit --output='{}.model' --name=a --array=1-2 -- "$task" >&2 || touch ok
@@ -191,6 +209,7 @@ fn a_dependent_job_gets_the_ignored_outputs_of_a_resumed_array() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stale_stage_is_noticed_whatever_the_clock_has_said() {
     let output =
         run(r#"prep() { echo $1 > in; mesos submit --name=prep --output=d -- cp in d > /dev/null; }; prep 1
@@ -204,6 +223,7 @@ fn a_stale_stage_is_noticed_whatever_the_clock_has_said() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_wait_fails_for_a_stage_that_after_would_refuse() {
     let output =
         run(r#"prep() { echo $1 > in; mesos submit --name=prep --output=d -- cp in d > /dev/null; }; prep 1
@@ -215,6 +235,7 @@ fn a_wait_fails_for_a_stage_that_after_would_refuse() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_does_not_start_with_one_of_two_versions_of_an_output() {
     let output = run(
         r#"for name in x y; do mesos submit -d --hold --name=$name --output=f -- "echo $name > f" >&2; done
@@ -226,6 +247,7 @@ fn a_job_does_not_start_with_one_of_two_versions_of_an_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn what_a_stage_deletes_in_its_outputs_stays_deleted_unless_it_fails() {
     let output = run("mkdir d; touch d/shipped
         mesos submit -d --hold --name=a --output=d -- 'mkdir d/tmp; touch d/tmp/x d/kept' >&2
@@ -237,6 +259,7 @@ fn what_a_stage_deletes_in_its_outputs_stays_deleted_unless_it_fails() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_does_not_start_with_one_of_two_versions_if_the_other_was_fetched() {
     let output = run(r#"mesos submit -d --hold --name=y --output=f -- 'echo y > f' >&2
         mesos submit --name=x --output=f -- 'echo x > f'
@@ -249,6 +272,7 @@ fn a_job_does_not_start_with_one_of_two_versions_if_the_other_was_fetched() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stage_starts_with_the_outputs_of_all_fetched_stages_or_is_refused() {
     let output = run(r#"echo data > .gitignore
         a() { mesos submit --name=a --output=data -- 'mkdir -p data; echo 1 > data/x; echo 2 > data/y' >&2; }
@@ -263,6 +287,7 @@ fn a_stage_starts_with_the_outputs_of_all_fetched_stages_or_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stage_is_refused_if_an_output_before_it_has_other_contents() {
     let output = run(r#"mesos submit --name=a --output=x -- 'echo a > x' >&2
         after_a() { mesos submit --after=a --ship=always "$@" 2> ../why || grep -o 'has changed' ../why; }
@@ -274,6 +299,7 @@ fn a_stage_is_refused_if_an_output_before_it_has_other_contents() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stage_is_not_reattached_after_its_input_was_submitted_again() {
     let output = run(r#"a() { mesos submit --name=a --output=x -- 'date > x' >&2; }
         b() { mesos submit --name=b --after=a "$@" -- sleep 600; }
@@ -283,6 +309,7 @@ fn a_stage_is_not_reattached_after_its_input_was_submitted_again() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_stale_stage_is_also_refused_by_its_id_and_without_its_results() {
     let output = run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=$1 -- "date > $1" 2>&1; }
         stage a >&2; stage b 1 >&2; stage c b >&2; stage a >&2
@@ -293,6 +320,7 @@ fn a_stale_stage_is_also_refused_by_its_id_and_without_its_results() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_sweep_keeps_its_dependencies_and_checks_them_although_it_has_finished() {
     let output = run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=$1 -- "date > $1" >&2; }
         sweep() { mesos submit --name=s "$@" -- true >&2 && echo 0 || echo refused; }
@@ -302,6 +330,7 @@ fn a_sweep_keeps_its_dependencies_and_checks_them_although_it_has_finished() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn stages_can_run_in_a_loop() {
     let output =
         run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=log -- "echo $1 >> log" >&2; }

@@ -20,6 +20,7 @@ fn a_temporary_cluster_fetches_the_results_before_it_deletes_them() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_that_empties_its_directory_keeps_its_output() {
     let output = run("mesos submit --name=a --ship=always -- 'echo one; until [ -s a.results/1.out ]; do sleep 0.01; done; rm -r ./*; echo two'
         cat a.results/1.out");
@@ -27,6 +28,7 @@ fn a_job_that_empties_its_directory_keeps_its_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn recreated_results_are_not_taken_for_complete() {
     let output = run("sweep() { mesos submit $1 --ship=always --name=a -- 'echo {}' >&2; }
         sweep --array=1; sweep '-d --array=1-2'; rm -r a.results; mesos wait a >&2
@@ -35,6 +37,7 @@ fn recreated_results_are_not_taken_for_complete() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_refused_submission_changes_nothing_for_the_earlier_job() {
     let output = run(
         r#"job() { mesos submit $1 --name=a --output=o -- 'echo job | tee o; test -n "$SLURM_RESTART_COUNT"' >&2; }
@@ -47,6 +50,7 @@ fn a_refused_submission_changes_nothing_for_the_earlier_job() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_single_job_is_no_task_of_an_array_and_keeps_its_output() {
     let output = run("job() { mesos submit --ship=always $1 -- 'echo seed {}' >&2; }
         job; job --array=1-2; job; job '--name=echo --array=1' || echo refused; grep seed echo-2.results/*.out echo.results/1.out echo.results/earlier/*/1.out");
@@ -61,6 +65,7 @@ fn a_single_job_is_no_task_of_an_array_and_keeps_its_output() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn only_a_command_that_looks_at_a_job_takes_its_name_in_another_directory() {
     let output = run(r#"mkdir a b; (cd a; mesos submit --name=x -- echo a >&2); cd b
         for line in 'wait x' 'stop x' 'retry x' 'exec x -- true' 'submit --after=x -- true'; do
@@ -72,6 +77,7 @@ fn only_a_command_that_looks_at_a_job_takes_its_name_in_another_directory() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_journal_that_a_job_has_returned_as_a_symlink_is_not_followed() {
     let output = run("printf old > notes
         mesos submit --ship=always --name=a -- 'mkdir b.results; ln -s ../../../notes b.results/results.jsonl' >&2
@@ -80,6 +86,7 @@ fn a_journal_that_a_job_has_returned_as_a_symlink_is_not_followed() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_file_that_is_hidden_from_git_replaces_no_other() {
     let output = run("mesos submit --ship=always --name=a -- \
             'echo 1 > HEAD; echo 2 > HEAD.from-job; mkdir -p d/HEAD.from-job; echo 3 > d/HEAD; echo 4 > d/HEAD.from-job/f' >&2
@@ -88,12 +95,14 @@ fn a_file_that_is_hidden_from_git_replaces_no_other() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_results_do_not_have_the_values_of_variables() {
     let output = run("mesos submit --name=a --env=KEY=secret -- true; grep -rhoE 'KEY|secret' a.results");
     assert_eq!(output, "KEY\n");
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_task_that_has_succeeded_is_not_requeued() {
     let output = run("id=$(mesos submit -d --name=a --output=d -- 'echo a >> d')
         until sacct -nXj $id -o State | grep -q COMPLETED; do sleep 0.05; done
@@ -104,6 +113,7 @@ fn a_task_that_has_succeeded_is_not_requeued() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_rest_of_a_sweep_is_not_copied_under_the_name_of_the_whole() {
     let output = run("sweep() { mesos submit $2 --name=a --array=$1 --output='o{}' -- 'touch o{}'; }
         sweep 1 >&2; id=$(sweep 1-2 -d)
@@ -114,6 +124,7 @@ fn the_rest_of_a_sweep_is_not_copied_under_the_name_of_the_whole() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_retry_keeps_the_earlier_output_and_prints_its_own_once() {
     let output = run("chmod 777 .; for ship in always never; do
             mesos submit --name=$ship --ship=$ship --retries=1 -- \
@@ -124,6 +135,7 @@ fn a_retry_keeps_the_earlier_output_and_prints_its_own_once() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn output_does_not_overwrite_what_a_job_wrote_to_its_output_file() {
     let script = "mkdir -p x.results; echo own > x.results/1.out; echo printed";
     let output =
@@ -132,6 +144,7 @@ fn output_does_not_overwrite_what_a_job_wrote_to_its_output_file() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn logs_show_the_latest_attempt_before_it_is_fetched() {
     let output =
         run("mesos submit --name=x --ship=always -- sh -c 'echo try${SLURM_RESTART_COUNT:-0}; false' || true
@@ -141,6 +154,7 @@ fn logs_show_the_latest_attempt_before_it_is_fetched() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_results_directory_that_the_user_has_filled_is_refused() {
     let output = run("mkdir a.results; echo mine > a.results/1.out
         mesos submit --name=a -- echo job 2>&1 | grep -c 'not from `mesos submit`' || true; cat a.results/1.out");
@@ -148,6 +162,7 @@ fn a_results_directory_that_the_user_has_filled_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_resubmission_keeps_the_files_of_the_earlier_job() {
     let output = run("for n in 1 2; do N=$n mesos submit --ship=always --name=a -- 'echo $N > model'; done
         cat a.results/earlier/job-1/1/model a.results/1/model");
@@ -163,6 +178,7 @@ fn files_can_be_fetched_elsewhere_and_released() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_whose_files_were_released_is_not_retried() {
     let output =
         run("for name in a a b; do mesos submit --ship=always --name=$name -- false >&2 || true; done
@@ -173,6 +189,7 @@ fn a_job_whose_files_were_released_is_not_retried() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn results_that_are_removed_during_a_wait_stay_on_the_masters() {
     let output = run(r#"gate=$PWD/../gate
         mesos submit -d --name=g --array=1-2 --at-once=1 --output='o{}' -- \
@@ -188,6 +205,7 @@ fn results_that_are_removed_during_a_wait_stay_on_the_masters() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn cp_leaves_the_results_of_another_job_alone() {
     let output = run(r#"mkdir ../other; mesos submit --name=a --ship=always -- echo first > /dev/null
         for n in 2 3; do
@@ -201,11 +219,13 @@ fn cp_leaves_the_results_of_another_job_alone() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_single_job_has_no_placeholders() {
     assert_eq!(run("mesos submit --env='A={}' -- sh -c 'echo $A {} \"{#}\"'"), "{} {} {#}\n");
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn output_is_complete_and_a_refusal_leaves_nothing() {
     let output = run("mesos submit --cpus=99 -- true || ls
         mesos submit --ship=always -- 'seq 500000; sleep 0.5' | wc -l
@@ -216,6 +236,7 @@ fn output_is_complete_and_a_refusal_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_with_lost_input_fails_and_tasks_with_lost_results_run_again() {
     let site = Site::start();
     std::os::unix::fs::symlink(site.cluster.dir.path().join("master"), site.dir.path().join("cluster"))
@@ -232,6 +253,7 @@ fn a_job_with_lost_input_fails_and_tasks_with_lost_results_run_again() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_command_with_other_variables_does_not_follow_the_earlier_job() {
     let output = run("RATE=1 mesos submit -d --hold --name=a -- printenv RATE >&2
         RATE=2 mesos submit --hold --name=a -- printenv RATE 2>&1 | grep -o 'mesos wait 1'");
@@ -239,6 +261,7 @@ fn a_command_with_other_variables_does_not_follow_the_earlier_job() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_from_the_same_path_on_another_machine_is_not_taken_for_one_from_here() {
     let site = Site::start();
     let directory = run_on(&site, "mesos submit --name=a -- false >&2 || pwd -P");

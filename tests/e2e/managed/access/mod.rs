@@ -92,6 +92,7 @@ fn violations(scene: &Scene, port: u16, row: &Row) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn every_route_and_call_serves_only_its_audience() {
     let mut scene = Scene::start();
     let (master, agent) = (scene.cluster.port, scene.cluster.agent_port);
@@ -118,6 +119,7 @@ fn every_route_and_call_serves_only_its_audience() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_services_port_serves_only_the_same_audiences() {
     let mut scene = Scene::start();
     scene.populate();
@@ -135,6 +137,7 @@ fn the_services_port_serves_only_the_same_audiences() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn an_offer_that_a_member_holds_goes_to_another_team() {
     let scene = Scene::start();
     let _holders = [(Client::Member, "alpha"), (Client::Outsider, "omega")].map(|(client, role)| {

@@ -12,10 +12,10 @@ use super::*;
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Set `FUZZ_INPUTS` to the number of inputs for a longer run without a nightly compiler.
+/// Set `SEEDS` to the number of inputs for a longer run without a nightly compiler.
 #[test]
 fn generated_requests_stay_within_the_limits() {
-    for seed in 0..std::env::var("FUZZ_INPUTS").map_or(150, |n| n.parse().unwrap()) {
+    for seed in mesos_testkit::seeds(15, 150) {
         let mut input = [0; 256];
         Xoshiro256PlusPlus::seed_from_u64(seed).fill_bytes(&mut input);
         services_and_jobs(&input);
@@ -66,6 +66,7 @@ fn costly_constraints() -> Value {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn oversized_requests_are_rejected_and_not_stored() {
     let many: Vec<_> = (0..1001).map(|n| app(&format!("/s/a{n}"))).collect();
     let pattern = |n| with(app(&format!("/a{n}")), json!({"constraints": [["a", "LIKE", format!("r{n}")]]}));
@@ -149,6 +150,7 @@ fn a_client_is_authorized_before_its_definition_is_read() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_deployment_may_exceed_the_store_write_limit() {
     let mut api = Api::new();
     let apps = (0..40).map(|n| with(app(&format!("/g/a{n}")), json!({"cmd": "\"".repeat(30_000)})));
@@ -213,6 +215,7 @@ fn a_rollback_deletes_no_data() {
     let at = &first["version"];
     let instance = json!({
         "id": "db.instance-1", "launches": 2, "agentId": "a", "host": "h", "role": "marathon", "version": at, "templateId": at,
+        "phase": "Active", "isWiped": false, "isStable": false,
         "stagedAt": at, "sequence": 1, "volumes": [{"containerPath": "data", "uuid": "u", "persistenceId": "p"}],
     });
     let stored = json!({"service": "/db", "instance": instance}).to_string();
@@ -317,6 +320,7 @@ fn pods_are_refused_by_name() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn the_longest_chain_of_a_stack_is_deployed() {
     let link = |n: usize| with(app(&format!("/s/a{n}")), json!({"dependencies": [format!("/s/a{}", n + 1)]}));
     let mut api = Api::new();

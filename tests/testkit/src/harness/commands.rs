@@ -8,6 +8,9 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 use crate::{SOON, eventually_is, eventually_ok};
 
 /// A command that hangs fails its test, which prints the logs of its cluster.
@@ -104,8 +107,14 @@ pub fn script(text: &str) -> Command {
 /// Sends a signal, written as for kill(1), such as `-TERM`. Panics if the process does not exist.
 #[track_caller]
 pub fn signal(pid: u32, name: &str) {
-    let status = Command::new("kill").args([name, &pid.to_string()]).status();
-    assert!(status.expect("kill runs").success(), "could not send {name} to {pid}");
+    assert!(try_signal(pid.cast_signed(), name), "could not send {name} to {pid}");
+}
+
+/// Like [`signal`], but returns whether the process exists. A negative `pid` names a process group.
+#[track_caller]
+pub fn try_signal(pid: i32, name: &str) -> bool {
+    let signal: Signal = name.replace('-', "SIG").parse().expect("the name of a signal");
+    kill(Pid::from_raw(pid), signal).is_ok()
 }
 
 /// Returns a free port below the kernel's ephemeral range.

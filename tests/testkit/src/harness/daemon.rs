@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::stderr;
 use crate::{SOON, eventually, eventually_some, processes_with};
 
 /// A process that is killed on drop. The default value is a process that was never started.
@@ -30,9 +31,11 @@ impl From<Child> for Daemon {
 }
 
 impl Daemon {
-    /// Spawns `command` with stdin redirected from `/dev/null`.
+    /// Spawns `command` with stdin redirected from `/dev/null`. Unless the command redirects its stderr, that is printed only if
+    /// the test fails.
     #[track_caller]
     pub fn start(command: &mut Command) -> Daemon {
+        stderr::capture(command);
         command.stdin(Stdio::null()).spawn().expect("the command starts").into()
     }
 
@@ -142,5 +145,8 @@ impl Daemon {
 impl Drop for Daemon {
     fn drop(&mut self) {
         self.kill();
+        if std::thread::panicking() {
+            stderr::print_captured();
+        }
     }
 }

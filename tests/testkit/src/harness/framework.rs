@@ -214,3 +214,16 @@ impl Drop for Framework {
         let _ = self.node.shutdown().wait(SOON);
     }
 }
+
+/// Subscribes a framework over HTTP that never responds to an offer. Dropping the returned stream disconnects it.
+#[must_use]
+pub fn mute_framework(port: u16, name: &str) -> mesos_client::Body {
+    let call = serde_json::json!({ "type": "SUBSCRIBE", "subscribe": { "framework_info": { "user": "root", "name": name } } });
+    let master = std::net::SocketAddr::from(([127, 0, 0, 1], port)).into();
+    let mut connection = mesos_client::HttpClient::new().connect(&master, SOON).expect("the master listens");
+    let headers = [("Content-Type", "application/json")];
+    let response = connection.request("POST", "/api/v1/scheduler", &headers, call.to_string().as_bytes());
+    let response = response.expect("the master responds");
+    assert_eq!(response.status, 200);
+    response.body
+}

@@ -14,6 +14,7 @@ mod machine;
 mod network;
 mod people;
 mod standalone;
+mod stderr;
 
 pub use builder::ClusterBuilder;
 pub use certificates::OwnCertificates;

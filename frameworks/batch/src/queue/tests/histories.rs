@@ -92,15 +92,13 @@ fn check_results(cluster: &Cluster, id: JobId) {
     assert!(missing.is_empty(), "job {id} lost {missing}");
 }
 
-/// `SEEDS=5000` runs more histories.
-fn seeds(default: u64) -> impl Iterator<Item = u64> {
-    let n_seeds = std::env::var("SEEDS").map_or(default, |it| it.parse().unwrap());
-    (0..n_seeds).inspect(|seed| println!("seed {seed}"))
+fn seeds(few: u32, all: u32) -> impl Iterator<Item = u64> {
+    mesos_testkit::seeds(few, all).inspect(|seed| println!("seed {seed}"))
 }
 
 #[test]
 fn every_job_of_a_backup_ends_whatever_the_lost_leader_has_told_its_workers() {
-    for seed in seeds(60) {
+    for seed in seeds(10, 60) {
         let mut cluster = Cluster::new(seed);
         let jobs = [(); 3].map(|()| submit(&mut cluster, 0));
         (0..cluster.below(8)).for_each(|_| cluster.step());
@@ -114,7 +112,7 @@ fn every_job_of_a_backup_ends_whatever_the_lost_leader_has_told_its_workers() {
 
 #[test]
 fn no_task_is_lost_and_none_with_a_lease_runs_twice_at_once() {
-    for seed in seeds(15) {
+    for seed in seeds(3, 15) {
         let mut cluster = Cluster::new(seed);
         cluster.loss_percent = [0, 5, 30][seed as usize % 3];
         let mut jobs = vec![submit(&mut cluster, 0)];

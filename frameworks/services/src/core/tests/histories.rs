@@ -117,6 +117,8 @@ impl ServicesFixture {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(mesos_testkit::n_seeds(24, 256)))]
+
     /// Under any failures, no stop leaves too few healthy instances (checked by `ServicesFixture::withdraw`), there
     /// are never too many instances, and every upgrade completes once the failures stop.
     #[test]

@@ -176,7 +176,7 @@ impl History {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 8))]
+    #![proptest_config(ProptestConfig::with_cases(mesos_testkit::n_seeds(6, 32)))]
 
     /// Every revision ends, no volume is lost or has two writers, no automatic rollback meets data that a newer spec may
     /// have changed, and a correct file always repairs the stack.

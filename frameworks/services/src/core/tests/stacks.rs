@@ -372,6 +372,7 @@ fn the_services_of_a_stack_have_one_digest_for_a_tag() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn no_store_entry_grows_with_the_specs_of_a_stack_and_none_outlives_it() {
     let mut world = ServicesFixture::new(&[]);
     let stack = |n: usize, cmd: &str| (0..n).map(|n| service(&format!("a{n}"), cmd, &[])).collect();

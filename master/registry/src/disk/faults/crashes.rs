@@ -5,6 +5,7 @@ use super::recorder::{Op, Recorder, Unsynced, crashed};
 use crate::disk::System;
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_crash_between_any_two_operations_loses_nothing_that_was_acknowledged() {
     let history = History::new();
     let has = |wanted: fn(&Op) -> bool| history.journal.iter().filter(|(_, op)| wanted(op)).count();
@@ -28,6 +29,7 @@ fn a_crash_between_any_two_operations_loses_nothing_that_was_acknowledged() {
 
 /// The process crashes and restarts. Then the power fails, during or after opening the log.
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_crash_while_the_log_is_opened_after_a_crash_loses_nothing_either() {
     let history = History::new();
     for at in (0..=history.journal.len()).step_by(5) {

@@ -58,6 +58,7 @@ fn sources(history: &History) -> Vec<(usize, TempDir)> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_flipped_bit_is_detected_or_harmless() {
     let history = History::new();
     let (mut n_refused, mut n_harmless) = (0, 0);

@@ -41,6 +41,7 @@ fn run_failing(history: &History, after: usize, errno: i32, lasting: bool) -> Op
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn any_disk_error_poisons_the_log_and_names_file_and_cause() {
     let history = History::new();
     let mut n_noticed = 0;

@@ -193,13 +193,8 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Set `PROPTEST_CASES=1000000` for a longer search.
-fn cases() -> u32 {
-    std::env::var("PROPTEST_CASES").ok().and_then(|text| text.parse().ok()).unwrap_or(2_000)
-}
-
 proptest! {
-    #![proptest_config(ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: mesos_testkit::n_seeds(200, 2_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn no_message_crashes_a_member(start in 0..STARTS.len(), events in vec(event(), 1..40)) {
