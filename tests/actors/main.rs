@@ -19,6 +19,21 @@ macro_rules! trials {
     };
 }
 
+/// Returns the arguments, and the names that follow `--exact`. Unlike the standard harness, this one takes only one name, and
+/// ignores `RUST_TEST_THREADS`.
+fn parse_arguments() -> (Arguments, Vec<String>) {
+    let mut words: Vec<String> = std::env::args().collect();
+    let mut names = Vec::new();
+    if let Some(exact) = words.iter().position(|word| word == "--exact") {
+        names.extend(words.extract_if(exact.., |word| !word.starts_with('-')));
+    }
+    let mut arguments = Arguments::from_iter(words);
+    if let (None, Ok(n_threads)) = (arguments.test_threads, std::env::var("RUST_TEST_THREADS")) {
+        arguments.test_threads = n_threads.parse().ok();
+    }
+    (arguments, names)
+}
+
 /// Acts as `#[ignore = "slow: cargo xtask long"]`. The harness prints a reason only for a test that ignores itself when it runs.
 fn ignore_as_slow(trial: Trial, arguments: &Arguments) -> Trial {
     if arguments.ignored || arguments.include_ignored {
@@ -73,10 +88,10 @@ fn main() {
         counter::a_second_copy_on_a_cluster_ends_the_first,
         real::a_task_has_its_options_and_a_busy_actor_is_not_flooded,
     ];
-    let mut arguments = Arguments::from_args();
-    if let (None, Ok(n_threads)) = (arguments.test_threads, std::env::var("RUST_TEST_THREADS")) {
-        arguments.test_threads = n_threads.parse().ok();
-    }
+    let (arguments, names) = parse_arguments();
     trials.extend(slow.into_iter().map(|trial| ignore_as_slow(trial, &arguments)));
+    if !names.is_empty() {
+        trials.retain(|trial| names.iter().any(|name| name == trial.name()));
+    }
     libtest_mimic::run(&arguments, trials).exit();
 }

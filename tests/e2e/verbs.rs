@@ -151,7 +151,6 @@ fn what_has_crashed_or_failed_stays_visible() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
 fn a_search_covers_rotated_files_and_every_task_of_a_sweep() {
     let cluster =
         Cluster::builder().agent_flags(&["--resources=cpus:4;mem:4096", "--max_stdout_size=64KB"]).start();

@@ -161,7 +161,8 @@ fn stalls_and_outages_of_up_to_a_minute_lose_no_tasks() {
         }
     }
     for seed in mesos_testkit::seeds(4, cases.len() as u32) {
-        let (span, fault, n_masters, victim) = cases[seed as usize % cases.len()];
+        // The stride has no factor in common with the number of cases, so a few seeds have both faults, and all seeds every case.
+        let (span, fault, n_masters, victim) = cases[seed as usize * 11 % cases.len()];
         let when = format!("{fault:?} of {victim:?} for {span} s, {n_masters} masters, seed {seed}");
         let mut cluster = StallFixture::running(seed, n_masters);
         cluster.inject(fault, victim, secs(span));

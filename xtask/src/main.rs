@@ -36,8 +36,9 @@ const TASKS: &[Task] = &[
     Task { name: "ci", about: "Run every check (root; installs Debian packages)", script: ".ci/run all" },
     Task {
         name: "lint",
-        about: "Check formatting, clippy and rustdoc",
+        about: "Check formatting, the scripts, clippy and rustdoc",
         script: "cargo fmt --all --check
+                 .ci/lint-scripts
                  cargo clippy --quiet --workspace --all-targets -- -D warnings
                  RUSTDOCFLAGS='-D warnings' cargo doc --quiet --workspace --no-deps --exclude mesos-jvm --lib --example hello",
     },
@@ -82,7 +83,8 @@ const TASKS: &[Task] = &[
     Task {
         name: "simulations",
         about: "Run the randomized tests with all their seeds, of which `cargo test` tries a few; takes [SEEDS [FILTER]]",
-        script: "SEEDS=${1:-all} cargo test --workspace --lib --test simulated --test actors --test integration --test kills -- $2",
+        script: "cargo test --workspace --no-run
+                 SEEDS=${1:-all} cargo test --workspace --lib --test simulated --test actors --test integration --test kills -- $2",
     },
     suite!("clients", "compat/clients", "Test with third-party clients of Mesos and Marathon"),
     suite!("mixed", "compat/mixed", "Test with peers that speak Apache Mesos's wire protocol"),

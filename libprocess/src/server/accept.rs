@@ -37,8 +37,8 @@ const LINK: &[u8] = b"GET /__link__ ";
 const REFUSAL: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Type: text/plain\r\n\
     Content-Length: 52\r\n\r\nThis node has too many connections. Try again later.";
-/// Timeout for a request head, from its first byte. There is no idle timeout, because a framework may have nothing to send
-/// for as long as its tasks run.
+/// Timeout for a request head, from its first byte. It keeps running while this process is stalled. There is no idle timeout,
+/// because a framework may have nothing to send for as long as its tasks run.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a client has to read a response that was sent before its request was complete.
 const LINGER: Duration = Duration::from_secs(5);

@@ -173,7 +173,6 @@ fn an_interrupted_execute_prints_the_last_output_of_its_task() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
 fn the_warning_reaches_a_program_behind_a_shell() {
     let shell = Shell::new();
     shell.write("train.sh", "trap 'echo saved; exit' USR1; while :; do sleep 0.1; done");

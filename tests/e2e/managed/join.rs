@@ -399,7 +399,6 @@ fn nodes_tells_a_replaced_machine_from_its_successor() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
 fn a_leading_master_leaves_and_joins_again() {
     use NodeState::{Revoked, Up};
     let cluster = Cluster::start();

@@ -63,7 +63,6 @@ fn sandbox_on(machine: &Path) -> PathBuf {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
 fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
     let (cluster, dir) = (Cluster::start(), shared_dir());
     let (admin, alice) = (cluster.admin(), alice(&cluster));
@@ -260,7 +259,6 @@ impl Loot {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
 fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
     let cluster = Cluster::start();
     let (admin, alice) = (cluster.admin(), alice(&cluster));

@@ -12,8 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::image::Account;
 
-/// How a container's program was launched. Newer agents read the records of older ones.
+/// How a container's program was launched. Newer agents read the records of older ones, and cannot refuse the record of a
+/// container that runs, so a missing field must not lose the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct LaunchRecord {
     pub(crate) environment: BTreeMap<String, String>,
     /// See [`ContainerConfig::user`](crate::plan::config::ContainerConfig::user).

@@ -27,6 +27,8 @@ use crate::tls::Socket;
 
 /// Maximum bytes of pipelined requests to buffer while a request is being served.
 const READ_AHEAD: usize = 16 << 10;
+/// Maximum bytes of empty lines to ignore before a request.
+const EMPTY_LINE_BYTES_MAX: usize = 4 << 10;
 /// The pauses between checks whether the last response has arrived. The kernel has no event for that.
 const LINGER_BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1));
 /// About a minute. Only a drain waits longer.
@@ -46,6 +48,7 @@ pub(crate) struct Connection {
     /// Bytes of the next request that were already read.
     ahead: BytesMut,
     at_end: bool,
+    n_empty_line_bytes: usize,
     empty_host: EmptyHost,
     linger: Option<Linger>,
 }
@@ -60,7 +63,15 @@ impl Connection {
         permit: ConnectionPermit,
     ) -> Connection {
         let state = State::new(&stream, trust, ticker, permit);
-        Connection { stream, state, ahead, at_end: false, empty_host: EmptyHost::default(), linger: None }
+        Connection {
+            stream,
+            state,
+            ahead,
+            at_end: false,
+            n_empty_line_bytes: 0,
+            empty_host: EmptyHost::default(),
+            linger: None,
+        }
     }
 
     pub(crate) fn state(&self) -> &Rc<State> {
@@ -153,10 +164,17 @@ impl AsyncRead for Connection {
         let taken = framing.take(read);
         match framing {
             // Set before the parser reads the head, so that no byte after the head is read too early.
-            Framing::Done if in_head => this.state.serving.set(true),
+            Framing::Done if in_head => {
+                this.state.serving.set(true);
+                this.n_empty_line_bytes = 0;
+            }
             Framing::Done => this.state.body_complete(),
             Framing::START => {
                 // Some clients send an empty line after a body. The parser would time it out as the start of a head.
+                this.n_empty_line_bytes += taken;
+                if this.n_empty_line_bytes > EMPTY_LINE_BYTES_MAX {
+                    return Poll::Ready(Err(this.abort("the client keeps sending empty lines")));
+                }
                 buf.set_filled(start);
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -246,7 +264,7 @@ impl AsyncWrite for Connection {
 mod tests {
     use std::future::poll_fn;
 
-    use tokio::io::AsyncWriteExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 
     use super::*;
@@ -314,6 +332,23 @@ mod tests {
         state.finish(false);
         wait();
         assert!(read(&mut connection).await.is_none());
+    }
+
+    #[actix_rt::test]
+    async fn empty_lines_before_a_request_are_dropped_up_to_a_limit() {
+        let (mut client, mut connection, _ticker) = pair().await;
+        client.write_all(b"\r\n").await.unwrap();
+        while connection.n_empty_line_bytes < 2 {
+            assert!(read(&mut connection).await.is_none());
+            tokio::task::yield_now().await;
+        }
+        client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+        assert_eq!(read_some(&mut connection).await, b"GET / HTTP/1.1\r\n\r\n");
+        connection.state().begin(Framing::Done);
+        connection.state().finish(false);
+        client.write_all(&[b'\n'; EMPTY_LINE_BYTES_MAX + 1]).await.unwrap();
+        let error = connection.read(&mut [0; 1024]).await.unwrap_err();
+        assert!(error.to_string().contains("empty lines"), "{error}");
     }
 
     #[actix_rt::test]

@@ -151,7 +151,7 @@ fn stream_writer_detects_client_disconnect() {
     let (node, pid) = node();
     for half in [false, true] {
         let (left, leaves) = mpsc::channel();
-        pid.call(move |desk, _| desk.left = Some(left));
+        pid.dispatch(move |desk, _| desk.left = Some(left)).wait(SOON).unwrap();
         let mut client = Client::new(&node);
         client.send("GET /stream HTTP/1.1\r\nHost: x\r\n\r\n").head();
         assert_eq!(client.chunk(), b"first");

@@ -59,7 +59,7 @@ async function download(job, record, file) {
   for (let at = 0; at < hashes.length; at += HASH_BYTES) chunks.push(new Blob([await read(job, { get_chunk: [...hashes.subarray(at, at + HASH_BYTES)] })]))
   const archive = new Blob(chunks)
   const [version] = new Uint8Array(await archive.slice(0, 1).arrayBuffer())
-  if (version !== ARCHIVE_VERSION) throw new Error(`These files have format version ${version}, which this page cannot read. Run: mesos cp ${job.id}`)
+  if (version < 1 || version > ARCHIVE_VERSION) throw new Error(`These files have format version ${version}, which this page cannot read. Run: mesos cp ${job.id}`)
   const href = URL.createObjectURL(archive.slice(1, archive.size, 'application/x-tar'))
   Object.assign(document.createElement('a'), { href, download: file }).click()
   URL.revokeObjectURL(href)

@@ -55,7 +55,6 @@ fn a_job_does_not_start_in_the_directory_without_the_output_of_a_job_with_chdir(
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
 fn a_sweep_is_continued_only_where_it_has_begun() {
     let output = run(r#"chmod 777 .; for pair in 'never always' 'always never'; do
             sweep() { mesos submit --name=s --ship=$1 --array=$2 -- 'touch p-{}'; }

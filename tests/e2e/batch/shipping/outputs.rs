@@ -240,7 +240,6 @@ fn a_file_replaces_a_directory_in_an_output() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
 fn a_retry_and_a_resubmission_start_with_the_outputs_even_if_they_are_ignored() {
     let output = run("echo state > .gitignore
         step() { N=$1 mesos submit --output=state/n --retries=1 -- 'mkdir -p state; echo x >> state/n; test $(wc -l < state/n) = $N'; }
@@ -249,7 +248,6 @@ fn a_retry_and_a_resubmission_start_with_the_outputs_even_if_they_are_ignored() 
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
 fn each_node_of_a_gang_returns_its_own_files() {
     let output = run("mesos submit --name=a --output='rank-*' --nodes=2 -- srun sh -c 'echo $SLURM_PROCID | tee rank-$SLURM_PROCID > same'
         cat rank-0 rank-1 a.results/1/same a.results/1.node-1/same");

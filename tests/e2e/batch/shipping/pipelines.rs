@@ -77,7 +77,6 @@ fn a_job_gets_all_current_results_of_its_dependency_or_none() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
 fn a_stage_that_is_named_by_its_id_passes_on_the_ignored_outputs_before_it() {
     let output = run("echo data > .gitignore; mesos submit --name=a --output=data -- 'echo 1 > data' >&2
         mesos submit --name=b --after=a -- true >&2; mesos submit --after=2 -- cat data");
