@@ -574,6 +574,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: cargo xtask long"]
     fn only_one_agent_at_a_time_can_use_a_work_dir() {
         let directory = tempfile::tempdir().unwrap();
         let address: SocketAddr = "127.0.0.1:5051".parse().unwrap();

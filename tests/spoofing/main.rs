@@ -203,6 +203,7 @@ fn send_apache(connection: &mut TcpStream, from: &Upid, to: &Upid, name: &str, b
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn spoofed_messages_have_no_effect() {
     let cluster = InProcessCluster::start();
     let mut facts = cluster.facts();

@@ -77,7 +77,7 @@ const TASKS: &[Task] = &[
     },
     Task {
         name: "long",
-        about: "Run the tests that are slow, or need programs such as curl; takes [FILTER]",
+        about: "Run the tests that are slow, or need programs such as curl, and all doctests; takes [FILTER…]",
         script: "tests/long \"$@\"",
     },
     Task {

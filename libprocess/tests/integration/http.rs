@@ -463,6 +463,7 @@ fn large_response_is_complete_and_connection_is_reusable() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask long"]
 fn huge_response_does_not_block_other_requests() {
     let (node, _) = node();
     let mut slow = Client::new(&node);
