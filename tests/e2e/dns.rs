@@ -12,15 +12,20 @@ const QUERY_ID: u16 = 7;
 /// `NXDOMAIN`, `REFUSED` or `no response`.
 pub(crate) fn resolved(port: u16, name: &str, kind: TYPE) -> String {
     let mut query = Packet::new_query(QUERY_ID);
-    query.questions.push(Question::new(Name::new(name).unwrap(), kind.into(), CLASS::IN.into(), false));
-    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket.connect(("127.0.0.1", port)).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-    socket.send(&query.build_bytes_vec().unwrap()).unwrap();
+    query.questions.push(Question::new(
+        Name::new(name).expect("a valid name"),
+        kind.into(),
+        CLASS::IN.into(),
+        false,
+    ));
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
+    socket.connect(("127.0.0.1", port)).expect("a route");
+    socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a valid timeout");
+    socket.send(&query.build_bytes_vec().expect("a valid query")).expect("the query is sent");
     let mut datagram = [0; 4096];
     let Ok(length) = socket.recv(&mut datagram) else { return "no response".to_owned() };
 
-    let response = Packet::parse(&datagram[..length]).unwrap();
+    let response = Packet::parse(&datagram[..length]).expect("a valid response");
     assert_eq!(response.id(), QUERY_ID);
     match response.rcode() {
         RCODE::NoError => {}

@@ -25,9 +25,9 @@ fn curl(words: &[&str]) -> String {
 
 /// Sends JSON over TLS, and follows a redirect to the leader. Returns the status and the body.
 fn https(client: &HttpClient, address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
-    let mut connection = client.connect(&address.parse().unwrap(), SOON).unwrap();
+    let mut connection = client.connect(&address.parse().expect("an address"), SOON).expect("it listens");
     let response = connection.request(method, path, &[("Content-Type", "application/json")], body.as_bytes());
-    let response = response.unwrap().into_text().unwrap();
+    let response = response.and_then(|response| response.into_text()).expect("a response");
     if let (307, Some(location)) = (response.status, response.header("Location")) {
         let leader = location.split('/').nth(2).expect("the URL has a host");
         return https(client, leader, method, path, body);
@@ -36,7 +36,7 @@ fn https(client: &HttpClient, address: &str, method: &str, path: &str, body: &st
 }
 
 fn trusting(ca: impl Into<PathBuf>) -> HttpClient {
-    HttpClient::new().with_tls(&Tls::anonymous(Some(ca.into()))).unwrap()
+    HttpClient::new().with_tls(&Tls::anonymous(Some(ca.into()))).expect("a valid CA")
 }
 
 struct Secure {
