@@ -1,4 +1,4 @@
-//! Compares JSON that a release has written with that of the current build.
+//! Compares the JSON of an earlier release with the JSON of the current build.
 
 use serde_json::Value;
 

@@ -12,7 +12,7 @@ use crate::state::Registry;
 
 /// The header line, up to the version.
 const MAGIC: &str = "mesos registry backup ";
-/// The version of the file, apart from that of the state machine in it. [`Backup::decode`] is the place for a migration.
+/// The version of the backup file. The state machine in it has its own version. [`Backup::decode`] is the place for a migration.
 const VERSION: u32 = 1;
 /// The version of release 1.0.0, which every later release reads.
 const OLDEST_VERSION: u32 = 1;
