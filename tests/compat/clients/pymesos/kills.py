@@ -85,7 +85,8 @@ class Framework(Scheduler):
         if kind == "driver":
             # A worker of the batch queue. It gets nothing to run, and waits until it is killed. The first byte is the protocol's version.
             del one["command"]
-            one["data"] = encode_data(b'\x01{"nodes": [{}], "secret": "unused", "program": {"directory": "/"}}')
+            launch = b'{"job": {}, "program": {"directory": "/"}, "cluster_name": "", "nodes": [{}], "node_index": 0, "nonce": "unused"}'
+            one["data"] = encode_data(b"\x01" + launch)
             one["executor"] = executor(name, command={"value": "mesos-batch-worker", "shell": False})
         return {"type": "LAUNCH", "launch": {"task_infos": [one]}}
 
