@@ -65,6 +65,9 @@ fn a_token_opens_one_object_of_one_agent() {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_viewer_reads_a_sandbox_but_not_its_volumes() {
+    // The addresses of its stack would overlap with those of another test's.
+    let network_dir = tempfile::tempdir().unwrap();
+    let _own_namespaces = mesos_testkit::Network::new(network_dir.path());
     let (cluster, directory) = (Cluster::start(), tempfile::tempdir().unwrap());
     let user = capture(std::process::Command::new("id").arg("-un")).stdout;
     cluster.admin().ok(&["admin", "teams", "add", "eng", "--user", user.trim(), "--yes"]);

@@ -126,7 +126,7 @@ fn after_a_reboot_a_task_log_of_a_later_release_is_refused_and_kept() {
 #[test]
 fn after_a_reboot_a_task_with_torn_checkpoints_is_gone() {
     for kept in [Some(0.0), Some(0.5)] {
-        let mut it = Restarting::start();
+        let mut it = Restarting::with_patient_master();
         let (before, _) = it.agents();
         let framework = it.killed_under(&unique_sleep());
         damage(&it.task_log(), kept);

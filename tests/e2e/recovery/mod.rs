@@ -24,7 +24,19 @@ struct Restarting {
 
 impl Restarting {
     fn start() -> Restarting {
-        let cluster = Cluster::open();
+        Restarting::of(Cluster::open())
+    }
+
+    /// For a test in which a slow restart must not make the agent unreachable.
+    fn with_patient_master() -> Restarting {
+        let restarting = Restarting::of(
+            Cluster::builder().open().master_flags(&mesos_testkit::LONG_AGENT_TIMEOUT).start(),
+        );
+        restarting.until_registered();
+        restarting
+    }
+
+    fn of(cluster: Cluster) -> Restarting {
         let agent_port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port");
         Restarting { cluster, agent_port: agent_port.try_into().expect("a port") }
     }
