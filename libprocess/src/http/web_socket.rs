@@ -1,4 +1,4 @@
-//! Server-side WebSockets (RFC 6455). Only text messages are supported.
+//! Server-side WebSockets (RFC 6455). A client may send only text messages.
 
 use actix_http::ws::{CloseCode, CloseReason, Codec, Frame, Item, Message, ProtocolError, hash_key};
 use actix_web::dev::Payload;
@@ -65,6 +65,15 @@ impl WebSocket {
     /// `Closed` if the client has disconnected, or `Full` if it reads too slowly.
     pub fn send(&self, text: impl Into<String>) -> Result<(), WriteError> {
         self.0.write(encoded(Message::Text(text.into().into())))
+    }
+
+    /// Sends a binary message.
+    ///
+    /// # Errors
+    ///
+    /// As [`send`](Self::send).
+    pub fn send_bytes(&self, bytes: impl Into<Bytes>) -> Result<(), WriteError> {
+        self.0.write(encoded(Message::Binary(bytes.into())))
     }
 
     /// Returns the number of buffered bytes not yet sent to the client.

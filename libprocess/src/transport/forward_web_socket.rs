@@ -15,7 +15,8 @@ use crate::http::{Outgoing, Response, WebSocket};
 use crate::tls::Socket;
 
 /// Maximum size of a WebSocket message from the upstream node, in bytes.
-const TEXT_MAX: usize = 1 << 20;
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+const READ_BYTES: usize = 64 << 10;
 
 /// Bridges the client's WebSocket to the upstream node's.
 pub(super) fn proxy_websocket(
@@ -43,7 +44,7 @@ pub(super) fn proxy_websocket(
     }
 }
 
-/// Relays text messages in both directions until either side disconnects.
+/// Relays messages in both directions until either side disconnects.
 async fn relay_messages(
     stream: Socket,
     mut bytes: BytesMut,
@@ -64,23 +65,26 @@ async fn relay_messages(
         }
     };
     let back = async {
-        let mut codec = ws::Codec::new().client_mode().max_size(TEXT_MAX);
+        let mut codec = ws::Codec::new().client_mode().max_size(MESSAGE_BYTES_MAX);
         loop {
-            match codec.decode(&mut bytes) {
-                Ok(Some(ws::Frame::Text(text))) => {
-                    if client.send(String::from_utf8_lossy(&text)).is_err() {
-                        return;
-                    }
-                    while client.n_waiting() > WAITING_MAX {
-                        sleep(PAUSE).await;
+            let sent = match codec.decode(&mut bytes) {
+                Ok(Some(ws::Frame::Text(text))) => client.send(String::from_utf8_lossy(&text)),
+                Ok(Some(ws::Frame::Binary(data))) => client.send_bytes(data),
+                Ok(None) => {
+                    bytes.reserve(READ_BYTES);
+                    match from.read_buf(&mut bytes).await {
+                        Ok(1..) => continue,
+                        _ => return,
                     }
                 }
-                Ok(None) => match from.read_buf(&mut bytes).await {
-                    Ok(1..) => {}
-                    _ => return,
-                },
-                // Nodes send only unfragmented text messages.
+                // Nodes send only unfragmented messages.
                 Ok(Some(_)) | Err(_) => return,
+            };
+            if sent.is_err() {
+                return;
+            }
+            while client.n_waiting() > WAITING_MAX {
+                sleep(PAUSE).await;
             }
         }
     };
