@@ -204,7 +204,7 @@ pub(crate) const RELAY_FILES: Endpoint = at(
     "/relay/files",
     READ,
     GET,
-    "Files of tasks: /relay/files/AGENT/browse?path=…, also read and download.",
+    "Files of tasks: /relay/files/AGENT/browse?path=…, also read, download, part and tree.",
 );
 pub(crate) const RELAY_AGENTS: Endpoint =
     at("/relay/agents", READ, GET, "Proxies to an agent: /relay/agents/AGENT/containers, also flags.");

@@ -32,6 +32,7 @@ pub mod duration;
 pub mod empty_output;
 pub mod error;
 pub mod expiry;
+pub mod file_tree;
 pub mod filter;
 pub mod flag;
 pub mod hooks;

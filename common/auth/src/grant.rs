@@ -55,6 +55,8 @@ impl Grant {
                     "/files/browse"
                         | "/files/read"
                         | "/files/download"
+                        | "/files/part"
+                        | "/files/tree"
                         | "/files/search"
                         | "/slave(1)/api/v1"
                 )

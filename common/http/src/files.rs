@@ -5,6 +5,7 @@
 
 mod open;
 mod search;
+mod tree;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, Metadata};
@@ -85,6 +86,10 @@ impl FileError {
             io::ErrorKind::InvalidInput => FileError::NotRegular(name),
             _ => FileError::Failed(name, error),
         }
+    }
+
+    fn response(&self) -> Response {
+        Response::text(self.status(), format!("{self}.\n"))
     }
 
     /// Returns the HTTP status for this error.
@@ -252,7 +257,7 @@ fn read_real(path: &Path, offset: u64, length: u64) -> io::Result<(u64, Vec<u8>)
     Ok((size, data))
 }
 
-/// The `files` actor, which serves `/files/browse`, `/files/read`, `/files/search` and `/files/download`.
+/// The `files` actor, which serves the routes below `/files`.
 pub struct Files {
     /// Lists all virtual paths. May block.
     names: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
@@ -300,14 +305,13 @@ impl Files {
         ctx: &mut Context<Self>,
         f: impl FnOnce(&Readable, &Request, &str) -> Result<Response, FileError> + Send + 'static,
     ) -> Answer {
-        let Some(path) = request.query.get("path").filter(|path| !path.is_empty()).cloned() else {
-            return Response::text(StatusCode::BAD_REQUEST, "Expecting 'path=value' in query.\n").into();
+        let path = match path_of(&request) {
+            Ok(path) => path,
+            Err(refused) => return refused.into(),
         };
         let files = self.readable(&request);
-        let answered: Future<Response> = ctx.blocking(move || {
-            f(&files, &request, &path)
-                .unwrap_or_else(|error| Response::text(error.status(), format!("{error}.\n")))
-        });
+        let answered: Future<Response> =
+            ctx.blocking(move || f(&files, &request, &path).unwrap_or_else(|error| error.response()));
         answered.into()
     }
 
@@ -333,15 +337,7 @@ impl Files {
 
     /// If `offset` is absent or -1, returns only the file size.
     fn read(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        let number = |name: &str| match request.query.get(name).map(|text| text.parse::<i64>()) {
-            None | Some(Ok(-1)) => Ok(None),
-            Some(Ok(number @ 0..)) => Ok(Some(number as u64)),
-            Some(_) => Err(Response::text(
-                StatusCode::BAD_REQUEST,
-                format!("Expecting '{name}' to be a number that is not negative.\n"),
-            )),
-        };
-        let (offset, length) = match (number("offset"), number("length")) {
+        let (offset, length) = match (number_of(&request, "offset"), number_of(&request, "length")) {
             (Ok(offset), Ok(length)) => (offset, length),
             (Err(refused), _) | (_, Err(refused)) => return refused.into(),
         };
@@ -357,8 +353,25 @@ impl Files {
     }
 
     fn download(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        let Some(path) = request.query.get("path").filter(|path| !path.is_empty()).cloned() else {
-            return Response::text(StatusCode::BAD_REQUEST, "Expecting 'path=value' in query.\n").into();
+        self.stream(request, 0..u64::MAX, ctx)
+    }
+
+    /// A route of its own, because an agent that does not know it must not send the whole file in its place.
+    fn part(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        match (number_of(&request, "offset"), number_of(&request, "length")) {
+            (Ok(offset), Ok(length)) => {
+                let start = offset.unwrap_or(0);
+                self.stream(request, start..start.saturating_add(length.unwrap_or(u64::MAX)), ctx)
+            }
+            (Err(refused), _) | (_, Err(refused)) => refused.into(),
+        }
+    }
+
+    /// Responds with those of the `wanted` bytes that the file has.
+    fn stream(&mut self, request: Request, wanted: Range<u64>, ctx: &mut Context<Self>) -> Answer {
+        let path = match path_of(&request) {
+            Ok(path) => path,
+            Err(refused) => return refused.into(),
         };
         let files = self.readable(&request);
         let found = ctx.blocking(move || {
@@ -367,16 +380,34 @@ impl Files {
             let (size, _) = read(&files, &path, 0, Some(0))?;
             Ok::<_, FileError>((real, size))
         });
-        let answer = ctx.map(found, |_, found, ctx| match found {
-            Err(error) => Response::text(error.status(), format!("{error}.\n")),
+        let answer = ctx.map(found, move |_, found, ctx| match found {
+            Err(error) => error.response(),
             Ok((real, size)) => {
                 let (response, body) = Response::stream(media(&real));
                 let response = response.header("Content-Disposition", &disposition(&real));
-                send(real, 0..size, body, ctx);
-                response.header("Content-Length", &size.to_string())
+                let (start, end) = (wanted.start.min(size), wanted.end.min(size));
+                send(real, start..end, body, ctx);
+                response.header("Content-Length", &(end - start).to_string())
             }
         });
         answer.into()
+    }
+}
+
+fn path_of(request: &Request) -> Result<String, Response> {
+    let path = request.query.get("path").filter(|path| !path.is_empty()).cloned();
+    path.ok_or_else(|| Response::text(StatusCode::BAD_REQUEST, "Expecting 'path=value' in query.\n"))
+}
+
+/// As in Apache Mesos, -1 stands for no value.
+fn number_of(request: &Request, name: &str) -> Result<Option<u64>, Response> {
+    match request.query.get(name).map(|text| text.parse::<i64>()) {
+        None | Some(Ok(-1)) => Ok(None),
+        Some(Ok(number @ 0..)) => Ok(Some(number as u64)),
+        Some(_) => Err(Response::text(
+            StatusCode::BAD_REQUEST,
+            format!("Expecting '{name}' to be a number that is not negative.\n"),
+        )),
     }
 }
 
@@ -448,6 +479,12 @@ impl Process for Files {
             Self::search,
         );
         ctx.route_with("/download", read("Downloads a file."), Self::download);
+        ctx.route_with("/part", read("Downloads `length` bytes of a file, from `offset`."), Self::part);
+        ctx.route_with(
+            "/tree",
+            read("Lists a directory recursively, with the contents of its small files."),
+            Self::tree,
+        );
         ctx.route_with("/debug", read("Lists the virtual paths and their real paths."), Self::debug);
     }
 }

@@ -6,6 +6,8 @@
 //! | `/relay/files/AGENT/browse?path=…` | a directory listing |
 //! | `/relay/files/AGENT/read?path=…&offset=…&length=…` | a byte range of a file, as from `READ_FILE` |
 //! | `/relay/files/AGENT/download?path=…` | a whole file |
+//! | `/relay/files/AGENT/part?path=…&offset=…&length=…` | a byte range of any length, as it is |
+//! | `/relay/files/AGENT/tree?path=…` | a directory with its small files; see [`mesos_api::file_tree`] |
 //! | `/relay/exec/AGENT?framework_id=…&task_id=…` | a WebSocket for an exec session, or for the task's terminal |
 //! | `/relay/agents/AGENT/containers?…`, `…/flags`, `…/metrics`, `…/state` | the same endpoint of the agent |
 //! | `/relay/agents/AGENT/standalone/token?team=…` | a grant for the team's standalone containers |
@@ -144,7 +146,9 @@ impl Relay {
         let (to, token) = (agent.pid.address(), self.sign(grant, agent, ctx));
         let mut outgoing = match what.as_str() {
             "token" => return token_response(token, agent, &request).into(),
-            "browse" | "download" => Outgoing::get(format!("/files/{what}?{}", request.query_string)),
+            "browse" | "download" | "part" | "tree" => {
+                Outgoing::get(format!("/files/{what}?{}", request.query_string))
+            }
             "read" => match read_file(&request, path) {
                 Ok(outgoing) => outgoing,
                 Err(why) => return Response::text(StatusCode::BAD_REQUEST, why.to_string()).into(),

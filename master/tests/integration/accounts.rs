@@ -235,6 +235,8 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("GET", "/files/browse?path=/master/log", String::new(), 200),
         ("GET", "/files/read?path=/master/log&offset=0", String::new(), 200),
         ("GET", "/files/download?path=/master/log", String::new(), 200),
+        ("GET", "/files/part?path=/master/log&offset=1", String::new(), 200),
+        ("GET", "/files/tree?path=/master/log", String::new(), 200),
         ("GET", "/files/search?path=/master/log&task=t", String::new(), 200),
     ];
     // These endpoints filter their results by permission.

@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use nix::fcntl::OFlag;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
@@ -19,6 +19,8 @@ use crate::plan::Stdio;
 /// The timeout of one [`Output::read`] call, in milliseconds.
 const POLL_TIMEOUT_MS: u16 = 10_000;
 const CHUNK_BYTES: usize = 32 << 10;
+/// A read takes up to this much if it is waiting, because each read costs the caller a thread.
+const BATCH_BYTES: usize = 512 << 10;
 
 /// The agent's end of the container's stdin.
 pub struct Input {
@@ -111,6 +113,8 @@ pub fn open(terminal: Option<[u16; 2]>) -> io::Result<(Input, Output, ContainerE
         // So that a command of any user can open `/dev/stderr`.
         rustix::fs::fchmod(pipe, rustix::fs::Mode::from_raw_mode(0o666))?;
     }
+    // A smaller pipe works too, with more reads.
+    let _ = fcntl(&output, FcntlArg::F_SETPIPE_SZ(BATCH_BYTES as i32));
     let stdio = Stdio { input: path(&input), output: path(&output), errors: path(&errors) };
     let file = |end: OwnedFd| File::from(end);
     let own = Output {
@@ -192,7 +196,9 @@ impl Output {
                 (head[0] == 2, u32::from_be_bytes([head[4], head[5], head[6], head[7]]) as usize);
             return ReadResult::Nothing;
         }
-        let mut data = vec![0; self.frame.map_or(CHUNK_BYTES, |(_, left)| left.min(CHUNK_BYTES))];
+        let n_waiting = end.as_ref().and_then(|file| rustix::io::ioctl_fionread(file).ok()).unwrap_or(0);
+        let length = (n_waiting as usize).clamp(CHUNK_BYTES, BATCH_BYTES);
+        let mut data = vec![0; self.frame.map_or(length, |(_, left)| left.min(length))];
         // Reading a pty master fails with EIO once the slave side is closed, so treat errors as EOF.
         let n = end.as_mut().and_then(|file| file.read(&mut data).ok()).unwrap_or(0);
         if n == 0 {

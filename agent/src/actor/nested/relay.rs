@@ -24,8 +24,8 @@ use crate::actor::Agent;
 use crate::actor::nested::{AttachTarget, Console, Refused, SessionLaunch, SessionTarget};
 
 /// Bytes to buffer for a slow client before applying backpressure to the command.
-const WAITING_MAX: usize = 1 << 20;
-const PAUSE: Duration = Duration::from_millis(10);
+const WAITING_MAX: usize = 2 << 20;
+const PAUSE: Duration = Duration::from_millis(4);
 /// Heartbeat interval. Without heartbeats, a client may assume that the agent has died.
 const HEARTBEAT: Duration = Duration::from_secs(30);
 /// How long the stdin of an aborted command stays open. The container is killed well within this time.
@@ -41,6 +41,9 @@ enum ClientMessage {
         command: Vec<String>,
         /// Columns and rows, if a TTY is requested.
         terminal: Option<[u16; 2]>,
+        /// Whether the client takes stdout as binary messages, which cost far less than Base64 in JSON.
+        #[serde(default)]
+        binary: bool,
     },
     /// Attach to a task's TTY.
     Attach {
@@ -135,6 +138,8 @@ pub(crate) struct Session {
     /// Whether the agent is shutting down, so that the command's exit is not its own.
     is_aborted: bool,
     output_ended: bool,
+    /// Whether stdout goes to a WebSocket as binary messages.
+    is_binary: bool,
     /// Whether clients may still wait for the exit status after the session closes.
     is_kept: bool,
     /// The permissions of the client that opened the session.
@@ -159,6 +164,7 @@ impl Session {
             exit: None,
             is_aborted: false,
             output_ended: false,
+            is_binary: false,
             is_kept: false,
             permissions,
             only: None,
@@ -215,6 +221,14 @@ impl Session {
         }
     }
 
+    fn send_output(&self, data: Vec<u8>) {
+        match &self.clients[..] {
+            // If this fails, the connection closes and the client is dropped.
+            [(_, Client::Socket(socket))] if self.is_binary => _ = socket.send_bytes(data),
+            _ => self.send_message(&ServerMessage::Output(Bytes(data))),
+        }
+    }
+
     fn n_waiting(&self) -> usize {
         // Apply backpressure until the first client connects, so that no output is lost.
         self.clients.iter().map(|client| client.1.n_waiting()).max().unwrap_or(usize::MAX)
@@ -238,7 +252,10 @@ impl Session {
                     ctx,
                 );
             }
-            Ok(ClientMessage::Run { framework_id, task_id, command, terminal }) if self.input.is_none() => {
+            Ok(ClientMessage::Run { framework_id, task_id, command, terminal, binary })
+                if self.input.is_none() =>
+            {
+                self.is_binary = binary;
                 let at = SessionTarget::Task(framework_id.into(), task_id.into());
                 let command = CommandInfo {
                     shell: Some(false),
@@ -401,7 +418,7 @@ impl Session {
         ctx.then(read, |session, read, ctx| {
             let Ok((output, written)) = read else { return };
             match written {
-                ReadResult::Output(data) => session.send_message(&ServerMessage::Output(Bytes(data))),
+                ReadResult::Output(data) => session.send_output(data),
                 ReadResult::Errors(data) => session.send_message(&ServerMessage::Errors(Bytes(data))),
                 ReadResult::Nothing => {}
                 ReadResult::End => {
