@@ -366,13 +366,9 @@ fn an_output_that_was_edited_here_is_kept() {
     let submit = ["submit", "--name=fit", "-d", "--ship=always", "--output=model", "--", "echo job > model"];
     assert_eq!(shell.run(&submit).0, 0);
     std::fs::write(shell.directory.path().join("model"), "mine").unwrap();
-    shell.expect("wait fit", "", 9, "`model`, an output of `fit`, has changed here");
+    shell.expect("wait fit", "", 0, "the outputs have replaced 1 file");
     let read = |name: &str| std::fs::read_to_string(shell.directory.path().join(name)).unwrap();
-    assert_eq!([read("model"), read("fit.results/1/model")], ["mine", "job\n"]);
-    assert_eq!(
-        (shell.run(&submit).0, shell.run(&["wait", "fit"]).0, read("model")),
-        (0, 0, "job\n".to_owned())
-    );
+    assert_eq!([read("model"), read("fit.results/earlier/job-1/before/model")], ["job\n", "mine"]);
     shell.expect("submit --name=lazy --output=plot -- true", "", 1, "has not written its output `plot`");
     shell.expect("wait lazy", "", 1, "has not written its output `plot`");
 }

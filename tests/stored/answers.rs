@@ -42,6 +42,9 @@ const PROCESS_FIELDS: [(&str, &str); 5] = [
     ("/jobs/queue/usage", "cpu_secs"),
 ];
 
+/// What `mesos cp` notes for itself in a results directory. These files are in no archive.
+const CLIENT_FILES: [&str; 3] = [".results/.shipment-", ".results/job.json", ".results/results.jsonl"];
+
 /// Compares what `ask` returns for each release with the file `name` of that release.
 fn check(name: &str, ask: impl Fn(&mut Fixture) -> Answers) {
     let recorded_release = std::env::var_os("RECORD_RELEASE");
@@ -49,11 +52,13 @@ fn check(name: &str, ask: impl Fn(&mut Fixture) -> Answers) {
         let file = release.join(name);
         match &recorded_release {
             None => {
-                let old = serde_json::from_slice(&fs::read(&file).expect("a recording")).expect("JSON");
+                let mut old: Answers =
+                    serde_json::from_slice(&fs::read(&file).expect("a recording")).expect("JSON");
+                old.retain(|question, _| !CLIENT_FILES.iter().any(|file| question.contains(file)));
                 let new = Value::Object(ask(&mut Fixture::unpack(&release)));
                 assert_keeps(
                     &format!("{}/{name}", release.file_name().expect("a name").display()),
-                    &old,
+                    &Value::Object(old),
                     &new,
                 );
             }

@@ -65,7 +65,11 @@ fn resume_a_sweep_from_its_results(fixture: &Fixture) {
     let before = results();
     fs::write(fixture.path("project/repaired"), "").expect("written");
     let flags = "--name=sweep --cpus=0.1 --ship=always --array=1-4 --env=RATE=0.5 --output=square-{}";
-    output_of(fixture.mesos(&["submit"]).args(flags.split(' ')).args(["--", "./task", "{}"]));
+    let submit =
+        |words: &[&str]| capture(fixture.mesos(words).args(flags.split(' ')).args(["--", "./task", "{}"]));
+    assert_eq!(submit(&["submit"]).code, Some(6), "the files have changed since");
+    let kept = submit(&["submit", "--keep"]);
+    assert_eq!(kept.code, Some(0), "{kept:?}");
 
     let after = results();
     let added = Vec::from_iter(after.strip_prefix(&before).expect("the old results stay").lines());

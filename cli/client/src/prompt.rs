@@ -1,4 +1,4 @@
-//! Reads passwords and tokens from files, or from the terminal without echoing them.
+//! Asks the user. Passwords and tokens come from files, or from the terminal without an echo.
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -8,6 +8,14 @@ use crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use crossterm::terminal::{disable_raw_mode, enable_raw_mode};
 
 use crate::error::CommandError;
+
+/// Prints a question, and returns the answer in lower case, without the spaces around it.
+pub(crate) fn line(question: &str) -> anyhow::Result<String> {
+    eprint!("{question}");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim().to_lowercase())
+}
 
 /// Reads a file without its final newline. `-` is stdin.
 pub(crate) fn secret_file(path: &Path) -> anyhow::Result<String> {

@@ -120,6 +120,11 @@ impl Queue {
         self.0.change_policy(change).map_err(classify)
     }
 
+    /// See [`QueueClient::post_bytes`].
+    pub(crate) fn post_bytes(&self, name: &str, media_type: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
+        self.0.post_bytes(name, media_type, body).map_err(classify)
+    }
+
     /// See [`QueueClient::post`].
     pub(crate) fn post<T: serde::de::DeserializeOwned>(
         &self,

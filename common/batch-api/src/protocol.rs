@@ -18,6 +18,11 @@ use crate::{Exit, Job, JobId, NodeShare, Program, SignalTarget, State, StepRow, 
 /// The first byte of every message. Increase it when a build could misread what the previous build sends.
 pub const VERSION: u8 = 1;
 
+/// The task ID of a worker is `batch.JOB.SLOT.NODE`.
+pub const WORKER_PREFIX: &str = "batch.";
+/// A script in a worker's sandbox. A shell that sources it has the directory and the variables of the job's command.
+pub const ENTRY_SCRIPT: &str = "enter.mesos-private";
+
 /// The sender of a message has this version of the protocol.
 #[derive(Debug, PartialEq, thiserror::Error)]
 #[error(
@@ -60,6 +65,35 @@ pub struct Launch {
     pub nonce: String,
     /// For the commands in the job. `None` if the masters require a client certificate.
     pub access: Option<QueueAccess>,
+}
+
+impl Launch {
+    /// The first byte of a launch that an agent of 1.0.0 would misread. That agent refuses it, and the job starts elsewhere.
+    const LATER_VERSION: u8 = 2;
+
+    /// Returns the `data` of the worker's task.
+    pub fn encode(&self) -> Vec<u8> {
+        let sweep = &self.program.sweep;
+        let is_later = sweep.script.is_some()
+            || !sweep.positions.is_empty()
+            || sweep.parameters.iter().any(|parameter| parameter.is_zipped)
+            || self
+                .job
+                .spec
+                .shipment
+                .iter()
+                .flat_map(|shipment| &shipment.after)
+                .any(|earlier| earlier.id == 0);
+        [vec![if is_later { Launch::LATER_VERSION } else { VERSION }], mesos_api::json::to_vec(self)].concat()
+    }
+
+    /// Returns the JSON in the `data` of a worker's task.
+    ///
+    /// # Errors
+    /// If a later release has written it.
+    pub fn body(data: &[u8]) -> Result<&[u8], OtherVersion> {
+        data.strip_prefix(&[Launch::LATER_VERSION]).map_or_else(|| check_version(data), Ok)
+    }
 }
 
 /// How a command in a job, such as `sbatch` or `scontrol requeue`, reaches the queue.
@@ -297,6 +331,9 @@ pub struct Outcome {
     /// 1 if this node has returned files. See [`JobRow::n_archives`](crate::JobRow::n_archives).
     #[serde(skip_serializing_if = "is_default")]
     pub n_archives: u32,
+    /// See [`JobRow::unreturned`](crate::JobRow::unreturned).
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_unreturned_files: bool,
     /// One for each of [`Shipment::outputs`](crate::Shipment::outputs), in that order.
     #[serde(skip_serializing_if = "is_default")]
     pub outputs: Vec<OutputStatus>,

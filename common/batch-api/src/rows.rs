@@ -185,6 +185,9 @@ pub struct JobRow {
     /// How many nodes have returned files to the masters. A client that finds fewer archives knows that files are lost.
     #[serde(skip_serializing_if = "is_default")]
     pub n_archives: u32,
+    /// The positions in `nodes` of those that have kept files for which the masters had no room.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unreturned: IndexSet,
     /// The UID of the user who cancelled it.
     #[serde(skip_serializing_if = "is_default")]
     pub cancelled_by: Option<u32>,

@@ -1,6 +1,5 @@
 //! How a job gets the submitter's directory.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use schemars::JsonSchema;
@@ -25,32 +24,38 @@ pub struct Shipment {
     /// The declared outputs: paths below the directory, in which `*` stands for any part of a name. Only for a job in a copy.
     #[serde(skip_serializing_if = "is_default")]
     pub outputs: Vec<String>,
-    /// The shipments of the dependencies whose files were not in the directory yet, oldest first. Only for a job in a copy.
+    /// The jobs whose outputs and results are laid over the directory, in that order. Only for a job in a copy.
     #[serde(skip_serializing_if = "is_default")]
     pub after: Vec<InheritedShipment>,
     /// Whether earlier jobs have run other tasks of the sweep, so that only the submitter has all results.
     #[serde(skip_serializing_if = "is_default")]
     pub continues_sweep: bool,
+    /// The digest of the image that the earlier results and saves are from. If the tag has moved since, no task runs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub expected_image: Option<String>,
 }
 
-/// The shipment of a dependency.
+/// The files of a job before this job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct InheritedShipment {
-    /// The shipment's ID.
+    /// The ID of its shipment, or 0 if the submitter has fetched it, and ships its results.
     pub id: u64,
     /// The dependency.
     pub job: JobId,
-    /// Its `NAME.results`.
+    /// Its `NAME.results`. Empty if that is another job's.
     pub results: String,
     /// Whether a copy gets that directory beside the outputs.
     pub ships_results: bool,
     /// The positions in the same list of the jobs that it depends on, directly or not. It may replace only their outputs.
     #[serde(skip_serializing_if = "is_default")]
     pub follows: IndexSet,
-    /// The files in the shipped directory that other dependencies have delivered and that it must not replace, with those jobs.
+    /// Its declared outputs. 1.0.0 left them out.
     #[serde(skip_serializing_if = "is_default")]
-    pub rivals: BTreeMap<String, JobId>,
+    pub outputs: Vec<String>,
+    /// The tasks whose outputs count. The shipped `results` have the files of those that are fetched. 1.0.0 left this out too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tasks: IndexSet,
 }
 
 /// Where a job runs. The submission decides that for all its tasks, nodes and attempts.
@@ -104,6 +109,10 @@ pub struct MixedPipeline {
 impl Shipment {
     /// The name of a worker's copy in its sandbox.
     pub const COPY: &str = "work";
+    /// The directory in the sandbox that gets the files for which the masters have no room, with a directory for each task.
+    pub const UNRETURNED: &str = "unreturned";
+    /// A file in a task's results that says that some of them are still in [`Self::UNRETURNED`].
+    pub const INCOMPLETE: &str = ".mesos-incomplete";
     /// A file beside the copy, by which commands in the job recognize it. It has the job's ID.
     pub const COPY_MARKER: &str = ".work-is-temporary";
 
@@ -114,7 +123,7 @@ impl Shipment {
             .find(|it| it.ends_with(Self::COPY) && it.with_file_name(Self::COPY_MARKER).exists())
     }
 
-    /// Returns the path of the file that says what the submitter has fetched. By it, a worker without a copy recognizes the submitter's directory.
+    /// Returns the path of an empty file in the job's results directory. By it, a worker without a copy recognizes the submitter's directory.
     pub fn marker(&self, output: &Path) -> PathBuf {
         output.join(format!("{MARKER_PREFIX}{:016x}", self.id))
     }

@@ -225,6 +225,9 @@ pub struct Array {
     /// The maximum number of tasks that run at once.
     #[serde(skip_serializing_if = "is_default")]
     pub running_max: Option<u32>,
+    /// Once this many tasks have failed, those that have not started are cancelled.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failures_max: Option<u32>,
 }
 
 /// A condition for the start of a job, as in sbatch(1). A condition on an unknown job is satisfied.

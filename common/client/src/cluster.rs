@@ -143,23 +143,26 @@ impl Client {
         })
     }
 
-    /// Sends a request once, to the master that answers `GET probe`. A single master is tried without the probe.
+    /// Calls `send` once, with the master that answers `GET probe`, and returns the body of a success. A single master is tried without
+    /// the probe.
     pub(crate) fn send_once(
         &self,
         probe: &str,
-        method: &str,
-        path: &str,
-        body: &str,
-    ) -> Result<Response, Error> {
+        send: impl Fn(&HttpClient, &HostPort) -> Result<Response<Vec<u8>>, Error>,
+    ) -> Result<Vec<u8>, Error> {
+        let body_of = |master: &HostPort, response: Response<Vec<u8>>| match response.status {
+            200 => Ok(response.body),
+            _ => from_leader(master, response.into_lossy_text())?.into_ok_body().map(String::into_bytes),
+        };
         if let [only] = &self.masters[..] {
-            match self.http.send(only, method, path, body) {
+            match send(&self.http, only) {
                 Ok(response) if response.status == 307 => {}
                 Err(error @ Error::Connect { .. }) => return Err(Error::Unreachable(vec![error])),
-                response => return from_leader(only, response?),
+                response => return body_of(only, response?),
             }
         }
         let (leader, _) = self.get_once(probe)?;
-        from_leader(&leader, self.http.send(&leader, method, path, body)?)
+        body_of(&leader, send(&self.http, &leader)?)
     }
 
     pub(crate) fn with_authorization(self, value: String) -> Client {

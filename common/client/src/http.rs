@@ -127,12 +127,29 @@ impl HttpClient {
             .into_text()
     }
 
-    /// Repeats the request on a new connection if the server has closed the idle one (RFC 9112, section 9.3.1).
-    #[expect(clippy::disallowed_methods, reason = "not an actor")]
     fn get(&self, to: &HostPort, path: &str, body: &str) -> Result<Response, Error> {
-        let get = |mut connection: Connection| {
-            let response =
-                connection.request("GET", path, &[JSON, EXTENSIONS], body.as_bytes())?.into_text()?;
+        Ok(self.send_repeatable(to, "GET", path, JSON.1, body.as_bytes())?.into_lossy_text())
+    }
+
+    /// Sends a request that may arrive twice, and so can use an idle connection. Repeats it on a new connection if the
+    /// server has closed that one (RFC 9112, section 9.3.1).
+    #[expect(clippy::disallowed_methods, reason = "not an actor")]
+    pub(crate) fn send_repeatable(
+        &self,
+        to: &HostPort,
+        method: &str,
+        path: &str,
+        media_type: &str,
+        body: &[u8],
+    ) -> Result<Response<Vec<u8>>, Error> {
+        let send = |mut connection: Connection| {
+            let read_timeout = if method == "GET" { TIMEOUT } else { CHANGE_TIMEOUT };
+            connection
+                .socket
+                .set_timeouts(Some(read_timeout), Some(read_timeout))
+                .map_err(|error| Error::from_io(to, error))?;
+            let response = connection.request(method, path, &[(JSON.0, media_type), EXTENSIONS], body)?;
+            let response = response.into_bytes_of_at_most(MAX_RESPONSE_BYTES)?;
             let mut idle = lock(&self.idle);
             if idle.len() < MAX_IDLE {
                 idle.push((connection, Instant::now()));
@@ -140,10 +157,10 @@ impl HttpClient {
             Ok(response)
         };
         let start = Instant::now();
-        match self.take_idle(to).map(get) {
+        match self.take_idle(to).map(send) {
             // A server that is not responding gets no second timeout.
             Some(response) if response.is_ok() || start.elapsed() > TIMEOUT / 2 => response,
-            _ => get(self.connect(to, TIMEOUT)?),
+            _ => send(self.connect(to, TIMEOUT)?),
         }
     }
 
@@ -163,7 +180,7 @@ impl HttpClient {
         let response =
             self.connect(to, CHANGE_TIMEOUT)?.request("GET", path, &[("Connection", "close")], b"")?;
         if response.status != 200 {
-            return Err(response.read_text(MAX_HEAD_BYTES)?.into_error());
+            return Err(response.read_bytes(MAX_HEAD_BYTES)?.into_lossy_text().into_error());
         }
         // A watched list sends nothing until it changes.
         response.body.set_read_timeout(None).map_err(|error| Error::from_io(to, error))?;
@@ -246,8 +263,12 @@ impl Response<Body> {
     }
 
     pub(crate) fn into_text_of_at_most(self, max_bytes: u64) -> Result<Response, Error> {
+        Ok(self.into_bytes_of_at_most(max_bytes)?.into_lossy_text())
+    }
+
+    fn into_bytes_of_at_most(self, max_bytes: u64) -> Result<Response<Vec<u8>>, Error> {
         let address = self.body.address.clone();
-        let response = self.read_text(max_bytes + 1)?;
+        let response = self.read_bytes(max_bytes + 1)?;
         if response.body.len() as u64 > max_bytes {
             let error = std::io::Error::other(format!("the response is larger than {max_bytes} bytes"));
             return Err(Error::from_io(&address, error));
@@ -255,19 +276,26 @@ impl Response<Body> {
         Ok(response)
     }
 
-    fn read_text(mut self, max_bytes: u64) -> Result<Response, Error> {
+    fn read_bytes(mut self, max_bytes: u64) -> Result<Response<Vec<u8>>, Error> {
         let mut bytes = Vec::new();
         let read = self.body.by_ref().take(max_bytes).read_to_end(&mut bytes);
         read.map_err(|error| Error::from_io(&self.body.address, error))?;
-        Ok(Response {
-            status: self.status,
-            headers: self.headers,
-            body: String::from_utf8_lossy(&bytes).into_owned(),
-        })
+        Ok(Response { status: self.status, headers: self.headers, body: bytes })
+    }
+}
+
+impl Response<Vec<u8>> {
+    pub(crate) fn into_lossy_text(self) -> Response {
+        let body = String::from_utf8_lossy(&self.body).into_owned();
+        Response { status: self.status, headers: self.headers, body }
     }
 }
 
 impl Response {
+    pub(crate) fn into_bytes(self) -> Response<Vec<u8>> {
+        Response { status: self.status, headers: self.headers, body: self.body.into_bytes() }
+    }
+
     /// The error code from the `Mesos-Error-Code` header, or else from the status. `Unknown` for a success.
     pub fn code(&self) -> ErrorCode {
         ErrorCode::from_response(self.status, self.header(ErrorCode::HEADER), &self.body)

@@ -39,4 +39,4 @@ pub use error::{Error, NoLeader};
 pub use http::{Body, Connection, HttpClient, Response};
 pub use operator::{IntoCall, Reply};
 pub use url::{percent_encode, with_query};
-pub use websocket::{WebSocketReceiver, WebSocketSender};
+pub use websocket::{WebSocketMessage, WebSocketReceiver, WebSocketSender};

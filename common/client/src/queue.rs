@@ -10,11 +10,12 @@ use mesos_batch_api::{
     AccountedUsage, Action, Attach, ClusterView, Control, Controlled, JobRef, Listing, NESTED_PATH, Policy,
     PolicyChange, Progress, QUEUE_PATH, Query, Submission, Submitted, UserUsage, Watch,
 };
+use mesos_detector::HostPort;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::RETRY_INTERVAL;
-use crate::{Client, Error, Response, with_query};
+use crate::{Client, Error, HttpClient, Response, with_query};
 
 /// Sends requests to the queue on the leading master, and repeats them through a failover where that is safe.
 ///
@@ -168,7 +169,12 @@ impl QueueClient {
         self.send("POST", name, &mesos_api::json::to_string(body), true)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "not an actor")]
+    /// As [`QueueClient::post`], for a body and a response that are not JSON.
+    pub fn post_bytes(&self, name: &str, media_type: &str, body: &[u8]) -> Result<Vec<u8>, Error> {
+        let path = format!("{}/{name}", self.prefix);
+        self.repeat(true, |http, master| http.send_repeatable(master, "POST", &path, media_type, body))
+    }
+
     fn send<T: DeserializeOwned>(
         &self,
         method: &str,
@@ -176,16 +182,28 @@ impl QueueClient {
         body: &str,
         is_idempotent: bool,
     ) -> Result<T, Error> {
-        let (probe, path) = (format!("{}/ping", self.prefix), format!("{}/{name}", self.prefix));
+        let path = format!("{}/{name}", self.prefix);
+        let response = self.repeat(is_idempotent, |http, master| match is_idempotent {
+            true => http.send_repeatable(master, method, &path, "application/json", body.as_bytes()),
+            false => http.send(master, method, &path, body).map(Response::into_bytes),
+        })?;
+        serde_json::from_slice(&response).map_err(|source| Error::Json { path, source })
+    }
+
+    /// Calls `send` with the leading master until it succeeds, as far as that is safe.
+    #[expect(clippy::disallowed_methods, reason = "not an actor")]
+    fn repeat(
+        &self,
+        is_idempotent: bool,
+        send: impl Fn(&HttpClient, &HostPort) -> Result<Response<Vec<u8>>, Error>,
+    ) -> Result<Vec<u8>, Error> {
+        let probe = format!("{}/ping", self.prefix);
         let (mut failing_since, mut has_seen_master) = (None, false);
         loop {
-            let error =
-                match self.client.send_once(&probe, method, &path, body).and_then(Response::into_ok_body) {
-                    Ok(body) => {
-                        return serde_json::from_str(&body).map_err(|source| Error::Json { path, source });
-                    }
-                    Err(error) => error,
-                };
+            let error = match self.client.send_once(&probe, &send) {
+                Ok(body) => return Ok(body),
+                Err(error) => error,
+            };
             let may_retry = if is_idempotent { is_unavailable(&error) } else { is_not_applied(&error) };
             let elapsed = failing_since.get_or_insert_with(Instant::now).elapsed();
             has_seen_master |= !matches!(error, Error::Unreachable(_));

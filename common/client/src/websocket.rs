@@ -1,4 +1,4 @@
-//! WebSocket sessions with text messages (RFC 6455), on tungstenite.
+//! WebSocket sessions (RFC 6455), on tungstenite.
 
 use std::io::Read;
 use std::net::Shutdown;
@@ -25,6 +25,15 @@ pub struct WebSocketSender {
 /// The receiving half of a WebSocket. It answers pings while it receives.
 #[derive(Debug)]
 pub struct WebSocketReceiver(WebSocket<Socket>);
+
+/// A message from the server.
+#[derive(Debug, PartialEq)]
+pub enum WebSocketMessage {
+    /// UTF-8.
+    Text(String),
+    /// Any bytes.
+    Binary(Vec<u8>),
+}
 
 impl HttpClient {
     /// Opens a WebSocket at `path`. Once connected, reads and writes have no timeout.
@@ -125,9 +134,20 @@ impl WebSocketReceiver {
     /// # Errors
     /// [`Error::WebSocket`] if the connection breaks or the server violates the protocol.
     pub fn receive(&mut self) -> Result<Option<String>, Error> {
+        while let Some(message) = self.receive_any()? {
+            if let WebSocketMessage::Text(text) = message {
+                return Ok(Some(text));
+            }
+        }
+        Ok(None)
+    }
+
+    /// As [`receive`](Self::receive), but also returns binary messages.
+    pub fn receive_any(&mut self) -> Result<Option<WebSocketMessage>, Error> {
         loop {
             match self.0.read().map_err(failed)? {
-                Message::Text(text) => return Ok(Some(text.as_str().to_owned())),
+                Message::Text(text) => return Ok(Some(WebSocketMessage::Text(text.as_str().to_owned()))),
+                Message::Binary(bytes) => return Ok(Some(WebSocketMessage::Binary(bytes.into()))),
                 Message::Close(_) => return Ok(None),
                 _ => {}
             }

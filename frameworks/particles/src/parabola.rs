@@ -57,17 +57,21 @@ pub enum MalformedLine {
 }
 
 impl Parabola {
-    /// Parses `a,b,c`. Whitespace around the numbers is allowed.
+    /// Parses `a,b,c`, also as spreadsheets save it: with semicolons or tabs, quotes, and a byte order mark. Whitespace around
+    /// the numbers is allowed.
     ///
     /// # Errors
     ///
     /// Returns `MalformedLine` unless the line is three finite numbers in UTF-8.
     pub fn parse(line: &[u8]) -> Result<Parabola, MalformedLine> {
         let line = std::str::from_utf8(line).map_err(|_| MalformedLine::NotText)?;
-        let mut fields = line.split(',');
+        let line = line.trim_start_matches('\u{feff}');
+        let divides = |separator: &char| line.trim().matches(*separator).count() == 2;
+        let separator = [',', ';', '\t'].into_iter().find(divides).unwrap_or(',');
+        let mut fields = line.trim().split(separator).map(|field| field.trim().trim_matches('"'));
         match (fields.next(), fields.next(), fields.next(), fields.next()) {
             (Some(a), Some(b), Some(c), None) => Ok(Parabola { a: number(a)?, b: number(b)?, c: number(c)? }),
-            _ => Err(MalformedLine::Fields { found: line.split(',').count() }),
+            _ => Err(MalformedLine::Fields { found: line.split(separator).count() }),
         }
     }
 

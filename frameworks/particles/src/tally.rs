@@ -46,7 +46,8 @@ pub struct Malformed {
 impl Tally {
     /// Adds the line that starts at byte `offset` of the file. Blank lines are only counted.
     pub fn line(&mut self, offset: u64, line: &[u8]) {
-        if line.iter().all(u8::is_ascii_whitespace) {
+        // A spreadsheet saves an empty row as its separators.
+        if line.iter().all(|byte| byte.is_ascii_whitespace() || b",;".contains(byte)) {
             self.lines += 1;
             return;
         }

@@ -8,11 +8,9 @@ mod google;
 mod swim;
 mod tasks;
 
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 
-use flate2::read::MultiGzDecoder;
 use tasks::Tasks;
 
 use crate::scenario::trace::Job;
@@ -111,16 +109,12 @@ pub fn convert(
 }
 
 /// Calls `read` with each line that is not blank. Decompresses a `.gz` file.
-pub(crate) fn for_each_line<E: std::error::Error>(
+fn for_each_line<E: std::error::Error>(
     path: &Path,
     mut read: impl FnMut(&str) -> Result<(), E>,
 ) -> Result<(), ScenarioError> {
     let failed = |source| ScenarioError::Read { path: path.to_owned(), source };
-    let file = File::open(path).map_err(failed)?;
-    let file: Box<dyn Read> = match path.extension().is_some_and(|it| it == "gz") {
-        true => Box::new(MultiGzDecoder::new(file)),
-        false => Box::new(file),
-    };
+    let file = crate::scenario::open(path).map_err(failed)?;
     for (n, line) in BufReader::new(file).lines().enumerate() {
         let line = line.map_err(failed)?;
         if !line.trim().is_empty() {

@@ -168,6 +168,12 @@ mod tests {
     fn the_header_selects_the_format() {
         let line = "0,ads,3,10,cpus:1;mem:64";
         assert_eq!(trace(&format!("{}\n{line}", crate::scenario::trace::HEADER)).unwrap().len(), 3);
+        let saved =
+            "\u{feff}Submit;Framework;Tasks;Durations;Resources\r\n;;;;\r\n0;ads;3;10;\"cpus:1;mem:64\"\r\n";
+        assert_eq!(trace(saved).unwrap().len(), 3);
+        let error = trace(&format!("# A comment\n{}\n#N/A,ads,3,10,cpus:1", crate::scenario::trace::HEADER))
+            .unwrap_err();
+        assert!(error.to_string().contains("line 3: expected `submit` in seconds"), "{error}");
         assert!(trace(line).unwrap_err().to_string().contains("line 1: expected the 18 numbers"));
     }
 }

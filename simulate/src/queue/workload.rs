@@ -9,8 +9,7 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::Nodes;
-use crate::convert::for_each_line;
-use crate::scenario::{ScenarioError, trace};
+use crate::scenario::{InvalidLine, ScenarioError, read_text, trace};
 
 /// The work that a generated workload submits, as a fraction of what the cluster can do in the same time.
 const LOAD: f64 = 0.95;
@@ -42,8 +41,6 @@ enum LineError {
     #[error("expected the 18 numbers of the Standard Workload Format, or the header `{}`", trace::HEADER)]
     Swf,
     #[error(transparent)]
-    Csv(#[from] trace::JobError),
-    #[error(transparent)]
     Resources(#[from] ParseError),
 }
 
@@ -53,16 +50,25 @@ enum LineError {
 /// # Errors
 /// If the file cannot be read, or a line is invalid.
 pub fn read_trace(path: &Path) -> Result<Vec<TracedJob>, ScenarioError> {
-    let (mut jobs, mut is_csv) = (Vec::new(), false);
-    for_each_line(path, |line| {
-        match line.trim() {
-            trace::HEADER => is_csv = true,
-            line if line.starts_with([';', '#']) => {}
-            line if is_csv => jobs.extend(parse_csv(line)?),
-            line => jobs.extend(parse_swf(line)?),
+    let text = read_text(path)?;
+    let invalid =
+        |line, error: LineError| InvalidLine::in_line(&text, line, &error.to_string()).in_file(path);
+    let is_comment = |line: &str| line.trim_start().starts_with([';', '#']);
+    // Below the header of a table, a row that looks like a comment has an empty cell, or an error of a spreadsheet such as `#N/A`.
+    let n_comments = text.lines().take_while(|line| is_comment(line) || line.trim().is_empty()).count();
+    let table = "\n".repeat(n_comments) + text.splitn(n_comments + 1, '\n').last().unwrap_or_default();
+    let mut jobs = Vec::new();
+    if trace::starts_with_header(&table) {
+        for (line, job) in trace::read_jobs(&table).map_err(|fault| fault.in_file(path))? {
+            jobs.extend(tasks_of(job).map_err(|error| invalid(line, error))?);
         }
-        Ok::<(), LineError>(())
-    })?;
+        return Ok(jobs);
+    }
+    for (number, line) in
+        (1..).zip(text.lines()).filter(|(_, line)| !is_comment(line) && !line.trim().is_empty())
+    {
+        jobs.extend(parse_swf(line).map_err(|error| invalid(number, error))?);
+    }
     Ok(jobs)
 }
 
@@ -77,8 +83,8 @@ fn parse_swf(line: &str) -> Result<Option<TracedJob>, LineError> {
 }
 
 /// Each task becomes a job of the framework's user. The longest task sets the time limit.
-fn parse_csv(line: &str) -> Result<Vec<TracedJob>, LineError> {
-    let trace::Job { submit, framework, durations, resources } = trace::Job::parse(line)?;
+fn tasks_of(job: trace::Job) -> Result<Vec<TracedJob>, LineError> {
+    let trace::Job { submit, framework, durations, resources } = job;
     let resources = Resources::parse(&resources, "*")?;
     let request = Request {
         cpus_per_task: Some(resources.cpus().to_f64()),

@@ -1,8 +1,12 @@
 //! Errors in scenario and trace files, with line numbers.
 
+use std::fs::File;
+use std::io::Read;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
+
+use flate2::read::MultiGzDecoder;
 
 /// An error reading a scenario or a trace.
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +67,7 @@ impl InvalidLine {
     }
 
     /// An error at a 1-based line number of `text`.
-    pub(super) fn in_line(text: &str, line: usize, message: &str) -> InvalidLine {
+    pub(crate) fn in_line(text: &str, line: usize, message: &str) -> InvalidLine {
         InvalidLine::at(line, text.lines().nth(line - 1).unwrap_or_default(), message)
     }
 
@@ -89,4 +93,22 @@ impl InvalidLine {
 
 pub(super) fn read(path: &Path) -> Result<String, ScenarioError> {
     std::fs::read_to_string(path).map_err(|source| ScenarioError::Read { path: path.to_owned(), source })
+}
+
+/// Opens a file, and decompresses it if its name ends in `.gz`.
+pub(crate) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
+    let file = File::open(path)?;
+    Ok(if path.extension() == Some("gz".as_ref()) {
+        Box::new(MultiGzDecoder::new(file))
+    } else {
+        Box::new(file)
+    })
+}
+
+/// Reads a trace as an editor or a spreadsheet has saved it.
+pub(crate) fn read_text(path: &Path) -> Result<String, ScenarioError> {
+    let mut bytes = Vec::new();
+    let read = open(path).and_then(|mut file| file.read_to_end(&mut bytes));
+    let text = read.and_then(|_| mesos_table::decode(&bytes).map_err(io::Error::other));
+    text.map_err(|source| ScenarioError::Read { path: path.to_owned(), source })
 }

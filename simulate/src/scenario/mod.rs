@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub(crate) use self::error::{open, read_text};
 pub(crate) use check::flag;
 pub use draw::{Draw, seconds};
 pub use error::{InvalidLine, ScenarioError};

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use mesos_api::resources::{Quantities, Resources};
+use mesos_table::{Row, Table, TableError};
 use toml::Spanned;
 
 use super::error::{self, InvalidLine};
@@ -39,9 +40,7 @@ pub struct Job {
 
 /// Why a line of a trace is not a job.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum JobError {
-    #[error("expected the five fields {HEADER}, found {found}")]
-    FieldCount { found: usize },
+enum JobError {
     #[error("expected `{name}` in seconds, found `{text}`")]
     InvalidSeconds { name: String, text: String },
     #[error("expected the name of a framework, found nothing")]
@@ -52,13 +51,36 @@ pub(crate) enum JobError {
     DurationCount { n_tasks: usize, found: usize },
 }
 
+/// Reads the jobs of a trace, each with its line number. `text` is [decoded](mesos_table::decode).
+pub(crate) fn read_jobs(text: &str) -> Result<Vec<(usize, Job)>, InvalidLine> {
+    let invalid = |line: u64, message: &str| InvalidLine::in_line(text, line as usize, message);
+    let table = Table::parse(text).map_err(|error| match error {
+        TableError::Ragged { line, found, .. } => {
+            invalid(line, &format!("expected the five fields {HEADER}, found {found}"))
+        }
+        TableError::OpenQuote(line) => invalid(line, "a quote is never closed"),
+        error => invalid(1, &error.to_string()),
+    });
+    if !starts_with_header(text) {
+        return Err(invalid(1, &format!("expected `{HEADER}`, with no title above it")));
+    }
+    let job = |row: Row| match Job::parse(&row.cells) {
+        Ok(job) => Ok((row.line as usize, job)),
+        Err(error) => Err(invalid(row.line, &error.to_string())),
+    };
+    table?.rows.into_iter().map(job).collect()
+}
+
+/// Returns whether the first row is [`HEADER`], with any separator and in any case.
+pub(crate) fn starts_with_header(text: &str) -> bool {
+    let first = text.lines().find(|line| line.contains(char::is_alphanumeric)).unwrap_or_default();
+    Table::parse(first).is_ok_and(|table| table.columns.join(",").eq_ignore_ascii_case(HEADER))
+}
+
 impl Job {
-    /// Parses one line.
-    pub(crate) fn parse(line: &str) -> Result<Job, JobError> {
-        let fields: Vec<&str> = line.split(',').map(str::trim).collect();
-        let [submit, framework, tasks, durations, resources] = fields[..] else {
-            return Err(JobError::FieldCount { found: fields.len() });
-        };
+    /// Takes the five cells of a row.
+    fn parse(cells: &[String]) -> Result<Job, JobError> {
+        let [submit, framework, tasks, durations, resources] = std::array::from_fn(|n| cells[n].trim());
         let number = |name: &str, text: &str| {
             let number = text.parse::<f64>().ok().filter(|it| it.is_finite() && *it >= 0.0);
             number.ok_or_else(|| JobError::InvalidSeconds { name: name.to_owned(), text: text.to_owned() })
@@ -101,7 +123,7 @@ impl std::fmt::Display for Job {
 impl Scenario {
     /// Adds the jobs of a trace.
     pub(super) fn add_trace(&mut self, path: &Path) -> Result<(), ScenarioError> {
-        let text = error::read(path)?;
+        let text = error::read_text(path)?;
         let largest: Vec<Quantities> =
             self.agents.iter().map(|it| it.resources.scalar_quantities()).collect();
         // The index of each framework, and of each job kind within a framework.
@@ -110,15 +132,8 @@ impl Scenario {
         for (n, framework) in self.frameworks.iter().enumerate() {
             frameworks.insert(framework.name.get_ref().clone(), n);
         }
-        for (n, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-            let misplaced = |message: &str| InvalidLine::in_line(&text, n + 1, message).in_file(path);
-            if n == 0 {
-                match line.trim() == HEADER {
-                    true => continue,
-                    false => return Err(misplaced(&format!("expected `{HEADER}`"))),
-                }
-            }
-            let job = Job::parse(line).map_err(|error| misplaced(&error.to_string()))?;
+        for (line, job) in read_jobs(&text).map_err(|fault| fault.in_file(path))? {
+            let misplaced = |message: &str| InvalidLine::in_line(&text, line, message).in_file(path);
             if let Err(error) = mesos_api::roles::validate(&job.framework) {
                 return Err(misplaced(&format!("expected the name of a role as framework: {error}")));
             }
@@ -146,7 +161,7 @@ impl Scenario {
                 kind,
                 n_tasks: job.durations.len() as u32,
                 durations: Durations::Given(job.durations),
-                seed: mix(self.seed, "trace", n as u64),
+                seed: mix(self.seed, "trace", line as u64 - 1),
             });
         }
         Ok(())

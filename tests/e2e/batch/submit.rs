@@ -61,8 +61,8 @@ fn an_array_outlives_its_terminal_and_the_same_command_continues_it() {
     shell.expect(line, 0, "200 succeeded, 0 failed");
     assert_eq!(shell.read("a.results/7.out"), "seven\n");
     assert_eq!(["ran", "a.results/results.jsonl"].map(|it| shell.read(it).lines().count()), [200, 201]);
-    shell.expect(line, 0, "had succeeded before; move a.results elsewhere");
-    shell.expect("submit --name=a -- other", 1, "choose another --name");
+    shell.expect(line, 0, "had succeeded before; --start-over runs them again");
+    shell.expect("submit --name=a -- other", 6, "choose another --name");
 
     let flaky = "submit --name=b --after=a --array=1-3 -- [ -e fixed ] || exit $(({} - 1))";
     shell.expect(flaky, 1, "failed: 2 (status 1), 3 (status 2)");
@@ -75,8 +75,8 @@ fn an_array_outlives_its_terminal_and_the_same_command_continues_it() {
     shell.write("run.sh", "[ $1 = 1 ]");
     shell.expect(scripted, 1, "1 failed");
     shell.write("run.sh", "true");
-    // The first task keeps the result that the old script gave.
-    (0..2).for_each(|_| shell.expect(scripted, 0, "run.sh has changed since the first results in s.results"));
+    shell.expect(scripted, 6, "`run.sh` has changed");
+    shell.expect(&scripted.replace("submit", "submit --keep"), 0, "2 succeeded, 0 failed; 1 array task");
 
     // The success of a part is not the success of the whole.
     shell.expect("submit --name=c --array=1-3 -- [ -e repaired ]", 1, "3 failed");
@@ -152,13 +152,13 @@ fn an_interrupted_submit_fetches_the_files_although_its_pipe_is_closed() {
     let shell = Shell::new();
     let terminal = std::fs::File::create(shell.directory.path().join("terminal")).unwrap();
     let (reader, writer) = std::io::pipe().unwrap();
-    let line = "submit --ship=always --output=saved -- trap 'echo saving; sleep 1; echo 1 > saved; exit' TERM; \
+    let line = "submit --name=a --ship=always --output=saved -- trap 'echo saving; sleep 1; echo 1 > saved; exit' TERM; \
                 echo live >&2; while :; do sleep 0.1; done";
     let mut running = Daemon::start(shell.command(line).stdout(writer).stderr(terminal));
     drop(reader);
     eventually(SOON, "the output appears", || shell.read("terminal").contains("live\n"));
     running.signal("-INT");
-    assert_eq!((running.wait(SOON).signal(), &*shell.read("saved")), (Some(2), "1\n"));
+    assert_eq!((running.wait(SOON).signal(), &*shell.read("a.results/1/saved")), (Some(2), "1\n"));
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn an_interrupted_execute_prints_the_last_output_of_its_task() {
 fn the_warning_reaches_a_program_behind_a_shell() {
     let shell = Shell::new();
     shell.write("train.sh", "trap 'echo saved; exit' USR1; while :; do sleep 0.1; done");
-    shell.expect("submit --time=60secs --warn-before=57secs -- sh train.sh | cat > log", 0, "");
+    shell.expect("submit --time=60secs --warn-before=57secs -- sh train.sh | cat > log", 1, "timed out");
     assert_eq!(shell.read("log"), "saved\n");
 }
 
@@ -187,5 +187,6 @@ fn a_sweep_runs_all_combinations_of_lines_and_values() {
     shell.expect("submit --lines=inputs --grid=n=7,8 --env=N={n} -- echo {#} {} $N", 0, "4 succeeded");
     assert_eq!(shell.read("echo.results/3.out"), "3 it's $(odd) 7\n");
     assert!(shell.read("echo.results/results.jsonl").contains(r#""values":{"line":"plain","n":"8"}"#));
-    shell.expect("submit --grid=rate=1,2 -- echo {rte}", 2, "{rate} must occur");
+    shell.expect("submit --grid=rate=1,2 -- echo {rte}", 2, "`{rte}` is no placeholder");
+    shell.expect("submit --grid=rate=1,2 -- echo", 2, "{rate} must occur");
 }

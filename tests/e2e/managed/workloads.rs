@@ -215,7 +215,7 @@ fn a_job_cannot_follow_the_outputs_of_a_teammate() {
     let first = submit(&mia, &["--name=first", "--hold", "--output=f"]);
     assert_eq!(first.code, Some(0), "{first:?}");
     let refused = submit(&bob, &["--name=second", &format!("--after={}", first.stdout.trim())]);
-    assert!(refused.code == Some(6) && refused.stderr.contains("belong to its submitter"), "{refused:?}");
+    assert!(refused.code == Some(6) && refused.stderr.contains("only the submitter"), "{refused:?}");
     let refused = bob.run(&["cp", first.stdout.trim(), &dir.path().join("bob").display().to_string()]);
     assert!(refused.code == Some(4) && refused.stderr.contains("only the submitter"), "{refused:?}");
     // Nor can a teammate continue it, and take its tasks for fetched.

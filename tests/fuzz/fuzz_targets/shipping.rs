@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use mesos_batch_shipping::batch::Batch;
 use mesos_batch_shipping::protocol::{
     ARCHIVE_VERSION, ArchiveName, Data, Frame, INPUT, Operation, Reply, Request,
 };
@@ -14,9 +15,9 @@ use sha2::{Digest, Sha256};
 struct Archive<'a>(&'a [u8]);
 
 impl Transport for Archive<'_> {
-    fn call(&self, request: Request) -> Result<Reply, ShipError> {
-        let is_record = matches!(request.operation, Operation::GetRecord(_));
-        Ok(Reply::Data(Data(if is_record { Sha256::digest(self.0).to_vec() } else { self.0.to_vec() })))
+    fn call(&self, requests: &[Request]) -> Result<Vec<Reply>, ShipError> {
+        let is_record = matches!(requests[0].operation, Operation::GetRecord(_));
+        Ok(vec![Reply::Data(Data(if is_record { Sha256::digest(self.0).to_vec() } else { self.0.to_vec() }))])
     }
 }
 
@@ -33,6 +34,7 @@ fn with_checksums(input: &[u8]) -> Vec<u8> {
 
 fuzz_target!(|input: &[u8]| {
     Frame::<Request>::decode(input);
+    Batch::<Request>::decode(input);
     ArchiveName::parse(&String::from_utf8_lossy(input));
 
     let parent = tempfile::tempdir().unwrap();

@@ -220,7 +220,7 @@ fn a_job_pulls_with_its_secret_and_a_digest_needs_no_registry() {
     let cached = submit(&format!("--image=test@{digest}"));
     assert_eq!((cached.code, &*cached.stdout), (Some(0), "two\n"), "{cached:?}");
     let lost = run(&format!("submit --image=test@{digest} -- 'echo > /etc/result'"));
-    assert!(lost.code != Some(0) && lost.stderr.contains("Permission denied"), "{lost:?}");
+    assert!(lost.code != Some(0) && lost.stderr.contains("Read-only file system"), "{lost:?}");
 }
 
 /// A name that redirects to a registry. It counts pulls as Docker Hub does, and can refuse every request.

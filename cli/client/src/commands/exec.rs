@@ -5,12 +5,14 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::{ArgAction, Args};
+use mesos_batch_api::protocol::{ENTRY_SCRIPT, WORKER_PREFIX};
 use serde_json::json;
 
 use super::task_names;
 use crate::client::{Client, ClusterFlags};
 use crate::error::CommandError;
 use crate::names;
+use crate::output::shell_word;
 use crate::task_io::sandbox::{Task, is_workload, only, tasks};
 use crate::task_io::session::{SessionOptions, exec_session, size};
 
@@ -61,21 +63,38 @@ fn exec(flags: ExecFlags) -> anyhow::Result<ExitCode> {
     let is_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     let is_terminal = flags.tty.unwrap_or(is_terminal);
     let shell = || vec!["/bin/sh".to_owned()];
-    let command = if flags.command.is_empty() { shell() } else { flags.command };
+    let mut command = if flags.command.is_empty() { shell() } else { flags.command };
+    // The ID of its task leads into the bare container, which need not have a shell.
+    if task.id.starts_with(WORKER_PREFIX) && flags.task.trim_start_matches("task:") != task.id {
+        command = in_job(command);
+    }
+    run_in(
+        &client,
+        &task,
+        &command,
+        SessionOptions { input: flags.interactive, is_terminal, ..SessionOptions::default() },
+    )
+}
+
+/// Runs a command in a task's container, and returns its exit code.
+pub(crate) fn run_in(
+    client: &Client,
+    task: &Task,
+    command: &[String],
+    options: SessionOptions,
+) -> anyhow::Result<ExitCode> {
     let run = json!({ "run": {
         "framework_id": task.framework_id, "task_id": task.id, "command": command,
-        "terminal": is_terminal.then(size),
+        "terminal": options.is_terminal.then(size), "binary": true,
     } });
-    exec_session(
-        &task.endpoints(&client)?,
-        &run,
-        SessionOptions {
-            input: flags.interactive,
-            is_terminal,
-            can_detach: false,
-            ..SessionOptions::default()
-        },
-    )
+    exec_session(&task.endpoints(client)?, &run, options)
+}
+
+/// Returns a command that runs `command` in the directory of a job's own command, with its variables.
+pub(crate) fn in_job(command: Vec<String>) -> Vec<String> {
+    let script =
+        format!(r#"entry=$MESOS_SANDBOX/{ENTRY_SCRIPT}; if [ -r "$entry" ]; then . "$entry"; fi; exec "$@""#);
+    [vec!["/bin/sh".to_owned(), "-c".to_owned(), script, "mesos".to_owned()], command].concat()
 }
 
 /// Finds the only running task that matches.
@@ -86,7 +105,8 @@ pub(crate) fn running(client: &Client, word: &str) -> anyhow::Result<Task> {
         && last.has_ended()
         && (wanted != word || is_workload(wanted))
     {
-        let why = format!("{word} has no running task; `mesos logs {word}` shows its last output");
+        let why =
+            format!("{word} has no running task; `mesos logs {}` shows its last output", shell_word(word));
         bail!(CommandError::NotFound(why));
     }
     found.retain(|task| !task.has_ended());

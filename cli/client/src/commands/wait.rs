@@ -41,7 +41,7 @@ pub(crate) struct WaitFlags {
 
 pub(crate) fn run(flags: WaitFlags) -> anyhow::Result<ExitCode> {
     let Some(timeout) = flags.timeout else { return wait(&flags) };
-    let names = flags.names.join(" ");
+    let names = Vec::from_iter(flags.names.iter().map(|name| crate::output::shell_word(name))).join(" ");
     // A thread, so that the limit also covers long requests, outages and fetches. The next wait repeats an unfinished fetch.
     let (sender, receiver) = mpsc::sync_channel(1);
     std::thread::spawn(move || sender.send(wait(&flags)).is_ok());

@@ -18,6 +18,17 @@ pub(crate) const TAIL_BYTES: u64 = 1 << 20;
 /// The most reads of one task in a row, so that a busy task does not starve the others.
 const READS_MAX: usize = 64;
 
+/// How many bytes of a file are read at once. The output of several tasks is held in memory until it is merged.
+const READ_BYTES_MAX: u64 = 16 << 20;
+const MERGED_READ_BYTES_MAX: u64 = 1 << 20;
+
+/// How a file is read.
+#[derive(Clone, Copy)]
+struct Reading {
+    needs_times: bool,
+    n_bytes_max: u64,
+}
+
 /// A task's output files.
 pub const TASK_OUTPUT_FILES: [&str; 2] = ["stdout", "stderr"];
 
@@ -156,11 +167,13 @@ impl Output {
             open.push(!is_empty);
         }
         let needs_times = self.has_timestamps || self.is_merged || open.iter().filter(|it| **it).count() > 1;
+        let n_bytes_max = if self.label.is_some() { MERGED_READ_BYTES_MAX } else { READ_BYTES_MAX };
+        let reading = Reading { needs_times, n_bytes_max };
         let mut has_read = false;
         for round in 0..READS_MAX {
             for (stream, is_open) in self.streams.iter_mut().zip(&mut open) {
                 if *is_open && stream.pieces.is_empty() {
-                    *is_open = stream.advance(&self.sandbox, needs_times)?;
+                    *is_open = stream.advance(&self.sandbox, reading)?;
                 }
                 has_read |= *is_open;
             }
@@ -238,9 +251,9 @@ impl Cursor {
         &mut self,
         sandbox: &Sandbox,
         file: &str,
-        needs_times: bool,
+        Reading { needs_times, n_bytes_max }: Reading,
     ) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
-        let chunk = sandbox.read(file, self.offset)?;
+        let chunk = sandbox.read_many(file, self.offset, n_bytes_max)?;
         if let Some((_, data)) = chunk.as_ref().filter(|(_, data)| needs_times && !data.is_empty()) {
             self.times.load(sandbox, file, self.offset, self.offset + data.len() as u64)?;
         }
@@ -279,7 +292,8 @@ fn read_before(sandbox: &Sandbox, file: &str, end: u64) -> anyhow::Result<(u64, 
     let begin = end.saturating_sub(TAIL_BYTES);
     let (mut text, length) = (Vec::new(), (end - begin) as usize);
     while text.len() < length
-        && let Some((_, piece)) = sandbox.read(file, begin + text.len() as u64)?
+        && let Some((_, piece)) =
+            sandbox.read_many(file, begin + text.len() as u64, (length - text.len()) as u64)?
         && !piece.is_empty()
     {
         text.extend(piece);
@@ -412,9 +426,9 @@ impl Stream {
     }
 
     /// Reads the next chunk, or moves on to the next file. Returns false at the end of the output.
-    fn advance(&mut self, sandbox: &Sandbox, needs_times: bool) -> anyhow::Result<bool> {
+    fn advance(&mut self, sandbox: &Sandbox, reading: Reading) -> anyhow::Result<bool> {
         if let Some((file, cursor)) = self.backlog.front_mut() {
-            match cursor.peek(sandbox, file, needs_times)?.filter(|(_, data)| !data.is_empty()) {
+            match cursor.peek(sandbox, file, reading)?.filter(|(_, data)| !data.is_empty()) {
                 Some((_, data)) => self.pieces.extend(cursor.consume(&data)),
                 None => drop(self.backlog.pop_front()),
             }
@@ -428,7 +442,7 @@ impl Stream {
         let rotations = self.sequence / 2;
         let age = rotations.saturating_sub(self.generation);
         let file = if age == 0 { self.name.to_owned() } else { format!("{}.{age}", self.name) };
-        let chunk = self.cursor.peek(sandbox, &file, needs_times)?;
+        let chunk = self.cursor.peek(sandbox, &file, reading)?;
         let sequence = self.read_sequence(sandbox)?;
         if sequence > self.sequence {
             // The chunk and its times may be from another file.

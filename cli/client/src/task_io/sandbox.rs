@@ -2,6 +2,7 @@
 //! from the client.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 
 use anyhow::{Context, bail};
 use mesos_api::names::Kind;
@@ -23,6 +24,8 @@ pub(crate) const ROWS: usize = 100;
 const CRASHES_MAX: usize = 5;
 const CLOCK_SKEW_SECS: f64 = 5.0;
 pub(crate) const TERMINAL_STATES: &str = "finished,failed,killed,error,lost,dropped,gone,unknown";
+/// Fewer bytes come faster in reads than on a new connection.
+const PART_BYTES_MIN: u64 = 128 << 10;
 const NOT_A_FILE: &str = "invalid READ_FILE response";
 
 /// A row of the master's tasks view.
@@ -303,7 +306,7 @@ impl Sandbox {
         format!("{}/{}", self.directory, below.trim_start_matches('/')).trim_end_matches('/').to_owned()
     }
 
-    /// Returns the URL path of a file operation: `browse`, `read` or `download`.
+    /// Returns the URL path of a file operation, such as `browse`.
     fn operation_path(&self, what: &str, parameters: &[(&str, &str)]) -> String {
         match &self.source {
             Source::Agent(id) => {
@@ -373,9 +376,42 @@ impl Sandbox {
         self.interpret(answer)?.map(|read| read.context(NOT_A_FILE)).transpose()
     }
 
+    /// As [`read`](Self::read), but returns up to `n_bytes_max` bytes if the daemon can send them at once.
+    pub(crate) fn read_many(
+        &self,
+        below: &str,
+        offset: u64,
+        n_bytes_max: u64,
+    ) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
+        let Some((size, mut data)) = self.read(below, offset)? else { return Ok(None) };
+        let next = offset.saturating_add(data.len() as u64);
+        let length = size.saturating_sub(next).min(n_bytes_max.saturating_sub(data.len() as u64));
+        if length < PART_BYTES_MIN {
+            return Ok(Some((size, data)));
+        }
+        let mut part = Vec::new();
+        // After any failure, such as a rotation of the file, the next read finds out more.
+        if let Ok(Some(body)) =
+            self.stream("part", below, &[("offset", &next.to_string()), ("length", &length.to_string())])
+            && body.take(length).read_to_end(&mut part).is_ok()
+        {
+            data.extend(part);
+        }
+        Ok(Some((size, data)))
+    }
+
     /// Opens a file for streaming. Returns `None` if it does not exist.
     pub(crate) fn open(&self, below: &str) -> anyhow::Result<Option<Body>> {
-        let asked = self.operation_path("download", &[("path", &self.path(below))]);
+        self.stream("download", below, &[])
+    }
+
+    /// Opens a directory as a [`mesos_api::file_tree`]. Returns `None` if it does not exist, and for an agent of Apache Mesos.
+    pub(crate) fn open_tree(&self, below: &str) -> anyhow::Result<Option<Body>> {
+        self.stream("tree", below, &[])
+    }
+
+    fn stream(&self, what: &str, below: &str, parameters: &[(&str, &str)]) -> anyhow::Result<Option<Body>> {
+        let asked = self.operation_path(what, &[&[("path", &*self.path(below))], parameters].concat());
         self.interpret(match &self.source {
             Source::Direct(agent) => http::client().for_agents().open(agent, &asked).map_err(classify),
             _ => self.client.open(&asked),

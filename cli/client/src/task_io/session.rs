@@ -9,7 +9,8 @@ use anyhow::{Context, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use mesos_api::error::{ErrorCode, with_causes};
-use mesos_client::{HttpClient, WebSocketSender};
+use mesos_batch_shipping::protocol::Data;
+use mesos_client::{HttpClient, WebSocketMessage, WebSocketSender};
 use mesos_detector::HostPort;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -24,8 +25,8 @@ const DETACH_KEYS: (u8, u8) = (16, 17);
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ServerMessage {
-    Output(String),
-    Errors(String),
+    Output(Data),
+    Errors(Data),
     Exit(u8),
     Refused(String),
     /// Precedes `Refused` if the reason has a code.
@@ -148,7 +149,7 @@ pub fn exec_session(
     };
     let mut code = None;
     loop {
-        let received = from.receive();
+        let received = from.receive_any();
         match stopped.try_recv() {
             Ok(Stop::Detached) => return Ok(ExitCode::SUCCESS),
             Ok(Stop::ReadFailed(error)) => {
@@ -157,16 +158,18 @@ pub fn exec_session(
             Err(_) => {}
         }
         let received = received.context("lost the connection to the agent")?;
-        let Some(text) = received else { bail!("the agent has closed the connection") };
-        let decoded = |data: String| BASE64.decode(data).context("the agent sent invalid Base64");
+        let Some(message) = received else { bail!("the agent has closed the connection") };
+        let message = match message {
+            WebSocketMessage::Text(text) => serde_json::from_str(&text)?,
+            WebSocketMessage::Binary(data) => ServerMessage::Output(Data(data)),
+        };
         // A closed pipe, as in `| head`, stops the command.
-        let written = match serde_json::from_str(&text)? {
-            ServerMessage::Output(data) => {
-                let data = decoded(data)?;
-                options.progress.iter().for_each(|it| it.inc(data.len() as u64));
+        let written = match message {
+            ServerMessage::Output(Data(data)) => {
+                options.progress.iter().for_each(|bar| bar.inc(data.len() as u64));
                 out.write_all(&data).and_then(|()| out.flush())
             }
-            ServerMessage::Errors(data) => std::io::stderr().write_all(&decoded(data)?),
+            ServerMessage::Errors(Data(data)) => std::io::stderr().write_all(&data),
             ServerMessage::Exit(code) => return Ok(ExitCode::from(code)),
             ServerMessage::Refused(message) if code == Some(ErrorCode::PermissionDenied) => {
                 bail!(crate::client::forbidden(message))

@@ -6,6 +6,9 @@ use mesos_log_format::{Mark, index_file};
 
 use super::sandbox::Sandbox;
 
+/// How much of an index is read at once.
+const READ_BYTES_MAX: u64 = 1 << 20;
+
 /// Bytes that were written together.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Piece {
@@ -57,7 +60,9 @@ impl Times {
 
     /// Reads one chunk of the index. Returns whether more follow.
     fn read(&mut self, sandbox: &Sandbox, file: &str) -> anyhow::Result<bool> {
-        let Some((size, bytes)) = sandbox.read(&index_file(file), self.n_read)? else { return Ok(false) };
+        let Some((size, bytes)) = sandbox.read_many(&index_file(file), self.n_read, READ_BYTES_MAX)? else {
+            return Ok(false);
+        };
         Ok(self.extend(&bytes) && self.n_read < size)
     }
 

@@ -1,20 +1,18 @@
-//! Streams an archive to and from the masters, one chunk at a time.
+//! Cuts an archive into chunks, and lists them in its record.
 //!
 //! Boundaries depend on the content (Xia et al., "FastCDC", USENIX ATC 2016), so an edit changes only the chunks around it.
 
 use std::collections::BTreeSet;
-use std::io::{self, Cursor, Read, Write};
+use std::io::{self, Write};
 
 use fastcdc::v2020::FastCDC;
 
-use crate::protocol::{Data, Hash, OBJECT_BYTES_MAX, Operation, Reply, hash};
-use crate::{Progress, Remote, ShipError};
+use crate::ShipError;
+use crate::protocol::{Hash, OBJECT_BYTES_MAX, hash};
 
 const BYTES_MIN: usize = 128 << 10;
 const BYTES_AVERAGE: usize = 256 << 10;
 const BYTES_MAX: usize = 512 << 10;
-/// Sending a smaller chunk is cheaper than asking whether the masters have it.
-const LINK_BYTES_MIN: usize = 8 << 10;
 
 /// A list of this many hashes is continued: its last hash names a chunk with the next list.
 const LIST_LEN_MAX: usize = OBJECT_BYTES_MAX / size_of::<Hash>();
@@ -70,42 +68,50 @@ impl Manifest {
     }
 }
 
+/// Gets each chunk with its name.
+type Sink<'a> = &'a mut dyn FnMut(Hash, Vec<u8>) -> Result<(), ShipError>;
+
 pub(crate) struct ChunkWriter<'a> {
-    remote: Remote<'a>,
-    progress: &'a dyn Fn(u64),
+    sink: Sink<'a>,
     buffer: Vec<u8>,
-    pub(crate) hashes: Vec<Hash>,
-    pub(crate) n_bytes_sent: u64,
-    /// `tar::Builder` writes a trailer when it is dropped, which must not wait for the masters again.
-    has_failed: bool,
+    chunks: Vec<Hash>,
 }
 
 impl<'a> ChunkWriter<'a> {
-    pub(crate) fn new(remote: Remote<'a>, progress: &'a dyn Fn(u64)) -> ChunkWriter<'a> {
-        ChunkWriter {
-            remote,
-            progress,
-            buffer: Vec::new(),
-            hashes: Vec::new(),
-            n_bytes_sent: 0,
-            has_failed: false,
-        }
+    pub(crate) fn new(sink: Sink<'a>) -> ChunkWriter<'a> {
+        ChunkWriter { sink, buffer: Vec::new(), chunks: Vec::new() }
     }
 
-    /// Sends chunks until at most `n_kept` bytes are buffered.
-    pub(crate) fn drain(&mut self, n_kept: usize) -> Result<(), ShipError> {
+    /// Returns the chunks that are complete.
+    pub(crate) fn chunks(&self) -> &[Hash] {
+        &self.chunks
+    }
+
+    /// Ends the current chunk.
+    pub(crate) fn cut(&mut self) -> Result<(), ShipError> {
+        self.drain(0)
+    }
+
+    /// Continues, after a [cut](Self::cut), with chunks that the masters have.
+    pub(crate) fn add_stored(&mut self, chunks: &[Hash]) {
+        self.chunks.extend(chunks);
+    }
+
+    pub(crate) fn finish(mut self) -> Result<Vec<Hash>, ShipError> {
+        self.cut()?;
+        Ok(self.chunks)
+    }
+
+    /// Passes chunks on until at most `n_kept` bytes are buffered.
+    fn drain(&mut self, n_kept: usize) -> Result<(), ShipError> {
         while self.buffer.len() > n_kept {
             let first = FastCDC::new(&self.buffer, BYTES_MIN, BYTES_AVERAGE, BYTES_MAX).next();
             let length = first.map_or(self.buffer.len(), |chunk| chunk.length);
-            let rest = self.buffer.split_off(length);
-            let chunk = std::mem::replace(&mut self.buffer, rest);
-            let hash = hash(&chunk);
-            if length < LINK_BYTES_MIN || self.remote.call(Operation::LinkChunk(hash))? != Reply::Stored {
-                self.remote.write(Operation::PutChunk(Data(chunk)))?;
-                self.n_bytes_sent += length as u64;
-            }
-            self.hashes.push(hash);
-            (self.progress)(length as u64);
+            let chunk = self.buffer[..length].to_vec();
+            self.buffer.drain(..length);
+            let name = hash(&chunk);
+            self.chunks.push(name);
+            (self.sink)(name, chunk)?;
         }
         Ok(())
     }
@@ -113,47 +119,12 @@ impl<'a> ChunkWriter<'a> {
 
 impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.has_failed {
-            return Err(io::ErrorKind::BrokenPipe.into());
-        }
         self.buffer.extend_from_slice(bytes);
-        self.drain(BYTES_MAX)
-            .inspect_err(|_| self.has_failed = true)
-            .map(|()| bytes.len())
-            .map_err(io::Error::other)
+        self.drain(BYTES_MAX).map_err(io::Error::other)?;
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-pub(crate) struct ChunkReader<'a> {
-    remote: Remote<'a>,
-    hashes: &'a [Hash],
-    n_read: usize,
-    progress: Progress<'a>,
-    current: Cursor<Vec<u8>>,
-}
-
-impl<'a> ChunkReader<'a> {
-    pub(crate) fn new(remote: Remote<'a>, hashes: &'a [Hash], progress: Progress<'a>) -> ChunkReader<'a> {
-        ChunkReader { remote, hashes, n_read: 0, progress, current: Cursor::default() }
-    }
-}
-
-impl Read for ChunkReader<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.current.position() == self.current.get_ref().len() as u64
-            && let Some(next) = self.hashes.get(self.n_read)
-        {
-            let chunk = self.remote.read(Operation::GetChunk(*next)).map_err(io::Error::other)?;
-            if hash(&chunk) != *next {
-                return Err(io::Error::other(ShipError::Corrupt));
-            }
-            (self.current, self.n_read) = (Cursor::new(chunk), self.n_read + 1);
-            (self.progress)(self.n_read as f64 / self.hashes.len() as f64);
-        }
-        self.current.read(buffer)
     }
 }

@@ -33,6 +33,8 @@ pub enum ShipError {
     PartlyWithheld(PathBuf),
     #[error("the output `{}` is a symlink to no output and no file, so what it leads to cannot come back; declare that path too, or copy it", .0.display())]
     StrayLink(PathBuf),
+    #[error("the job's nodes have written different versions of `{}`, so the ranks of a step would not see the same files; write it on one node, or to $TMPDIR", .0.display())]
+    NodeCollision(PathBuf),
     #[error("the masters no longer have the job's files")]
     Missing,
     #[error("the masters sent corrupt data")]
@@ -55,6 +57,15 @@ pub(crate) fn size(n_bytes: u64) -> String {
 }
 
 impl ShipError {
+    /// Returns whether the files do not fit into the room that the masters have for them.
+    pub fn is_lack_of_room(&self) -> bool {
+        matches!(
+            self,
+            ShipError::TooLarge { .. }
+                | ShipError::Store(StoreError::Full { .. } | StoreError::TeamFull { .. })
+        )
+    }
+
     /// Adds the path to an I/O error, unless it is a `ShipError` that has passed through `Read` or `Write`.
     pub(crate) fn file(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ShipError {
         move |error| {

@@ -5,7 +5,8 @@
 //!
 //! - its *input*, a snapshot of the submitter's directory;
 //! - for each task and node, the latest *save* of its declared [`Outputs`];
-//! - for each attempt and node, a *result* with all other files that it has written.
+//! - for each attempt and node, a *result* with all other files that it has written;
+//! - for each step of a job on several nodes, what the first node has written since the step before.
 //!
 //! The masters [`store`] them, and never look into an archive. The submitter and the workers use the same blocking [`Remote`],
 //! over HTTP and over framework messages.
@@ -16,25 +17,30 @@
 //!   after they are fetched. A row counts the archives of its attempt, so a client notices a loss.
 //! - Only the job's user and the submitter unpack archives. No daemon does.
 
+pub mod batch;
 mod chunks;
 mod error;
-mod gitignore;
+mod input;
+mod layer;
 mod outputs;
+mod pack;
 pub mod protocol;
 mod remote;
 mod snapshot;
 pub mod store;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod tree;
 mod unpack;
-mod writers;
 
 pub use error::ShipError;
-pub use gitignore::{is_git_directory, is_withheld};
+pub use input::{
+    Digests, Input, MESOSIGNORE, Omission, PackCache, Selection, escape_path, is_git_directory, is_withheld,
+};
+pub use layer::{Layer, Versions, Writer, digest};
 pub use outputs::{InvalidOutput, Outputs};
 pub use remote::{Progress, Remote, Transport};
 pub use snapshot::Snapshot;
-pub use tree::{Deletions, EARLIER, JOURNAL, Required, Tree, is_credential, is_results_directory};
+pub use tree::{EARLIER, JOURNAL, TABLE, Tree, is_credential, is_results_directory};
 pub use unpack::EntryKind;
-pub use writers::{Writer, Writers, digest};

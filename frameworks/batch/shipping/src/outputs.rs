@@ -1,12 +1,19 @@
 //! The paths that a job declares as its outputs.
 
-use std::path::{Component, Path};
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::path::{Component, Path, PathBuf};
 
-use crate::is_results_directory;
+use crate::tree::is_results_directory;
 
 /// Relative paths of files or directories. `*` stands for any part of a name but a leading dot, as in sh(1).
 #[derive(Clone, Debug, Default)]
-pub struct Outputs(Vec<String>);
+pub struct Outputs {
+    /// A sweep has one for each task, so they are searched and not scanned.
+    paths: BTreeSet<PathBuf>,
+    /// Those with a `*`.
+    patterns: Vec<String>,
+}
 
 /// Why a path cannot be an output.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -25,7 +32,15 @@ pub enum InvalidOutput {
 impl Outputs {
     /// Takes paths from [`Outputs::normalize`]. A placeholder such as `{}` or `{seed}` matches like `*`. Any other text matches nothing.
     pub fn new(patterns: impl IntoIterator<Item = String>) -> Outputs {
-        Outputs(patterns.into_iter().map(|it| without_placeholders(&it)).collect())
+        let mut outputs = Outputs::default();
+        for pattern in patterns.into_iter().map(|pattern| without_placeholders(&pattern)) {
+            if pattern.contains('*') {
+                outputs.patterns.push(pattern);
+            } else if Outputs::normalize(&pattern).is_ok_and(|normal| normal == pattern) {
+                outputs.paths.insert(pattern.into());
+            }
+        }
+        outputs
     }
 
     /// Returns a path as it is declared: without `./` and a final `/`.
@@ -55,22 +70,26 @@ impl Outputs {
 
     /// Returns whether nothing is declared.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.paths.is_empty() && self.patterns.is_empty()
     }
 
-    /// Returns whether both have one of their outputs in common.
-    pub fn overlaps(&self, other: &Outputs) -> bool {
-        self.0.iter().any(|it| other.0.contains(it))
+    /// Returns the paths, unless one of them has a `*`.
+    pub(crate) fn literal_paths(&self) -> Option<Vec<&Path>> {
+        self.patterns.is_empty().then(|| self.paths.iter().map(PathBuf::as_path).collect())
     }
 
     /// Returns whether a relative path is an output, or is below one.
     pub fn covers(&self, path: &Path) -> bool {
-        self.0.iter().any(|it| covers(it, path))
+        path.ancestors().any(|part| self.paths.contains(part))
+            || self.patterns.iter().any(|pattern| covers(pattern, path))
     }
 
     /// Returns whether a relative path is an output, or is above one.
     pub fn leads_to(&self, path: &Path) -> bool {
-        self.0.iter().any(|it| agree(it, path) && path.iter().count() <= it.split('/').count())
+        let next = self.paths.range::<Path, _>((Bound::Included(path), Bound::Unbounded)).next();
+        let is_above =
+            |pattern: &String| agree(pattern, path) && path.iter().count() <= pattern.split('/').count();
+        next.is_some_and(|output| output.starts_with(path)) || self.patterns.iter().any(is_above)
     }
 }
 

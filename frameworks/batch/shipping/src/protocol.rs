@@ -9,9 +9,10 @@ use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
+use crate::Writer;
 use crate::error::size;
 
-/// The first byte of an archive, before its tar data. `Remote::download_to` is the place for a migration. The web UI reads archives
+/// The first byte of an archive, before its tar data. `check_version` in `remote.rs` is the place for a migration. The web UI reads archives
 /// too, in `queue/files.js`.
 pub const ARCHIVE_VERSION: u8 = 1;
 /// The version of release 1.0.0, which every later release reads.
@@ -44,8 +45,10 @@ pub enum ArchiveKind {
     #[default]
     Result,
     /// The declared outputs that a task has written in all its attempts so far. It supersedes the task's earlier saves on that node.
-    /// On the first node it also has what the task has deleted in them, as pending deletions unless it has succeeded.
+    /// It also has what the task has deleted in the outputs that it shares with no other task.
     Save,
+    /// What the first node of a gang has changed since its previous step, for the other nodes.
+    Step,
 }
 
 /// The name of a record with files that a task wrote on one node. Earlier attempts sort first.
@@ -57,7 +60,7 @@ pub struct ArchiveName {
     pub restarts: u32,
     /// See [`worker_id`].
     pub worker: u64,
-    /// Results are numbered per worker, and saves per task and node.
+    /// Results and steps are numbered per worker, and saves per task and node.
     pub sequence: u32,
     /// The array index, or 1.
     pub index: u32,
@@ -69,12 +72,21 @@ impl ArchiveName {
     /// Returns `None` for the name of any other record.
     pub fn parse(record: &str) -> Option<ArchiveName> {
         let mut parts = record.split('-');
-        let kind = if parts.next()? == "save" { ArchiveKind::Save } else { ArchiveKind::Result };
+        let kind = match parts.next()? {
+            "save" => ArchiveKind::Save,
+            "step" => ArchiveKind::Step,
+            _ => ArchiveKind::Result,
+        };
         let worker = u64::from_str_radix(parts.next()?, 16).ok()?;
         let mut next = || parts.next()?.parse().ok();
         let name =
             ArchiveName { kind, worker, sequence: next()?, index: next()?, node: next()?, restarts: next()? };
         (name.to_string() == record).then_some(name)
+    }
+
+    /// Returns whose files it has.
+    pub fn writer(&self) -> Writer {
+        Writer { index: self.index, node: self.node }
     }
 
     /// Returns the latest save of each array index and node.
@@ -88,7 +100,11 @@ impl ArchiveName {
 impl fmt::Display for ArchiveName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ArchiveName { kind, worker, sequence, index, node, restarts } = self;
-        let kind = if *kind == ArchiveKind::Save { "save" } else { "result" };
+        let kind = match kind {
+            ArchiveKind::Result => "result",
+            ArchiveKind::Save => "save",
+            ArchiveKind::Step => "step",
+        };
         write!(f, "{kind}-{worker:x}-{sequence}-{index}-{node}-{restarts}")
     }
 }
@@ -179,6 +195,18 @@ pub enum Reply {
     Failed(StoreError),
 }
 
+impl Reply {
+    /// Returns the replies that precede the first request for which the masters were unavailable.
+    pub fn until_unavailable(replies: Vec<Reply>) -> Vec<Reply> {
+        replies.into_iter().take_while(|reply| *reply != Reply::Failed(StoreError::Unavailable)).collect()
+    }
+
+    /// Returns whether a write was refused for lack of room.
+    pub fn is_full(&self) -> bool {
+        matches!(self, Reply::Failed(StoreError::Full { .. } | StoreError::TeamFull { .. }))
+    }
+}
+
 /// Why the masters could not perform an operation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -219,7 +247,7 @@ impl<'de> Deserialize<'de> for Data {
     }
 }
 
-/// A request or a reply as a framework message.
+/// One request or reply as a framework message. A worker of 1.0.0, whose job runs on through an upgrade, sends no batches.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Frame<T> {
     /// A reply has the number of its request.

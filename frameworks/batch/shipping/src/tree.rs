@@ -1,22 +1,21 @@
-//! Lists the files of a directory, finds changes, and writes archives.
+//! Lists the files of a job's copy, and finds changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, Metadata};
-use std::io::{self, Read, Write};
+use std::fs::{self, Metadata};
+use std::io;
+use std::ops::Bound;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::LazyLock;
 
 use rustix::fs::{Access, access};
-use tar::{Builder, EntryType, Header};
 use walkdir::WalkDir;
 
-use crate::gitignore::{Rules, is_git_directory};
-use crate::{Outputs, ShipError};
+use crate::pack::BLOCK_BYTES;
+use crate::{Outputs, ShipError, is_git_directory};
 
-const TAR_BLOCK_BYTES: u64 = 512;
 /// Not shipped in either direction, because Python rebuilds it.
-const PYTHON_CACHE: &str = "__pycache__";
+pub(crate) const PYTHON_CACHE: &str = "__pycache__";
 /// Never uploaded, because the viewers of a team can read a job's copy.
 const CREDENTIALS: [&str; 9] = [
     ".config/mesos",
@@ -32,18 +31,24 @@ const CREDENTIALS: [&str; 9] = [
 /// The files by which a directory marks itself as a cache (<https://bford.info/cachedir/>) or as a virtualenv (PEP 405).
 const CACHE_TAGS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
 
-/// Returns the name of a file while it is being downloaded. An interrupted download leaves that file behind.
-pub(crate) fn staging_name(shipment: u64) -> String {
-    format!(".mesos-{shipment:016x}.part")
+/// The name of a file while it is being downloaded. An interrupted download leaves that file behind.
+pub(crate) const STAGING_PREFIX: &str = ".mesos-";
+pub(crate) const STAGING_SUFFIX: &str = ".part";
+
+pub(crate) fn is_staging_file(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str());
+    name.is_some_and(|name| name.starts_with(STAGING_PREFIX) && name.ends_with(STAGING_SUFFIX))
 }
 
-fn is_staging_file(path: &Path) -> bool {
-    let name = path.file_name().and_then(|it| it.to_str());
-    name.is_some_and(|it| it.starts_with(".mesos-") && it.ends_with(".part"))
+pub(crate) fn is_cache(directory: &Path) -> bool {
+    CACHE_TAGS.iter().any(|tag| directory.join(tag).exists())
 }
 
 /// The file in `NAME.results` in which the submitter records the outcome of each task.
 pub const JOURNAL: &str = "results.jsonl";
+
+/// The file in `NAME.results` with the values and the outcome of each task of a sweep.
+pub const TABLE: &str = "results.csv";
 
 /// The directory in `NAME.results` with what later jobs and attempts have replaced. It is never shipped.
 pub const EARLIER: &str = "earlier";
@@ -59,8 +64,8 @@ pub(crate) struct Stamp {
     inode: u64,
     pub(crate) size: u64,
     /// Seconds and nanoseconds. Unlike the mtime, a program cannot set it.
-    ctime: (i64, i64),
-    mtime: (i64, i64),
+    pub(crate) ctime: (i64, i64),
+    pub(crate) mtime: (i64, i64),
     pub(crate) link: Link,
 }
 
@@ -70,7 +75,7 @@ pub(crate) enum Link {
     /// Itself. Also for all other entries.
     #[default]
     Kept,
-    /// The regular file that it leads to.
+    /// What it leads to.
     Followed,
     /// Nothing, so it is not an output.
     Stray,
@@ -78,7 +83,7 @@ pub(crate) enum Link {
 
 impl Stamp {
     /// Takes the result of lstat(2).
-    fn of(file: &Metadata) -> Stamp {
+    pub(crate) fn of(file: &Metadata) -> Stamp {
         Stamp {
             inode: file.ino(),
             size: file.len(),
@@ -118,45 +123,24 @@ impl Stamp {
         }
     }
 
-    fn archive_bytes(&self) -> u64 {
-        TAR_BLOCK_BYTES + self.size.next_multiple_of(TAR_BLOCK_BYTES)
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
+        let Stamp { inode, size, ctime, mtime, link } = self;
+        let numbers = [inode as i64, size as i64, ctime.0, ctime.1, mtime.0, mtime.1, link as i64];
+        numbers.map(i64::to_le_bytes).concat()
+    }
+
+    pub(crate) fn archive_bytes(&self) -> u64 {
+        BLOCK_BYTES + self.size.next_multiple_of(BLOCK_BYTES)
     }
 }
 
 /// What a scan lists beside the outputs.
-#[derive(Clone)]
+#[derive(Clone, Copy, PartialEq)]
 enum Selection {
-    Unignored(Rules),
-    AllButCaches,
+    Everything,
+    /// All but caches, virtualenvs and Git repositories.
+    Others,
     Nothing,
-}
-
-impl Selection {
-    fn includes(&self, path: &Path, is_dir: bool) -> bool {
-        match self {
-            Selection::Unignored(rules) => !rules.ignores(path, is_dir),
-            Selection::AllButCaches => !(is_dir && CACHE_TAGS.iter().any(|it| path.join(it).exists())),
-            Selection::Nothing => false,
-        }
-    }
-}
-
-/// The relative paths that an archive removes. A directory is removed only if it is empty by then.
-#[derive(Debug, Default)]
-pub struct Deletions {
-    /// See [`EntryKind::Deletion`](crate::EntryKind::Deletion).
-    pub confirmed: BTreeSet<PathBuf>,
-    /// See [`EntryKind::PendingDeletion`](crate::EntryKind::PendingDeletion). It may repeat the confirmed paths.
-    pub pending: BTreeSet<PathBuf>,
-}
-
-/// What the input of a job has whole, whatever the ignore files say.
-#[derive(Clone, Debug, Default)]
-pub struct Required {
-    /// The outputs of the job, and of the jobs before it.
-    pub outputs: Outputs,
-    /// The `NAME.results` of the jobs before it.
-    pub results: Vec<String>,
 }
 
 /// Regular files, symlinks and directories, by relative path. No tree has Python's bytecode.
@@ -164,38 +148,43 @@ pub struct Required {
 pub struct Tree(BTreeMap<PathBuf, Stamp>);
 
 impl Tree {
-    /// Lists the input of a job: what is required, and what else is below the absolute path `root` and is not ignored. Leaves out
-    /// credentials, Git repositories, and the relative paths `excluded`.
-    ///
-    /// # Errors
-    /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if `root` or a file of rules is unreadable.
-    pub fn input(
-        root: &Path,
-        required: &Required,
-        excluded: &[PathBuf],
-        limit: u64,
-    ) -> Result<Tree, ShipError> {
-        let is_private = |it: &Path| is_credential(it) || is_git_directory(it);
-        let is_earlier = |it: &Path| it.ends_with(EARLIER) && it.parent().is_some_and(is_results_directory);
-        let is_excluded = |it: &Path| {
-            excluded.iter().any(|path| path == it)
-                || is_staging_file(it)
-                || is_earlier(it)
-                || is_private(&root.join(it))
-        };
-        let mut rules = Rules::above(root)?;
-        rules.exempt = required.results.iter().map(|it| root.join(it)).collect();
-        Tree::scan(root, Selection::Unignored(rules), &required.outputs, &is_excluded, limit)
-    }
-
     /// Lists what could come back from a job's copy: the outputs, and what else is not in a cache, a virtualenv or a Git repository.
     ///
     /// # Errors
     /// `File` if `root` is unreadable.
     pub fn copy(root: &Path, outputs: &Outputs) -> Result<Tree, ShipError> {
-        let is_excluded = |it: &Path| !outputs.covers(it) && is_git_directory(&root.join(it));
-        Ok(Tree::scan(root, Selection::AllButCaches, outputs, &is_excluded, u64::MAX)?
-            .resolve_links(root, outputs))
+        let mut tree = Tree::default();
+        tree.add_entries(root, Path::new(""), Selection::Others, outputs)?;
+        Ok(tree.resolve_links(root, outputs))
+    }
+
+    /// As [`Tree::copy`], but also lists caches, virtualenvs and Git repositories.
+    pub fn everything(root: &Path) -> Result<Tree, ShipError> {
+        let mut tree = Tree::default();
+        tree.add_entries(root, Path::new(""), Selection::Everything, &Outputs::default())?;
+        Ok(tree)
+    }
+
+    /// As [`Tree::copy`], but lists only these relative paths, and what is below them.
+    pub fn parts_of_copy<'a>(
+        root: &Path,
+        outputs: &Outputs,
+        paths: impl IntoIterator<Item = &'a Path>,
+    ) -> Result<Tree, ShipError> {
+        let mut tree = Tree::default();
+        for path in paths {
+            let mut parents = path.ancestors().skip(1).filter(|parent| parent.file_name().is_some());
+            if !path.ancestors().any(|part| part.ends_with(PYTHON_CACHE)) {
+                let is_selected = parents.all(|parent| is_selected(&root.join(parent), true));
+                tree.add(
+                    root,
+                    path,
+                    if is_selected { Selection::Others } else { Selection::Nothing },
+                    outputs,
+                )?;
+            }
+        }
+        Ok(tree.resolve_links(root, outputs))
     }
 
     /// Lists the outputs.
@@ -203,11 +192,30 @@ impl Tree {
     /// # Errors
     /// `File` if `root` is unreadable; `Unreadable` if an output or a directory above it is, because the list would be incomplete.
     pub fn outputs(root: &Path, outputs: &Outputs) -> Result<Tree, ShipError> {
-        let tree = Tree::scan(root, Selection::Nothing, outputs, &|_| false, u64::MAX)?;
-        if let Some(path) = tree.paths().find(|it| is_unreadable(&root.join(it))) {
-            return Err(ShipError::Unreadable(path.to_owned()));
+        Ok(Tree::outputs_as_they_are(root, outputs)?.resolve_links(root, outputs).split(outputs).0)
+    }
+
+    /// As [`Tree::outputs`], but each symlink stands for itself.
+    pub(crate) fn outputs_as_they_are(root: &Path, outputs: &Outputs) -> Result<Tree, ShipError> {
+        let mut tree = Tree::default();
+        if outputs.is_empty() {
+            return Ok(tree);
         }
-        Ok(tree.resolve_links(root, outputs).split(outputs).0)
+        match outputs.literal_paths() {
+            Some(paths) => paths.iter().try_for_each(|path| tree.add_output(root, path, outputs))?,
+            None => tree.add_entries(root, Path::new(""), Selection::Nothing, outputs)?,
+        }
+        tree.check_readable(root)?;
+        Ok(tree.split(outputs).0)
+    }
+
+    /// Checks the permissions of the entries.
+    ///
+    /// # Errors
+    /// `Unreadable`.
+    pub fn check_readable(&self, root: &Path) -> Result<(), ShipError> {
+        let unreadable = self.paths().find(|path| is_unreadable(&root.join(path)));
+        unreadable.map_or(Ok(()), |path| Err(ShipError::Unreadable(path.to_owned())))
     }
 
     fn resolve_links(mut self, root: &Path, outputs: &Outputs) -> Tree {
@@ -219,52 +227,81 @@ impl Tree {
         self
     }
 
-    fn scan(
+    /// Adds an output, unless the way to it leads through a symlink.
+    fn add_output(&mut self, root: &Path, path: &Path, outputs: &Outputs) -> Result<(), ShipError> {
+        if path.ancestors().skip(1).any(|parent| root.join(parent).is_symlink()) {
+            return Ok(());
+        }
+        self.add(root, path, Selection::Nothing, outputs)
+    }
+
+    fn add_entries(
+        &mut self,
         root: &Path,
+        parent: &Path,
         selection: Selection,
         outputs: &Outputs,
-        is_excluded: &dyn Fn(&Path) -> bool,
-        limit: u64,
-    ) -> Result<Tree, ShipError> {
-        let (mut tree, mut n_bytes, mut pending) =
-            (Tree::default(), 0_u64, vec![(PathBuf::new(), selection)]);
-        while let Some((parent, mut selection)) = pending.pop() {
-            let directory = root.join(&parent);
-            if let Selection::Unignored(rules) = selection {
-                selection = Selection::Unignored(rules.enter(&directory)?);
-            }
-            for entry in fs::read_dir(&directory).map_err(ShipError::file("list", &directory))? {
-                let entry = entry.map_err(ShipError::file("list", &directory))?;
-                let path = parent.join(entry.file_name());
-                let Some(file) = if_present(entry.metadata()).map_err(ShipError::file("read", &path))? else {
-                    continue;
-                };
-                let is_selected = selection.includes(&entry.path(), file.is_dir());
-                let is_special = !file.is_file() && !file.is_dir() && !file.is_symlink();
-                let leads_to_output = !file.is_file() && outputs.leads_to(&path);
-                let is_wanted = is_selected || outputs.covers(&path) || leads_to_output;
-                if is_special || !is_wanted {
-                    continue;
-                }
-                if path.ends_with(PYTHON_CACHE) || is_excluded(&path) {
-                    continue;
-                }
-                let descends = file.is_dir() && !is_unreadable(&entry.path());
-                let stamp = if descends { Stamp::default() } else { Stamp::of(&file) };
-                n_bytes = n_bytes.saturating_add(stamp.archive_bytes());
-                if n_bytes > limit {
-                    return Err(ShipError::TooLarge { limit, path });
-                }
-                if descends {
-                    pending.push((
-                        path.clone(),
-                        if is_selected { selection.clone() } else { Selection::Nothing },
-                    ));
-                }
-                tree.0.insert(path, stamp);
+    ) -> Result<(), ShipError> {
+        let directory = root.join(parent);
+        for entry in fs::read_dir(&directory).map_err(ShipError::file("list", &directory))? {
+            let path = parent.join(entry.map_err(ShipError::file("list", &directory))?.file_name());
+            if selection != Selection::Nothing || outputs.covers(&path) || outputs.leads_to(&path) {
+                self.add(root, &path, selection, outputs)?;
             }
         }
-        Ok(tree)
+        Ok(())
+    }
+
+    /// Adds the entry at `path` with all below it, as far as they are wanted.
+    fn add(
+        &mut self,
+        root: &Path,
+        path: &Path,
+        selection: Selection,
+        outputs: &Outputs,
+    ) -> Result<(), ShipError> {
+        let absolute = root.join(path);
+        let file = match absolute.symlink_metadata() {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                return Ok(());
+            }
+            file => file.map_err(ShipError::file("read", path))?,
+        };
+        let is_selected = match selection {
+            Selection::Everything => true,
+            Selection::Others => is_selected(&absolute, file.is_dir()),
+            Selection::Nothing => false,
+        };
+        let is_wanted = is_selected || outputs.covers(path) || !file.is_file() && outputs.leads_to(path);
+        let is_special = !file.is_file() && !file.is_dir() && !file.is_symlink();
+        if is_special || !is_wanted || path.ends_with(PYTHON_CACHE) {
+            return Ok(());
+        }
+        if !file.is_dir() || is_unreadable(&absolute) {
+            self.0.insert(path.to_owned(), Stamp::of(&file));
+            return Ok(());
+        }
+        self.0.insert(path.to_owned(), Stamp::default());
+        self.add_entries(root, path, if is_selected { selection } else { Selection::Nothing }, outputs)
+    }
+
+    /// Returns the paths that are `path` or below it.
+    pub fn paths_within<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = &'a Path> {
+        let from = self.0.range::<Path, _>((Bound::Included(path), Bound::Unbounded));
+        from.map(|(entry, _)| entry.as_path()).take_while(move |entry| entry.starts_with(path))
+    }
+
+    /// Gives `path` the version that it has in `other`, or removes it if `other` lacks it.
+    pub fn adopt(&mut self, path: &Path, other: &Tree) {
+        match other.stamp(path) {
+            Some(stamp) => self.0.insert(path.to_owned(), stamp),
+            None => self.0.remove(path),
+        };
+    }
+
+    /// Keeps only the entries for whose paths `is_kept` holds.
+    pub fn retain(&mut self, is_kept: impl Fn(&Path) -> bool) {
+        self.0.retain(|path, _| is_kept(path));
     }
 
     /// Returns the outputs, and the other entries.
@@ -299,16 +336,17 @@ impl Tree {
         changed.map_or(Ok(()), |path| Err(ShipError::Rewritten(path.to_owned())))
     }
 
-    /// Removes the unreadable entries, and the largest files until the rest has at most `limit` bytes. Returns an error for each.
-    pub fn remove_unshippable(&mut self, root: &Path, limit: u64) -> Vec<ShipError> {
+    /// Removes the unreadable entries, and the largest files until the rest has at most `limit` bytes. Returns those, each with its
+    /// error.
+    pub fn remove_unshippable(&mut self, root: &Path, limit: u64) -> Vec<(PathBuf, ShipError)> {
         let mut by_size = Vec::from_iter(std::mem::take(&mut self.0));
         by_size.sort_by_key(|(_, stamp)| stamp.size);
         let (mut room, mut removed) = (limit, Vec::new());
         for (path, stamp) in by_size {
             if is_unreadable(&root.join(&path)) {
-                removed.push(ShipError::Unreadable(path));
+                removed.push((path.clone(), ShipError::Unreadable(path)));
             } else if stamp.archive_bytes() > room {
-                removed.push(ShipError::TooLarge { limit, path });
+                removed.push((path.clone(), ShipError::TooLarge { limit, path }));
             } else {
                 room -= stamp.archive_bytes();
                 self.0.insert(path, stamp);
@@ -355,27 +393,11 @@ impl Tree {
     pub(crate) fn stamp(&self, path: &Path) -> Option<Stamp> {
         self.0.get(path).copied()
     }
+}
 
-    pub(crate) fn pack(&self, root: &Path, deleted: &Deletions, to: impl Write) -> Result<(), ShipError> {
-        let mut archive = Builder::new(to);
-        // A directory is deleted after its entries, and before a file takes its place.
-        for path in (&deleted.confirmed | &deleted.pending).iter().rev() {
-            let mut header = Header::new_gnu();
-            header.set_entry_type(if deleted.confirmed.contains(path) {
-                EntryType::Char
-            } else {
-                EntryType::Block
-            });
-            header.set_mode(0);
-            header.set_size(0);
-            archive.append_data(&mut header, path, io::empty()).map_err(ShipError::archive)?;
-        }
-        for (path, stamp) in self.entries() {
-            if_present(append(&mut archive, root, path, stamp.link))
-                .map_err(ShipError::file("read", path))?;
-        }
-        archive.finish().map_err(ShipError::archive)
-    }
+/// Returns false for a cache, a virtualenv or a Git repository.
+fn is_selected(path: &Path, is_dir: bool) -> bool {
+    if is_dir { !is_cache(path) && !is_git_directory(path) } else { !path.ends_with(".git") }
 }
 
 /// Makes the target of the symlink `name` relative if it is below `root`, which has another path on the receiver.
@@ -396,8 +418,9 @@ pub fn is_credential(path: &Path) -> bool {
         && path.join("token").is_file();
     is_login
         || CREDENTIALS.iter().any(|it| path.ends_with(it))
-        || std::path::absolute(path)
-            .is_ok_and(|path| path.ancestors().any(|it| RESOLVED_CREDENTIALS.contains(it)))
+        || !RESOLVED_CREDENTIALS.is_empty()
+            && std::path::absolute(path)
+                .is_ok_and(|path| path.ancestors().any(|it| RESOLVED_CREDENTIALS.contains(it)))
 }
 
 /// The real paths of the home directory's credentials, and of the symlinks among them, which dotfile managers create.
@@ -408,37 +431,11 @@ static RESOLVED_CREDENTIALS: LazyLock<BTreeSet<PathBuf>> = LazyLock::new(|| {
     entries.filter_map(|it| it.path().canonicalize().ok()).collect()
 });
 
-fn is_unreadable(path: &Path) -> bool {
+pub(crate) fn is_unreadable(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|file| {
         let needed = if file.is_dir() { Access::READ_OK | Access::EXEC_OK } else { Access::READ_OK };
         !file.is_symlink() && access(path, needed).is_err_and(|it| it != rustix::io::Errno::NOENT)
     })
-}
-
-/// Writes nothing if the source has disappeared.
-fn append(archive: &mut Builder<impl Write>, root: &Path, name: &Path, link: Link) -> io::Result<()> {
-    let source = &root.join(name);
-    let file = if link == Link::Followed { source.metadata() } else { source.symlink_metadata() };
-    let (file, mut header) = (file?, Header::new_gnu());
-    let link = file.is_symlink().then(|| source.read_link()).transpose()?;
-    let content = file.is_file().then(|| File::open(source)).transpose()?;
-    // Another file may have been renamed to this path meanwhile.
-    let file = content.as_ref().map_or(Ok(file), File::metadata)?;
-    header.set_metadata(&file);
-    let Some(mut content) = content.map(|it| it.take(file.len())) else {
-        // The mtime of a directory changes with its ignored entries, and would change the chunk.
-        header.set_mtime(0);
-        return match link {
-            Some(link) => archive.append_link(&mut header, name, portable_target(link, root, name)),
-            None => archive.append_data(&mut header, name, io::empty()),
-        };
-    };
-    archive.append_data(&mut header, name, &mut content)?;
-    // A file that has only grown, as a log does, is archived as it was.
-    let after = content.get_ref().metadata()?;
-    let is_intact =
-        content.limit() == 0 && (after.modified()? == file.modified()? || after.len() > file.len());
-    if is_intact { Ok(()) } else { Err(io::Error::other(ShipError::Rewritten(name.to_owned()))) }
 }
 
 pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -3,7 +3,7 @@
 //! An entry replaces or deletes the file, the symlink or the empty directory at its path, and nothing else. No symlink is followed.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, BufWriter, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
@@ -11,9 +11,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use tar::{Archive, Entry, EntryType};
 
 use crate::ShipError;
-use crate::tree::if_present;
+use crate::tree::{STAGING_PREFIX, STAGING_SUFFIX, if_present};
 
 const DIRECTORY_MODE: u32 = 0o777;
+const WRITE_BYTES_MAX: u64 = 256 << 10;
 
 /// What an entry of an archive is.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -26,25 +27,21 @@ pub enum EntryKind {
     File,
     /// Removes a file, a symlink or an empty directory. As in overlayfs, it is stored as a character device.
     Deletion,
-    /// A deletion by a command that has not succeeded, which is only for its next attempt. It is stored as a block device.
-    PendingDeletion,
 }
 
-/// Takes the relative path of an entry, and its kind. Returns where it goes, relative to the root.
-pub(crate) type Place<'a> = dyn FnMut(&Path, EntryKind) -> Vec<PathBuf> + 'a;
+/// Takes the relative path of an entry, and its kind. Returns where it goes, relative to the root, or `None` to skip it.
+pub(crate) type Place<'a> = dyn FnMut(&Path, EntryKind) -> Option<PathBuf> + 'a;
 
 pub(crate) struct Unpacker<'a> {
-    pub(crate) root: &'a Path,
-    /// The name of an incomplete file. It is fixed, so that a download removes what a killed one has left.
-    pub(crate) staging_name: String,
+    root: &'a Path,
 }
 
 /// An entry without its owner, and without its setuid and setgid bits.
 enum Kind {
     Directory { mode: u32 },
     Symlink(PathBuf),
-    File { mode: u32, size: u64, mtime: Duration },
-    Deletion { is_pending: bool },
+    File { mode: u32, size: u64, mtime: Option<Duration> },
+    Deletion,
 }
 
 impl Kind {
@@ -53,8 +50,7 @@ impl Kind {
             Kind::Directory { .. } => EntryKind::Directory,
             Kind::Symlink(_) => EntryKind::Symlink,
             Kind::File { .. } => EntryKind::File,
-            Kind::Deletion { is_pending: false } => EntryKind::Deletion,
-            Kind::Deletion { is_pending: true } => EntryKind::PendingDeletion,
+            Kind::Deletion => EntryKind::Deletion,
         }
     }
 
@@ -66,16 +62,47 @@ impl Kind {
             (EntryType::Regular, _) => Kind::File {
                 mode: mode | 0o400,
                 size: entry.size(),
-                mtime: Duration::from_secs(header.mtime()?),
+                mtime: Some(Duration::from_secs(header.mtime()?)),
             },
-            (EntryType::Char, _) => Kind::Deletion { is_pending: false },
-            (EntryType::Block, _) => Kind::Deletion { is_pending: true },
+            // 1.0.0 wrote the deletions of a command that had not succeeded as block devices.
+            (EntryType::Char | EntryType::Block, _) => Kind::Deletion,
             _ => return Err(io::Error::other("the type of the entry is not supported")),
         })
     }
 }
 
-impl Unpacker<'_> {
+/// Returns whether a path is relative, not empty, and has no `..`.
+pub(crate) fn is_below_root(path: &Path) -> bool {
+    path.file_name().is_some() && path.components().all(|part| matches!(part, Component::Normal(_)))
+}
+
+impl<'a> Unpacker<'a> {
+    pub(crate) fn new(root: &'a Path) -> Unpacker<'a> {
+        Unpacker { root }
+    }
+
+    /// Writes a copy of the file, the symlink or the empty directory at `source` to the relative `path`.
+    pub(crate) fn copy(&self, source: &Path, path: &Path) -> io::Result<()> {
+        let file = source.symlink_metadata()?;
+        let mode = file.mode() & 0o777;
+        if file.is_dir() {
+            return self.write(path, &Kind::Directory { mode }, &mut io::empty());
+        }
+        if file.is_symlink() {
+            return self.write(path, &Kind::Symlink(source.read_link()?), &mut io::empty());
+        }
+        let mtime = file.modified()?.duration_since(UNIX_EPOCH).ok();
+        self.write(path, &Kind::File { mode, size: file.len(), mtime }, &mut File::open(source)?)
+    }
+
+    pub(crate) fn write_bytes(&self, path: &Path, mut bytes: &[u8]) -> io::Result<()> {
+        self.write(path, &Kind::File { mode: 0o666, size: bytes.len() as u64, mtime: None }, &mut bytes)
+    }
+
+    pub(crate) fn remove(&self, path: &Path) -> io::Result<()> {
+        self.write(path, &Kind::Deletion, &mut io::empty())
+    }
+
     /// Continues after an entry that cannot be written, and returns the first such error.
     pub(crate) fn unpack(&self, archive: impl Read, place: &mut Place<'_>) -> Result<(), ShipError> {
         let mut result = Ok(());
@@ -90,33 +117,21 @@ impl Unpacker<'_> {
 
     fn entry(&self, entry: &mut Entry<impl Read>, place: &mut Place<'_>) -> Result<(), ShipError> {
         let path: PathBuf = entry.path().map_err(ShipError::archive)?.components().collect();
-        if path.file_name().is_none() || !path.components().all(|it| matches!(it, Component::Normal(_))) {
+        if !is_below_root(&path) {
             return Err(ShipError::file("write", &path)(io::Error::other(
                 "the path is outside the directory",
             )));
         }
         let kind = Kind::of(entry).map_err(ShipError::file("write", &path))?;
-        let is_file = matches!(kind, Kind::File { .. });
-        let targets = place(&path, kind.without_details());
-        let Some((first, others)) = targets.split_first() else { return Ok(()) };
-        self.write(first, &kind, entry).map_err(ShipError::file("write", first))?;
-        for other in others {
-            let copied = match is_file {
-                true => {
-                    File::open(self.root.join(first)).and_then(|mut it| self.write(other, &kind, &mut it))
-                }
-                false => self.write(other, &kind, &mut io::empty()),
-            };
-            copied.map_err(ShipError::file("write", other))?;
-        }
-        Ok(())
+        let Some(target) = place(&path, kind.without_details()) else { return Ok(()) };
+        self.write(&target, &kind, entry).map_err(ShipError::file("write", &target))
     }
 
     fn write(&self, path: &Path, kind: &Kind, content: &mut impl Read) -> io::Result<()> {
         let (mut parent, target) = (self.root.to_owned(), self.root.join(path));
         for name in path.parent().into_iter().flatten() {
             parent.push(name);
-            if matches!(kind, Kind::Deletion { .. })
+            if matches!(kind, Kind::Deletion)
                 && !if_present(parent.symlink_metadata())?.is_some_and(|it| it.is_dir())
             {
                 return Ok(());
@@ -125,8 +140,7 @@ impl Unpacker<'_> {
         }
         let existing = if_present(target.symlink_metadata())?;
         let mut staged = tempfile::Builder::new();
-        staged.prefix(&self.staging_name).rand_bytes(0);
-        if_present(fs::remove_file(parent.join(&self.staging_name)))?;
+        staged.prefix(STAGING_PREFIX).suffix(STAGING_SUFFIX);
         // The archive has deleted the entries of a directory that a file replaces. If others remain, this fails.
         if matches!(kind, Kind::File { .. } | Kind::Symlink(_))
             && existing.as_ref().is_some_and(|it| it.is_dir())
@@ -134,7 +148,7 @@ impl Unpacker<'_> {
             fs::remove_dir(&target)?;
         }
         match *kind {
-            Kind::Deletion { .. } => match existing {
+            Kind::Deletion => match existing {
                 Some(file) if !file.is_dir() => fs::remove_file(target),
                 Some(_) if fs::read_dir(&target)?.next().is_none() => fs::remove_dir(target),
                 _ => Ok(()),
@@ -149,13 +163,18 @@ impl Unpacker<'_> {
             Kind::File { mode, size, mtime } => {
                 let is_private = existing.is_some_and(|it| it.is_file() && it.mode() & 0o077 == 0);
                 let mode = if is_private { mode & 0o700 } else { mode };
-                let mut file = staged.make_in(parent, |it| {
+                let file = staged.make_in(parent, |it| {
                     OpenOptions::new().write(true).create_new(true).mode(mode).open(it)
                 })?;
-                if io::copy(content, file.as_file_mut())? != size {
+                let mut writer = BufWriter::with_capacity(size.min(WRITE_BYTES_MAX) as usize, file.as_file());
+                let n_copied = io::copy(content, &mut writer)?;
+                writer.into_inner()?;
+                if n_copied != size {
                     return Err(ErrorKind::UnexpectedEof.into());
                 }
-                UNIX_EPOCH.checked_add(mtime).map(|it| file.as_file().set_modified(it)).transpose()?;
+                if let Some(time) = mtime.and_then(|mtime| UNIX_EPOCH.checked_add(mtime)) {
+                    file.as_file().set_modified(time)?;
+                }
                 Ok(file.persist(target).map(drop)?)
             }
         }

@@ -77,7 +77,11 @@ pub(crate) fn array(text: &str) -> Result<Array, ValueError> {
     if indices.is_empty() {
         return Err(Expected("at least one index"));
     }
-    Ok(Array { indices: indices.parse()?, running_max: Some(number(limit)?).filter(|it| *it > 0) })
+    Ok(Array {
+        indices: indices.parse()?,
+        running_max: Some(number(limit)?).filter(|it| *it > 0),
+        failures_max: None,
+    })
 }
 
 /// Parses `TYPE:ID[:ID]` conditions, joined by either `,` or `?`.

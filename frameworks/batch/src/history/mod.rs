@@ -19,7 +19,7 @@ use mesos_host::{Entry, LoadError};
 use serde::{Deserialize, Serialize};
 
 pub use self::read::Page;
-use self::segment::{Kind, Part, Segment};
+use self::segment::{Kind, Part, Segment, name_hash};
 
 /// The store key prefix.
 const KEY: &str = "history/";
@@ -143,6 +143,7 @@ impl History {
         let ended = Ended { job, indices, key, ended_at: now, state: state.unwrap_or(State::Cancelled) };
         if let Some(part) = self.write(&ended.job, Kind::Ended, &ended) {
             part.closed = Some(now.0);
+            part.name = Some(name_hash(&ended.job.spec.name));
         }
         if let Some(segment) = self.open.get(ended.job.owner.name()).and_then(|id| self.segments.get_mut(id))
         {

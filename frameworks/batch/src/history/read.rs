@@ -8,7 +8,7 @@ use mesos_api::Timestamp;
 use mesos_batch_api::{IndexSet, JobId, JobRow, Owner};
 use serde::de::DeserializeOwned;
 
-use super::{Ended, History, Kind, Part, SegmentId};
+use super::{Ended, History, Kind, Part, SegmentId, name_hash};
 
 /// The size of the cache of decompressed segments. A listing by job ID alternates between the logs of all owners.
 const CACHE_BYTES: usize = 8 << 20;
@@ -43,21 +43,26 @@ impl History {
         ids: RangeInclusive<JobId>,
         since: Timestamp,
     ) -> impl DoubleEndedIterator<Item = Arc<Ended>> {
-        self.ended_of(ids, since, |_| true)
+        self.ended_of(ids, since, &[], |_| true)
     }
 
-    /// Like [`ended`](Self::ended), but skips the segments that have no job of a wanted owner.
+    /// Like [`ended`](Self::ended), but skips the segments that have no job of a wanted owner. Unless `names` is empty,
+    /// it also skips most jobs with other names.
     pub fn ended_of(
         &self,
         ids: RangeInclusive<JobId>,
         since: Timestamp,
+        names: &[String],
         is_wanted: impl Fn(&Owner) -> bool,
     ) -> impl DoubleEndedIterator<Item = Arc<Ended>> {
+        let hashes = Vec::from_iter(names.iter().map(|name| name_hash(name)));
         let range = (!ids.is_empty()).then(|| (*ids.start(), 0)..=(*ids.end(), SegmentId::MAX));
         (range.into_iter().flat_map(|range| self.by_job.range(range)))
             .filter(move |(job, segment)| {
                 let segment = &self.segments[segment];
-                segment.identities.iter().any(&is_wanted) && segment.parts[job].closed >= Some(since.0)
+                let part = &segment.parts[job];
+                let may_have_name = hashes.is_empty() || part.name.is_none_or(|name| hashes.contains(&name));
+                may_have_name && part.closed >= Some(since.0) && segment.identities.iter().any(&is_wanted)
             })
             .filter(|(job, segment)| self.parts(*job).next_back().is_some_and(|(last, _)| last == *segment))
             .filter_map(|(job, segment)| self.read(*segment, Kind::Ended, *job, 0).pop().map(Arc::new))

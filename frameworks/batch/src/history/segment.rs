@@ -30,6 +30,15 @@ pub(super) struct Part {
     pub(super) requeued: IndexSet,
     /// When the job left the queue, in milliseconds since the epoch. Only the job's last part counts.
     pub(super) closed: Option<u64>,
+    /// The [`name_hash`] of the job that has left the queue, so that a search by name reads no other job. 1.0.0 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<u32>,
+}
+
+pub(super) fn name_hash(name: &str) -> u32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(name.as_bytes());
+    crc.sum()
 }
 
 /// The type of a record.
@@ -81,7 +90,7 @@ impl Segment {
             let part = self.parts.entry(job).or_insert(Part { start: later.start, ..Part::default() });
             part.indices.insert_all(&later.indices);
             part.requeued.insert_all(&later.requeued);
-            (part.end, part.closed) = (later.end, later.closed);
+            (part.end, part.closed, part.name) = (later.end, later.closed, later.name);
         }
     }
 

@@ -9,7 +9,7 @@ use mesos_api::Timestamp;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{TaskState, TaskStatus};
 use mesos_batch_api::protocol::{Outcome, Report, check_version};
-use mesos_batch_api::{Exit, JobId, JobRow, Shipment, State, Usage};
+use mesos_batch_api::{Exit, IndexSet, JobId, JobRow, Shipment, State, Usage};
 
 use super::record::Record;
 use super::slot::{Slot, SlotId, Stop};
@@ -116,7 +116,11 @@ impl Queue {
 
     fn accept_report(&mut self, id: SlotId, n: usize, mut report: Report, now: Timestamp) {
         validate::trim_report(&mut report);
-        let has_right_image = self.pin_image(id, report.image_digest.take());
+        let digest = report.image_digest.take();
+        if let Some(message) = digest.as_deref().and_then(|digest| self.describe_moved_tag(id, digest)) {
+            return self.refuse_image(id, n, &message, now);
+        }
+        let has_right_image = self.pin_image(id, digest);
         let Some(slot) = self.slots.get_mut(&id) else { return };
         if !has_right_image {
             // Without its report, the slot does not pass the start barrier. The next launch names the digest.
@@ -149,6 +153,27 @@ impl Queue {
                 outcomes.into_iter().for_each(|outcome| self.accept_outcome(id, n, outcome, now));
             }
         }
+    }
+
+    /// Returns why the slot's job must not run this image, because it continues the results or saves of another.
+    fn describe_moved_tag(&self, id: SlotId, digest: &str) -> Option<String> {
+        let job = self.job(self.slots.get(&id)?.job).filter(|job| job.image_digest.is_none())?;
+        let expected =
+            job.spec.shipment.as_ref()?.expected_image.as_ref().filter(|expected| *expected != digest)?;
+        let name = self.program(job.id)?.image?;
+        let message = format!(
+            "the image {name} has changed from {expected} to {digest} since the earlier tasks ran; submit again with --keep or --start-over"
+        );
+        Some(validate::shorten(&message, validate::TEXT_MAX))
+    }
+
+    /// Ends all tasks of a job, none of which has started.
+    fn refuse_image(&mut self, id: SlotId, n: usize, message: &str, now: Timestamp) {
+        let Some(slot) = self.slots.get(&id) else { return };
+        let job = slot.job;
+        self.effects.push(slot.workers[n].kill());
+        self.stop_attempts(job, Stop::Recalled, now, |_, _| true);
+        self.fail_pending(job, message, now);
     }
 
     /// Stores the first digest that a worker of the slot's job reports. Returns false for any other, which a tag may have on another node.
@@ -405,8 +430,9 @@ impl Queue {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let Some(record) = self.jobs.get_mut(&slot.job) else { return };
         let shipment = record.job.spec.shipment.as_ref();
+        let unreturned = nodes_with_unreturned_files(slot, sequence);
         let Some((index, stop, outcome)) = take_attempt(slot, sequence, shipment, now) else { return };
-        let mut row = result_row(record.row(index), slot, outcome, now);
+        let mut row = result_row(JobRow { unreturned, ..record.row(index) }, slot, outcome, now);
         // The user has been told so, even if the attempt has ended before its worker heard of it.
         if let Some(Stop::Cancelled(uid)) = stop {
             (row.state, row.cancelled_by) = (State::Cancelled, uid);
@@ -427,6 +453,16 @@ impl Queue {
         self.touch_tasks(job, &one(index));
         self.touch_slot(id);
     }
+}
+
+fn nodes_with_unreturned_files(slot: &Slot, sequence: u64) -> IndexSet {
+    let mut nodes = IndexSet::default();
+    for (position, worker) in (0..).zip(&slot.workers) {
+        if worker.outcomes.get(&sequence).is_some_and(|outcome| outcome.has_unreturned_files) {
+            nodes.insert(position);
+        }
+    }
+    nodes
 }
 
 /// Returns the attempt's index, why it was stopped, and its outcome over all nodes.

@@ -41,6 +41,7 @@ use std::time::Duration;
 
 use mesos_api::Timestamp;
 use mesos_api::clock::ClockStep;
+pub use mesos_batch_api::protocol::WORKER_PREFIX;
 use mesos_batch_api::protocol::{Launch, ToWorker};
 use mesos_batch_api::{IndexSet, Job, JobId, LostWorker, Program};
 
@@ -56,9 +57,6 @@ pub(crate) use self::totals::Totals;
 pub use self::validate::{ARRAY_SIZE_MAX, check_filter};
 use crate::history::History;
 use crate::plan::{Placement, Planner};
-
-/// The task ID of a worker is `batch.JOB.SLOT.NODE`.
-pub const WORKER_PREFIX: &str = "batch.";
 
 /// Who sent a request.
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesos_api::Timestamp;
-use mesos_batch_api::{IndexSet, Job, JobRow, Origin};
+use mesos_batch_api::{IndexSet, Job, JobRow, Origin, State};
 use serde::{Deserialize, Serialize};
 
 use super::dependencies::Conditions;
@@ -83,11 +83,27 @@ impl Record {
 
     /// Returns the tasks that only wait for resources.
     pub(super) fn ready(&self, now: Timestamp) -> IndexSet {
-        if self.job.spec.begin > Some(now) {
+        if self.job.spec.begin > Some(now) || self.too_many_failures().is_some() {
             return IndexSet::default();
         }
         let unblocked = self.conditions.satisfied(&self.job.spec, &self.tasks.pending);
         unblocked.difference(&self.tasks.held).difference(&self.backoff.retrying)
+    }
+
+    pub(super) fn failures_max(&self) -> Option<u32> {
+        self.job.spec.array.as_ref()?.failures_max
+    }
+
+    /// Returns the number of failed tasks, if that stops the array.
+    pub(super) fn too_many_failures(&self) -> Option<u64> {
+        let limit = self.failures_max()?;
+        let failed = self
+            .tasks
+            .ended
+            .iter()
+            .filter(|(state, _)| !matches!(state, State::Completed | State::Cancelled));
+        let n_failed: u64 = failed.map(|(_, indices)| indices.len()).sum();
+        (n_failed >= limit.into()).then_some(n_failed)
     }
 
     pub(super) fn slots_max(&self) -> usize {

@@ -90,6 +90,8 @@ impl Queue {
         let (spec, pending) = (&record.job.spec, &record.tasks.pending);
         let (indices, message) = if record.abandoned_at.is_some_and(|at| at <= now) {
             (pending.clone(), "its client stopped waiting".to_owned())
+        } else if let Some(n_failed) = record.too_many_failures() {
+            (pending.clone(), format!("{n_failed} of its tasks have failed, which reaches --max-fails"))
         } else if spec.cancels_on_failed_dependency {
             let cause = record.conditions.describe();
             (
@@ -145,7 +147,10 @@ impl Queue {
         }
         let ready = record.ready(now);
         // The prefetched tasks of a lost worker may have run, and are requeued.
-        let may_prefetch = !record.job.spec.no_requeue && ready.first() > record.backoff.last_suspect;
+        // They would also run after the failure that stops their sweep.
+        let may_prefetch = !record.job.spec.no_requeue
+            && record.failures_max().is_none()
+            && ready.first() > record.backoff.last_suspect;
         let share = ready.len() / (2 * record.slots.len().max(1) as u64);
         let n_wanted = 1 + if may_prefetch { slot.n_prefetched.min(share) } else { 0 };
         if ready.is_empty() || n_wanted <= n_assigned || !self.planner.may_continue(id, now) {

@@ -65,8 +65,9 @@ impl Queue {
     fn scan(&self, query: &Query, limit: usize, caller: &Caller<'_>) -> Selection<'_> {
         let is_reversed = query.is_newest_first;
         let is_wanted = |owner: &Owner| query.filter.matches_owner(owner, caller.name);
-        let ended =
-            query.ended_since.map(|since| self.history.ended_of(remaining_ids(query), since, is_wanted));
+        let ended = query
+            .ended_since
+            .map(|since| self.history.ended_of(remaining_ids(query), since, &query.filter.names, is_wanted));
         let mut ended = directed(ended.into_iter().flatten(), is_reversed).peekable();
         let mut active = directed(self.jobs.range(remaining_ids(query)), is_reversed).peekable();
         let merged = std::iter::from_fn(|| {

@@ -112,12 +112,13 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
         within("the number of array tasks", array.indices.len() as f64, 1.0, ARRAY_SIZE_MAX as f64)?;
         at_most("the number of separate ranges in the array", array.indices.ranges().len(), RANGES_MAX)?;
         within("the limit on running array tasks", array.running_max.unwrap_or(1), 1.0, u32::MAX.into())?;
+        within("the limit on failed array tasks", array.failures_max.unwrap_or(1), 1.0, u32::MAX.into())?;
     }
     let n_correlated = spec.dependencies.iter().filter(|it| matches!(it, Dependency::AfterCorr(_))).count();
     at_most("the number of aftercorr dependencies", n_correlated, 16)?;
     at_most("the number of dependencies", spec.dependencies.len(), DEPENDENCIES_MAX)?;
     at_most(
-        "the number of unfetched jobs before this job",
+        "the number of jobs before this job",
         spec.shipment.as_ref().map_or(0, |it| it.after.len()),
         1000,
     )?;

@@ -4,16 +4,16 @@ use std::path::Path;
 
 use mesos_api::built_in::BATCH_WORKER_COMMAND;
 use mesos_api::hooks::{JOB_COMMAND_LABEL, JOB_ID_LABEL};
-use mesos_api::process_options::{JobProfile, ProcessOptions};
+use mesos_api::process_options::{JobProfile, ProcessOptions, Security};
 use mesos_api::resources::Resources;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
-    CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo,
-    container_info, image,
+    CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo, Volume,
+    container_info, image, volume,
 };
-use mesos_api::{image_name, json, secrets};
+use mesos_api::{image_name, secrets};
 use mesos_batch_api::Program;
-use mesos_batch_api::protocol::{Launch, with_version};
+use mesos_batch_api::protocol::Launch;
 use mesos_driver::OfferRemainder;
 
 /// An executor needs some resource to have a role. It gets no CPUs, so that the next job need not wait for it to exit.
@@ -31,13 +31,24 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
     let profile = if job.spec.access.is_login { JobProfile::Login } else { JobProfile::Confined };
     let private_tmp =
         profile == JobProfile::Confined && job.owner.principal.is_some() && !works_in_tmp(launch);
-    ProcessOptions { job: Some(profile), private_tmp, ..ProcessOptions::default() }.store_in(&mut command);
+    // What a job writes to its image would vanish with the container.
+    let read_only = launch.program.image.is_some() && job.spec.runs_in_copy();
+    let security = Security { read_only, ..Security::default() };
+    ProcessOptions { job: Some(profile), private_tmp, security, ..ProcessOptions::default() }
+        .store_in(&mut command);
+    let mut container = container(&launch.program, job.image_digest.as_deref());
+    if read_only
+        && let Some(container) = &mut container
+        && container.volumes.iter().all(|volume| Path::new(&volume.container_path) != Path::new("/tmp"))
+    {
+        container.volumes.insert(0, scratch_volume());
+    }
     let executor = ExecutorInfo {
         labels: Some(Labels { labels: labels.clone() }),
         executor_id: id.into(),
         name: Some(job.spec.name.clone()),
         command: Some(command),
-        container: container(&launch.program, job.image_digest.as_deref()),
+        container,
         resources: of_executor.unwrap_or_default().to_messages(),
         ..ExecutorInfo::default()
     };
@@ -53,8 +64,27 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
         limits: unlimited.into_iter().collect(),
         executor: Some(executor),
         labels: Some(Labels { labels }),
-        data: Some(with_version(&json::to_vec(launch))),
+        data: Some(launch.encode()),
         ..TaskInfo::default()
+    }
+}
+
+/// Returns a `/tmp` that is in the sandbox. The suffix keeps the agent from serving its files.
+fn scratch_volume() -> Volume {
+    let directory = volume::source::SandboxPath {
+        r#type: Some(volume::source::sandbox_path::Type::Self_ as i32),
+        path: ".tmp.mesos-private".to_owned(),
+    };
+    let source = volume::Source {
+        r#type: Some(volume::source::Type::SandboxPath as i32),
+        sandbox_path: Some(directory),
+        ..volume::Source::default()
+    };
+    Volume {
+        mode: volume::Mode::Rw as i32,
+        container_path: "/tmp".to_owned(),
+        source: Some(source),
+        ..Volume::default()
     }
 }
 

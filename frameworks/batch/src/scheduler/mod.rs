@@ -26,7 +26,6 @@ use mesos_api::v1::{
 use mesos_auth::token::Key;
 use mesos_batch_api::Owner;
 use mesos_batch_api::protocol::{QueueAccess, ToWorker, check_version, with_version};
-use mesos_batch_shipping::protocol::Frame;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use mesos_host::{
     DeferredEffect, Difference, Entry, Exchange, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
@@ -74,6 +73,8 @@ pub struct JobScheduler {
     framework: FrameworkInfo,
     /// As last sent to the master.
     constraints: OfferConstraints,
+    /// Whether a submitter has discarded a shipment since the masters last deleted such files.
+    pub(crate) has_discarded_files: bool,
     clock: StepDetector,
     role_gauges: libprocess::metrics::GaugeSet,
     pending_writes: PendingWrites<JobScheduler>,
@@ -108,6 +109,7 @@ impl Hosted for JobScheduler {
             default_user: None,
             framework: FrameworkInfo::default(),
             constraints: OfferConstraints::default(),
+            has_discarded_files: false,
             clock: StepDetector::default(),
             role_gauges: Default::default(),
             pending_writes,
@@ -242,8 +244,8 @@ impl Scheduler for JobScheduler {
             self.queue.refuse_worker(executor.as_str(), agent.as_str(), now);
             return self.after_change(calls);
         };
-        if let Some(frame) = Frame::decode(data) {
-            return self.transfer(frame, executor.clone(), agent.clone(), calls);
+        if self.transfer(data, executor, agent, calls) {
+            return;
         }
         let now = self.now(calls);
         // A worker runs as the job's user, so its messages are a tenant's input.

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use libprocess::Future;
+use libprocess::{Future, Promise};
 use mesos_api::v1::{AgentId, ExecutorId};
 use mesos_batch_api::Job;
 use mesos_batch_api::protocol::with_version;
+use mesos_batch_shipping::batch::Batch;
 use mesos_batch_shipping::protocol::{ArchiveName, Frame, Operation, Reply, Request, StoreError};
 use mesos_batch_shipping::store::{self, Quota};
 
@@ -24,7 +25,11 @@ fn namespace_of(job: &Job) -> String {
 
 /// Returns the shipments that the job's workers may read.
 fn shipments(job: &Job) -> impl Iterator<Item = u64> {
-    job.spec.shipment.iter().flat_map(|it| it.after.iter().map(|earlier| earlier.id).chain([it.id]))
+    job.spec
+        .shipment
+        .iter()
+        .flat_map(|it| it.after.iter().map(|earlier| earlier.id).chain([it.id]))
+        .filter(|id| *id != 0)
 }
 
 fn is_allowed(job: &Job, request: &Request) -> bool {
@@ -39,51 +44,102 @@ fn is_allowed(job: &Job, request: &Request) -> bool {
     }
 }
 
+/// Who asks for shipped files.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Requester {
+    Submitter,
+    /// A worker, or a command with a job's token. It always uploads its chunks, because a link would tell it which files its owner
+    /// has shipped for other teams.
+    Job,
+}
+
 impl JobScheduler {
-    /// The caller must be authorized for the request's role if the operation is charged.
-    pub(crate) fn access_shipment(&self, owner: String, request: Request) -> Future<Reply> {
-        let team = request.role.split('/').next().unwrap_or_default();
-        let quota =
-            request.operation.is_charged().then(|| Quota::new(team, self.queue.policy().file_limit(team)));
-        match &self.settings.shipments {
-            Some(shipments) => store::perform(shipments, owner, quota, request),
-            None => Future::ready(Reply::Failed(StoreError::Unavailable)),
-        }
-    }
-
-    /// A job always uploads its chunks. A link would tell it which files its owner has shipped for other teams.
-    pub(crate) fn access_shipment_as_job(&self, owner: String, request: Request) -> Future<Reply> {
-        match request.operation {
-            Operation::LinkChunk(_) => Future::ready(Reply::Missing),
-            _ => self.access_shipment(owner, request),
-        }
-    }
-
-    pub(super) fn transfer(
-        &self,
-        frame: Frame<Request>,
-        executor: ExecutorId,
-        agent: AgentId,
+    /// Returns the replies to the first requests. The caller must be authorized for the role of each request that is charged.
+    pub(crate) fn access_shipments(
+        &mut self,
+        owner: &str,
+        requester: Requester,
+        mut requests: Vec<Request>,
         calls: &mut Calls<'_>,
-    ) {
-        let Frame { number, body: request } = frame;
-        let job = self.queue.job_of_worker(executor.as_str(), agent.as_str());
-        let reply = match job.filter(|job| is_allowed(job, &request)) {
-            Some(job) => self.access_shipment_as_job(
-                namespace_of(job),
-                Request { role: job.spec.role.clone(), ..request },
-            ),
-            None => Future::ready(Reply::Failed(StoreError::Invalid)),
+    ) -> Future<Vec<Reply>> {
+        let Some(store) = self.settings.shipments.clone() else {
+            return Future::ready(vec![Reply::Failed(StoreError::Unavailable)]);
         };
-        calls.then(reply, move |_, body, calls| {
-            calls.send_framework_message(executor, agent, with_version(&Frame { number, body }.encode()))
+        let is_link = |request: &Request| matches!(request.operation, Operation::LinkChunk(_));
+        if requester == Requester::Job {
+            let n_links = requests.iter().take_while(|request| is_link(request)).count();
+            if n_links > 0 {
+                return Future::ready(vec![Reply::Missing; n_links]);
+            }
+            requests.truncate(requests.iter().position(is_link).unwrap_or(requests.len()));
+        }
+        let with_quota = |request: Request| {
+            let team = request.role.split('/').next().unwrap_or_default();
+            let quota = Quota::new(team, self.queue.policy().file_limit(team));
+            let quota = request.operation.is_charged().then_some(quota);
+            (request, quota)
+        };
+        let replies = store::perform(&store, owner, requests.into_iter().map(with_quota).collect());
+        let (client, checked) = Promise::new();
+        calls.then(replies, |scheduler, replies, _| client.set(scheduler.make_room(replies)));
+        checked
+    }
+
+    /// If a write has found no room although files were discarded since the last sweep, deletes those and has the client try again.
+    fn make_room(&mut self, mut replies: Vec<Reply>) -> Vec<Reply> {
+        let Some(position) = replies.iter().position(Reply::is_full) else { return replies };
+        if self.has_discarded_files {
+            self.sweep_shipments();
+            replies.truncate(position);
+            replies.push(Reply::Failed(StoreError::Unavailable));
+        }
+        replies
+    }
+
+    fn sweep_shipments(&mut self) {
+        self.has_discarded_files = false;
+        if let Some(store) = &self.settings.shipments {
+            store::sweep(store, Vec::from_iter(self.queue.needed_shipments()));
+        }
+    }
+
+    /// Serves a framework message, and returns true, if it is a worker's request for shipped files.
+    pub(super) fn transfer(
+        &mut self,
+        message: &[u8],
+        executor: &ExecutorId,
+        agent: &AgentId,
+        calls: &mut Calls<'_>,
+    ) -> bool {
+        type Encode = fn(u64, Vec<Reply>) -> Vec<u8>;
+        let (number, mut requests, encode): (_, Vec<Request>, Encode) =
+            if let Some(batch) = Batch::decode(message) {
+                (batch.number, batch.items, |number, replies| Batch::encode(number, &replies))
+            } else if let Some(frame) = Frame::decode(message) {
+                (frame.number, vec![frame.body], |number, mut replies| {
+                    Frame { number, body: replies.pop() }.encode()
+                })
+            } else {
+                return false;
+            };
+        let job = self.queue.job_of_worker(executor.as_str(), agent.as_str());
+        let replies = match job.filter(|job| requests.iter().all(|request| is_allowed(job, request))) {
+            Some(job) => {
+                requests.iter_mut().for_each(|request| request.role.clone_from(&job.spec.role));
+                self.access_shipments(&namespace_of(job), Requester::Job, requests, calls)
+            }
+            None => Future::ready(vec![Reply::Failed(StoreError::Invalid)]),
+        };
+        let (executor, agent) = (executor.clone(), agent.clone());
+        calls.then(replies, move |_, replies, calls| {
+            calls.send_framework_message(executor, agent, with_version(&encode(number, replies)))
         });
+        true
     }
 
     pub(super) fn schedule_sweep(calls: &mut Calls<'_>) {
         calls.after(SWEEP_INTERVAL, |scheduler, calls| {
-            let Some(store) = &scheduler.settings.shipments else { return };
-            store::sweep(store, Vec::from_iter(scheduler.queue.needed_shipments()));
+            scheduler.sweep_shipments();
             Self::schedule_sweep(calls);
         });
     }

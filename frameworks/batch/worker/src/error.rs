@@ -40,8 +40,8 @@ pub(crate) enum WorkerError {
     #[error("cannot copy the submitter's directory: {0}")]
     Download(#[from] mesos_batch_shipping::ShipError),
     #[error(
-        "some of the job's files were not returned: {0}. Get them with `mesos cp JOB:work DIR` before the agent deletes its sandbox, \
-         which it does at once if its own disk is nearly full"
+        "the job's outputs were not returned: {0}. `mesos wait` fetches those for which the masters had no room, and \
+         `mesos cp JOB:work DIR` any others, until the agent deletes its sandbox"
     )]
     Upload(mesos_batch_shipping::ShipError),
     #[error("the command is empty")]

@@ -16,11 +16,11 @@ pub(crate) enum Event {
     /// An attempt has started or finished.
     Changed,
     Step(u64, steps::Event),
-    /// A request for shipped files, to be sent to the queue.
+    /// A batch of requests for shipped files, to be sent to the queue.
     Transfer {
         number: u64,
         message: Vec<u8>,
-        reply: SyncSender<Reply>,
+        reply: SyncSender<Vec<Reply>>,
     },
     Stopped,
 }

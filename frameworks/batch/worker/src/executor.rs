@@ -7,7 +7,8 @@ use std::time::Duration;
 use mesos_api::try_eprintln;
 use mesos_api::v1::{AgentInfo, KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 use mesos_batch_api::protocol::{Launch, Report, ToWorker, check_version, with_version};
-use mesos_batch_shipping::protocol::{Frame, Reply};
+use mesos_batch_shipping::batch::Batch;
+use mesos_batch_shipping::protocol::Reply;
 use mesos_driver::{Executor, ExecutorCalls};
 
 use crate::attempts::{Cause, GRACE, STUCK};
@@ -45,7 +46,7 @@ struct Task {
     is_report_scheduled: bool,
     was_stuck: bool,
     /// The number of the runner's unanswered request for shipped files, and where its reply goes.
-    transfer: Option<(u64, SyncSender<Reply>)>,
+    transfer: Option<(u64, SyncSender<Vec<Reply>>)>,
     /// See [`Report::unusable`].
     unusable: Option<String>,
     /// The terminal status to send when the runner has stopped.
@@ -84,10 +85,10 @@ impl Executor for Worker {
             // The queue kills this worker at its next report.
             Err(error) => return try_eprintln!("ignoring a message: {error}"),
         };
-        if let (Some(Frame { number, body }), Some(task)) = (Frame::decode(data), &mut self.task) {
+        if let (Some(Batch { number, items }), Some(task)) = (Batch::decode(data), &mut self.task) {
             if let Some((_, runner)) = task.transfer.take_if(|(expected, _)| *expected == number) {
                 // If the runner has just timed out, it repeats the request.
-                let _ = runner.try_send(body);
+                let _ = runner.try_send(items);
             }
             return;
         }
@@ -209,7 +210,7 @@ impl Worker {
 impl Task {
     fn start(calls: &mut Calls<'_>, info: &TaskInfo) -> Result<Task, WorkerError> {
         let launch: Launch =
-            serde_json::from_slice(check_version(info.data())?).map_err(WorkerError::Launch)?;
+            serde_json::from_slice(Launch::body(info.data())?).map_err(WorkerError::Launch)?;
         let ip = calls.context().upid().address().ip();
         let mut watchdog = Watchdog::new().map_err(WorkerError::system("create a timer"))?;
         watchdog.reset();

@@ -22,6 +22,7 @@ mod affinity;
 pub mod attempts;
 mod clock;
 mod directory_map;
+mod entry;
 mod environment;
 mod error;
 mod event;

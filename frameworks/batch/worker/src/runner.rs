@@ -8,11 +8,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
 use libprocess::Deferred;
-use mesos_api::Timestamp;
+use mesos_api::{Timestamp, try_eprintln};
 use mesos_batch_api::protocol::{Attempt, AttemptId, Endpoint, Launch, Outcome, Report, Termination};
 use mesos_batch_api::{Exit, Origin, SignalTarget, State, Usage};
 use mesos_batch_shipping::ShipError;
@@ -26,6 +26,7 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use crate::attempts::{Action, Attempts, Cause};
 use crate::clock::now;
+use crate::entry::EntryScript;
 use crate::error::WorkerError;
 use crate::event::Event;
 use crate::logs::Logs;
@@ -58,6 +59,8 @@ pub(crate) struct Shared {
     events: Deferred<Event>,
     /// Whether an [`Event::Changed`] has been sent since the last report.
     is_report_requested: AtomicBool,
+    /// For the step server. The runner owns it.
+    workspace: OnceLock<Weak<Mutex<Workspace>>>,
 }
 
 impl Shared {
@@ -103,6 +106,15 @@ impl steps::Host for Shared {
         self.children.spawn_rank(command, on_exit)
     }
 
+    fn exchange_files(&self, direction: steps::Direction) -> Result<(), String> {
+        let Some(workspace) = self.workspace.get().and_then(Weak::upgrade) else { return Ok(()) };
+        let exchanged = match direction {
+            steps::Direction::Share => workspace.lock().share_changes(),
+            steps::Direction::Take => workspace.lock().take_changes(),
+        };
+        exchanged.map_err(|error| format!("cannot give the other nodes the files of the first: {error}"))
+    }
+
     fn descendants(&self) -> Vec<Pid> {
         processes::descendants()
     }
@@ -122,6 +134,7 @@ pub(crate) fn start(launch: Launch, ip: IpAddr, events: Deferred<Event>) -> Resu
             .map_err(WorkerError::system("create an eventfd"))?,
         events,
         is_report_requested: AtomicBool::new(false),
+        workspace: OnceLock::new(),
     });
     let handle = shared.clone();
     let run = move || {
@@ -157,10 +170,12 @@ struct Runner {
     /// `None` for an allocation, and on the other nodes of a gang.
     program: Option<MainProgram>,
     logs: Logs,
-    workspace: Option<Workspace>,
+    workspace: Option<Arc<Mutex<Workspace>>>,
+    /// `None` if it cannot be written.
+    entry: Option<EntryScript>,
     scratch: Option<Scratch>,
-    /// The agent's warning about the job's image, until an attempt has shown it.
-    image_warning: Option<String>,
+    /// The warnings about the job's image and its input, until an attempt has shown them.
+    warnings: Vec<String>,
 }
 
 /// The processes of the current attempt.
@@ -177,7 +192,11 @@ impl Runner {
     fn new(mut launch: Launch, ip: IpAddr, shared: Arc<Shared>) -> Result<Runner, WorkerError> {
         let sandbox = sandbox().map_err(WorkerError::system("open the sandbox"))?;
         crate::program::check_user(&launch)?;
-        let workspace = Workspace::prepare(&mut launch, &sandbox, shared.events.clone())?;
+        let mut workspace = Workspace::prepare(&mut launch, &sandbox, shared.events.clone())?;
+        let mut warnings = Vec::from_iter(std::env::var(mesos_api::built_in::IMAGE_WARNING_VARIABLE));
+        warnings.extend(workspace.as_mut().and_then(|workspace| workspace.input_warning.take()));
+        let workspace = workspace.map(|workspace| Arc::new(Mutex::new(workspace)));
+        shared.workspace.get_or_init(|| workspace.as_ref().map(Arc::downgrade).unwrap_or_default());
         let node = launch.nodes.get(launch.node_index).ok_or(WorkerError::NodeIndex(launch.node_index))?;
         // The step server's thread and all processes inherit it.
         affinity::of_job(node, ip)
@@ -203,6 +222,10 @@ impl Runner {
         variables.extend([steps.variable()]);
         let scratch = Scratch::create(&launch, &sandbox)?;
         scratch.iter().for_each(|it| it.apply(&mut variables, &launch, workspace.is_some()));
+        let entry = EntryScript::create(&sandbox, &launch.program.directory, &variables);
+        let entry = entry
+            .inspect_err(|error| try_eprintln!("cannot write the script for `mesos exec`: {error}"))
+            .ok();
         let program = MainProgram::new(&launch, &sandbox, variables)?;
         if let Some(mask) = launch.program.umask {
             // The submitter's umask suits the submitter's machine. Here, the other users are other teams, who share `/var/tmp`.
@@ -220,7 +243,8 @@ impl Runner {
             workspace,
             logs,
             scratch,
-            image_warning: std::env::var(mesos_api::built_in::IMAGE_WARNING_VARIABLE).ok(),
+            entry,
+            warnings,
         })
     }
 
@@ -241,7 +265,9 @@ impl Runner {
     /// Removes the files that an attempt has left. Returns whether this worker can run another.
     fn reset(&self) -> bool {
         let is_reusable = self.launch.job.spec.array.is_some() && self.launch.nodes.len() == 1;
-        is_reusable && self.workspace.iter().all(Workspace::reset) && self.scratch.iter().all(Scratch::reset)
+        is_reusable
+            && self.workspace.iter().all(|workspace| workspace.lock().reset())
+            && self.scratch.iter().all(Scratch::reset)
     }
 
     /// Returns the next attempt and the step servers of its gang, or `None` if the worker has to exit.
@@ -271,7 +297,14 @@ impl Runner {
     fn execute(&mut self, attempt: &Attempt, endpoints: &[Endpoint]) -> Outcome {
         let mut execution = Execution::default();
         // First, so that the workspace returns no files in the name of the previous attempt.
-        let begun = self.workspace.iter_mut().try_for_each(|it| it.begin_attempt(&self.launch, attempt));
+        let begun = self
+            .workspace
+            .iter()
+            .try_for_each(|workspace| workspace.lock().begin_attempt(&self.launch, attempt));
+        if let Some(entry) = &self.entry {
+            // The job does not depend on it.
+            let _ = entry.set_attempt(&environment::of_attempt(&self.launch, attempt));
+        }
         let is_prepared = begun.and_then(|()| self.write_token(attempt));
         let oom_kills = OomKills::now();
         self.steps.begin(attempt, endpoints);
@@ -280,13 +313,15 @@ impl Runner {
             self.shared.end(Cause::Error(error.to_string()));
             self.shared.wake_runner();
         }
-        let (mut workspace, save_error) = (self.workspace.take(), OnceLock::new());
+        let workspace = self.workspace.clone();
+        let save_error = OnceLock::new();
         let out_of_memory = std::thread::scope(|scope| {
             // The end of this closure stops the saves.
             let (_stop, stopped) = channel();
-            if let Some(workspace) = workspace.as_mut().filter(|it| it.saves_outputs()) {
+            if let Some(workspace) = workspace.as_ref().filter(|workspace| workspace.lock().saves_outputs()) {
                 let save_error = &save_error;
-                let save = move || workspace.save_until(&stopped, |error| _ = save_error.set(error));
+                let save =
+                    move || Workspace::save_until(workspace, &stopped, |error| _ = save_error.set(error));
                 let spawned = std::thread::Builder::new().name("saves".to_owned()).spawn_scoped(scope, save);
                 self.shared.fail_on_error(spawned.map_err(WorkerError::system("start a thread")));
             }
@@ -299,14 +334,12 @@ impl Runner {
             self.shared.attempts.lock().mark_exited(now());
             out_of_memory
         });
-        self.workspace = workspace;
         let mut outcome = Outcome::default();
-        if let Some(workspace) = &mut self.workspace {
-            let has_completed = out_of_memory.is_none() && self.shared.attempts.lock().has_succeeded();
-            self.shared.fail_on_error(workspace.return_files(has_completed, &mut outcome));
+        if let Some(mut workspace) = workspace.as_ref().map(|workspace| workspace.lock()) {
+            let warning = self.shared.fail_on_error(workspace.return_files(&mut outcome)).flatten();
             // The message of a failure is its cause.
             if self.shared.attempts.lock().has_succeeded() {
-                outcome.message = workspace.warning().unwrap_or_default();
+                outcome.message = warning.or_else(|| workspace.warning()).unwrap_or_default();
             }
         }
         if let Some(message) = out_of_memory {
@@ -320,7 +353,7 @@ impl Runner {
         let directory = &self.launch.program.directory;
         std::env::set_current_dir(directory).map_err(WorkerError::directory(directory))?;
         let stdio = execution.streams.open(&self.launch, attempt, &mut self.logs)?;
-        if let Some(warning) = self.image_warning.take() {
+        for warning in self.warnings.drain(..) {
             let [_, _, stderr] = stdio;
             // The sandbox's stderr has the same line, so a failed write loses nothing.
             let _ = nix::unistd::write(stderr, format!("mesos: warning: {warning}\n").as_bytes());

@@ -71,7 +71,12 @@ impl Scratch {
         }
         // Keep a read-only home directory, because it may contain the user's packages. `HOME` defaults to `/` if the UID has no
         // entry in the image's /etc/passwd.
-        let is_home = |it: &String| it != "/" && access(it.as_str(), AccessFlags::X_OK).is_ok();
+        // The user's own home directory is read-only only in an image, and programs expect to write there.
+        let is_own = |home: &str| fs::metadata(home).is_ok_and(|home| home.uid() == geteuid().as_raw());
+        let is_frozen = |home: &str| launch.program.image.is_some() && is_own(home) && !is_writable(home);
+        let is_home = |home: &String| {
+            home != "/" && access(home.as_str(), AccessFlags::X_OK).is_ok() && !is_frozen(home)
+        };
         if has_copy && !env.get("HOME").is_some_and(is_home) {
             env.insert("HOME".to_owned(), path(HOME));
         }

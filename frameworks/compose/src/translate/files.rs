@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mesos_batch_shipping::{Required, ShipError, Tree, is_credential};
+use mesos_batch_shipping::{Input, Omission, Selection, ShipError, is_credential};
 use mesos_services::spec::{SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount};
 
 use crate::diagnostic::Result;
@@ -50,12 +50,15 @@ pub(super) fn read(
     let mut paths = vec![root.clone()];
     if root.is_dir() {
         let tree =
-            Tree::input(&root, &Required::default(), &[], ARCHIVE_BYTES_MAX).map_err(
-                |error| match error {
+            Input::scan(&root, &Selection::default(), ARCHIVE_BYTES_MAX, usize::MAX).map_err(|error| {
+                match error {
                     ShipError::TooLarge { .. } => too_large(),
                     error => node.diagnostic(error),
-                },
-            )?;
+                }
+            })?;
+        if let Some((path, _)) = tree.omitted.iter().find(|(_, reason)| *reason == Omission::Unreadable) {
+            return Err(unreadable(node, &root.join(path), &io::ErrorKind::PermissionDenied.into()));
+        }
         paths.extend(tree.paths().map(|it| root.join(it)).filter(|it| !secrets.contains(it)));
         let left_out =
             fs::read_dir(&root).into_iter().flatten().flatten().filter(|it| !paths.contains(&it.path()));

@@ -1,10 +1,12 @@
 //! The files of the jobs of `mesos submit`.
 
 mod copies;
+mod histories;
 mod modes;
 mod outputs;
 mod pipelines;
 mod results;
+mod sweeps;
 
 use mesos_testkit::binary;
 

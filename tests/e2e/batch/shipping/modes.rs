@@ -59,9 +59,9 @@ fn a_sweep_is_continued_only_where_it_has_begun() {
     let output = run(r#"chmod 777 .; for pair in 'never always' 'always never'; do
             sweep() { mesos submit --name=s --ship=$1 --array=$2 -- 'touch p-{}'; }
             rm -rf s.results; sweep ${pair% *} 1 >&2
-            sweep ${pair#* } 1-2 2>&1 | grep -o 'Pass --ship=[a-z]*'; sweep ${pair% *} 1-2 >&2
+            sweep ${pair#* } 1-2 2>&1 | grep -o 'ship has changed'; sweep ${pair% *} 1-2 >&2
         done; echo p-* s.results/*/p-*"#);
-    assert_eq!(output, "Pass --ship=never\nPass --ship=always\np-1 p-2 s.results/1/p-1 s.results/2/p-2\n");
+    assert_eq!(output, "ship has changed\nship has changed\np-1 p-2 s.results/1/p-1 s.results/2/p-2\n");
 }
 
 #[test]

@@ -14,12 +14,14 @@ fn only_declared_outputs_leave_the_results_directory() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
-fn failed_jobs_destroy_no_version_of_an_output() {
-    let output = run("echo good > model
-        for n in 1 2; do mesos submit --name=a --output=model -- 'echo bad >> model; false' || true; done
-        for it in a.results/earlier/*/before/model model; do echo $(cat $it); done");
-    assert_eq!(output, "good\ngood bad\ngood bad bad\n");
+fn a_failure_replaces_no_output_and_the_next_submission_starts_with_its_save() {
+    let output = run(r#"echo good > model
+        job() { mesos submit $1 --name=a --output=model -- 'echo more >> model; [ $(wc -l < model) = 4 ]' || echo $(cat model) / $(cat a.results/1/model); }
+        job; job --start-over; job; job; echo $(cat model) / $(cat a.results/earlier/job-4/before/model)"#);
+    assert_eq!(
+        output,
+        "good / good more\ngood / good more\ngood / good more more\ngood more more more / good\n"
+    );
 }
 
 #[test]
@@ -31,34 +33,13 @@ fn a_job_makes_no_directory_a_git_repository() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_sweep_remembers_an_output_that_it_has_withheld() {
-    let output =
-        run("sweep() { mesos submit --name=s --array=$1 --output='o-{}' $2 -- 'echo job > o-{}' >&2; }
-        sweep 1 -d; echo mine > o-1; mesos wait s >&2 || echo $?; sweep 1-2 || echo $?
-        cp s.results/1/o-1 .; sweep 1-2; mesos submit --name=b --after=s -- cat o-1 o-2");
-    assert_eq!(output, "9\n6\njob\njob\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_sweep_does_not_succeed_without_an_output() {
-    let output = run("sweep() { mesos submit --name=s --array=$1 --output='o-{}' -- 'echo {} > o-{}' >&2; }
-        sweep 1-2; rm o-2; sweep 1-2 || echo $?; sweep 1-3 || echo $?; sweep 1,3
-        cp s.results/2/o-2 .; sweep 1-3; cat o-*");
-    assert_eq!(output, "6\n6\n1\n2\n3\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn no_command_succeeds_while_an_output_is_missing_or_is_from_an_unrelated_job() {
-    let output = run("sweep() { mesos submit --name=s --array=1-2 --output='o-{}' -- 'echo {} > o-{}'; }
-        both() { mesos wait s >&2 && echo -n 0 || echo -n $?; sweep >&2 && echo 0 || echo $?; }
-        sweep >&2; both
-        rm o-1; both; cp s.results/1/o-1 .; both
-        mesos submit --name=other --output=o-2 -- 'echo other > o-2'; both; cp s.results/2/o-2 .
-        mesos submit --name=next --after=s --output='o-*' -- 'rm o-1; echo next > o-2'; both");
-    assert_eq!(output, "00\n96\n00\n96\n00\n");
+fn an_output_replaces_what_is_there_once_and_is_the_users_from_then_on() {
+    let output = run(
+        r#"sweep() { mesos submit --name=s --array=$1 --output='o-{}' $2 -- 'echo job > o-{}' >&2; }
+        sweep 1-2 '-d --hold'; echo mine > o-1; mesos promote s >&2; mesos wait s >&2; cat o-1 s.results/earlier/job-1/before/o-1
+        echo edited > o-1; rm o-2; mesos wait s >&2; sweep 1-3; grep . o-*"#,
+    );
+    assert_eq!(output, "job\nmine\no-1:edited\no-3:job\n");
 }
 
 #[test]
@@ -66,17 +47,18 @@ fn no_command_succeeds_while_an_output_is_missing_or_is_from_an_unrelated_job() 
 fn only_the_outputs_that_a_job_has_now_count_whatever_their_names() {
     let output = run(
         r#"job() { mesos submit --name=a $1 -- 'mkdir -p out/.git raw; touch out/.git/x "raw/$(printf "\351")"; cat ok' >&2; }
-        job --output=out || echo $?; touch ok; job --output=raw; mesos wait a >&2; ls raw | wc -l"#,
+        job --output=out || echo $?; touch ok; job '--output=raw --start-over'; mesos wait a >&2; ls raw | wc -l"#,
     );
-    assert_eq!(output, "9\n1\n");
+    assert_eq!(output, "1\n1\n");
 }
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
-fn no_output_is_taken_for_delivered_after_its_results_were_removed() {
-    let output = run("echo stale > o; mesos submit -d --name=a --output=o --output=p -- 'echo new | tee o > p' >&2; rm -r a.results
-        mesos wait a >&2 || echo $?; mesos submit --name=b --after=a -- cat o || echo $?
-        cat o; test ! -e p; cp a.results/1/? .; mesos wait a >&2; mesos submit --name=b --after=a -- cat o");
+fn no_output_is_copied_into_place_from_results_that_were_made_again() {
+    let output = run(
+        r#"echo stale > o; mesos submit -d --name=a --output=o -- 'echo new > o' >&2; rm -r a.results
+        mesos wait a >&2 || echo $?; mesos submit --name=b --after=a -- cat o || echo $?; cat o a.results/1/o"#,
+    );
     assert_eq!(output, "9\n6\nstale\nnew\n");
 }
 
@@ -100,29 +82,6 @@ fn an_output_keeps_no_file_of_an_attempt_that_two_retries_have_replaced() {
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
-fn a_failed_retry_deletes_no_file_that_the_job_has_started_with() {
-    let output = run(
-        r#"task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo b > out/model; else rm out/model; touch out/log; fi; false'
-        mesos submit -d --hold --name=a --output=out -- 'mkdir out; echo a > out/model' >&2
-        mesos submit -d --name=b --after=a --output=out -- "$task" >&2; mesos promote a >&2
-        mesos wait b >&2 || mesos retry -y b >&2; for job in b a; do mesos wait $job >&2 || echo $?; done; cat out/model"#,
-    );
-    assert_eq!(output, "9\n9\nb\n", "the file stays, although the retry has discarded its version");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_version_that_a_retry_has_discarded_is_not_in_place() {
-    let output = run(r#"mkdir out; echo before > out/x
-        task='if [ -z "$SLURM_RESTART_COUNT" ]; then echo failed > out/x; else rm out/x; touch out/y; fi; false'
-        mesos submit --name=a --output=out -- "$task" >&2 || mesos retry -y a >&2
-        mesos wait a >&2 || chmod g+w out/x; mesos wait a >&2 || echo $?; cat out/x
-        cp a.results/earlier/job-1/before/out/x out; mesos wait a >&2 || echo $?"#);
-    assert_eq!(output, "9\nfailed\n1\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
 fn a_deletion_is_saved_although_the_attempt_has_written_nothing() {
     let output = run(r#"mkdir out; touch out/shipped
         task='case ${SLURM_RESTART_COUNT:-0} in 0) rm out/shipped; false;; 1) echo has $(ls out); touch out/partial; false;; 2) rm out/partial; false;; 3) echo has $(ls out); touch out/whole;; esac'
@@ -130,17 +89,6 @@ fn a_deletion_is_saved_although_the_attempt_has_written_nothing() {
         for n in 1 2 3; do mesos retry -y a >&2; mesos wait a >&2 || true; done
         cat a.results/1.out.attempt-2 a.results/1.out; ls out"#);
     assert_eq!(output, "has\nhas\nwhole\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_retry_deletes_nothing_that_another_node_has_saved() {
-    let output = run(r#"mkdir out; echo old > out/1
-        echo 'rm out/1; echo new > out/$SLURM_NODEID' > rank
-        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh rank; false; else cat out/0 out/1; fi'
-        mesos submit --name=a --nodes=2 --output=out -- "$task" >&2 || mesos retry -y a >&2
-        mesos wait a >&2; cat a.results/1.out"#);
-    assert_eq!(output, "new\nnew\n");
 }
 
 #[test]
@@ -164,24 +112,10 @@ fn the_nodes_and_tasks_of_a_job_may_each_clear_their_common_output() {
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
-fn a_file_of_another_node_that_a_retry_has_renamed_or_replaced_does_not_come_back() {
-    let output = run(r#"echo 'mkdir -p out; echo $SLURM_NODEID > out/$1$SLURM_NODEID' > rank
-        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh rank a; srun sh rank b; srun sh rank c; false
-            else srun sh rank b; mv out/a1 out/renamed; rm out/a0 out/b1; echo new > out/c1; fi'
-        mesos submit --name=a --nodes=2 --output=out -- "$task" >&2 || mesos retry -y a >&2
-        mesos wait a >&2; grep . out/*"#);
-    assert_eq!(
-        output, "out/b0:0\nout/b1:1\nout/c0:0\nout/c1:new\nout/renamed:1\n",
-        "the other node has written `b1` again"
-    );
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
 fn a_temporary_file_that_was_saved_is_no_change_of_an_output() {
     let output = run(r#"mkdir out; touch out/stale
-        task='if [ -z "$SLURM_RESTART_COUNT" ]; then srun sh -c "touch out/tmp\$SLURM_NODEID"; false; else rm out/tmp*; fi'
-        mesos submit --name=a --nodes=2 --retries=1 --output=out -- "$task" 2>&1 | grep -om1 'has not written its output `out`'"#);
+        task='if [ -z "$SLURM_RESTART_COUNT" ]; then touch out/tmp; false; else rm out/tmp*; fi'
+        mesos submit --name=a --retries=1 --output=out -- "$task" 2>&1 | grep -om1 'has not written its output `out`'"#);
     assert_eq!(output, "has not written its output `out`\n");
 }
 
@@ -190,7 +124,7 @@ fn a_temporary_file_that_was_saved_is_no_change_of_an_output() {
 fn an_unreadable_directory_in_an_output_fails_the_job_and_replaces_no_save() {
     let output = run(
         r#"task='if [ -z "$SLURM_RESTART_COUNT" ]; then mkdir -p ck/sub; echo kept > ck/sub/w; false; else touch ck/log; chmod 644 ck/*; fi'
-        mesos submit --retries=1 --output=ck -- "$task" 2>&1 | grep -om1 '`ck/sub` is not readable'; cat ck/sub/w"#,
+        mesos submit --name=a --retries=1 --output=ck -- "$task" 2>&1 | grep -om1 '`ck/sub` is not readable'; cat a.results/1/ck/sub/w"#,
     );
     assert_eq!(output, "`ck/sub` is not readable\nkept\n");
 }
@@ -258,7 +192,7 @@ fn each_node_of_a_gang_returns_its_own_files() {
 fn outputs_are_saved_while_the_job_runs_and_survive_its_worker() {
     let output = run(
         r#"id=$(mesos submit -d --name=a --output=ck -- "cat ck && exit; echo saved > ck; exec sleep 9$$")
-        until [ -e ck ]; do mesos cp $id >&2; done
+        until [ -e a.results/1/ck ]; do mesos cp $id >&2; done
         task=$(dirname $(grep -lszx "9$$" /proc/[0-9]*/cmdline | while read -r file; do grep -lszx sleep $file; done))
         kill -9 $(sed -n 's/^PPid://p' $task/status)
         mesos wait $id >&2; cat a.results/1.out"#,
@@ -268,9 +202,9 @@ fn outputs_are_saved_while_the_job_runs_and_survive_its_worker() {
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
-fn outputs_come_back_after_a_time_limit() {
+fn the_last_save_of_a_job_at_its_time_limit_is_among_its_results() {
     let output = run(
-        r#"mesos submit --output=ck --time=1secs -- 'trap "echo last > ck; exit" TERM; sleep 100 & wait' || cat ck"#,
+        r#"mesos submit --name=a --output=ck --time=1secs -- 'trap "echo last > ck; exit" TERM; sleep 100 & wait' || cat a.results/1/ck; test ! -e ck"#,
     );
     assert_eq!(output, "last\n");
 }
@@ -278,7 +212,7 @@ fn outputs_come_back_after_a_time_limit() {
 #[test]
 #[ignore = "slow: cargo xtask long"]
 fn a_retry_sets_aside_the_files_of_the_failed_attempt() {
-    let output = run("mesos submit --output='o{}' --array=1-2 --name=a -- 'echo ${SLURM_RESTART_COUNT-0} > o{}; grep -q 1 o{}' >&2 || cat o1
+    let output = run("mesos submit --output='o{}' --array=1-2 --name=a -- 'echo ${SLURM_RESTART_COUNT-0} > o{}; grep -q 1 o{}' >&2 || cat a.results/1/o1
         mesos retry a >&2
         mesos wait a >&2
         cat o1 o2 a.results/2/o2 a.results/earlier/job-1/2.attempt-1/o2");
@@ -318,30 +252,10 @@ fn a_wait_elsewhere_does_not_succeed_without_the_outputs() {
 #[ignore = "slow: cargo xtask long"]
 fn an_output_that_is_a_symlink_has_its_content_or_fails_the_job() {
     let output = run("echo old > best
-        mesos submit --output=best --output=ck -- 'echo new > ep3; ln -sf ep3 best; mkdir ck; touch ck/1; ln -s 1 ck/last; ln -s / ck/root' 2>&1 |
+        mesos submit --name=a --output=best --output=ck -- 'echo new > ep3; ln -sf ep3 best; mkdir ck; touch ck/1; ln -s 1 ck/last; ln -s / ck/root' 2>&1 |
             grep -o 'the output `ck/root` is a symlink'
-        cat best; ls -F ck; mesos wait 1 >&2 || echo failed");
-    assert_eq!(output, "the output `ck/root` is a symlink\nnew\n1\nlast@\nfailed\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_job_starts_with_the_unfetched_output_of_an_earlier_job() {
-    let output = run("id=$(mesos submit -d --name=a --output=ck -- 'echo a >> ck')
-        until sacct -nXj $id -o State | grep -q COMPLETED; do sleep 0.05; done
-        mesos submit --name=b --output=ck -- 'echo b >> ck'; cat ck");
-    assert_eq!(output, "a\nb\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_job_waits_for_the_output_of_a_cancelled_job() {
-    let output = run(
-        r#"id=$(mesos submit -d --name=a --output=ck -- 'trap "sleep 2; echo last > ck; exit" TERM; echo up; sleep 100 & wait')
-        until mesos logs $id | grep -q up; do sleep 0.05; done; mesos stop --yes $id >&2
-        mesos submit --name=b --output=ck -- 'cat ck; echo next > ck'"#,
-    );
-    assert_eq!(output, "last\n");
+        cat best a.results/1/best; ls -F a.results/1/ck; mesos wait 1 >&2 || echo failed");
+    assert_eq!(output, "the output `ck/root` is a symlink\nold\nnew\n1\nlast@\nroot@\nfailed\n");
 }
 
 #[test]
@@ -353,17 +267,6 @@ fn array_tasks_cannot_overwrite_an_output_unnoticed() {
         until mesos show $id | grep -q 'different versions'; do sleep 0.05; done
         mesos wait a >&2 || echo $?");
     assert_eq!(output, "9\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_fetch_keeps_what_another_job_has_delivered() {
-    let output = run("mesos submit -d --hold --name=early --output=f -- 'echo early > f' >&2
-        mesos submit -d --hold --name=same --output=f -- 'echo late > f' >&2
-        mesos submit --name=late --output=f -- 'echo late > f'
-        mesos promote early same >&2; mesos wait same >&2
-        mesos wait early >&2 || echo $?; cat f early.results/1/f");
-    assert_eq!(output, "9\nlate\nearly\n");
 }
 
 #[test]
@@ -384,4 +287,14 @@ fn two_versions_of_an_output_collide_although_two_commands_fetch_them() {
         touch $gate
         mesos wait a >&2 || echo $?"#);
     assert_eq!(output, "9\n");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn a_resumed_gang_keeps_what_its_other_nodes_have_saved() {
+    let output = run(
+        r#"echo 'mkdir -p out; [ -e out/$SLURM_NODEID ] || echo $SLURM_NODEID > out/$SLURM_NODEID' > rank
+        mesos submit --name=a --nodes=2 --retries=1 --output=out -- 'srun sh rank; test -n "$SLURM_RESTART_COUNT"'; cat out/*"#,
+    );
+    assert_eq!(output, "0\n1\n");
 }

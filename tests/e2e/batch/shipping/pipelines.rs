@@ -6,34 +6,22 @@ use super::run;
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
-fn no_stage_starts_without_a_part_of_its_input() {
-    let output = run("for part in .git .aws; do
-            mesos submit --name=a$part --output=out -- \"mkdir -p out/$part; touch out/$part/config out/data\" >&2 || echo $?
-            mesos submit --name=b --after=a$part -- true >&2 || echo $?
-        done; ls -A out");
-    assert_eq!(output, "9\n6\n9\n6\ndata\n");
+fn a_stage_gets_all_of_an_output_that_may_not_come_into_place() {
+    let output = run(r#"for part in .git .aws; do
+            mesos submit --name=a$part --output=out -- "mkdir -p out/$part; touch out/$part/config out/data" >&2 || echo $?
+            mesos submit --name=b --after=a$part -- ls out/$part
+        done; test ! -e out"#);
+    assert_eq!(output, "9\nconfig\n9\nconfig\n");
 }
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
-fn a_stage_continues_with_its_own_version_of_its_input() {
-    let output = run("mesos submit --name=a --output=ckpt -- 'echo a > ckpt' >&2
+fn a_stage_continues_with_its_save_and_runs_again_from_its_input() {
+    let output = run(r#"mesos submit --name=a --output=ckpt -- 'echo a > ckpt' >&2
         for n in 1 2 3; do
             mesos submit --name=b --after=a --output=ckpt -- 'echo b >> ckpt; [ $(wc -l < ckpt) = 3 ]' >&2 || echo $?
-        done; echo $(cat ckpt)");
-    assert_eq!(output, "1\n6\na b b\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_job_is_fetched_although_an_output_of_its_dependency_is_not_in_place() {
-    let output =
-        run("mesos submit -d --hold --name=a --output=d --output=x -- 'mkdir -p d; echo a | tee d/a > x' >&2
-        b() { mesos submit $1 --name=b --array=1 --after=a --output=d -- 'cp x d/b' >&2; }; b -d
-        mkdir d; echo mine | tee d/a > x; mesos promote a >&2
-        mesos wait b >&2 || echo $?; b || echo $?; cat d/b
-        cp a.results/1/d/a d; mesos wait b >&2 || echo $?; cp a.results/1/x .; mesos wait b a >&2");
-    assert_eq!(output, "9\n6\na\n9\n");
+        done; echo $(cat ckpt)"#);
+    assert_eq!(output, "1\n1\na b b\n");
 }
 
 #[test]
@@ -64,10 +52,10 @@ fn a_copy_has_no_incomplete_journal() {
 fn a_job_gets_all_current_results_of_its_dependency_or_none() {
     let output = run(
         r#"for rule in '.gitignore *.results' '.gitignore loss' '.mesosignore loss' '.mesosignore a.results'; do
-            rm -rf .*ignore *.results ok; echo "${rule#* }" > ${rule% *}
-            sweep() { mesos submit $1 --ship=always --name=a --array=1-2 -- 'touch loss; [ {} = 1 -o -e ok ]' >&2; }
+            rm -rf .*ignore *.results ../ok; echo "${rule#* }" > ${rule% *}
+            sweep() { mesos submit $1 --ship=always --name=a --array=1-2 -- "touch loss; [ {} = 1 -o -e $PWD/../ok ]" >&2; }
             list() { mesos submit $1 --name=b --after=a -- 'echo $(find . -name loss | sort)'; }
-            sweep || touch ok; sweep '-d --hold'; list -d >&2
+            sweep || touch ../ok; sweep '-d --hold'; list -d >&2
             mesos promote a >&2; mesos wait b >&2; cat b.results/1.out; list
         done; echo a.results/*/loss
         echo 'a.results/*' > .mesosignore; list 2>&1 | grep -o 'all or none'"#,
@@ -81,15 +69,6 @@ fn a_stage_that_is_named_by_its_id_passes_on_the_ignored_outputs_before_it() {
     let output = run("echo data > .gitignore; mesos submit --name=a --output=data -- 'echo 1 > data' >&2
         mesos submit --name=b --after=a -- true >&2; mesos submit --after=2 -- cat data");
     assert_eq!(output, "1\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_sweep_gets_no_further_tasks_once_its_input_has_changed() {
-    let output = run("prep() { mesos submit --name=prep --output=d -- 'echo >> d' >&2; }
-        fit() { mesos submit --name=fit --after=prep --array=$1 -- true; }
-        prep; fit 1-2 >&2; prep; fit 3-4 2>&1 | grep -o 'older than job prep'");
-    assert_eq!(output, "older than job prep\n");
 }
 
 #[test]
@@ -170,20 +149,20 @@ fn following_a_job_fetches_its_dependencies_first() {
             rm -rf parts; echo 0 > f
             N=$n mesos submit -d --output=parts --output=f --name=a -- 'mkdir -p parts; touch parts/$N; echo 1 > f' >&2
             mesos submit --output=f --name=b --after=a -- 'ls parts; echo 0 > f'
-            mesos submit --output=g --name=c --after=b --array=1 -- cp f g 2>&1 | grep -o 'older than job b' || cat g
+            mesos submit --output=g --name=c --after=b --array=1 -- cp f g 2>&1 | grep -o '`b`, which comes before it, has another run' || cat g
         done");
-    assert_eq!(output, "1\n0\n2\nolder than job b\n");
+    assert_eq!(output, "1\n0\n2\n`b`, which comes before it, has another run\n");
 }
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
-fn an_array_that_is_older_than_its_dependency_is_refused() {
+fn a_sweep_asks_before_it_mixes_two_runs_of_its_dependency() {
     let output = run("prep() { N=$1 mesos submit --name=prep --output=data -- 'echo $N > data' >&2; }
         fit() { mesos submit $1 --name=fit --after=prep --array=1-2 --output='f{}' -- cp data 'f{}' >&2; }
         prep 1; fit; fit; cat f2
         prep 2; fit || echo $?; fit -d || echo $?
-        rm -r fit.results; fit; cat f2");
-    assert_eq!(output, "1\n6\n6\n2\n");
+        fit --keep; fit; cat f2; fit --start-over; cat f2");
+    assert_eq!(output, "1\n6\n6\n1\n2\n");
 }
 
 #[test]
@@ -202,35 +181,9 @@ fn a_retried_pipeline_is_fetched_in_order() {
 fn a_dependent_job_gets_the_ignored_outputs_of_a_resumed_array() {
     let output = run(r#"echo '*.model' > .gitignore; task='[ {} = 1 -o -e ok ] && touch {}.model'
         mesos submit --output='{}.model' --name=a --array=1-2 -- "$task" >&2 || touch ok
-        mesos submit -d --output='{}.model' --name=a --array=1-2 -- "$task" >&2
+        mesos submit -d --keep --output='{}.model' --name=a --array=1-2 -- "$task" >&2
         for n in 1 2; do mesos submit --ship=always --after=a -- 'echo *.model'; done"#);
     assert_eq!(output, "1.model 2.model\n1.model 2.model\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_stale_stage_is_noticed_whatever_the_clock_has_said() {
-    let output =
-        run(r#"prep() { echo $1 > in; mesos submit --name=prep --output=d -- cp in d > /dev/null; }; prep 1
-        mesos submit --name=fit --after=prep --output=f -- 'cp d f' > /dev/null
-        # As if the master's clock had been far ahead.
-        sed -i 's/"submitted_at":"2/"submitted_at":"3/' fit.results/job.json
-        grep -c '"submitted_at":"3' fit.results/job.json
-        prep 2
-        mesos submit --after=fit -- cat f 2>&1 | grep -o 'older than .prep.'"#);
-    assert_eq!(output, "1\nolder than `prep`\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_wait_fails_for_a_stage_that_after_would_refuse() {
-    let output =
-        run(r#"prep() { echo $1 > in; mesos submit --name=prep --output=d -- cp in d > /dev/null; }; prep 1
-        mesos submit --name=fit --after=prep --output=f -- cp d f > /dev/null
-        wait_for() { mesos wait fit > /dev/null 2> ../errors || echo $?; grep -o "$1" ../errors; }
-        prep 2; wait_for 'older than'
-        rm -r d prep.results; wait_for 'were removed'"#);
-    assert_eq!(output, "9\nolder than\n9\nwere removed\n");
 }
 
 #[test]
@@ -240,9 +193,9 @@ fn a_job_does_not_start_with_one_of_two_versions_of_an_output() {
         r#"for name in x y; do mesos submit -d --hold --name=$name --output=f -- "echo $name > f" >&2; done
         id=$(mesos submit -d --after=x,y -- cat f); mesos promote x y >&2
         until mesos show $id | grep -q 'jobs 1 and 2 have written different versions'; do sleep 0.05; done
-        mesos wait x >&2; mesos wait y >&2 || echo $?; cat f"#,
+        mesos wait x >&2; mesos wait y >&2; cat f y.results/earlier/job-2/before/f"#,
     );
-    assert_eq!(output, "9\nx\n");
+    assert_eq!(output, "y\nx\n");
 }
 
 #[test]
@@ -263,7 +216,7 @@ fn a_job_does_not_start_with_one_of_two_versions_if_the_other_was_fetched() {
     let output = run(r#"mesos submit -d --hold --name=y --output=f -- 'echo y > f' >&2
         mesos submit --name=x --output=f -- 'echo x > f'
         id=$(mesos submit -d --after=x,y -- cat f); mesos promote y >&2
-        until mesos show $id | grep -q 'jobs 2 and 1 have written different versions'; do sleep 0.05; done
+        until mesos show $id | grep -q 'jobs . and . have written different versions'; do sleep 0.05; done
         mesos submit -d --hold --name=successor --after=x --output=f -- 'echo successor > f' >&2
         mesos submit -d --name=last --after=successor -- cat f >&2; mesos promote successor >&2
         mesos wait last >&2; mesos logs last"#);
@@ -271,30 +224,13 @@ fn a_job_does_not_start_with_one_of_two_versions_if_the_other_was_fetched() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_stage_starts_with_the_outputs_of_all_fetched_stages_or_is_refused() {
+fn a_stage_gets_the_outputs_before_it_whatever_has_become_of_their_copies_here() {
     let output = run(r#"echo data > .gitignore
-        a() { mesos submit --name=a --output=data -- 'mkdir -p data; echo 1 > data/x; echo 2 > data/y' >&2; }
-        b() { mesos submit --name=b --after=a --output=sum -- 'cat data/* > sum' >&2; }
-        c() { mesos submit --name=c --after=b --ship=always -- 'cat data/* | wc -l' 2> ../why || grep -o "$1" ../why; }
-        a; b; c
-        mv data/y ..; c 'data/y`, an output of `a`, is no longer here'
-        mv ../y data; c
-        a; c '`b` are older than `a`'
-        b; c"#);
-    assert_eq!(output, "2\ndata/y`, an output of `a`, is no longer here\n2\n`b` are older than `a`\n2\n");
-}
-
-#[test]
-#[ignore = "slow: cargo xtask long"]
-fn a_stage_is_refused_if_an_output_before_it_has_other_contents() {
-    let output = run(r#"mesos submit --name=a --output=x -- 'echo a > x' >&2
-        after_a() { mesos submit --after=a --ship=always "$@" 2> ../why || grep -o 'has changed' ../why; }
-        touch x; after_a --name=b -- cat x
-        echo edit > x; after_a --name=d --output=x -- cat x
-        cp a.results/1/x x; for n in 1 2; do after_a --name=c --output=x -- 'echo c >> x; echo $(cat x)'; done
-        after_a --name=b -- cat x"#);
-    assert_eq!(output, "a\nhas changed\na c\nhas changed\nhas changed\n");
+        mesos submit --name=a --output=data -- 'mkdir -p data; echo 1 > data/x; echo 2 > data/y' >&2
+        mesos submit --name=b --after=a --output=sum -- 'cat data/* > sum' >&2
+        rm data/y; echo edit | tee data/x > sum
+        mesos submit --name=c --after=b -- 'echo $(cat data/* sum)'; cat data/* sum"#);
+    assert_eq!(output, "1 2 1 2\nedit\nedit\n");
 }
 
 #[test]
@@ -303,19 +239,18 @@ fn a_stage_is_not_reattached_after_its_input_was_submitted_again() {
     let output = run(r#"a() { mesos submit --name=a --output=x -- 'date > x' >&2; }
         b() { mesos submit --name=b --after=a "$@" -- sleep 600; }
         a; b --detach >&2; a
-        b 2>&1 | grep -o 'job 2 still uses an older run of a'"#);
-    assert_eq!(output, "job 2 still uses an older run of a\n");
+        b 2>&1 | grep -o 'job 2 still uses.*another run'"#);
+    assert_eq!(output, "job 2 still uses `b.results`, and `a`, which comes before it, has another run\n");
 }
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
-fn a_stale_stage_is_also_refused_by_its_id_and_without_its_results() {
+fn a_stage_is_refused_without_the_results_before_it() {
     let output = run(r#"stage() { mesos submit --name=$1 ${2:+--after=$2} --output=$1 -- "date > $1" 2>&1; }
-        stage a >&2; stage b 1 >&2; stage c b >&2; stage a >&2
-        stage d 2 | grep -o 'older than `a`'
+        stage a >&2; stage b 1 >&2; stage c b >&2
         rm -r b.results; stage d b | grep -o 'job 2 were removed'
-        stage d c | grep -o '`c` depends on, were removed'"#);
-    assert_eq!(output, "older than `a`\njob 2 were removed\n`c` depends on, were removed\n");
+        stage d c | grep -o '`b`, which comes before this job, were removed'"#);
+    assert_eq!(output, "job 2 were removed\n`b`, which comes before this job, were removed\n");
 }
 
 #[test]

@@ -43,10 +43,9 @@ fn a_refused_submission_changes_nothing_for_the_earlier_job() {
         r#"job() { mesos submit $1 --name=a --output=o -- 'echo job | tee o; test -n "$SLURM_RESTART_COUNT"' >&2; }
         job || cp -r a.results ../before
         for flag in --cpus=99 --ship=never "$(seq -f --output=%g 200)"; do job "$flag" || diff -r ../before a.results; done
-        mesos retry -y a >&2; mesos wait a >&2; rm o
-        job --cpus=99 || mesos wait a >&2 || echo $?"#,
+        mesos retry -y a >&2; mesos wait a >&2; cat o"#,
     );
-    assert_eq!(output, "9\n");
+    assert_eq!(output, "job\n");
 }
 
 #[test]
@@ -246,7 +245,7 @@ fn a_job_with_lost_input_fails_and_tasks_with_lost_results_run_again() {
         sweep() { mesos submit $1 --name=sweep --output='out-{}' --array=1-2 -- 'echo {} > out-{}'; }
         id=$(sweep -d); (cd ..; mv project hidden; mesos wait $id >&2 || test $? = 9; mv hidden project)
         mv $(find ../cluster/ -maxdepth 3 -name shipping) ../lost
-        mesos wait $id > report 2>&1 || echo $?; grep -c '^2 succeeded\\|no longer have its files' report
+        mesos wait $id > report 2>&1 || echo $?; grep -c '^0 succeeded, 2 failed\\|no longer have its files' report
         mesos promote held >&2; mesos wait held 2>&1 | grep -om1 'no longer have the job'; held; sweep >&2
         cat input out-1 out-2";
     assert_eq!(run_on(&site, script), "9\n2\nno longer have the job\nagain\n1\n2\n");

@@ -113,13 +113,6 @@ impl QueueSession {
         Ok(self.at_least(1, with_history(Filter { jobs: vec![job], ..Filter::default() }))?.pop())
     }
 
-    /// Returns the rows of the selected tasks from all pages.
-    pub(crate) fn rows(&self, job: JobRef) -> anyhow::Result<Vec<JobRow>> {
-        let query =
-            Query { is_summary: false, ..with_history(Filter { jobs: vec![job], ..Filter::default() }) };
-        Ok(self.at_least(usize::MAX, query)?.into_iter().flat_map(|it| it.rows).collect())
-    }
-
     /// Like [`find`](Self::find), but an unknown job is an error.
     pub(crate) fn view(&self, job: JobRef) -> anyhow::Result<JobView> {
         let hint = if job.indices.is_some() {

@@ -14,8 +14,10 @@ use mesos_batch_api::{
 };
 use mesos_batch_shipping::Outputs;
 
-use super::results::{Inputs, sha256};
+use super::continuation::Choice;
+use super::results::{Definition, sha256};
 use super::sweep::SweepFlags;
+use super::terminal;
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
 use crate::task_flags::TaskFlags;
@@ -30,8 +32,10 @@ const SCRIPT_HEAD_BYTES: u64 = 16 << 10;
   mesos submit -- python train.py                         print its output, and exit with its status
   mesos submit --detach --gpus=1 --time=2hrs -- ./train   print the job's ID; see `mesos ps`
   mesos submit --output=ckpt --retries=3 -- ./train       each attempt starts with ckpt, which also comes back here
+  mesos submit --tty --gpus=1                             a shell in a copy of this directory
   mesos submit --array=1-10000 -- ./process {}
   mesos submit --lines=files.txt -- 'gzip < {} > {}.gz'
+  mesos submit --table=runs.csv --output='fit-{name}.pt' -- ./fit {name} --rate={rate}
   mesos submit --grid=rate=0.1,0.01 --grid=seed=1,2,3 --env=SEED={seed} -- python train.py --rate={rate}
   mesos submit --after=process -- ./merge                 once `process` has succeeded, and with its results
   mesos submit --nodes=2 -- mesos slurm srun hostname
@@ -41,11 +45,11 @@ line to NAME.results/results.jsonl. Task 17 prints to NAME.results/17.out and 17
 The index replaces {#}, and also {} without --lines. It is in $MESOS_STEP and $SLURM_ARRAY_TASK_ID too. The job's stdin is empty.
 
 Ctrl-C cancels the job. If anything else ends this program, the job keeps running, and the same command follows it again. Once an array
-has ended, the same command runs the tasks that have not succeeded. The others keep their results, whatever you have edited since.
-There is a warning only for the first file of at most 4 MiB that the command names by a relative path.
+has ended, the same command runs the tasks that have not succeeded, and any new ones. If files or flags have changed since, it says which,
+and needs --keep or --start-over.
 
 Exit codes: a single job's own status; for an array, 0 if all tasks succeed and 1 otherwise; 4 if TLS or authentication is required, 5 if
-no master answers within a minute, 8 after --dry-run, 9 if its results are lost before all are fetched, or a path of --output is missing or in conflict.")]
+no master answers within a minute, 6 if it needs --keep or --start-over, 8 after --dry-run, 9 if its results are lost before all are fetched, or an --output cannot come into place.")]
 #[command(mut_arg("role", |it| it.long("team").value_name("TEAM").help("Team that the job belongs to. Defaults to yours (`mesos admin teams use`)")))]
 pub(crate) struct SubmitFlags {
     /// Name of the job. Defaults to the program's name, numbered if another command has results under that name.
@@ -54,11 +58,23 @@ pub(crate) struct SubmitFlags {
     /// Print the job's ID and exit. `mesos wait ID` collects the results.
     #[arg(short = 'd', long = "detach")]
     pub(super) detach: bool,
+    /// Run the command, or else a shell, with this terminal. The job ends with the session, and what it has written comes back.
+    #[arg(short = 't', long = "tty", conflicts_with_all = ["detach", "array", "lines", "table", "grid", "retries", "warn_before"])]
+    pub(super) tty: bool,
     /// Check the job, list the files that would be shipped, and submit nothing.
     #[arg(long = "dry-run")]
     pub(super) dry_run: bool,
     #[command(flatten)]
-    sweep: SweepFlags,
+    pub(super) sweep: SweepFlags,
+    /// Cancel the tasks that have not started once this many have failed.
+    #[arg(long = "max-fails", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max_fails: Option<u32>,
+    /// Keep the earlier results and saves of this name although the inputs have changed, and run only the other tasks.
+    #[arg(long = "keep", conflicts_with = "start_over")]
+    keep: bool,
+    /// Set the earlier results of this name aside, drop its saves, and run all tasks.
+    #[arg(long = "start-over")]
+    start_over: bool,
     /// Maximum number of array tasks running concurrently.
     #[arg(long = "at-once", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     at_once: Option<u32>,
@@ -125,7 +141,7 @@ pub(super) struct ShipFlags {
     #[arg(long = "ship", value_name = "WHEN", default_value = "auto")]
     pub(super) ship: When,
     /// A file or directory that the job writes, such as model.pt or 'out-{}.csv'. It is saved while the job runs, given to the
-    /// next attempt and to dependent jobs, and copied here. A task that has not written it has failed. The job then runs in a copy.
+    /// next attempt and to dependent jobs, and copied here after a success. A task that has not written it has failed. The job then runs in a copy.
     /// Repeatable.
     #[arg(long = "output", value_name = "PATH", value_parser = Outputs::normalize, action = ArgAction::Append, conflicts_with = "chdir")]
     pub(super) outputs: Vec<String>,
@@ -166,11 +182,17 @@ pub(crate) fn whole_secs(duration: mesos_api::flag::Duration) -> u64 {
 
 impl SubmitFlags {
     /// Returns the job without its name, role, dependencies and output, and what its results depend on.
-    pub(super) fn job(&self) -> anyhow::Result<(Submission, Inputs)> {
+    pub(super) fn job(&self) -> anyhow::Result<(Submission, Definition)> {
         let command = self.command()?;
         let program = self.program(&command)?;
-        let array =
-            self.sweep.indices(&program.sweep)?.map(|indices| Array { indices, running_max: self.at_once });
+        let array = self.sweep.all_indices(&program.sweep)?.map(|indices| Array {
+            indices,
+            running_max: self.at_once,
+            failures_max: self.max_fails,
+        });
+        if array.is_none() && self.max_fails.is_some() {
+            bail!(CommandError::Usage("--max-fails needs --array, --lines, --table or --grid".to_owned()));
+        }
         let spec = JobSpec {
             request: self.request()?,
             array,
@@ -198,25 +220,44 @@ impl SubmitFlags {
             .chain(outputs)
             .chain(self.image.iter().map(|it| format!("--image={it}")))
             .collect();
-        let inputs = Inputs {
-            command,
-            chdir: self.chdir.clone(),
-            flags,
-            parameters: program.sweep.parameters.clone(),
-            is_array: spec.array.is_some(),
-        };
-        Ok((Submission { spec, program, user: self.tenancy.user.clone(), ..Submission::default() }, inputs))
+        let definition =
+            Definition { command, chdir: self.chdir.clone(), flags, is_array: spec.array.is_some() };
+        Ok((
+            Submission { spec, program, user: self.tenancy.user.clone(), ..Submission::default() },
+            definition,
+        ))
+    }
+
+    /// Returns the user's answer in advance to a change of the inputs.
+    pub(super) fn choice(&self) -> Option<Choice> {
+        self.keep.then_some(Choice::Keep).or(self.start_over.then_some(Choice::StartOver))
+    }
+
+    /// Prints what the user may expect of these flags, and does not get.
+    pub(super) fn warn(&self, submission: &Submission) {
+        if let Some(script) = self.sbatch_script() {
+            eprintln!(
+                "warning: the #SBATCH lines of {script} are ignored; pass them as flags, or use `mesos slurm sbatch`"
+            );
+        }
+        let paths = submission.program.volumes.iter().map(|volume| &volume.container_path);
+        for path in paths.filter(|path| !path.starts_with('/')) {
+            eprintln!("warning: `{path}` is at $MESOS_SANDBOX/{path}, not in the job's working directory");
+        }
     }
 
     /// Returns the program's name without its directory and extension.
     pub(super) fn program_name(&self) -> &str {
+        if self.tty && self.task.arguments.is_empty() {
+            return "shell";
+        }
         let program = self.task.arguments.first().and_then(|it| it.split_whitespace().next());
         let stem = program.and_then(|it| Path::new(it).file_stem()?.to_str());
         stem.filter(|it| it.chars().all(|c| c.is_alphanumeric() || "+-._".contains(c))).unwrap_or("job")
     }
 
     /// Returns the script that the command runs, directly or through an interpreter, if it has options for `sbatch`.
-    pub(super) fn sbatch_script(&self) -> Option<&str> {
+    fn sbatch_script(&self) -> Option<&str> {
         let has_options = |path: &&str| {
             let mut start = Vec::new();
             Path::new(path).is_file()
@@ -226,20 +267,23 @@ impl SubmitFlags {
         self.task.arguments.iter().flat_map(|it| it.split_whitespace()).take(2).find(has_options)
     }
 
-    fn command(&self) -> Result<Vec<String>, CommandError> {
+    pub(super) fn command(&self) -> Result<Vec<String>, CommandError> {
         match (self.task.shell_line(true), &self.task.arguments[..]) {
             (Some(line), _) => Ok(["/bin/sh", "-c", line].map(str::to_owned).to_vec()),
+            (None, []) if self.tty => Ok(terminal::shell()),
             (None, []) => Err(CommandError::Usage("nothing to run; pass a command after `--`".to_owned())),
             (None, words) => Ok(words.to_vec()),
         }
     }
 
     fn program(&self, command: &[String]) -> anyhow::Result<Program> {
-        let (own, env) = (submitter::program()?, self.task.env());
-        let parameters = self.sweep.parameters(&Vec::from_iter(command.iter().chain(env.values())))?;
+        let own = submitter::program()?;
+        let is_shell = self.task.shell_line(true).is_some();
+        let mut sweep = Sweep { env: self.task.env(), is_shell, ..Sweep::default() };
+        self.sweep.fill(&mut sweep, command)?;
         Ok(Program {
-            command: Command::Argv(command.to_vec()),
-            sweep: Sweep { parameters, env, is_shell: self.task.shell_line(true).is_some() },
+            command: Command::Argv(if self.tty { terminal::holder() } else { command.to_vec() }),
+            sweep,
             directory: self.chdir.clone().unwrap_or(own.directory),
             requires_user: self.tenancy.user.is_some(),
             image: self.image.clone(),

@@ -12,8 +12,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use mesos_batch_api::{Job, JobRef, JobRow, NodeShare, State};
 
-use super::results::{local_directory, open_if_present};
-use super::shipping::has_stale_output;
+use super::results::{Journal, local_directory, open_if_present};
 use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
 use crate::error::{CLOSED_PIPE, CommandError};
@@ -23,6 +22,7 @@ use crate::task_io::output::{TAIL_BYTES, read_tail};
 use crate::task_io::sandbox::{Sandbox, Task};
 use crate::terminal::TaskOutput;
 
+const READ_BYTES_MAX: u64 = 16 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `mesos logs JOB`.
@@ -70,9 +70,21 @@ pub(crate) fn stderr_tail(queue: &QueueSession, job: &Job, row: &JobRow) -> anyh
     Ok(last_lines(&read_tail(&sandbox_of(queue, node)?, &format!("logs/{name}"))?.unwrap_or_default().1))
 }
 
-fn sandbox_of(queue: &QueueSession, node: &NodeShare) -> anyhow::Result<Sandbox> {
+/// Returns whether the output in `results` may be from an earlier attempt than the row's.
+fn has_stale_output(job: &Job, results: &Path, row: &JobRow) -> anyhow::Result<bool> {
+    if row.restarts == 0 || !job.spec.returns_output() {
+        return Ok(false);
+    }
+    Ok(!(row.state.is_terminal() && row.n_archives > 0 && Journal::read(results, drop)?.has_delivered(row)))
+}
+
+pub(super) fn task_of(queue: &QueueSession, node: &NodeShare) -> anyhow::Result<Task> {
     let (id, framework_id) = (&node.task_id, queue.api.cluster()?.framework_id);
-    Task::running(id.clone(), framework_id, node.agent_id.clone(), id.clone()).sandbox(&queue.master)
+    Ok(Task::running(id.clone(), framework_id, node.agent_id.clone(), id.clone()))
+}
+
+pub(super) fn sandbox_of(queue: &QueueSession, node: &NodeShare) -> anyhow::Result<Sandbox> {
+    task_of(queue, node)?.sandbox(&queue.master)
 }
 
 /// Prints a single job's output on a thread, while the caller waits for the queue.
@@ -267,7 +279,9 @@ impl Stream {
                 self.offset = self.cut.n_removed;
             }
             let at = (self.offset - self.cut.n_removed).saturating_add(self.cut.notice_len);
-            let Some((_, bytes)) = sandbox.read(&path, at)?.filter(|(size, _)| *size != at) else {
+            let Some((_, bytes)) =
+                sandbox.read_many(&path, at, READ_BYTES_MAX)?.filter(|(size, _)| *size != at)
+            else {
                 return Ok(());
             };
             let cut = sandbox.read(&path, 0)?.and_then(|(_, start)| Cut::of(&start)).unwrap_or_default();

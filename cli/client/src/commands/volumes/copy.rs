@@ -221,7 +221,7 @@ impl Holder {
         pipe: Option<OwnedFd>,
         progress: ProgressBar,
     ) -> anyhow::Result<HumanBytes> {
-        let run = json!({"framework_id": self.framework_id, "task_id": self.task_id, "command": [program]});
+        let run = json!({"framework_id": self.framework_id, "task_id": self.task_id, "command": [program], "binary": true});
         let options = SessionOptions {
             input: program == IMPORT,
             pipe,

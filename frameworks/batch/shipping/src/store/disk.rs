@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, Metadata};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,8 +19,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use libprocess::Time;
 use mesos_api::expiry::{Clocks, Countdowns, Expiry};
 use serde::{Deserialize, Serialize};
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::TempDir;
 
+use super::writes::{Writes, sync};
 use super::{Quota, Replicate};
 use crate::chunks::Manifest;
 use crate::protocol::{
@@ -89,6 +90,7 @@ pub(crate) struct Disk {
     usage: Option<Usage>,
     /// Of the shipments that no job needs, by directory.
     countdowns: Countdowns<PathBuf>,
+    writes: Writes,
 }
 
 /// In bytes.
@@ -119,17 +121,47 @@ impl Paths {
 
 impl Disk {
     pub(crate) fn new(root: Option<PathBuf>, limit: u64, shortage: Shortage) -> Disk {
-        Disk { root, temporary: None, limit, shortage, usage: None, countdowns: Countdowns::default() }
+        Disk {
+            root,
+            temporary: None,
+            limit,
+            shortage,
+            usage: None,
+            countdowns: Countdowns::default(),
+            writes: Writes::default(),
+        }
     }
 
-    /// A write is fsynced when this returns.
-    pub(crate) fn perform(&mut self, message: &Replicate) -> Result<Reply, StoreError> {
+    /// Returns a reply for each message. The writes are fsynced together, before this returns.
+    pub(crate) fn perform_all(&mut self, messages: &[Replicate]) -> Vec<Reply> {
+        let mut replies = vec![Reply::Missing; messages.len()];
+        let is_record =
+            |position: &usize| matches!(messages[*position].request.operation, Operation::PutRecord(..));
+        let (records, others): (Vec<_>, Vec<_>) = (0..messages.len()).partition(is_record);
+        // The chunks of a record are durable before it is.
+        for group in [others, records] {
+            for &position in &group {
+                replies[position] = self.perform(&messages[position]).unwrap_or_else(Reply::Failed);
+            }
+            if let Err(error) = self.writes.finish() {
+                for position in group {
+                    if replies[position] == Reply::Stored {
+                        replies[position] = Reply::Failed(StoreError::Disk(error.to_string()));
+                    }
+                }
+            }
+        }
+        replies
+    }
+
+    fn perform(&mut self, message: &Replicate) -> Result<Reply, StoreError> {
         let paths = Paths {
             quota: message.quota,
             ..Paths::new(&self.root()?, message.owner, message.request.shipment)
         };
         let reply = self.apply(&paths, &message.request.operation)?;
         if let (Reply::Stored, Some(modified)) = (&reply, message.modified) {
+            self.writes.commit();
             if_present(File::open(&paths.shipment).and_then(|it| it.set_modified(modified)))?;
         }
         Ok(reply)
@@ -142,7 +174,7 @@ impl Disk {
             Operation::PutChunk(Data(bytes)) => {
                 let hash = hash(bytes);
                 self.put(paths, &paths.cached(&hash), bytes)?;
-                link_durably(paths, &hash)
+                self.add_link(paths, &hash)
             }
             Operation::GetChunk(expected) => {
                 let bytes = read_chunk(&paths.shipment, expected)?;
@@ -170,7 +202,7 @@ impl Disk {
                 } else {
                     self.put(paths, &path, bytes)?;
                 }
-                if_present(sync(&paths.shipment))?;
+                self.writes.sync_directory(&paths.shipment);
                 Ok(Reply::Stored)
             }
             Operation::GetRecord(name) => {
@@ -249,7 +281,14 @@ impl Disk {
             self.reserve(paths, ENTRY_BYTES)?;
         }
         // The reservation may have evicted the chunk.
-        if paths.cached(hash).exists() { link_durably(paths, hash) } else { Ok(Reply::Missing) }
+        if paths.cached(hash).exists() { self.add_link(paths, hash) } else { Ok(Reply::Missing) }
+    }
+
+    fn add_link(&mut self, paths: &Paths, hash: &Hash) -> Result<Reply, StoreError> {
+        create_durably(&paths.shipment)?;
+        self.writes.link(paths.cached(hash), paths.shipment.join(hex(hash)));
+        self.writes.sync_directory(&paths.shipment);
+        Ok(Reply::Stored)
     }
 
     /// Creates the file unless it exists. Charges for a link too.
@@ -263,10 +302,7 @@ impl Disk {
             create_durably(&cache)?;
             create_durably(&paths.shipment)?;
             // After a crash, the temporary file is evicted like an unreferenced chunk.
-            let mut file = NamedTempFile::new_in(cache)?;
-            file.write_all(bytes)?;
-            file.as_file().sync_data()?;
-            file.persist(path).map_err(io::Error::from)?;
+            self.writes.create(path, bytes, &cache)?;
         }
         Ok(())
     }
@@ -275,6 +311,8 @@ impl Disk {
     fn reserve(&mut self, paths: &Paths, n_bytes: u64) -> Result<(), StoreError> {
         let root = self.root()?;
         if let Err(error) = self.charge(&root, paths.quota, n_bytes) {
+            // The room is measured again, which must count the writes so far.
+            self.writes.commit();
             collect_garbage(&paths.shipment, UPLOAD_SECS_MAX)?;
             if !matches!(error, StoreError::TeamFull { .. }) {
                 entries(&root)?.iter().try_for_each(|owner| evict(owner, |_| true))?;
@@ -384,25 +422,11 @@ fn collect_garbage(shipment: &Path, age_secs: i64) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn link_durably(paths: &Paths, hash: &Hash) -> Result<Reply, StoreError> {
-    create_durably(&paths.shipment)?;
-    let link = paths.shipment.join(hex(hash));
-    if !link.exists() {
-        fs::hard_link(paths.cached(hash), link)?;
-    }
-    sync(&paths.shipment)?;
-    Ok(Reply::Stored)
-}
-
 fn create_durably(directory: &Path) -> io::Result<()> {
     let Some(parent) = directory.parent().filter(|_| !directory.exists()) else { return Ok(()) };
     create_durably(parent)?;
     DirBuilder::new().mode(0o700).create(directory)?;
     sync(parent)
-}
-
-fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
 }
 
 /// A missing directory has no entries.

@@ -6,9 +6,11 @@
 //! Chunks are immutable, and are stored on a quorum of the masters' disks. `repair.rs` copies them to the
 //! others.
 
+mod batches;
 pub(crate) mod disk;
 mod quorum;
 pub(crate) mod repair;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -19,6 +21,7 @@ use mesos_api::expiry::Clocks;
 use mesos_detector::{CONTENDER, HostPort, LeaderIs, WatchLeader};
 use serde::{Deserialize, Serialize};
 
+use self::batches::{Batches, Ticket};
 pub use self::disk::Shortage;
 use self::disk::{Disk, ShipmentKey, Summary, owner_key};
 use self::quorum::Tally;
@@ -35,9 +38,8 @@ const SUMMARY_TIMEOUT: Duration = Duration::from_secs(5);
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The minimum pause between repair passes, which any submitter can request.
 const REPAIR_PAUSE: Duration = Duration::from_millis(500);
-/// Bounds on the requests in progress, and so on memory. Clients repeat a rejected request.
+/// The most requests that wait for one disk. More are rejected, and clients repeat them.
 const PENDING_MAX: usize = 64;
-const PENDING_PER_OWNER_MAX: usize = 16;
 const UNAVAILABLE: Reply = Reply::Failed(StoreError::Unavailable);
 
 /// The team that is charged for a write.
@@ -88,29 +90,37 @@ struct Sweep {
     active: Vec<(String, u64)>,
 }
 
-/// Performs a request of the authenticated `owner`, with a `quota` if it [is charged](Operation::is_charged). The store must be
-/// the leading master's.
+/// Performs a batch of the authenticated `owner`. A request has a quota if it [is charged](Operation::is_charged). Returns the replies
+/// to the first requests. The store must be the leading master's.
 pub fn perform(
     store: &Pid<ShipmentStore>,
-    owner: String,
-    quota: Option<Quota>,
-    request: Request,
-) -> Future<Reply> {
-    let (promise, reply) = Promise::new();
-    store.call(move |store, ctx| match (&request.operation, quota) {
-        (Operation::Repair(pass), _) => promise.set(store.repair(*pass, ctx)),
-        (Operation::Limit, Some(quota)) => promise.set(Reply::Limit(quota.limit.min(store.limit))),
-        _ => store.coordinate(
-            Replicate { owner: owner_key(&owner), request, quota, modified: None },
-            promise,
-            ctx,
-        ),
+    owner: &str,
+    requests: Vec<(Request, Option<Quota>)>,
+) -> Future<Vec<Reply>> {
+    let owner = owner_key(owner);
+    let (client, replies) = Promise::new();
+    store.call(move |store, ctx| {
+        match requests.first().map(|(request, quota)| (&request.operation, *quota)) {
+            None => client.set(Vec::new()),
+            Some((Operation::Repair(pass), _)) => client.set(vec![store.repair(*pass, ctx)]),
+            Some((Operation::Limit, Some(quota))) => {
+                client.set(vec![Reply::Limit(quota.limit.min(store.limit))])
+            }
+            Some(_) if !store.is_leader(ctx.upid()) || !store.batches.has_room_for(owner) => {
+                client.set(vec![UNAVAILABLE])
+            }
+            Some(_) => {
+                let replicate = |(request, quota)| Replicate { owner, request, quota, modified: None };
+                store.batches.add(owner, requests.into_iter().map(replicate).collect(), client);
+                store.start_requests(ctx);
+            }
+        }
     });
-    reply.outcome().map(|reply| reply.unwrap_or(UNAVAILABLE))
+    replies.outcome().map(|replies| replies.unwrap_or_else(|_| vec![UNAVAILABLE]))
 }
 
 /// Deletes discarded and expired shipments on all masters, and repairs the others. `active` has the owners and IDs of the
-/// shipments that jobs need. Call it regularly with the leading master's store.
+/// shipments that jobs need. Call it regularly with the leading master's store. A later [`perform`] finds the room free.
 pub fn sweep(store: &Pid<ShipmentStore>, active: Vec<(String, u64)>) {
     store.call(move |store, ctx| {
         let addresses = store.masters.values().filter_map(|peer| peer.address).chain([ctx.address()]);
@@ -129,12 +139,15 @@ pub struct ShipmentStore {
     shortage: Shortage,
     /// On its own thread, which starts with the first request.
     disk: Option<Pid<Disk>>,
-    n_disk_requests: usize,
+    /// The requests that the disk gets together, once it has finished the previous ones.
+    disk_queue: Vec<(Replicate, Promise<Reply>)>,
+    is_disk_busy: bool,
     leader: Option<Upid>,
     /// By `host:port`. Empty if this is the only master.
     masters: BTreeMap<String, Peer>,
-    pending: BTreeMap<u64, Pending>,
-    n_requests: u64,
+    batches: Batches,
+    /// Of the requests that have started.
+    tallies: BTreeMap<Ticket, Tally>,
     /// The current term, and the number of the latest pass that has started.
     pass: RepairPass,
     is_repairing: bool,
@@ -146,12 +159,6 @@ pub struct ShipmentStore {
 struct Peer {
     address: Option<Address>,
     n_unanswered: usize,
-}
-
-struct Pending {
-    owner: u128,
-    client: Promise<Reply>,
-    tally: Tally,
 }
 
 /// Reaches a master from the thread of a repair pass. Masters accept requests only from the leader's store.
@@ -198,11 +205,12 @@ impl ShipmentStore {
             limit,
             shortage,
             disk: None,
-            n_disk_requests: 0,
+            disk_queue: Vec::new(),
+            is_disk_busy: false,
             leader: None,
             masters: BTreeMap::new(),
-            pending: BTreeMap::new(),
-            n_requests: 0,
+            batches: Batches::default(),
+            tallies: BTreeMap::new(),
             pass: RepairPass::default(),
             is_repairing: false,
             repaired: Default::default(),
@@ -247,22 +255,18 @@ impl ShipmentStore {
             && self.leader.as_ref().is_some_and(|leader| leader.is_on_same_node(sender))
     }
 
-    fn coordinate(&mut self, message: Replicate, client: Promise<Reply>, ctx: &mut Context<Self>) {
-        let n_of_owner = self.pending.values().filter(|it| it.owner == message.owner).count();
-        if !self.is_leader(ctx.upid())
-            || self.pending.len() >= PENDING_MAX
-            || n_of_owner >= PENDING_PER_OWNER_MAX
-        {
-            return client.set(UNAVAILABLE);
+    fn start_requests(&mut self, ctx: &mut Context<Self>) {
+        while let Some((ticket, message)) = self.batches.start_next() {
+            self.coordinate(ticket, message, ctx);
         }
-        self.n_requests += 1;
-        let (number, tally) =
-            (self.n_requests, Tally::new(self.masters.len().max(1), &message.request.operation));
-        self.pending.insert(number, Pending { owner: message.owner, client, tally });
+    }
+
+    fn coordinate(&mut self, ticket: Ticket, message: Replicate, ctx: &mut Context<Self>) {
+        self.tallies.insert(ticket, Tally::new(self.masters.len().max(1), &message.request.operation));
         if self.masters.is_empty() {
             let reply = self.on_disk(message, ctx);
             return ctx.then(reply, move |store, reply, ctx| {
-                store.count(number, reply.unwrap_or(UNAVAILABLE), ctx)
+                store.count(ticket, reply.unwrap_or(UNAVAILABLE), ctx)
             });
         }
         for (name, peer) in &mut self.masters {
@@ -277,24 +281,28 @@ impl ShipmentStore {
                     .masters
                     .entry(name)
                     .and_modify(|peer| peer.n_unanswered = peer.n_unanswered.saturating_sub(1));
-                store.count(number, reply.map_or(UNAVAILABLE, |Performed(reply)| reply), ctx);
+                store.count(ticket, reply.map_or(UNAVAILABLE, |Performed(reply)| reply), ctx);
             });
         }
     }
 
-    fn count(&mut self, number: u64, reply: Reply, ctx: &mut Context<Self>) {
-        let Some(Pending { tally, .. }) = self.pending.get_mut(&number) else { return };
+    fn count(&mut self, ticket: Ticket, reply: Reply, ctx: &mut Context<Self>) {
+        let Some(tally) = self.tallies.get_mut(&ticket) else { return };
         if let Some(combined) = tally.add(reply) {
-            if let Some(pending) = self.pending.remove(&number) {
-                pending.client.set(combined);
-            }
+            self.conclude(ticket, combined, ctx);
         } else if tally.provisional().is_some() {
-            ctx.delay(STRAGGLER_TIMEOUT, move |store, _| {
-                if let Some(Pending { client, tally, .. }) = store.pending.remove(&number) {
-                    client.set(tally.provisional().unwrap_or(UNAVAILABLE));
+            ctx.delay(STRAGGLER_TIMEOUT, move |store, ctx| {
+                if let Some(tally) = store.tallies.get(&ticket) {
+                    store.conclude(ticket, tally.provisional().unwrap_or(UNAVAILABLE), ctx);
                 }
             });
         }
+    }
+
+    fn conclude(&mut self, ticket: Ticket, reply: Reply, ctx: &mut Context<Self>) {
+        self.tallies.remove(&ticket);
+        self.batches.answer(ticket, reply);
+        self.start_requests(ctx);
     }
 
     fn replicate(&mut self, message: Replicate, ctx: &mut Context<Self>) -> Future<Performed> {
@@ -339,19 +347,36 @@ impl ShipmentStore {
     }
 
     fn on_disk(&mut self, message: Replicate, ctx: &mut Context<Self>) -> Future<Reply> {
-        let Some(disk) = self.disk(ctx).filter(|_| self.n_disk_requests < PENDING_MAX) else {
+        if self.disk_queue.len() >= PENDING_MAX {
             return Future::ready(UNAVAILABLE);
+        }
+        let (promise, reply) = Promise::new();
+        self.disk_queue.push((message, promise));
+        if !std::mem::replace(&mut self.is_disk_busy, true) {
+            // Through the mailbox, so that the other requests of the batch join this one.
+            ctx.then(Future::ready(()), |store, _, ctx| store.feed_disk(ctx));
+        }
+        reply.outcome().map(|reply| reply.unwrap_or(UNAVAILABLE))
+    }
+
+    /// A request whose promise is dropped counts as unavailable.
+    fn feed_disk(&mut self, ctx: &mut Context<Self>) {
+        let (messages, promises): (Vec<_>, Vec<_>) = std::mem::take(&mut self.disk_queue).into_iter().unzip();
+        let disk = if messages.is_empty() { None } else { self.disk(ctx) };
+        let Some(disk) = disk else {
+            self.is_disk_busy = false;
+            return;
         };
-        self.n_disk_requests += 1;
-        let performed =
-            ctx.dispatch(&disk, move |disk, _| disk.perform(&message).unwrap_or_else(Reply::Failed));
-        ctx.map(performed.outcome(), |store, reply, _| {
-            store.n_disk_requests -= 1;
-            if let Ok(Reply::Failed(StoreError::Disk(error))) = &reply {
-                tracing::warn!(error, "cannot access shipped files");
+        let performed = ctx.dispatch(&disk, move |disk, _| disk.perform_all(&messages));
+        ctx.then(performed, move |_, replies, ctx| {
+            for (promise, reply) in promises.into_iter().zip(replies.unwrap_or_default()) {
+                if let Reply::Failed(StoreError::Disk(error)) = &reply {
+                    tracing::warn!(error, "cannot access shipped files");
+                }
+                promise.set(reply);
             }
-            reply.unwrap_or(UNAVAILABLE)
-        })
+            ctx.then(Future::ready(()), |store, _, ctx| store.feed_disk(ctx));
+        });
     }
 
     fn disk(&mut self, ctx: &mut Context<Self>) -> Option<Pid<Disk>> {

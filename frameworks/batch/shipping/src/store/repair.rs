@@ -9,7 +9,7 @@ use crate::protocol::{Reply, Request};
 use crate::{Remote, ShipError, Transport};
 
 /// Blocking access to the disk of one master. The methods return `None` if the master does not respond.
-pub(crate) trait Replica {
+pub(crate) trait Replica: Sync {
     fn summaries(&self, after: Option<ShipmentKey>) -> Option<Vec<Summary>>;
     fn perform(&self, message: Replicate) -> Option<Reply>;
 }
@@ -81,7 +81,7 @@ impl ShipmentCopy<'_> {
         for source in sources {
             result = result.and(source.records.iter().try_for_each(|record| {
                 if missing.contains(record) {
-                    source.remote().copy(record, self.remote())?;
+                    source.remote().copy(std::slice::from_ref(record), self.remote())?;
                     missing.remove(record);
                 }
                 Ok(())
@@ -92,8 +92,9 @@ impl ShipmentCopy<'_> {
 }
 
 impl Transport for ShipmentCopy<'_> {
-    fn call(&self, request: Request) -> Result<Reply, ShipError> {
+    fn call(&self, requests: &[Request]) -> Result<Vec<Reply>, ShipError> {
+        let Some(request) = requests.first().cloned() else { return Ok(Vec::new()) };
         let message = Replicate { owner: self.key.owner, request, quota: None, modified: self.modified };
-        Ok(self.replica.perform(message).unwrap_or(UNAVAILABLE))
+        Ok(vec![self.replica.perform(message).unwrap_or(UNAVAILABLE)])
     }
 }

@@ -14,6 +14,10 @@ pub enum ScriptError {
     NoInterpreter,
     #[error("Batch script contains DOS line breaks (\\r\\n) instead of UNIX line breaks (\\n)")]
     DosLineBreaks,
+    #[error("Batch script has lines that end in \\r alone instead of UNIX line breaks (\\n)")]
+    MacLineBreaks,
+    #[error("Batch script begins with a byte order mark; save it as UTF-8 without one")]
+    ByteOrderMark,
     #[error("Batch script is not UTF-8 text; run other files with --wrap")]
     Binary,
 }
@@ -25,8 +29,13 @@ pub enum ScriptError {
 pub fn check_script(bytes: Vec<u8>) -> Result<String, ScriptError> {
     match String::from_utf8(bytes).ok().filter(|it| !it.contains('\0')).ok_or(ScriptError::Binary)? {
         text if text.trim().is_empty() => Err(ScriptError::Empty),
+        text if text.starts_with('\u{feff}') => Err(ScriptError::ByteOrderMark),
         text if !text.starts_with("#!") => Err(ScriptError::NoInterpreter),
         text if text.contains("\r\n") => Err(ScriptError::DosLineBreaks),
+        // Elsewhere, a `\r` may be part of what the script prints.
+        text if text.lines().any(|line| line.starts_with('#') && line.contains('\r')) => {
+            Err(ScriptError::MacLineBreaks)
+        }
         text => Ok(text),
     }
 }

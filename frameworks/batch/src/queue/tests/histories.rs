@@ -10,7 +10,11 @@ fn submit(cluster: &mut Cluster, earlier: JobId) -> JobId {
     spec.request.nodes = Some([1, 1, 2, 3][cluster.below(4) as usize]);
     let last = if duration_ms < 100 && spec.request.nodes == Some(1) { 80 } else { 3 };
     let running_max = (cluster.below(3) == 0).then_some(2);
-    spec.array = (cluster.below(2) == 0).then(|| Array { indices: (1..=last).into(), running_max });
+    spec.array = (cluster.below(2) == 0).then(|| Array {
+        indices: (1..=last).into(),
+        running_max,
+        failures_max: None,
+    });
     spec.time_limit_secs = (cluster.below(2) == 0).then_some(duration_ms / 1000 + 1);
     spec.no_requeue = cluster.below(4) == 0;
     spec.at_most_once = cluster.below(3) > 0;

@@ -33,7 +33,9 @@ fn with(mut submission: Submission, change: impl FnOnce(&mut JobSpec)) -> Submis
 }
 
 fn array(submission: Submission, indices: &str) -> Submission {
-    with(submission, |spec| spec.array = Some(Array { indices: indices.parse().unwrap(), running_max: None }))
+    with(submission, |spec| {
+        spec.array = Some(Array { indices: indices.parse().unwrap(), ..Array::default() })
+    })
 }
 
 #[test]

@@ -25,6 +25,8 @@ pub(crate) enum ApiError {
     UnknownField(String),
     #[error("invalid request: expected the parameters `from` and `to`, in days since 1970")]
     Days,
+    #[error("invalid request: the body is not a batch of requests for files")]
+    Batch,
     #[error(
         "the job token is not valid; it ends with its attempt, its machine, its account and that account's password"
     )]
@@ -100,7 +102,7 @@ impl From<ApiError> for Response {
             Held | RoleLimit | Queue(QueueError::Limit(..) | QueueError::Ended { .. }) => {
                 StatusCode::CONFLICT
             }
-            Body(_) | Field(_) | UnknownField(_) | Days | UnknownRole(_) | UnknownTeam(_)
+            Body(_) | Field(_) | UnknownField(_) | Days | Batch | UnknownRole(_) | UnknownTeam(_)
             | InvalidRole(_) | InvalidUser(_) | Denied(_) | Queue(_) => StatusCode::BAD_REQUEST,
             Busy => StatusCode::TOO_MANY_REQUESTS,
             NotRegistered | WorkerUnknown => StatusCode::SERVICE_UNAVAILABLE,

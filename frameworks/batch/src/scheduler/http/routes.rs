@@ -12,6 +12,7 @@ use mesos_batch_api::{
     Action, Attach, ClusterView, Control, JobRef, JobSpec, Policy, PolicyChange, Query, Refusal, Submission,
     Watch,
 };
+use mesos_batch_shipping::batch::{BATCH_MEDIA_TYPE, Batch};
 use mesos_batch_shipping::protocol;
 use mesos_host::{Hosted, response};
 use serde::Serialize;
@@ -20,6 +21,7 @@ use super::error::{ROLE_LEN_MAX, ROLES_MAX, TEAM_ROLES_MAX};
 use super::names::Search;
 use super::{ApiError, Call, Event, parse_strictly};
 use crate::queue::{ARRAY_SIZE_MAX, Caller, Credential, QueueError, check_filter};
+use crate::scheduler::shipping::Requester;
 use crate::scheduler::{Calls, JobScheduler};
 
 /// Bounds on [`JobScheduler::warned`].
@@ -77,7 +79,7 @@ impl JobScheduler {
             ("POST", "watch") => self.watch(call, &caller, now),
             ("POST", "await") => self.await_start(call, &caller, now),
             ("POST", "attach") => self.attach(call, &caller, now),
-            ("POST", "files") => self.files(call),
+            ("POST", "files") => self.files(call, calls),
             _ => Err(ApiError::Route),
         }
     }
@@ -89,23 +91,35 @@ impl JobScheduler {
         ok(&BTreeMap::from_iter(indices.iter().take(VALUES_MAX).map(|index| (index, sweep.values(index)))))
     }
 
-    fn files(&mut self, Call { identity, request, .. }: &Call) -> Handled {
+    /// Takes one request as JSON, or a batch.
+    fn files(&mut self, Call { identity, request, .. }: &Call, calls: &mut Calls<'_>) -> Handled {
         identity.check_may_submit()?;
-        let (namespace, mut request): (_, protocol::Request) =
-            (identity.shipping_namespace(), parse_strictly(&request.body)?);
-        let role = std::mem::take(&mut request.role);
-        if request.operation.is_charged() {
-            request.role = identity.role_for(&JobSpec { role, ..JobSpec::default() })?;
-        }
-        if matches!(&request.operation, protocol::Operation::PutRecord(name, _) if name == protocol::DISCARDED)
-        {
-            self.queue.discard_shipment(identity.name(), request.shipment);
-        }
-        let reply = match identity.job_token() {
-            Some(_) => self.access_shipment_as_job(namespace, request),
-            None => self.access_shipment(namespace, request),
+        let is_batch = request.header("Content-Type") == Some(BATCH_MEDIA_TYPE);
+        let mut requests: Vec<protocol::Request> = match is_batch {
+            true => Batch::decode(&request.body).ok_or(ApiError::Batch)?.items,
+            false => vec![parse_strictly(&request.body)?],
         };
-        Ok(Reply::Later(reply.map(|reply| response(StatusCode::OK, &reply))))
+        for request in &mut requests {
+            let role = std::mem::take(&mut request.role);
+            if request.operation.is_charged() {
+                request.role = identity.role_for(&JobSpec { role, ..JobSpec::default() })?;
+            }
+            if matches!(&request.operation, protocol::Operation::PutRecord(name, _) if name == protocol::DISCARDED)
+            {
+                self.queue.discard_shipment(identity.name(), request.shipment);
+                self.has_discarded_files = true;
+            }
+        }
+        let requester = if identity.job_token().is_some() { Requester::Job } else { Requester::Submitter };
+        let replies = self.access_shipments(&identity.shipping_namespace(), requester, requests, calls);
+        Ok(Reply::Later(replies.map(move |replies| {
+            match is_batch {
+                true => Response::new(StatusCode::OK)
+                    .header("Content-Type", BATCH_MEDIA_TYPE)
+                    .body(Batch::encode(0, &replies)),
+                false => response(StatusCode::OK, &replies.first()),
+            }
+        })))
     }
 
     fn submit(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {

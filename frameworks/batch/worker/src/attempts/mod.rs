@@ -13,7 +13,7 @@ use mesos_api::v1::TaskState;
 use mesos_batch_api::protocol::{
     Attempt, Endpoint, Launch, Outcome, Report, RunningAttempt, Termination, ToWorker,
 };
-use mesos_batch_api::{Exit, SignalTarget, State, Usage, Warning};
+use mesos_batch_api::{Exit, Origin, SignalTarget, State, Usage, Warning};
 
 /// The time from SIGTERM to SIGKILL. Slurm's default `KillWait`.
 pub(crate) const GRACE: Duration = Duration::from_secs(30);
@@ -97,6 +97,8 @@ struct Ending {
 pub struct Attempts {
     is_follower: bool,
     warning: Option<Warning>,
+    /// Whether the warning tells the command to stop, so that it has not finished whatever its exit status. Slurm's does not.
+    is_warning_final: bool,
     time_limit: Option<Duration>,
     endpoints: Vec<Endpoint>,
     received: u64,
@@ -134,6 +136,7 @@ impl Attempts {
         Attempts {
             is_follower: launch.node_index > 0,
             warning: launch.program.warning.clone(),
+            is_warning_final: launch.job.spec.origin == Origin::Submit,
             ..Attempts::default()
         }
     }
@@ -229,6 +232,9 @@ impl Attempts {
     pub fn end(&mut self, cause: Cause, grace: Duration, now: Duration) {
         let kill_at = now + grace;
         let Some(running) = &mut self.running else { return };
+        let has_stopped_early =
+            running.is_warned && self.is_warning_final && matches!(cause, Cause::Exited(_));
+        let cause = if has_stopped_early && running.ending.is_none() { Cause::TimeLimit } else { cause };
         match (&mut running.ending, cause) {
             // A shell dies of SIGTERM at once, while its child may be writing a checkpoint.
             (Some(_), Cause::Exited(_)) => {}

@@ -33,6 +33,8 @@ pub enum ClientError {
     Ended,
     #[error(transparent)]
     Refused(#[from] PlacementError),
+    #[error("{0}")]
+    Files(String),
     #[error("cannot write the output of the step: {0}")]
     OutputLost(String),
     #[error("the job's worker has sent an unexpected reply; use the version of `mesos` that the agents run")]
@@ -216,6 +218,7 @@ impl Link {
         match self.connection.reader.receive().await.map_err(broken(&self.endpoint))? {
             Reply::Ended => Err(ClientError::Ended),
             Reply::Refused(error) => Err(error.into()),
+            Reply::Failed(why) => Err(ClientError::Files(why)),
             reply => Ok(reply),
         }
     }

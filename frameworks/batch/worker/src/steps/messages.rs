@@ -39,6 +39,8 @@ pub(super) enum Reply {
     Refused(PlacementError),
     /// The attempt has ended or is being terminated.
     Ended,
+    /// The nodes would not have the same files.
+    Failed(String),
 }
 
 /// The resources of a step.

@@ -27,5 +27,5 @@ pub use client::{Client, ClientError, Contact, Hold, Step};
 pub use messages::{Grant, NodeLaunch, RankSpec, Sink, Source, Stream, WindowSize};
 pub use placement::{PlacementError, StepNode, StepRequest};
 pub use relay::{Control, Relay, StepEvent};
-pub use server::{Event, Host, Server};
+pub use server::{Direction, Event, Host, Server};
 pub use tls::PrivateKey;

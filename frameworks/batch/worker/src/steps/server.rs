@@ -42,11 +42,25 @@ pub trait Host: Send + Sync + 'static {
     /// Starts a child of the worker, and calls `on_exit` once it is reaped.
     fn spawn(&self, command: &mut Command, on_exit: Box<dyn FnOnce(Exit, Usage) + Send>) -> io::Result<Pid>;
 
+    /// Makes the job's directory equal on its nodes. May block, so it is called on a thread of its own. An error is for the user.
+    fn exchange_files(&self, _direction: Direction) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Returns all processes of the attempt on this node.
     fn descendants(&self) -> Vec<Pid>;
 
     /// Reports an event of the attempt with this sequence number.
     fn notify(&self, sequence: u64, event: Event);
+}
+
+/// A node's part in making the job's directory equal on all nodes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Direction {
+    /// The first node offers its changes, before it grants a step.
+    Share,
+    /// Another node takes them, before it starts ranks.
+    Take,
 }
 
 /// What the server reports to its worker.
@@ -78,6 +92,7 @@ pub(super) struct Node {
     pub(super) signals: broadcast::Sender<(i32, Option<u32>)>,
     /// Whether the job lasts only while a client holds it here.
     needs_holder: bool,
+    is_first: bool,
     key: PrivateKey,
     current: Mutex<Current>,
     changed: Notify,
@@ -139,6 +154,7 @@ impl Server {
             signals: broadcast::Sender::new(SIGNALS_MAX),
             needs_holder: launch.node_index == 0
                 && launch.program.command == mesos_batch_api::Command::Allocation,
+            is_first: launch.node_index == 0,
             current: Mutex::new(Current { allocation, ..Default::default() }),
             changed: Notify::new(),
             key,
@@ -351,9 +367,24 @@ impl Node {
             }
             Purpose::Hold if self.needs_holder => self.hold(sequence, connection).await,
             Purpose::Hold => Err(io::ErrorKind::InvalidInput.into()),
-            Purpose::Create(request) => self.create(sequence, &request, connection).await,
-            Purpose::Launch(launch) => ranks::run(self, sequence, &launch, connection).await,
+            Purpose::Create(request) => match self.exchange_files(Direction::Share).await? {
+                Ok(()) => self.create(sequence, &request, connection).await,
+                Err(why) => connection.writer.send(&Reply::Failed(why)).await,
+            },
+            Purpose::Launch(launch) => match self.exchange_files(Direction::Take).await? {
+                Ok(()) => ranks::run(self, sequence, &launch, connection).await,
+                Err(why) => connection.writer.send(&Reply::Failed(why)).await,
+            },
         }
+    }
+
+    /// Does nothing if `direction` is not this node's part, or if the job has no copies.
+    async fn exchange_files(&self, direction: Direction) -> io::Result<Result<(), String>> {
+        if self.directories.is_none() || self.is_first != (direction == Direction::Share) {
+            return Ok(Ok(()));
+        }
+        let host = self.host.clone();
+        Ok(tokio::task::spawn_blocking(move || host.exchange_files(direction)).await?)
     }
 
     async fn hold(&self, sequence: u64, connection: &mut Connection) -> io::Result<()> {

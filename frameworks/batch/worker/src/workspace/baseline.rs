@@ -7,6 +7,8 @@ use std::{fs, io};
 use walkdir::os::unix::MetadataExt;
 use walkdir::{DirEntry, WalkDir};
 
+use super::watch::Watch;
+
 /// Identifies a version of an entry without reading it.
 #[derive(PartialEq)]
 struct Stamp {
@@ -25,7 +27,13 @@ impl Stamp {
 }
 
 /// Every entry of a directory, including the caches and repositories that are not shipped.
-pub(super) struct Baseline(BTreeMap<PathBuf, Stamp>);
+pub(super) struct Baseline {
+    root: PathBuf,
+    /// By absolute path.
+    stamps: BTreeMap<PathBuf, Stamp>,
+    /// Without it, each task is followed by a look at all entries.
+    watch: Option<Watch>,
+}
 
 impl Baseline {
     pub(super) fn of(root: &Path) -> io::Result<Baseline> {
@@ -34,14 +42,46 @@ impl Baseline {
             let entry = entry?;
             stamps.insert(entry.path().to_owned(), Stamp::of(&entry)?);
         }
-        Ok(Baseline(stamps))
+        let directories = stamps.iter().filter(|(_, stamp)| stamp.ctime.is_none());
+        let watch = Watch::new(root, directories.filter_map(|(path, _)| path.strip_prefix(root).ok())).ok();
+        Ok(Baseline { root: root.to_owned(), stamps, watch })
+    }
+
+    /// Returns relative paths outside of which nothing has changed, or `None` if anything may have.
+    pub(super) fn touched(&mut self) -> Option<Vec<PathBuf>> {
+        let touched = self.watch.as_mut()?.touched()?;
+        // A write through a hard link is reported only under that name.
+        let is_linked =
+            |entry: DirEntry| entry.metadata().is_ok_and(|file| !file.is_dir() && file.nlink() > 1);
+        let has_link = touched.iter().any(|path| walk(&self.root.join(path)).flatten().any(is_linked));
+        (!has_link).then_some(touched)
     }
 
     /// Removes the new entries. Returns whether that has restored the baseline, which it cannot if an entry has changed or is gone.
-    pub(super) fn reset(&self, root: &Path) -> io::Result<bool> {
-        let (mut entries, mut n_unchanged) = (walk(root), 0);
+    pub(super) fn reset(&mut self) -> io::Result<bool> {
+        let tops = match self.touched() {
+            Some(touched) => touched.iter().map(|path| self.root.join(path)).collect(),
+            None => vec![self.root.clone()],
+        };
+        for top in &tops {
+            if !self.reset_within(top)? {
+                return Ok(false);
+            }
+        }
+        self.watch.iter_mut().for_each(Watch::clear);
+        Ok(true)
+    }
+
+    fn reset_within(&self, top: &Path) -> io::Result<bool> {
+        let n_expected =
+            self.stamps.range(top.to_owned()..).take_while(|(path, _)| path.starts_with(top)).count();
+        if top.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            return Ok(n_expected == 0);
+        }
+        let mut entries = walk(top);
+        let mut n_unchanged = 0;
         while let Some(entry) = entries.next().transpose()? {
-            match self.0.get(entry.path()) {
+            match self.stamps.get(entry.path()) {
                 Some(stamp) if *stamp == Stamp::of(&entry)? => n_unchanged += 1,
                 Some(_) => return Ok(false),
                 None if entry.file_type().is_dir() => {
@@ -51,7 +91,7 @@ impl Baseline {
                 None => fs::remove_file(entry.path())?,
             }
         }
-        Ok(n_unchanged == self.0.len())
+        Ok(n_unchanged == n_expected)
     }
 }
 
@@ -71,11 +111,11 @@ mod tests {
         let run =
             |it| assert!(Command::new("sh").args(["-ec", it]).current_dir(&root).status().unwrap().success());
         run("mkdir d; echo 1 > d/f");
-        let baseline = Baseline::of(root.path()).unwrap();
+        let mut baseline = Baseline::of(root.path()).unwrap();
         super::super::wait_for_next_timestamp();
         run(script);
         let names = || walk(root.path()).skip(1).map(|it| it.unwrap().file_name().display().to_string());
-        baseline.reset(root.path()).unwrap().then(|| names().collect())
+        baseline.reset().unwrap().then(|| names().collect())
     }
 
     #[test]
@@ -86,7 +126,15 @@ mod tests {
 
     #[test]
     fn any_other_change_is_noticed() {
-        for script in ["echo 2 > d/f", "rm d/f", "mv d e", "chmod +t d", "chmod +t .", "touch -d @0 d/f"] {
+        for script in [
+            "echo 2 > d/f",
+            "rm d/f",
+            "mv d e",
+            "chmod +t d",
+            "chmod +t .",
+            "touch -d @0 d/f",
+            "mkdir e; ln d/f e; echo 2 > e/f",
+        ] {
             assert_eq!(reset_after(script), None, "{script}");
         }
     }

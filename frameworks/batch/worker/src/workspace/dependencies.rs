@@ -1,82 +1,129 @@
-//! Makes a job's copy what `mesos wait` for the jobs before it would make of the submitter's directory.
+//! Lays the results and the outputs of the jobs before a job over its copy.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use mesos_batch_api::{InheritedShipment, JobId};
+use mesos_batch_api::{InheritedShipment, Shipment};
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
-use mesos_batch_shipping::{EntryKind, JOURNAL, Remote, Transport, Writer, Writers};
+use mesos_batch_shipping::{EntryKind, JOURNAL, Layer, Outputs, Remote, TABLE, Transport, Versions, Writer};
 
 use crate::error::WorkerError;
 
-/// Unpacks the outputs and the results of `shipments`, oldest first, into the copy at `root`.
-pub(super) fn unpack(
+/// A directory of the sandbox for the results that the copy does not get.
+const WITHHELD: &str = ".withheld";
+
+/// Applies the `jobs` in order to the copy at `root`. Returns a warning if some of their results are missing.
+pub(super) fn lay_over(
     link: &dyn Transport,
-    shipments: &[InheritedShipment],
+    jobs: &[InheritedShipment],
     root: &Path,
-) -> Result<(), WorkerError> {
-    let mut writers = Writers::default();
-    for InheritedShipment { id, job, results, ships_results, follows, rivals } in shipments {
-        let (remote, results) = (Remote::new(link, *id), ships_results.then(|| Path::new(results)));
-        // A job need not return any file, so only its input shows that the masters have lost its shipment.
-        if !remote.has(INPUT)? {
-            return Err(WorkerError::DependencyGone(*job));
+    sandbox: &Path,
+) -> Result<Option<String>, WorkerError> {
+    let mut versions = Versions::default();
+    let mut warning = None;
+    for (position, job) in jobs.iter().enumerate() {
+        let results = results_of(job, root, &sandbox.join(WITHHELD).join(position.to_string()))?;
+        if job.id != 0 {
+            download(Remote::new(link, job.id), job, root, &results)?;
         }
-        let archives = remote.archives()?;
-        results.iter().try_for_each(|it| unpack_results(remote, *job, &archives, root, it))?;
-        for (path, rival) in rivals {
-            writers.assume(root.join(path), *rival);
+        let followed = (0..).zip(jobs).filter(|(earlier, _)| job.follows.contains(*earlier));
+        let predecessors = Vec::from_iter(followed.map(|(_, earlier)| earlier.job));
+        let outputs = Outputs::new(job.outputs.clone());
+        for writer in Writer::all_in(&results)?.into_iter().filter(|writer| job.tasks.contains(writer.index))
+        {
+            let directory = results.join(writer.directory());
+            if job.ships_results && directory.join(Shipment::INCOMPLETE).exists() {
+                warning = Some(format!(
+                    "{}/{} is incomplete, because the masters had no room for all its files",
+                    job.results,
+                    writer.directory()
+                ));
+            }
+            let layer = Layer::read(&directory, &outputs)?;
+            versions.add(&layer, job.job, &predecessors)?;
+            layer.place(root, |_| Ok(()))?;
         }
-        let followed = (0..).zip(shipments).filter(|(n, _)| follows.contains(*n));
-        let predecessors = Vec::from_iter(followed.map(|(_, it)| it.job));
-        for save in ArchiveName::latest_saves(archives).values().rev() {
-            let writer = Writer::of(*job, save);
-            remote.download_to(&save.to_string(), root, |path, kind| {
-                let applies = writers.add(root.join(path), kind, writer, &predecessors);
-                let copy = results.filter(|_| kind != EntryKind::PendingDeletion);
-                let copy = copy.map(|it| it.join(writer.directory()).join(path));
-                applies.then(|| path.to_owned()).into_iter().chain(copy).collect()
-            })?;
-            writers.check(root)?;
-        }
-        writers.forget(&rivals.values().copied().collect());
     }
-    Ok(())
+    remove(&sandbox.join(WITHHELD))?;
+    Ok(warning)
 }
 
-/// Replaces what the copy has of a job's tasks, which may be from earlier attempts, with their last results.
-fn unpack_results(
+/// Returns the directory with the job's results: its `NAME.results` in the copy, or else `withheld`.
+fn results_of(job: &InheritedShipment, root: &Path, withheld: &Path) -> Result<PathBuf, WorkerError> {
+    let shipped = root.join(&job.results);
+    // Nothing may be removed or written where it leads.
+    if shipped.is_symlink() {
+        remove(&shipped)?;
+    }
+    let results = if job.ships_results { &shipped } else { withheld };
+    fs::create_dir_all(results).map_err(WorkerError::file("create", results))?;
+    // The submitter has shipped the outputs in it, and nothing else.
+    if !job.ships_results && !job.outputs.is_empty() && !job.results.is_empty() && shipped.is_dir() {
+        fs::rename(&shipped, withheld).map_err(WorkerError::file("move", &shipped))?;
+    }
+    Ok(results.to_owned())
+}
+
+/// Gives `results` the last result and save of each of the job's tasks.
+fn download(
     remote: Remote<'_>,
-    job: JobId,
-    archives: &[ArchiveName],
+    job: &InheritedShipment,
     root: &Path,
     results: &Path,
 ) -> Result<(), WorkerError> {
+    // A job need not return any file, so only its input shows that the masters have lost its shipment.
+    if !remote.has(INPUT)? {
+        return Err(WorkerError::DependencyGone(job.job));
+    }
+    let mut all = remote.archives()?;
+    all.retain(|archive| job.tasks.is_empty() || job.tasks.contains(archive.index));
+    let all_results = all.iter().filter(|archive| archive.kind == ArchiveKind::Result);
+    let last_results = BTreeMap::from_iter(all_results.map(|result| (result.writer(), *result)));
+    let saves = ArchiveName::latest_saves(all).into_values();
+    let archives = Vec::from_iter(last_results.values().copied().chain(saves));
+
     // Only the submitter completes the journal, and a program would take a part of it for the whole.
-    remove(root, &results.join(JOURNAL))?;
-    let all = archives.iter().filter(|it| it.kind == ArchiveKind::Result);
-    for (writer, result) in BTreeMap::from_iter(all.map(|it| (Writer::of(job, it), it))) {
-        let paths = writer.paths(results);
-        paths.iter().try_for_each(|it| remove(root, it))?;
-        remote.download_to(&result.to_string(), root, |path, _| {
-            let is_stream = paths[1..].iter().any(|it| it == path);
-            vec![if is_stream { path.to_owned() } else { paths[0].join(path) }]
-        })?;
+    remove(&results.join(JOURNAL))?;
+    remove(&results.join(TABLE))?;
+    for writer in archives.iter().map(ArchiveName::writer) {
+        for name in writer.streams().into_iter().chain([writer.directory()]) {
+            remove(&results.join(name))?;
+        }
+    }
+    let mut removed = BTreeMap::<Writer, Vec<PathBuf>>::new();
+    let records = Vec::from_iter(archives.iter().map(ArchiveName::to_string));
+    let place = |position: usize, path: &Path, kind| {
+        let writer = archives[position].writer();
+        if kind == EntryKind::Deletion {
+            removed.entry(writer).or_default().push(path.to_owned());
+            return None;
+        }
+        match writer.is_stream(path, Path::new(&job.results)) {
+            true => path.file_name().map(PathBuf::from),
+            false => Some(Path::new(&writer.directory()).join(path)),
+        }
+    };
+    remote.download_all(&records, results, place)?.into_iter().collect::<Result<(), _>>()?;
+    for (writer, paths) in removed {
+        Layer::note_removed(results, Path::new(&writer.directory()), &paths)?;
+    }
+    // A job that was queued by 1.0.0 does not name the outputs before it, but only saves have outputs.
+    if job.outputs.is_empty() {
+        for save in archives.iter().filter(|archive| archive.kind == ArchiveKind::Save) {
+            remote.download(&save.to_string(), root)?;
+        }
     }
     Ok(())
 }
 
-/// Removes an entry of a results directory, unless that is a symlink, which may lead out of the copy.
-fn remove(root: &Path, entry: &Path) -> Result<(), WorkerError> {
-    let path = root.join(entry);
+fn remove(path: &Path) -> Result<(), WorkerError> {
     let removed = match path.symlink_metadata() {
-        _ if path.parent().is_some_and(Path::is_symlink) => Ok(()),
-        Ok(file) if file.is_dir() => fs::remove_dir_all(&path),
-        Ok(_) => fs::remove_file(&path),
+        Ok(file) if file.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     };
-    removed.map_err(WorkerError::file("remove", entry))
+    removed.map_err(WorkerError::file("remove", path))
 }

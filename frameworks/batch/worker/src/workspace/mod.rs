@@ -6,39 +6,52 @@
 mod baseline;
 mod dependencies;
 mod link;
+mod results;
 mod saves;
+mod steps;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::{self, DirBuilder, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use libprocess::Deferred;
 use mesos_api::try_eprintln;
-use mesos_batch_api::protocol::{Attempt, Launch, Outcome, OutputStatus};
-use mesos_batch_api::{Output, Program, ShipMode, Shipment};
-use mesos_batch_shipping::protocol::{ArchiveName, DISCARDED, INPUT, StoreError, worker_id};
-use mesos_batch_shipping::{Deletions, Outputs, Remote, ShipError, Snapshot, Tree};
+use mesos_batch_api::protocol::{Attempt, Launch};
+use mesos_batch_api::{JobId, Output, Program, ShipMode, Shipment};
+use mesos_batch_shipping::protocol::{ArchiveName, DISCARDED, INPUT, worker_id};
+use mesos_batch_shipping::{Outputs, Remote, ShipError, Snapshot, Tree};
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
 use self::baseline::Baseline;
 use self::link::QueueLink;
+use self::steps::Sharing;
 use crate::error::WorkerError;
 use crate::event::Event;
 use crate::scratch::HOME;
 
-/// What is tried of a result for which the masters have no room, so that the job's errors come back.
-const SMALL_RESULT_BYTES: u64 = 1 << 20;
+/// The directory of the sandbox that has the copy. It is read-only, so that a write to `../results` fails instead of vanishing.
+const PARENT: &str = ".copy";
 
 /// A copy of the submitter's directory in the sandbox.
 pub(crate) struct Workspace {
     link: QueueLink,
     shipment: u64,
+    sandbox: PathBuf,
     root: PathBuf,
-    /// Only for an array.
+    /// The job's `NAME.results`, relative to `root`. It gets stdout and stderr.
+    results: PathBuf,
+    /// Only for an array on one node.
     baseline: Option<Baseline>,
+    /// Only for a job in copies on several nodes.
+    sharing: Option<Sharing>,
+    /// About the results of the jobs before it.
+    pub(crate) input_warning: Option<String>,
+    /// Those of the current task. Before the first, each placeholder stands for any value.
     outputs: Outputs,
     /// The team's limit, in bytes.
     limit: u64,
@@ -52,14 +65,12 @@ pub(crate) struct Workspace {
     snapshot: Option<Snapshot>,
     /// The current task's declared outputs, with its values in place of the placeholders.
     declared: Vec<String>,
+    /// Those of them that no other task or node writes to.
+    unshared: Vec<String>,
     /// The outputs from before the job.
     input: Tree,
-    /// The files that the task has not written on this node: the input, and the saves of the other nodes.
+    /// The files that the task has not written on this node: the input, and the files from the other nodes.
     known: Tree,
-    /// The outputs that the current attempt has got from this node's save.
-    restored: Tree,
-    /// The outputs that the current attempt has saved.
-    saved: BTreeSet<PathBuf>,
     /// Whether the copy has files that exist nowhere else.
     has_unreturned_files: bool,
     /// The [`siblings`] of the copy before the current attempt.
@@ -85,15 +96,13 @@ impl Workspace {
             program.output = Output::Directory(results.display().to_string());
             return Ok(None);
         }
-        let (root, link) = (sandbox.join(Shipment::COPY), QueueLink::new(events));
+        let (root, link) = (sandbox.join(PARENT).join(Shipment::COPY), QueueLink::new(events));
         let remote = Remote::new(&link, shipment.id);
         // The masters would delete the results of a discarded shipment as soon as the job ends.
         if remote.has(DISCARDED)? || job.spec.runs_in_copy() && !remote.has(INPUT)? {
             return Err(WorkerError::InputGone);
         }
-        DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
-        let (marker, results) = (sandbox.join(Shipment::COPY_MARKER), root.join(results));
-        fs::write(&marker, job.id.to_string()).map_err(WorkerError::file("write", &marker))?;
+        create_copy(sandbox, job.id).map_err(WorkerError::file("create", &root))?;
         // Task IDs can repeat after a restore.
         let worker = worker_id(&format!(
             "{:?} {:?}",
@@ -109,8 +118,12 @@ impl Workspace {
             }),
             link,
             shipment: shipment.id,
+            sandbox: sandbox.to_owned(),
             root,
+            results: results.into(),
             baseline: None,
+            sharing: None,
+            input_warning: None,
             outputs: Outputs::new(shipment.outputs.clone()),
             result: ArchiveName { worker, node: *node_index as u32, ..ArchiveName::default() },
             is_restored: false,
@@ -118,20 +131,23 @@ impl Workspace {
             declared: Vec::new(),
             input: Tree::default(),
             known: Tree::default(),
-            restored: Tree::default(),
-            saved: BTreeSet::new(),
+            unshared: Vec::new(),
             has_unreturned_files: false,
             siblings: BTreeSet::new(),
         };
         if job.spec.runs_in_copy() {
             workspace.remote().download(INPUT, &workspace.root)?;
-            dependencies::unpack(&workspace.link, &shipment.after, &workspace.root)?;
+            workspace.input_warning =
+                dependencies::lay_over(&workspace.link, &shipment.after, &workspace.root, sandbox)?;
             relocate(program, &workspace.root);
         }
+        let results = workspace.root.join(&workspace.results);
         fs::create_dir_all(&results).map_err(WorkerError::file("create", &results))?;
         program.output = Output::Directory(results.display().to_string());
-        if job.spec.array.is_some() {
-            let root = &workspace.root;
+        let root = &workspace.root;
+        if nodes.len() > 1 && job.spec.runs_in_copy() {
+            workspace.sharing = Some(Sharing::new(root)?);
+        } else if job.spec.array.is_some() {
             workspace.baseline = Some(Baseline::of(root).map_err(WorkerError::file("list", root))?);
         }
         workspace.scan()?;
@@ -150,6 +166,17 @@ impl Workspace {
         Ok(())
     }
 
+    /// Lists what the attempt has written on this node.
+    fn written(&mut self) -> Result<Tree, ShipError> {
+        let files = match self.baseline.as_mut().and_then(Baseline::touched) {
+            Some(touched) => {
+                Tree::parts_of_copy(&self.root, &self.outputs, touched.iter().map(PathBuf::as_path))?
+            }
+            None => Tree::copy(&self.root, &self.outputs)?,
+        };
+        Ok(files.changed_since(&self.known))
+    }
+
     /// Returns whether the current attempt has outputs to save.
     pub(crate) fn saves_outputs(&self) -> bool {
         self.is_restored
@@ -157,17 +184,29 @@ impl Workspace {
 
     /// Gives the attempt the outputs of the task's earlier attempts. Blocks during the download.
     pub(crate) fn begin_attempt(&mut self, launch: &Launch, attempt: &Attempt) -> Result<(), WorkerError> {
-        let expand = |path: &String| match attempt.index {
-            Some(index) => launch.program.sweep.path(path, index),
-            None => path.clone(),
-        };
-        self.declared = launch.job.spec.shipment.iter().flat_map(|it| &it.outputs).map(expand).collect();
+        (self.declared, self.unshared) = Default::default();
+        for pattern in launch.job.spec.shipment.iter().flat_map(|shipment| &shipment.outputs) {
+            let path = attempt
+                .index
+                .map_or_else(|| pattern.clone(), |index| launch.program.sweep.path(pattern, index));
+            let is_shared = launch.nodes.len() > 1 || attempt.index.is_some() && path == *pattern;
+            if !is_shared {
+                self.unshared.extend(Outputs::normalize(&path));
+            }
+            self.declared.push(path);
+        }
+        self.outputs = Outputs::new(self.declared.iter().flat_map(|path| Outputs::normalize(path)));
         (self.result.index, self.result.restarts) = (attempt.index.unwrap_or(1), attempt.restarts);
-        self.siblings = siblings(&self.root);
-        (self.is_restored, self.restored, self.saved) = Default::default();
+        self.siblings = siblings(&self.sandbox);
+        self.is_restored = false;
         if !self.outputs.is_empty() {
             self.restore()?;
-            (self.snapshot, self.is_restored) = (Some(self.first_snapshot()?), true);
+            self.is_restored = true;
+            // All nodes have restored the same saves.
+            if self.sharing.is_some() {
+                self.sharing = Some(Sharing::new(&self.root)?);
+                wait_for_next_timestamp();
+            }
         }
         Ok(())
     }
@@ -187,113 +226,53 @@ impl Workspace {
         })
     }
 
-    /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
-    pub(crate) fn return_files(
-        &mut self,
-        has_completed: bool,
-        outcome: &mut Outcome,
-    ) -> Result<(), WorkerError> {
-        let sequence = self.result.sequence;
-        self.has_unreturned_files = true;
-        let uploaded = self.upload(has_completed, outcome).map_err(WorkerError::Upload);
-        outcome.n_archives = self.result.sequence - sequence;
-        uploaded.inspect_err(|error| outcome.message = error.to_string())?;
-        self.has_unreturned_files = false;
-        Ok(())
-    }
-
     /// Undoes what the latest attempt has done to the copy. Returns false if another attempt cannot use it.
-    pub(crate) fn reset(&self) -> bool {
-        let reset = |baseline: &Baseline| baseline.reset(&self.root).unwrap_or(false);
+    pub(crate) fn reset(&mut self) -> bool {
         // Such files stay for `mesos cp`, so the next attempt needs another sandbox.
         let has_left_files = self.has_unreturned_files || !self.new_siblings().is_empty();
-        !has_left_files && self.baseline.as_ref().is_some_and(reset)
+        !has_left_files && self.baseline.as_mut().is_some_and(|baseline| baseline.reset().unwrap_or(false))
     }
 
     /// Lists what the latest attempt has created beside the copy.
     fn new_siblings(&self) -> Vec<String> {
-        siblings(&self.root).difference(&self.siblings).cloned().collect()
+        siblings(&self.sandbox).difference(&self.siblings).cloned().collect()
     }
+}
 
-    /// If a file cannot be shipped, uploads the result without it before it fails.
-    fn upload(&mut self, has_completed: bool, outcome: &mut Outcome) -> Result<(), ShipError> {
-        // The other nodes are told only that the command has ended, and not how.
-        let is_first = self.result.node == 0;
-        let adopted = if has_completed && !is_first { self.adopt_deletions() } else { Ok(()) };
-        let has_succeeded = has_completed && is_first;
-        let (gone, files) = (self.gone_outputs(), Tree::copy(&self.root, &self.outputs)?);
-        let written = files.changed_since(&self.known);
-        let (declared, mut others) = written.clone().split(&self.outputs);
-        let stray =
-            others.paths().find(|it| self.outputs.covers(it)).map(|it| ShipError::StrayLink(it.into()));
-        let is_directory = |path: &Path| self.root.join(path).symlink_metadata().is_ok_and(|it| it.is_dir());
-        let mut deleted = BTreeSet::new();
-        for path in &self.declared {
-            // A value may begin with `./`.
-            let output = Outputs::new(Outputs::normalize(path));
-            // A command that removes its old output and then fails must not cost the user that output.
-            let is_file = |path: &Path| self.root.join(path).is_file();
-            if has_succeeded && files.paths().any(|it| output.covers(it) && is_file(it)) {
-                deleted.extend(gone.iter().filter(|it| output.covers(it)).cloned());
-            }
-            // An empty directory is no change, nor is a temporary file that has come and gone.
-            let removed = deleted.iter().map(PathBuf::as_path).filter(|it| self.input.contains(it));
-            let files =
-                declared.paths().filter(|it| !is_directory(it) && declared.was_written(it, &self.known));
-            let is_written = files.chain(removed).any(|it| output.covers(it));
-            outcome.outputs.push(OutputStatus { path: path.clone(), is_written });
-        }
-        // The result of a retry, even if it is empty, makes the submitter set aside the earlier attempt's.
-        if written.is_empty() && gone.is_empty() && self.result.restarts == 0 {
-            return Ok(());
-        }
-        let saves = self.is_restored && !(declared.is_empty() && gone.is_empty());
-        if is_first {
-            deleted.extend(self.taken_over(&declared).into_iter().filter(|it| !is_directory(it)));
-        }
-        let deleted = Deletions { confirmed: deleted, ..self.pending(gone) };
-        // First, so that a submitter who finds the result finds the final save too.
-        let root = self.root.clone();
-        let saved = if saves {
-            self.written_outputs().and_then(|it| self.save(&root, &it, &deleted))
-        } else {
-            Ok(())
-        };
-        let mut left_out = others.remove_unshippable(&self.root, self.limit);
-        let upload = |files: &Tree| self.remote().upload(&self.result.to_string(), &self.root, files);
-        match upload(&others) {
-            Err(full @ ShipError::Store(StoreError::TeamFull { .. } | StoreError::Full { .. })) => {
-                others.remove_unshippable(&self.root, SMALL_RESULT_BYTES);
-                left_out.insert(0, full);
-                upload(&others)?
-            }
-            uploaded => uploaded?,
-        };
-        self.result.sequence += 1;
-        left_out.into_iter().chain(stray).next().map_or(saved.and(adopted), Err)
-    }
+fn create_copy(sandbox: &Path, job: JobId) -> io::Result<()> {
+    let parent = sandbox.join(PARENT);
+    DirBuilder::new().recursive(true).mode(0o700).create(parent.join(Shipment::COPY))?;
+    fs::write(parent.join(Shipment::COPY_MARKER), job.to_string())?;
+    fs::set_permissions(&parent, Permissions::from_mode(0o500))?;
+    symlink(Path::new(PARENT).join(Shipment::COPY), sandbox.join(Shipment::COPY))
 }
 
 impl Drop for Workspace {
     /// Deletes the copy, unless it has files that exist nowhere else.
     fn drop(&mut self) {
-        if !self.has_unreturned_files
-            && !std::thread::panicking()
-            && let Err(error) = fs::remove_dir_all(&self.root)
-        {
+        // An agent that is not root could not delete the sandbox otherwise.
+        let mut removed = fs::set_permissions(self.sandbox.join(PARENT), Permissions::from_mode(0o700));
+        if !self.has_unreturned_files && !std::thread::panicking() {
+            removed = fs::remove_file(self.sandbox.join(Shipment::COPY)).and(fs::remove_dir_all(&self.root));
+        }
+        if let Err(error) = removed {
             try_eprintln!("cannot remove {}: {error}", self.root.display());
         }
     }
 }
 
-/// Lists where a job's `../NAME` and `~/NAME` end up, without hidden files and the logs that appear in the sandbox meanwhile.
-fn siblings(root: &Path) -> BTreeSet<String> {
-    let visible = |directory: &str| {
-        let entries = fs::read_dir(root.join("..").join(directory)).into_iter().flatten().flatten();
-        entries.map(|it| it.file_name().to_string_lossy().into_owned()).filter(|it| !it.starts_with('.'))
-    };
-    let beside = visible("").filter(|it| !matches!(it.split('.').next(), Some("logs" | "stdout" | "stderr")));
-    beside.chain(visible(HOME).map(|it| format!("{HOME}/{it}"))).collect()
+/// Lists where `~/NAME` ends up, and `../NAME` for a job that runs as root. Hidden files are a program's own affair.
+fn siblings(sandbox: &Path) -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
+    for directory in [HOME, PARENT] {
+        for entry in fs::read_dir(sandbox.join(directory)).into_iter().flatten().flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if !name.starts_with('.') {
+                paths.insert(format!("{directory}/{name}"));
+            }
+        }
+    }
+    paths
 }
 
 /// Returns whether `output` is the results directory that the submitter has created, and not another at the same path.

@@ -4,19 +4,22 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use mesos_batch_api::{Filter, Job, JobRef, JobView, Output, Query};
+use mesos_batch_api::{Filter, Job, JobRef, JobView, Output, Query, Watch};
 use mesos_batch_shipping::Remote;
-use mesos_batch_shipping::protocol::DISCARDED;
 
-use super::fetcher::Fetcher;
+use super::delivery::Delivery;
+use super::{check_delivered, collect_predecessors};
 use crate::client::Client;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::{QueueSession, with_history};
-use crate::commands::submit::results::{Receipt, Results, is_superseded, local_directory};
-use crate::commands::submit::shipping::{Marker, discard, has_stored_files};
+use crate::commands::submit::results::{JobFile, Results, is_superseded, local_directory};
+use crate::commands::submit::shipments::{discard, stored_archives};
 use crate::error::CommandError;
 use crate::names::Scope;
 use crate::output::{counted, outln};
+
+/// How many saves of a running job are tried, if each is replaced during its download.
+const SAVE_ATTEMPTS: usize = 3;
 
 /// Fetches what this user has not collected of any job, before the cluster is deleted.
 ///
@@ -46,8 +49,11 @@ fn fetch_unless_collected(queue: &QueueSession, job: &Job) -> anyhow::Result<()>
         return Ok(());
     };
     // The masters keep the files of a failed job for a retry.
-    let marker = local_directory(job).map(|it| Marker::read(&shipment.marker(&it))).transpose()?.flatten();
-    if marker.is_some_and(|it| it.is_collected) || is_superseded(job) || !has_stored_files(queue, shipment)? {
+    let file = local_directory(job).map(|directory| JobFile::read(&directory)).transpose()?.flatten();
+    if file.is_some_and(|file| file.is_collected)
+        || is_superseded(job)
+        || stored_archives(queue, shipment.id)?.is_empty()
+    {
         return Ok(());
     }
     fetch(queue, &job.id.to_string(), None, false)
@@ -63,7 +69,8 @@ pub(crate) fn fetch(
 ) -> anyhow::Result<()> {
     let scope = if to.is_some() && !discards { Scope::Anywhere } else { Scope::Here };
     let view = queue.view(queue.resolve_in(scope, word)?.id.into())?;
-    let (job, id) = (&view.job, view.job.id);
+    let job = &view.job;
+    let id = job.id;
     let missing = || {
         CommandError::NotFound(format!(
             "the masters have no files of job {id} for you: it ran without a copy, or they were fetched or have expired"
@@ -91,40 +98,75 @@ pub(crate) fn fetch(
     if discards && !overall_state(&view).is_terminal() {
         bail!(CommandError::Conflict(format!("job {id} has not ended; fetch its files without --release")));
     }
+    let mut results = open_destination(job, Path::new(name), to)?;
+    let n_files = fetch_into(queue, &view, &mut results)?;
+    outln!("fetched {} to {}", counted(n_files as f64, "file"), results.directory.display());
+    if discards {
+        discard(queue, shipment.id, &results.directory)?;
+    }
+    Ok(())
+}
+
+/// Locks the job's own results directory, or else the directory `name` in `to`.
+fn open_destination(job: &Job, name: &Path, to: Option<PathBuf>) -> anyhow::Result<Results> {
+    let id = job.id;
     if let Some(root) = &to {
         fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
     }
-    let elsewhere = to.zip(Path::new(name).file_name()).map(|(root, name)| root.join(name));
+    let elsewhere = to.zip(name.file_name()).map(|(root, name)| root.join(name));
     let Some(directory) = elsewhere.or_else(|| local_directory(job)) else {
         bail!(CommandError::Usage(format!(
             "the results directory of job {id} is not here, or another job has taken it over; name a directory, as in `mesos cp {id} .`"
         )));
     };
-    let Some(results) = Results::lock(&directory)? else {
+    let Some(mut results) = Results::lock(&directory)? else {
         bail!(CommandError::Conflict(format!("another process is fetching to `{}`", directory.display())));
     };
-    let marker = Marker::read(&shipment.marker(&directory))?;
-    let receipt = Receipt::read(&directory)?;
-    let is_own = receipt.as_ref().map_or(marker.is_some(), |it| it.is_of(job));
-    if !is_own && (receipt.is_some() || results.any_output()?.is_some()) {
+    if results.is_of(job) {
+        return Ok(results);
+    }
+    if results.job.is_some() || results.foreign_entry()?.is_some() {
         bail!(CommandError::Conflict(format!(
             "`{}` has other results than those of job {id}; name another directory",
             directory.display()
         )));
     }
-    // The masters delete discarded files with a delay. A second fetch could undo later changes.
-    if marker.is_none() && receipt.is_some() && Remote::new(queue, shipment.id).has(DISCARDED)? {
-        bail!(missing());
+    results.adopt(job)?;
+    Ok(results)
+}
+
+/// Delivers the tasks that have ended, and fetches the saves of the others. Returns the number of files.
+fn fetch_into(queue: &QueueSession, view: &JobView, results: &mut Results) -> anyhow::Result<usize> {
+    let id = view.job.id;
+    collect_predecessors(queue, &view.job, results)?;
+    let mut delivery = Delivery::new(queue, &view.job, results);
+    let mut watch = Watch { id, ..Watch::default() };
+    loop {
+        let progress = queue.watch(&watch)?;
+        delivery.deliver(&progress.results)?;
+        watch.cursor = progress.cursor;
+        if progress.is_done || progress.results.is_empty() {
+            break;
+        }
     }
-    if !is_own {
-        // Claims the directory, so that an interrupted copy can be repeated.
-        Marker::default().write(&shipment.marker(&directory))?;
+    delivery.deliver_unseen(view)?;
+    check_delivered(id, &delivery.undelivered)?;
+    let Delivery { fetcher: Some(mut fetcher), results, .. } = delivery else { return Ok(0) };
+    // A task that was delivered meanwhile keeps its result.
+    let view = &queue.view(id.into())?;
+    let is_running = |index: u32| match view.job.spec.array {
+        Some(_) => view.indices.iter().any(|(state, tasks)| !state.is_terminal() && tasks.contains(index)),
+        None => !overall_state(view).is_terminal(),
+    };
+    for _ in 0..SAVE_ATTEMPTS {
+        if fetcher
+            .fetch_saves(|index| is_running(index) && !results.journal.succeeded.contains(index), results)?
+        {
+            results.check_present(id)?;
+            return Ok(fetcher.n_files);
+        }
     }
-    let n_files = Fetcher::new(queue, job, shipment, &directory, marker.unwrap_or_default())?.fetch_all()?;
-    results.check_present(id)?;
-    outln!("fetched {} to {}", counted(n_files as f64, "file"), directory.display());
-    if discards {
-        discard(queue, shipment.id, &shipment.marker(&directory))?;
-    }
-    Ok(())
+    bail!(
+        "job {id} replaces its saves faster than they can be downloaded, so only a part is here; repeat this, or use `mesos wait {id}`"
+    )
 }

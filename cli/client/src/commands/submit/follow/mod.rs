@@ -1,36 +1,36 @@
-//! Follows a job until it ends, fetches its files, records its results, and reports the outcome.
-//!
-//! Following and fetching are mutually recursive: before a job's files are fetched, its dependencies are followed.
+//! Follows a job until it ends, delivers its results, and reports the outcome.
 
 mod cp;
+mod delivery;
+mod display;
 mod fetcher;
+mod outputs;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use mesos_batch_api::{IndexSet, Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
-use mesos_batch_shipping::{Outputs, Writer};
-use mesos_driver::run::ProgressObserver;
+use mesos_batch_api::{Job, JobId, JobView, Output, Progress, State, Watch};
+use mesos_batch_shipping::is_results_directory;
 
 pub(crate) use self::cp::fetch;
 pub use self::cp::fetch_remaining;
-use self::fetcher::Fetcher;
+use self::delivery::Delivery;
+use self::display::Display;
 use super::output::LiveOutput;
-use super::results::{Journal, Receipt, Results, is_superseded, local_directory, removed_meanwhile};
-use super::shipping::{mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors};
-use super::stages::{self, why_outputs_not_in_place};
-use super::{array_tasks, interrupt, job_of};
+use super::pipeline::{job_of, lineage};
+use super::results::{Journal, Results, is_superseded, local_directory, removed_meanwhile};
+use super::shipments::stored_archives;
+use super::{array_tasks, interrupt};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
 use crate::error::CommandError;
-use crate::output::{now, number, outln, span};
-use crate::progress::StderrProgress;
+use crate::output::{now, number, outln, shell_word, span};
 
 /// Maximum number of failed array tasks listed.
 const FAILURES_SHOWN_MAX: usize = 10;
-/// How long a job may be pending before the reason is shown.
+/// How long a lock may be taken before that is mentioned.
 const QUIET_SECS: f64 = 1.0;
 /// The pause between requests while many tasks remain, so that results arrive in batches.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
@@ -50,6 +50,26 @@ pub(crate) fn wait(queue: &QueueSession, job: &Job) -> anyhow::Result<u8> {
     let view = follower.collect()?;
     outln!("{}", follower.summary(&view));
     follower.outcome(&view)
+}
+
+/// Creates the results directory again if the job was submitted from the current directory, and it has been removed.
+fn recreate_results(job: &Job) -> anyhow::Result<()> {
+    let (Some(_), Output::Directory(name)) = (&job.spec.shipment, &job.output) else { return Ok(()) };
+    let directory = Path::new(name);
+    // The job may be another user's, who must not choose where this user writes.
+    let is_here = is_results_directory(directory)
+        && nix::unistd::gethostname().is_ok_and(|host| host.to_string_lossy() == job.submit_host)
+        && std::env::current_dir().is_ok_and(|current| current == Path::new(job.submit_directory()));
+    if is_here
+        && !directory.exists()
+        && let Some(mut results) = Results::lock(directory)?
+    {
+        eprintln!(
+            "warning: {name:?} is not here; it gets what the masters still have, and no --output is copied into place"
+        );
+        results.adopt(job)?;
+    }
+    Ok(())
 }
 
 /// Returns the job's results directory if it is on this machine, once no other process is writing to it.
@@ -72,33 +92,34 @@ fn lock_results(job: &Job) -> anyhow::Result<Option<Results>> {
     Ok(None)
 }
 
-/// Fetches the files of the job's dependencies, oldest first, so that the directory changes in the order in which the jobs ran.
-fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
-    for view in unfetched_ancestors(queue, job)? {
-        let mut results = lock_results(&view.job)?;
-        let fetched = Follower::new(queue, &view.job, results.as_mut()).collect();
-        fetched.with_context(|| format!("cannot fetch the files of its dependency, job {}", view.job.id))?;
+/// Collects the jobs before `job` that have succeeded unnoticed, so that the directory changes in the order in which they ran.
+fn collect_predecessors(queue: &QueueSession, job: &Job, results: &Results) -> anyhow::Result<()> {
+    let Some(file) = results.job.as_ref().filter(|_| job.spec.runs_in_copy()) else { return Ok(()) };
+    let root = results.directory.parent().unwrap_or(Path::new(""));
+    for stage in lineage(root, &file.after, &job.spec.name)?.0 {
+        let journal = Journal::read(&root.join(super::results::results_directory(&stage.name)), drop)?;
+        if journal.asked().difference(&journal.succeeded).is_empty() {
+            continue;
+        }
+        let view = job_of(queue, &stage.file)?;
+        if let Some(view) =
+            view.filter(|view| view.job.id < job.id && overall_state(view) == State::Completed)
+        {
+            let collected = Follower::new(queue, &view.job, lock_results(&view.job)?.as_mut()).collect();
+            collected.with_context(|| {
+                format!("cannot fetch the files of job {}, which comes before it", view.job.id)
+            })?;
+        }
     }
     Ok(())
 }
 
-/// Fetches the jobs from this directory that are stopping or have ended unnoticed, and have one of these outputs, oldest first. A new job then starts
-/// with their versions.
-pub(super) fn fetch_predecessors(queue: &QueueSession, name: &str, outputs: &[String]) -> anyhow::Result<()> {
-    let others = stages::all(Path::new(""))?.into_iter().filter(|it| it.name != name);
-    let mut receipts = Vec::from_iter(others.map(|it| it.receipt));
-    let outputs = Outputs::new(outputs.to_vec());
-    receipts.retain(|it| !it.is_collected && Outputs::new(it.outputs.clone()).overlaps(&outputs));
-    receipts.sort_by_key(|it| it.id);
-    for receipt in receipts {
-        if let Some(view) = job_of(queue, &receipt)?
-            .filter(|it| !matches!(overall_state(it), State::Pending | State::Running))
-        {
-            eprintln!("fetching the outputs of job {} first", view.job.id);
-            Follower::new(queue, &view.job, lock_results(&view.job)?.as_mut()).collect()?;
-        }
+/// Fails with the first reason for which a task whose command has succeeded has not been delivered.
+fn check_delivered(job: JobId, undelivered: &BTreeMap<u32, String>) -> Result<(), CommandError> {
+    match undelivered.first_key_value() {
+        Some((index, why)) => Err(CommandError::OutputIncomplete(format!("job {job}, task {index}: {why}"))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 pub(super) struct Follower<'a> {
@@ -108,6 +129,8 @@ pub(super) struct Follower<'a> {
     output: Option<LiveOutput>,
     /// Why the failed array tasks with the lowest indices failed.
     failures: BTreeMap<u32, String>,
+    /// See [`Delivery::undelivered`].
+    undelivered: BTreeMap<u32, String>,
     /// The latest end of a task, in Unix milliseconds.
     ended_ms: u64,
 }
@@ -116,7 +139,15 @@ impl<'a> Follower<'a> {
     pub(super) fn new(queue: &QueueSession, job: &'a Job, results: Option<&'a mut Results>) -> Follower<'a> {
         // The job is durable, so no outage is a reason to give up.
         let queue = queue.with_timeout(Duration::MAX);
-        Follower { queue, job, results, output: None, failures: BTreeMap::new(), ended_ms: 0 }
+        Follower {
+            queue,
+            job,
+            results,
+            output: None,
+            failures: BTreeMap::new(),
+            undelivered: BTreeMap::new(),
+            ended_ms: 0,
+        }
     }
 
     /// Follows the job in the foreground: prints a single job's output, and cancels on Ctrl-C. Returns the exit code.
@@ -139,98 +170,117 @@ impl<'a> Follower<'a> {
         self.outcome(&view)
     }
 
-    /// Returns the exit code for the job's state. Fails if an output is not in place, also for a task that had succeeded before this job.
+    /// Returns the exit code for the job's state. Fails if the files of a success have not come where they belong.
     fn outcome(&self, view: &JobView) -> anyhow::Result<u8> {
-        if let Some(Results { directory, journal, .. }) = self.results.as_deref() {
-            let earlier = journal.succeeded.intersection(&journal.indices().unwrap_or_default());
-            let is_selected = |it: Writer| it.job == self.job.id || earlier.contains(it.index);
-            let loss = Receipt::read(directory)?.and_then(|it| it.loss());
-            if let Some(why) = loss.or(why_outputs_not_in_place(directory, is_selected)?) {
-                bail!(CommandError::OutputIncomplete(why));
-            }
-            if exit_code(view) == 0
-                && let Some(why) = stages::why_outdated(directory)?
-            {
-                bail!(CommandError::OutputIncomplete(why));
-            }
-        } else if exit_code(view) == 0
-            && self.job.spec.shipment.as_ref().is_some_and(|it| !it.outputs.is_empty())
-        {
-            let (id, name) = (self.job.id, &self.job.spec.name);
-            bail!(CommandError::OutputIncomplete(match is_superseded(self.job) {
-                true => format!(
-                    "another job has taken over {name}.results, and may have replaced the outputs of job {id}; `mesos wait {name}` checks its own"
-                ),
-                false => format!(
-                    "the outputs of job {id} go only to its submitter, in the directory that it came from"
-                ),
-            }));
+        let id = self.job.id;
+        check_delivered(id, &self.undelivered)?;
+        let has_outputs =
+            self.job.spec.shipment.as_ref().is_some_and(|shipment| !shipment.outputs.is_empty());
+        if exit_code(view) != 0 || !has_outputs {
+            return Ok(exit_code(view));
         }
-        Ok(exit_code(view))
+        let name = &self.job.spec.name;
+        let why = match self.results.as_ref().and_then(|results| results.job.as_ref()) {
+            Some(file) if !file.is_recreated => return Ok(0),
+            Some(_) => format!("the outputs of job {id} are only in {name}.results; copy them from there"),
+            None if is_superseded(self.job) => format!(
+                "another job has taken over {name}.results, and may have replaced the outputs of job {id}; `mesos wait {}` waits for that job",
+                shell_word(name)
+            ),
+            None => format!(
+                "the outputs of job {id} go only to its submitter, in the directory that it came from"
+            ),
+        };
+        Err(CommandError::OutputIncomplete(why).into())
     }
 
     /// Returns once the job has ended and its results are recorded.
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
     pub(super) fn collect(&mut self) -> anyhow::Result<JobView> {
-        let directory = self.results.as_ref().map(|it| it.directory.as_path());
         let queue = self.queue.clone();
-        let mut fetcher = Fetcher::start(&queue, self.job, directory)?;
+        let mut results = self.results.take();
+        let mut delivery = results.as_deref_mut().map(|results| Delivery::new(&queue, self.job, results));
+        let followed = self.follow(delivery.as_mut());
+        self.undelivered = delivery.map(|delivery| delivery.undelivered).unwrap_or_default();
+        self.results = results;
+        let view = followed?;
+        self.mention_missing_files(&view);
+        Ok(view)
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+    fn follow(&mut self, mut delivery: Option<&mut Delivery<'_>>) -> anyhow::Result<JobView> {
         let mut display = Display::new(self.job);
         let mut watch = Watch { id: self.job.id, ..Watch::default() };
+        let mut awaits_predecessors = true;
         loop {
             let progress = self.queue.watch(&watch)?;
-            self.check_results()?;
-            fetcher.as_mut().map(|it| it.update(&progress)).transpose()?;
-            self.record(&progress, fetcher.as_ref().map(Fetcher::lost))?;
+            let mut pause = Duration::ZERO;
+            if let Some(delivery) = &mut delivery {
+                // A task that was cancelled, and is retried now, may still wait for them.
+                let has_run = progress.results.iter().any(|row| !row.nodes.is_empty());
+                if (progress.is_done || has_run) && std::mem::take(&mut awaits_predecessors) {
+                    collect_predecessors(&self.queue, self.job, delivery.results)?;
+                }
+                delivery.deliver(&progress.results)?;
+                if let Some(fetcher) = delivery.fetcher.as_ref().filter(|_| !progress.active.is_empty()) {
+                    pause = fetcher.pause();
+                }
+            }
+            self.note(&progress);
             display.update(&progress);
             if progress.is_done {
                 break;
             }
             let n_pending = progress.counts.get(&State::Pending).copied().unwrap_or(0);
             if progress.results.len() < BATCH_SIZE && n_pending > BATCH_SIZE as u64 {
-                std::thread::sleep(BATCH_INTERVAL);
+                pause = pause.max(BATCH_INTERVAL);
             }
+            std::thread::sleep(pause);
             (watch.cursor, watch.counts) = (progress.cursor, progress.counts);
         }
         drop(display);
         let view = self.queue.view(self.job.id.into())?;
-        // From here on, the masters may discard the files.
-        self.check_results()?;
-        if let Some(results) = &mut self.results {
-            let mut unseen = view.indices.get(&State::Completed).cloned().unwrap_or_default();
-            unseen.remove_all(&results.journal.succeeded);
-            if let Some(fetcher) = &mut fetcher {
-                fetcher.check_unseen(&unseen)?;
-                unseen.remove_all(fetcher.lost());
-            }
-            record_expired(results, &unseen)?;
-            results.close(fetcher.as_ref().map(|it| it.lost().clone()).unwrap_or_default())?;
-        } else {
-            mention_unfetched(&queue, self.job);
+        if let Some(delivery) = delivery {
+            delivery.deliver_unseen(&view)?;
+            delivery.finish(&view)?;
         }
-        if let ([row], None) = (&view.rows[..], &self.job.spec.array)
+        Ok(view)
+    }
+
+    fn mention_missing_files(&self, view: &JobView) {
+        let job = self.job;
+        let id = job.id;
+        match job.spec.shipment.as_ref().filter(|_| job.spec.returns_output()) {
+            Some(shipment) if shipment.id == 0 => {
+                eprintln!(
+                    "the job's files were not fetched: only its submitter, {}, can fetch them",
+                    shipment.namespace
+                )
+            }
+            // A viewer may wait for a job, but has no shipments.
+            Some(shipment)
+                if self.results.is_none()
+                    && stored_archives(&self.queue, shipment.id).is_ok_and(|all| !all.is_empty()) =>
+            {
+                eprintln!("the job's files were not fetched by this command; `mesos cp {id} DIR` does that")
+            }
+            _ => {}
+        }
+        if let ([row], None) = (&view.rows[..], &job.spec.array)
             && (row.state, row.n_archives) == (State::OutOfMemory, 0)
-            && self.job.spec.runs_in_copy()
+            && job.spec.runs_in_copy()
         {
-            let id = self.job.id;
             eprintln!(
                 "warning: job {id} could not return its last files; `mesos cp {id}:work DIR` copies them"
             );
         }
-        if let Some(lost) = describe::lost_attempts(&view) {
-            eprintln!("warning: a lost attempt of job {} {lost}", self.job.id);
+        if let Some(lost) = describe::lost_attempts(view) {
+            eprintln!("warning: a lost attempt of job {id} {lost}");
         }
-        mention_foreign(self.job);
-        fetcher.map(|it| it.finish(&view)).transpose()?;
-        Ok(view)
     }
 
-    fn check_results(&self) -> anyhow::Result<()> {
-        self.results.iter().try_for_each(|it| it.check_present(self.job.id))
-    }
-
-    /// The tasks whose files are `lost` get no line in the journal, so that the same command runs them again.
-    fn record(&mut self, progress: &Progress, lost: Option<&IndexSet>) -> anyhow::Result<()> {
+    /// Passes the progress on to the live output, and notes what the summary needs.
+    fn note(&mut self, progress: &Progress) {
         if let (Some(output), Some(row)) = (&self.output, progress.active.first().or(progress.results.last()))
         {
             output.update(row);
@@ -249,9 +299,6 @@ impl<'a> Follower<'a> {
                 self.failures.pop_last();
             }
         }
-        let rows =
-            progress.results.iter().filter(|row| lost.is_none_or(|it| !it.contains(row.index.unwrap_or(1))));
-        self.results.as_mut().map_or(Ok(()), |results| results.record(rows))
     }
 
     /// Formats a summary line, and for an array a second line that lists failures.
@@ -265,10 +312,11 @@ impl<'a> Follower<'a> {
         };
         let count = |state| view.indices.get(&state).map_or(0, |it| it.len());
         let (n, n_cancelled) = (array.indices.len(), count(State::Cancelled));
-        let n_failed = n.saturating_sub(count(State::Completed) + n_cancelled);
+        let n_completed = count(State::Completed).saturating_sub(self.undelivered.len() as u64);
+        let n_failed = n.saturating_sub(n_completed + n_cancelled);
         let journal = self.results.as_ref().map(|it| &it.journal);
-        let with_earlier = journal.and_then(|it| Some(it.indices()?.intersection(&it.succeeded).len()));
-        let n_succeeded = with_earlier.unwrap_or(0).max(count(State::Completed));
+        let with_earlier = journal.map(|journal| journal.asked().intersection(&journal.succeeded).len());
+        let n_succeeded = with_earlier.unwrap_or(0).max(n_completed);
         let mut text =
             format!("{} succeeded, {} failed", number(n_succeeded as f64), number(n_failed as f64));
         if n_cancelled > 0 {
@@ -293,74 +341,10 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// Records the successes whose rows the history no longer has, so that they do not run again.
-fn record_expired(results: &mut Results, missing: &IndexSet) -> anyhow::Result<()> {
-    let mut rows =
-        missing.iter().map(|it| JobRow { index: Some(it), state: State::Completed, ..JobRow::default() });
-    while let batch @ [_, ..] = &Vec::from_iter(rows.by_ref().take(BATCH_SIZE))[..] {
-        results.record(batch)?;
-    }
-    Ok(())
-}
-
 fn exit_code(view: &JobView) -> u8 {
     match (overall_state(view), &view.job.spec.array, view.rows.first()) {
         (State::Completed, ..) => 0,
         (_, None, Some(row)) => row.exit.status().max(1),
         _ => 1,
-    }
-}
-
-/// Shows an array's progress, and why a job does not start.
-struct Display {
-    id: JobId,
-    bar: Option<StderrProgress>,
-    /// When a task was last seen running, in Unix seconds.
-    active_at: f64,
-    shown: Option<Reason>,
-    /// The number of the latest attempt whose end was mentioned, from 1.
-    n_mentioned: u32,
-}
-
-impl Display {
-    fn new(job: &Job) -> Display {
-        let bar = job.spec.array.is_some().then(|| StderrProgress::new("array tasks"));
-        Display { id: job.id, bar, active_at: now(), shown: None, n_mentioned: 0 }
-    }
-
-    fn note(&mut self, text: &str) {
-        self.bar.as_mut().map_or_else(|| eprintln!("{text}"), |bar| bar.note(text));
-    }
-
-    /// For an array, mentions only one task for each attempt.
-    fn mention_restart(&mut self, progress: &Progress) {
-        let previous =
-            progress.active.iter().filter_map(|row| row.previous.as_deref()).max_by_key(|it| it.restarts);
-        if let Some(row) = previous.filter(|it| it.restarts >= self.n_mentioned) {
-            self.n_mentioned = row.restarts + 1;
-            let task = row.index.map(|index| format!("_{index}")).unwrap_or_default();
-            let host =
-                if row.nodes.is_empty() { String::new() } else { format!(" on {}", describe::hosts(row)) };
-            let (attempt, why) = (self.n_mentioned, describe::failure(row));
-            self.note(&format!("job {}{task} is requeued; attempt {attempt}{host} ended: {why}", self.id));
-        }
-    }
-
-    fn update(&mut self, progress: &Progress) {
-        self.mention_restart(progress);
-        let n_running = progress.counts.get(&State::Running).map_or(0, |n| *n as usize);
-        if n_running > 0 || !progress.results.is_empty() {
-            (self.active_at, self.shown) = (now(), None);
-        } else if let Some(row) = progress.active.iter().find(|row| row.reason != Reason::None)
-            && now() - self.active_at > QUIET_SECS
-            && self.shown.replace(row.reason) != Some(row.reason)
-        {
-            self.note(&format!("job {} {}", self.id, describe::status(row)));
-        }
-        if let Some(bar) = self.bar.as_mut().filter(|_| !progress.counts.is_empty()) {
-            let n_ended =
-                progress.counts.iter().filter(|(state, _)| state.is_terminal()).map(|(_, n)| n).sum();
-            bar.set(n_ended, progress.counts.values().sum(), format!("{n_running} running"));
-        }
     }
 }

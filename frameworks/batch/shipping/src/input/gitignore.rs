@@ -1,14 +1,53 @@
 //! The rules of gitignore(5), from `.gitignore` and `.mesosignore` files.
 
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::rc::Rc;
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
+use super::MESOSIGNORE;
 use crate::ShipError;
+
+/// What the rules say about a path.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Verdict {
+    /// A `.mesosignore` has a rule with `!` for it.
+    Included,
+    /// A `.mesosignore` lists it.
+    Listed,
+    /// It is a hidden entry of the home directory, where programs keep tokens and startup files.
+    Hidden,
+    /// It matches a rule of Git.
+    Ignored,
+    Unmatched,
+}
+
+/// A work tree of Git.
+struct Repository {
+    root: PathBuf,
+    /// Relative to `root`. Git is asked only once a path is ignored.
+    tracked: OnceCell<BTreeSet<PathBuf>>,
+}
+
+impl Repository {
+    /// Returns no paths if Git is not installed, or refuses the repository. The submission then names them as left out.
+    fn list_tracked(&self) -> BTreeSet<PathBuf> {
+        let mut git = Command::new("git");
+        // A monitor would be a program of the repository's choice.
+        git.args(["-c", "core.fsmonitor=false", "ls-files", "-z"])
+            .current_dir(&self.root)
+            .stdin(Stdio::null());
+        let listed = git.output().map(|output| output.stdout).unwrap_or_default();
+        let paths = listed.split(|byte| *byte == 0).filter(|path| !path.is_empty());
+        paths.map(|path| PathBuf::from(OsStr::from_bytes(path))).collect()
+    }
+}
 
 /// The rules that apply in a directory, by file. Within each list, the last rule that matches decides.
 #[derive(Clone, Default)]
@@ -17,8 +56,8 @@ pub(crate) struct Rules {
     mesos: Vec<Rc<Gitignore>>,
     /// The submitter's home directory, without symlinks.
     home: Option<Rc<Path>>,
-    /// No rule applies to these paths, or below them.
-    pub(crate) exempt: Rc<[PathBuf]>,
+    /// The innermost repository.
+    repository: Option<Rc<Repository>>,
 }
 
 impl Rules {
@@ -33,20 +72,43 @@ impl Rules {
 
     /// Adds the rules of `directory`.
     pub(crate) fn enter(mut self, directory: &Path) -> Result<Rules, ShipError> {
-        self.git.extend(load(directory, &git_directory(directory)?.join("info/exclude"))?);
+        if directory.join(".git").exists() {
+            self.git.extend(load(directory, &git_directory(directory)?.join("info/exclude"))?);
+            self.repository =
+                Some(Rc::new(Repository { root: directory.to_owned(), tracked: OnceCell::new() }));
+        }
         self.git.extend(load(directory, &directory.join(".gitignore"))?);
-        self.mesos.extend(load(directory, &directory.join(".mesosignore"))?);
+        self.mesos.extend(load(directory, &directory.join(MESOSIGNORE))?);
         Ok(self)
     }
 
-    /// Only a `.mesosignore` can include a hidden entry of the home directory.
-    pub(crate) fn ignores(&self, path: &Path, is_directory: bool) -> bool {
-        let by_git = || self.is_hidden_in_home(path) || verdict(&self.git, path, is_directory) == Some(true);
-        !self.exempt.iter().any(|it| path.starts_with(it))
-            && verdict(&self.mesos, path, is_directory).unwrap_or_else(by_git)
+    pub(super) fn verdict(&self, path: &Path, is_directory: bool) -> Verdict {
+        match verdict(&self.mesos, path, is_directory) {
+            Some(true) => Verdict::Listed,
+            Some(false) => Verdict::Included,
+            None if self.is_hidden_in_home(path) => Verdict::Hidden,
+            None if verdict(&self.git, path, is_directory) == Some(true) => Verdict::Ignored,
+            None => Verdict::Unmatched,
+        }
     }
 
-    /// Programs keep tokens and startup files in such entries.
+    /// Returns whether Git tracks `path`, or a file below it.
+    pub(super) fn is_tracked(&self, path: &Path) -> bool {
+        let Some(repository) = &self.repository else { return false };
+        let Ok(path) = path.strip_prefix(&repository.root) else { return false };
+        let tracked = repository.tracked.get_or_init(|| repository.list_tracked());
+        tracked.range(path.to_owned()..).next().is_some_and(|first| first.starts_with(path))
+    }
+
+    /// Returns whether a `.mesosignore` has the line `!/PATH` for this symlink, so that its target is shipped in its place.
+    pub(super) fn follows(&self, link: &Path) -> bool {
+        self.mesos.iter().any(|file| {
+            let Ok(path) = link.strip_prefix(file.path()) else { return false };
+            let rule = file.matched(link, false);
+            rule.inner().is_some_and(|rule| rule.original() == escape(&format!("!/{}", escape_path(path))))
+        })
+    }
+
     fn is_hidden_in_home(&self, path: &Path) -> bool {
         let parent = || Path::new(".").join(path).parent()?.canonicalize().ok();
         path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"."))
@@ -72,6 +134,20 @@ pub fn is_withheld(root: &Path, name: &Path) -> Result<bool, ShipError> {
         return Err(ShipError::PartlyWithheld(name.to_owned()));
     }
     Ok(is_withheld)
+}
+
+/// Returns the pattern that matches exactly this path.
+pub fn escape_path(path: &Path) -> String {
+    let mut pattern = String::new();
+    for character in path.to_string_lossy().chars() {
+        match character {
+            '*' | '?' | '[' | '\\' | ' ' => pattern.extend(['\\', character]),
+            // No line can have these.
+            '\n' | '\r' | char::REPLACEMENT_CHARACTER => pattern.push('*'),
+            _ => pattern.push(character),
+        }
+    }
+    pattern
 }
 
 /// Returns whether `path` is named `.git`, or is the repository that a `.git` file beside it refers to.
@@ -167,7 +243,9 @@ mod tests {
         ] {
             let base = Path::new("/r");
             let rules = Rules { git: vec![Rc::new(parse(base, text).unwrap())], ..Rules::default() };
-            let ignores = |it: &str| rules.ignores(&base.join(it.trim_end_matches('/')), it.ends_with('/'));
+            let ignores = |it: &str| {
+                rules.verdict(&base.join(it.trim_end_matches('/')), it.ends_with('/')) == Verdict::Ignored
+            };
             assert_eq!([ignored, kept].map(ignores), [true, false], "{text}");
         }
     }
