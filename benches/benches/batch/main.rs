@@ -1,9 +1,10 @@
-//! `cargo bench --workspace --bench batch [-- jobs | array | backlog | utilization]`: the batch queue. Needs the release binary: run
+//! `cargo bench --workspace --bench batch [-- jobs | array | files | backlog | utilization]`: the batch queue. Needs the release binary: run
 //! `cargo build --release` first.
 //!
 //! - `jobs`: `srun true`, and 1,000 separate jobs. The same commands run on Slurm, which needs root and Debian's `slurmctld`,
 //!   `slurmd` and `munge`.
 //! - `array`: 100,000 array tasks, beside `xargs -P` and HyperQueue from PyPI.
+//! - `files`: shipping, fetching, `mesos cp` and `mesos logs` over a link with a delay, beside one stream and rsync. Needs root.
 //! - `backlog`: `squeue -j` and a failover, while a million array tasks and 50,000 jobs wait. As root, it also
 //!   times another user's commands while these jobs are submitted, listed and cancelled.
 //! - `utilization`: a simulated mix of small jobs and gangs, beside first come, first served. Writes `queue.svg` next to
@@ -11,6 +12,8 @@
 
 mod array;
 mod backlog;
+mod files;
+mod link;
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -32,6 +35,7 @@ fn main() {
         let parts = [
             ("jobs", jobs as fn() -> _),
             ("array", array::bench),
+            ("files", files::bench),
             ("backlog", backlog::bench),
             ("utilization", utilization),
         ];
