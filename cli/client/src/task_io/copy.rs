@@ -131,7 +131,7 @@ impl Copier<'_> {
         match mode.chars().next() {
             Some('-' | 'd') => self.copy(path, to, permissions(mode)),
             // For other symlinks, the listing shows the target's mode.
-            Some('l') => Err(anyhow!("it is a dangling or cyclic symlink")),
+            Some('l') => Err(anyhow!("it is a dangling or cyclic symlink, or leads out of the sandbox")),
             _ => Err(anyhow!("it is a FIFO, a socket or a device")),
         }
     }

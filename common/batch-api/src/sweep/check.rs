@@ -107,8 +107,10 @@ impl Sweep {
     }
 
     fn check_known(&self, name: &str) -> Result<(), SweepError> {
+        // The columns of a spreadsheet often have several words.
+        let has_spaces = self.parameters.iter().any(|parameter| parameter.name.contains(' '));
         let is_word = name.starts_with(|c: char| c.is_alphabetic() || c == '_')
-            && name.chars().all(|c| c.is_alphanumeric() || "_-".contains(c));
+            && name.chars().all(|c| c.is_alphanumeric() || "_-".contains(c) || c == ' ' && has_spaces);
         if !is_word || self.has_placeholder(name) {
             return Ok(());
         }
@@ -174,6 +176,13 @@ mod tests {
         ] {
             assert!(matches!(run(words), Err(SweepError::ValueInCode { .. })), "{words:?}");
         }
+    }
+
+    #[test]
+    fn a_mistyped_column_of_several_words_is_refused() {
+        let mut sweep = Sweep { parameters: vec![parameter("learning rate", &["1"])], ..Sweep::default() };
+        let bound = sweep.bind_command(&["echo".to_owned(), "{Learning rate}".to_owned()]);
+        assert!(matches!(bound, Err(SweepError::Unknown { .. })));
     }
 
     #[test]

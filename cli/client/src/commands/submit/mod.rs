@@ -16,6 +16,7 @@ mod snapshot;
 mod sweep;
 mod terminal;
 
+use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -76,6 +77,10 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     {
         eprintln!("mesos: the session of job {} has ended: {error:#}", view.job.id);
         queue.retry(|| queue.control(&[view.job.id.into()], Action::Cancel, false))?;
+    }
+    if !flags.tty && std::io::stderr().is_terminal() {
+        interrupt::catch(&queue, Some(view.job.id))?;
+        eprintln!("job {}: Ctrl-C cancels it; it keeps running if this terminal closes", view.job.id);
     }
     Follower::new(&queue, &view.job, Some(&mut results)).attend().map(ExitCode::from)
 }

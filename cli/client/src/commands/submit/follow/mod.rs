@@ -154,9 +154,6 @@ impl<'a> Follower<'a> {
     pub(super) fn attend(mut self) -> anyhow::Result<u8> {
         let (id, is_array) = (self.job.id, self.job.spec.array.is_some());
         interrupt::catch(&self.queue, Some(id))?;
-        if std::io::IsTerminal::is_terminal(&std::io::stderr()) {
-            eprintln!("job {id}: Ctrl-C cancels it; it keeps running if this terminal closes");
-        }
         self.output = (!is_array).then(|| LiveOutput::start(&self.queue, self.job)).transpose()?;
         let view = self
             .collect()
