@@ -9,9 +9,9 @@ use clap::Args;
 use super::jobs::session::QueueSession;
 use super::submit;
 use crate::client::ClusterFlags;
+use crate::commands::sandbox_copy::{copy, copy_file, is_name};
 use crate::commands::task_names::{sandbox_task, split_path};
 use crate::error::CommandError;
-use crate::task_io::copy::{copy, copy_file, is_name};
 use crate::terminal::TaskOutput;
 
 #[derive(Args, Debug, Clone)]

@@ -29,6 +29,7 @@ pub(crate) mod reservations;
 pub(crate) mod roles;
 pub(crate) mod run;
 mod run_once;
+mod sandbox_copy;
 pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod show;

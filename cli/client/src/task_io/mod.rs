@@ -1,6 +1,5 @@
 //! Commands that access tasks: their output, files and terminals.
 
-pub(crate) mod copy;
 pub(crate) mod output;
 pub(crate) mod sandbox;
 pub mod session;

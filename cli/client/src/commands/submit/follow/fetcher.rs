@@ -14,10 +14,10 @@ use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName};
 use mesos_batch_shipping::{EntryKind, Layer, Remote, ShipError, Writer};
 
 use crate::commands::jobs::session::QueueSession;
+use crate::commands::sandbox_copy::copy;
 use crate::commands::submit::output::sandbox_of;
 use crate::commands::submit::results::Results;
 use crate::commands::submit::shipments::{progress, repair_shipments};
-use crate::task_io::copy::copy;
 
 /// A listing costs the masters time for each record, so a follower lists a large shipment less often.
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(200);

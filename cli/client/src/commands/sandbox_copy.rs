@@ -9,10 +9,10 @@ use std::path::Path;
 use anyhow::{Context, anyhow, ensure};
 use mesos_api::file_tree::{CONTENT_BYTES_MAX, Content, Entry};
 
-use super::sandbox::Sandbox;
 use crate::change::confirm;
 use crate::error::CommandError;
 use crate::output_file::{OutputFile, is_descriptor};
+use crate::task_io::sandbox::Sandbox;
 
 /// Longer than any entry's line in a [`mesos_api::file_tree`].
 const LINE_BYTES_MAX: u64 = 64 << 10;
