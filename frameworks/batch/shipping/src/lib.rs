@@ -20,6 +20,7 @@
 pub mod batch;
 mod chunks;
 mod error;
+mod gitignore;
 mod input;
 mod layer;
 mod outputs;
@@ -35,9 +36,8 @@ mod tree;
 mod unpack;
 
 pub use error::ShipError;
-pub use input::{
-    Digests, Input, MESOSIGNORE, Omission, PackCache, Selection, escape_path, is_git_directory, is_withheld,
-};
+pub use gitignore::{MESOSIGNORE, escape_path, is_git_directory, is_withheld};
+pub use input::{Digests, Input, Omission, PackCache, Selection};
 pub use layer::{Layer, Versions, Writer, digest};
 pub use outputs::{InvalidOutput, Outputs};
 pub use remote::{Progress, Remote, Transport};

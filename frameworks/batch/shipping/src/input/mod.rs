@@ -1,19 +1,14 @@
 //! The snapshot of the submitter's directory that a job starts with.
 
-mod gitignore;
 mod packs;
 mod scan;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-pub use self::gitignore::{escape_path, is_git_directory, is_withheld};
 pub use self::packs::PackCache;
 use crate::Outputs;
 use crate::tree::Stamp;
-
-/// The file of rules that takes precedence over Git's.
-pub const MESOSIGNORE: &str = ".mesosignore";
 
 /// The exceptions from the ignore files.
 #[derive(Clone, Debug, Default)]

@@ -4,8 +4,8 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::gitignore::{Rules, Verdict};
-use super::{Entry, Input, Omission, Selection, is_git_directory};
+use super::{Entry, Input, Omission, Selection};
+use crate::gitignore::{Rules, Verdict, is_git_directory};
 use crate::tree::{Link, PYTHON_CACHE, Stamp, if_present, is_cache, is_staging_file, is_unreadable};
 use crate::{EARLIER, JOURNAL, ShipError, is_credential, is_results_directory};
 

@@ -11,12 +11,14 @@ use std::rc::Rc;
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
-use super::MESOSIGNORE;
 use crate::ShipError;
+
+/// The file of rules that takes precedence over Git's.
+pub const MESOSIGNORE: &str = ".mesosignore";
 
 /// What the rules say about a path.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// A `.mesosignore` has a rule with `!` for it.
     Included,
     /// A `.mesosignore` lists it.
@@ -82,7 +84,7 @@ impl Rules {
         Ok(self)
     }
 
-    pub(super) fn verdict(&self, path: &Path, is_directory: bool) -> Verdict {
+    pub(crate) fn verdict(&self, path: &Path, is_directory: bool) -> Verdict {
         match verdict(&self.mesos, path, is_directory) {
             Some(true) => Verdict::Listed,
             Some(false) => Verdict::Included,
@@ -93,7 +95,7 @@ impl Rules {
     }
 
     /// Returns whether Git tracks `path`, or a file below it.
-    pub(super) fn is_tracked(&self, path: &Path) -> bool {
+    pub(crate) fn is_tracked(&self, path: &Path) -> bool {
         let Some(repository) = &self.repository else { return false };
         let Ok(path) = path.strip_prefix(&repository.root) else { return false };
         let tracked = repository.tracked.get_or_init(|| repository.list_tracked());
@@ -101,7 +103,7 @@ impl Rules {
     }
 
     /// Returns whether a `.mesosignore` has the line `!/PATH` for this symlink, so that its target is shipped in its place.
-    pub(super) fn follows(&self, link: &Path) -> bool {
+    pub(crate) fn follows(&self, link: &Path) -> bool {
         self.mesos.iter().any(|file| {
             let Ok(path) = link.strip_prefix(file.path()) else { return false };
             let rule = file.matched(link, false);
