@@ -367,7 +367,7 @@ impl Files {
         }
     }
 
-    /// Responds with those of the `wanted` bytes that the file has.
+    /// Responds with the byte range `wanted`, clamped to the file's size.
     fn stream(&mut self, request: Request, wanted: Range<u64>, ctx: &mut Context<Self>) -> Answer {
         let path = match path_of(&request) {
             Ok(path) => path,

@@ -104,7 +104,7 @@ impl Copier<'_> {
         // The stream must not wait for these, or the agent would give up on it.
         let mut omitted = Vec::new();
         let source = |entry: &Entry| format!("{}/{}", path.trim_end_matches('/'), entry.path);
-        // Unlike the loss of one file, that of the stream ends the copy.
+        // An unreadable file is skipped, but a broken stream fails the whole copy.
         let lost =
             |error| CommandError::OutputIncomplete(format!("could not copy all of `{path}`: {error:#}"));
         while let Some((entry, bytes)) = read_entry(&mut tree).map_err(lost)? {
@@ -165,7 +165,8 @@ impl Copier<'_> {
                 .map_err(|error| CommandError::Conflict(error.to_string()))?;
         }
         // As with cp(1), an existing file keeps its permissions.
-        OutputFile::create(to, mode.filter(|_| !to.exists()).unwrap_or(0o666))
+        let mode = if to.exists() { None } else { mode };
+        OutputFile::create(to, mode.unwrap_or(0o666))
     }
 }
 

@@ -106,13 +106,12 @@ impl steps::Host for Shared {
         self.children.spawn_rank(command, on_exit)
     }
 
-    fn exchange_files(&self, direction: steps::Direction) -> Result<(), String> {
+    fn exchange_files(&self, direction: steps::Direction) -> Result<(), ShipError> {
         let Some(workspace) = self.workspace.get().and_then(Weak::upgrade) else { return Ok(()) };
-        let exchanged = match direction {
+        match direction {
             steps::Direction::Share => workspace.lock().share_changes(),
             steps::Direction::Take => workspace.lock().take_changes(),
-        };
-        exchanged.map_err(|error| format!("cannot give the other nodes the files of the first: {error}"))
+        }
     }
 
     fn descendants(&self) -> Vec<Pid> {

@@ -64,7 +64,7 @@ pub(super) enum Choice {
     StartOver,
 }
 
-/// A difference between the inputs of old work and those of a new submission.
+/// How the inputs have changed since the earlier submission.
 #[derive(Debug, PartialEq)]
 pub(super) enum Change {
     /// No result can be kept.

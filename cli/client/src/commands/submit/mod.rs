@@ -133,7 +133,9 @@ fn settle_earlier_job(
 ) -> anyhow::Result<Option<JobView>> {
     let Some(file) = results.job.clone() else { return Ok(None) };
     let Some(view) = job_of(queue, &file)? else {
-        if let Some(id) = file.id.filter(|_| !file.is_collected) {
+        if !file.is_collected
+            && let Some(id) = file.id
+        {
             eprintln!("warning: this cluster does not know the earlier job {id}");
         }
         return Ok(None);
@@ -203,7 +205,7 @@ fn submit(
     let submitted = queue.submit(submission);
     if unanswered.is_none() && submitted.as_ref().is_err_and(|error| !crate::queue::is_unavailable(error)) {
         // The results of a job that was set aside must not be collected again.
-        results.set_job(previous.filter(|_| choice == Choice::Keep))?;
+        results.set_job(if choice == Choice::Keep { previous } else { None })?;
     }
     let submitted = submitted?;
     if !flags.detach {
@@ -212,7 +214,11 @@ fn submit(
     submitted.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     let view = queue.view(submitted.id.into())?;
     let shipment = view.job.spec.shipment.as_ref().map(|shipment| shipment.id);
-    let file = unanswered.filter(|_| shipment != file.shipment).unwrap_or(file);
+    let file = match unanswered {
+        // The queue has returned the job of that submission.
+        Some(unanswered) if shipment != file.shipment => unanswered,
+        _ => file,
+    };
     results.set_job(Some(JobFile {
         id: Some(view.job.id),
         submitted_at: view.job.submitted_at,

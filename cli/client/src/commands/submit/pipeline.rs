@@ -126,7 +126,7 @@ impl Pipeline {
         Ok(pipeline)
     }
 
-    /// Returns the `NAME.results` that the snapshot has whole, and those of which it has only the outputs.
+    /// Returns two lists of results directories: the first is shipped completely, the second only with its outputs.
     pub(super) fn results(&self) -> (Vec<PathBuf>, Vec<PathBuf>) {
         let of = |ships: bool| {
             let jobs =
@@ -200,7 +200,10 @@ impl Pipeline {
         self.modes.insert(id.to_string(), job.spec.ship_mode());
         self.runs.insert(job.spec.name.clone(), id.to_string());
         self.dependencies.push(Dependency::AfterOk(target.clone()));
-        let Some(shipment) = job.spec.shipment.as_ref().filter(|_| job.spec.runs_in_copy()) else {
+        if !job.spec.runs_in_copy() {
+            return Ok(());
+        }
+        let Some(shipment) = &job.spec.shipment else {
             return Ok(());
         };
         if shipment.id != 0 && (is_stage || is_copy_of(id, root)) {

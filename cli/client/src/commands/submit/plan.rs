@@ -142,7 +142,10 @@ impl<'a> Draft<'a> {
         let header = self.number_tasks(results, keeps)?;
         let succeeded = if keeps { results.journal.succeeded.clone() } else { IndexSet::default() };
         let rest = header.steps.difference(&succeeded);
-        let mut file = results.job.clone().filter(|_| is_unchanged).unwrap_or_default();
+        let mut file = match &results.job {
+            Some(latest) if is_unchanged => latest.clone(),
+            _ => JobFile::default(),
+        };
         file.predecessors = Some(self.pipeline.runs.clone());
         if rest.is_empty() {
             self.accept_inputs(results, file, is_unchanged)?;
@@ -199,7 +202,10 @@ impl<'a> Draft<'a> {
         file: JobFile,
         is_unchanged: bool,
     ) -> anyhow::Result<()> {
-        let Some(latest) = results.job.clone().filter(|_| !is_unchanged) else { return Ok(()) };
+        if is_unchanged {
+            return Ok(());
+        }
+        let Some(latest) = results.job.clone() else { return Ok(()) };
         let inputs = self.files()?.map(|files| results.write_inputs(&files)).transpose()?;
         results.set_job(Some(JobFile { inputs, predecessors: file.predecessors, ..latest }))
     }
@@ -254,7 +260,7 @@ impl<'a> Draft<'a> {
         Ok((ask(&results.directory, &changes, !past.succeeded.is_empty())?, false))
     }
 
-    /// Compares the inputs with those of the directory's latest job.
+    /// Lists what has changed since the latest job in the results directory.
     pub(super) fn changes(&mut self, results: &Results) -> anyhow::Result<Vec<Change>> {
         let (Some(header), Some(file)) = (results.journal.headers.last(), &results.job) else {
             return Ok(Vec::new());

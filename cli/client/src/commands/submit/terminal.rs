@@ -38,7 +38,10 @@ pub(super) fn attend(queue: &QueueSession, job: &Job, command: &[String]) -> any
     let mut shown = None;
     let node = loop {
         let progress = queue.watch(&watch)?;
-        let Some(row) = progress.active.first().filter(|_| !progress.is_done) else { return Ok(()) };
+        if progress.is_done {
+            return Ok(());
+        }
+        let Some(row) = progress.active.first() else { return Ok(()) };
         if let (State::Running, Some(node)) = (row.state, row.nodes.first()) {
             break node.clone();
         }

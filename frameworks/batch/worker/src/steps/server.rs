@@ -15,6 +15,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::{Allocation, Attempt, ClientKeys, Endpoint, Launch, PublicKey};
 use mesos_batch_api::{Exit, StepRow, Usage};
+use mesos_batch_shipping::ShipError;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::Pid;
 use parking_lot::{Condvar, Mutex};
@@ -42,8 +43,8 @@ pub trait Host: Send + Sync + 'static {
     /// Starts a child of the worker, and calls `on_exit` once it is reaped.
     fn spawn(&self, command: &mut Command, on_exit: Box<dyn FnOnce(Exit, Usage) + Send>) -> io::Result<Pid>;
 
-    /// Makes the job's directory equal on its nodes. May block, so it is called on a thread of its own. An error is for the user.
-    fn exchange_files(&self, _direction: Direction) -> Result<(), String> {
+    /// Makes the job's directory equal on its nodes. May block, so it is called on a thread of its own.
+    fn exchange_files(&self, _direction: Direction) -> Result<(), ShipError> {
         Ok(())
     }
 
@@ -61,6 +62,10 @@ pub enum Direction {
     Share,
     /// Another node takes them, before it starts ranks.
     Take,
+}
+
+fn exchange_failure(error: &ShipError) -> Reply {
+    Reply::Failed(format!("cannot copy the first node's files to the other nodes: {error}"))
 }
 
 /// What the server reports to its worker.
@@ -369,17 +374,17 @@ impl Node {
             Purpose::Hold => Err(io::ErrorKind::InvalidInput.into()),
             Purpose::Create(request) => match self.exchange_files(Direction::Share).await? {
                 Ok(()) => self.create(sequence, &request, connection).await,
-                Err(why) => connection.writer.send(&Reply::Failed(why)).await,
+                Err(error) => connection.writer.send(&exchange_failure(&error)).await,
             },
             Purpose::Launch(launch) => match self.exchange_files(Direction::Take).await? {
                 Ok(()) => ranks::run(self, sequence, &launch, connection).await,
-                Err(why) => connection.writer.send(&Reply::Failed(why)).await,
+                Err(error) => connection.writer.send(&exchange_failure(&error)).await,
             },
         }
     }
 
     /// Does nothing if `direction` is not this node's part, or if the job has no copies.
-    async fn exchange_files(&self, direction: Direction) -> io::Result<Result<(), String>> {
+    async fn exchange_files(&self, direction: Direction) -> io::Result<Result<(), ShipError>> {
         if self.directories.is_none() || self.is_first != (direction == Direction::Share) {
             return Ok(Ok(()));
         }

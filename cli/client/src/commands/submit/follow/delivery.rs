@@ -34,7 +34,7 @@ pub(super) struct Delivery<'a> {
 
 impl<'a> Delivery<'a> {
     pub(super) fn new(queue: &'a QueueSession, job: &'a Job, results: &'a mut Results) -> Delivery<'a> {
-        let shipment = job.spec.shipment.as_ref().filter(|_| job.spec.returns_output());
+        let shipment = if job.spec.returns_output() { job.spec.shipment.as_ref() } else { None };
         Delivery {
             queue,
             job,
@@ -48,7 +48,7 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Delivers those of the terminal rows that are new. Groups of cancelled tasks never ran, and get no line.
+    /// Delivers the terminal rows that are not recorded yet. Groups of cancelled tasks never ran, and get no line.
     pub(super) fn deliver(&mut self, rows: &[JobRow]) -> anyhow::Result<()> {
         self.results.check_present(self.job.id)?;
         let rows = Vec::from_iter(
@@ -128,10 +128,10 @@ impl<'a> Delivery<'a> {
         let completed = view.indices.get(&State::Completed).cloned().unwrap_or_default();
         let mut unseen = completed.difference(&self.results.journal.succeeded);
         unseen.remove_all(&self.undelivered.keys().copied().collect::<IndexSet>());
-        let copy =
-            self.job.spec.shipment.as_ref().filter(|_| self.job.spec.runs_in_copy() && !unseen.is_empty());
         // Without their rows, only the loss of the whole shipment shows.
-        if let Some(shipment) = copy
+        if !unseen.is_empty()
+            && self.job.spec.runs_in_copy()
+            && let Some(shipment) = &self.job.spec.shipment
             && !Remote::new(self.queue, shipment.id).has(INPUT)?
         {
             self.undelivered.extend(unseen.iter().map(|index| (index, LOST.to_owned())));

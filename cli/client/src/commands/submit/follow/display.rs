@@ -69,7 +69,9 @@ impl Display {
         {
             self.note(&format!("job {} {}", self.id, describe::status(row)));
         }
-        if let Some(bar) = self.bar.as_mut().filter(|_| !progress.counts.is_empty()) {
+        if !progress.counts.is_empty()
+            && let Some(bar) = &mut self.bar
+        {
             let n_ended =
                 progress.counts.iter().filter(|(state, _)| state.is_terminal()).map(|(_, n)| n).sum();
             bar.set(n_ended, progress.counts.values().sum(), format!("{n_running} running"));

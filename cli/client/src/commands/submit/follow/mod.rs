@@ -94,7 +94,10 @@ fn lock_results(job: &Job) -> anyhow::Result<Option<Results>> {
 
 /// Collects the jobs before `job` that have succeeded unnoticed, so that the directory changes in the order in which they ran.
 fn collect_predecessors(queue: &QueueSession, job: &Job, results: &Results) -> anyhow::Result<()> {
-    let Some(file) = results.job.as_ref().filter(|_| job.spec.runs_in_copy()) else { return Ok(()) };
+    if !job.spec.runs_in_copy() {
+        return Ok(());
+    }
+    let Some(file) = &results.job else { return Ok(()) };
     let root = results.directory.parent().unwrap_or(Path::new(""));
     for stage in lineage(root, &file.after, &job.spec.name)?.0 {
         let journal = Journal::read(&root.join(super::results::results_directory(&stage.name)), drop)?;
@@ -219,7 +222,9 @@ impl<'a> Follower<'a> {
                     collect_predecessors(&self.queue, self.job, delivery.results)?;
                 }
                 delivery.deliver(&progress.results)?;
-                if let Some(fetcher) = delivery.fetcher.as_ref().filter(|_| !progress.active.is_empty()) {
+                if !progress.active.is_empty()
+                    && let Some(fetcher) = &delivery.fetcher
+                {
                     pause = fetcher.pause();
                 }
             }
@@ -247,7 +252,8 @@ impl<'a> Follower<'a> {
     fn mention_missing_files(&self, view: &JobView) {
         let job = self.job;
         let id = job.id;
-        match job.spec.shipment.as_ref().filter(|_| job.spec.returns_output()) {
+        match &job.spec.shipment {
+            _ if !job.spec.returns_output() => {}
             Some(shipment) if shipment.id == 0 => {
                 eprintln!(
                     "the job's files were not fetched: only its submitter, {}, can fetch them",

@@ -81,7 +81,7 @@ impl Results {
         Ok(Some(Results { directory: directory.to_owned(), journal, job: JobFile::read(directory)?, file }))
     }
 
-    /// Returns whether the directory is that of `job`.
+    /// Returns whether the directory belongs to `job`.
     pub(super) fn is_of(&self, job: &Job) -> bool {
         self.job.as_ref().is_some_and(|file| file.is_of(job))
     }
@@ -120,7 +120,7 @@ impl Results {
         Ok(())
     }
 
-    /// Makes the directory that of a job which was not submitted from it.
+    /// Assigns the directory to a job whose submission did not create it.
     pub(super) fn adopt(&mut self, job: &Job) -> anyhow::Result<()> {
         let shipment = job.spec.shipment.clone().unwrap_or_default();
         self.set_job(Some(JobFile {
