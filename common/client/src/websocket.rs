@@ -5,6 +5,7 @@ use std::net::Shutdown;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use libprocess::http::BINARY_LIMIT_HEADER;
 use libprocess::tls::explain;
 use mesos_api::error::ErrorCode;
 use mesos_detector::HostPort;
@@ -20,6 +21,7 @@ use crate::{Error, HttpClient, Response};
 pub struct WebSocketSender {
     frames: Arc<Mutex<WebSocket<Socket>>>,
     socket: Socket,
+    binary_limit: Option<usize>,
 }
 
 /// The receiving half of a WebSocket. It answers pings while it receives.
@@ -63,8 +65,8 @@ impl HttpClient {
         let socket = self.socket(to)?;
         let set_timeouts = |it| socket.set_timeouts(it, it).map_err(|error| Error::from_io(to, error));
         set_timeouts(Some(handshake_timeout))?;
-        let receiver = match tungstenite::client(request, socket.clone()) {
-            Ok((receiver, _)) => receiver,
+        let (receiver, response) = match tungstenite::client(request, socket.clone()) {
+            Ok(opened) => opened,
             Err(HandshakeError::Failure(error)) => return Err(handshake_error(to, error, socket)),
             Err(HandshakeError::Interrupted(_)) => {
                 return Err(Error::from_io(to, std::io::ErrorKind::TimedOut.into()));
@@ -73,7 +75,9 @@ impl HttpClient {
         // A session may be idle for any length of time.
         set_timeouts(None)?;
         let frames = Arc::new(Mutex::new(WebSocket::from_raw_socket(socket.clone(), Role::Client, None)));
-        Ok((WebSocketSender { frames, socket }, WebSocketReceiver(receiver)))
+        let limit_header = response.headers().get(BINARY_LIMIT_HEADER);
+        let binary_limit = limit_header.and_then(|value| value.to_str().ok()?.parse().ok());
+        Ok((WebSocketSender { frames, socket, binary_limit }, WebSocketReceiver(receiver)))
     }
 }
 
@@ -120,6 +124,19 @@ impl WebSocketSender {
     /// [`Error::WebSocket`] if the connection is closed.
     pub fn send(&self, text: String) -> Result<(), Error> {
         lock(&self.frames).send(Message::text(text)).map_err(failed)
+    }
+
+    /// Returns the largest size of a binary message, in bytes, or `None` if the server takes only text.
+    pub fn binary_limit(&self) -> Option<usize> {
+        self.binary_limit
+    }
+
+    /// Sends a binary message. Blocks under backpressure.
+    ///
+    /// # Errors
+    /// [`Error::WebSocket`] if the connection is closed.
+    pub fn send_bytes(&self, bytes: Vec<u8>) -> Result<(), Error> {
+        lock(&self.frames).send(Message::binary(bytes)).map_err(failed)
     }
 
     /// Shuts the TCP connection down without a closing handshake. A blocked [`WebSocketReceiver::receive`] fails.

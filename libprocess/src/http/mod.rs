@@ -23,4 +23,9 @@ pub use response_stream::{BodyWriter, WriteError};
 pub(crate) use types::normalized;
 pub use types::{Answer, Body, Principal, Realm, Request, Response, RouteOptions};
 #[cfg(feature = "websocket")]
-pub use web_socket::{SocketBody, WebSocket};
+pub(crate) use web_socket::Accepted;
+#[cfg(feature = "websocket")]
+pub use web_socket::{SocketBody, SocketMessage, WebSocket};
+
+/// The header with which a WebSocket says that it takes binary messages. Its value is their largest size, in bytes.
+pub const BINARY_LIMIT_HEADER: &str = "Libprocess-Binary-Limit";

@@ -1,4 +1,4 @@
-//! Server-side WebSockets (RFC 6455). A client may send only text messages.
+//! Server-side WebSockets (RFC 6455).
 
 use actix_http::ws::{CloseCode, CloseReason, Codec, Frame, Item, Message, ProtocolError, hash_key};
 use actix_web::dev::Payload;
@@ -7,11 +7,33 @@ use futures_util::StreamExt;
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::response_stream::Watch;
-use super::{Body, BodyReader, BodyWriter, HeaderMap, Request, Response, StatusCode, WriteError};
+use super::{
+    BINARY_LIMIT_HEADER, Body, BodyReader, BodyWriter, HeaderMap, Request, Response, StatusCode, WriteError,
+};
 use crate::future::Future;
 
-/// Maximum size of an incoming message, in bytes.
+/// Maximum size of an incoming text message, in bytes.
 const MAX_TEXT: usize = 64 << 10;
+/// Maximum size of an incoming binary message, in bytes.
+const MAX_BINARY: usize = 256 << 10;
+
+/// A message from a client.
+#[derive(Debug, PartialEq, Eq)]
+pub enum SocketMessage {
+    /// At most 64 KiB.
+    Text(String),
+    /// At most 256 KiB.
+    Binary(Bytes),
+}
+
+/// The kinds of messages that a socket takes from its client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Accepted {
+    Text,
+    TextAndBinary,
+}
+
+type Receiver = dyn FnMut(SocketMessage) -> Future<()> + Send;
 
 /// A process's handle to a WebSocket. Dropping it closes the connection.
 ///
@@ -23,22 +45,38 @@ impl WebSocket {
     /// Accepts a WebSocket upgrade request. The handler must return the resulting response.
     ///
     /// `receive` is called with each text message. The next message is read only once its future is complete,
-    /// which applies backpressure to the client.
+    /// which applies backpressure to the client. A binary message closes the connection.
     ///
     /// # Errors
     ///
     /// Returns a 426 response if the request is not a WebSocket upgrade.
     pub fn accept(
         request: &Request,
-        receive: impl FnMut(String) -> Future<()> + Send + 'static,
+        mut receive: impl FnMut(String) -> Future<()> + Send + 'static,
     ) -> Result<(Response, WebSocket), Response> {
-        WebSocket::accept_with(&request.headers, receive)
+        WebSocket::accept_with(&request.headers, Accepted::Text, move |message| match message {
+            SocketMessage::Text(text) => receive(text),
+            SocketMessage::Binary(_) => Future::ready(()),
+        })
     }
 
-    /// Like [`accept`](Self::accept), given only the request headers.
+    /// Like [`accept`](Self::accept), but `receive` gets binary messages too. The response tells the client so, in
+    /// [`BINARY_LIMIT_HEADER`].
+    ///
+    /// # Errors
+    ///
+    /// As [`accept`](Self::accept).
+    pub fn accept_binary(
+        request: &Request,
+        receive: impl FnMut(SocketMessage) -> Future<()> + Send + 'static,
+    ) -> Result<(Response, WebSocket), Response> {
+        WebSocket::accept_with(&request.headers, Accepted::TextAndBinary, receive)
+    }
+
     pub(crate) fn accept_with(
         headers: &HeaderMap,
-        receive: impl FnMut(String) -> Future<()> + Send + 'static,
+        accepted: Accepted,
+        receive: impl FnMut(SocketMessage) -> Future<()> + Send + 'static,
     ) -> Result<(Response, WebSocket), Response> {
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let asks = header("Upgrade").is_some_and(|it| it.eq_ignore_ascii_case("websocket"))
@@ -48,13 +86,16 @@ impl WebSocket {
                 "This is the address of a WebSocket, version 13. A browser opens it with `new WebSocket(…)`.";
             return Err(Response::text(StatusCode::UPGRADE_REQUIRED, why).header("Upgrade", "websocket"));
         };
-        let accepted = hash_key(key.as_bytes());
+        let proof = hash_key(key.as_bytes());
         let (writer, reader) = BodyWriter::new();
         writer.allow_end();
         let mut response = Response::new(StatusCode::SWITCHING_PROTOCOLS)
             .header("Upgrade", "websocket")
-            .header("Sec-WebSocket-Accept", &String::from_utf8_lossy(&accepted));
-        response.body = Body::Socket(SocketBody { reader, receive: Box::new(receive) });
+            .header("Sec-WebSocket-Accept", &String::from_utf8_lossy(&proof));
+        if accepted == Accepted::TextAndBinary {
+            response = response.header(BINARY_LIMIT_HEADER, &MAX_BINARY.to_string());
+        }
+        response.body = Body::Socket(SocketBody { reader, accepted, receive: Box::new(receive) });
         Ok((response, WebSocket(writer)))
     }
 
@@ -90,7 +131,8 @@ impl WebSocket {
 /// The connection's half of a WebSocket.
 pub struct SocketBody {
     reader: BodyReader,
-    receive: Box<dyn FnMut(String) -> Future<()> + Send>,
+    accepted: Accepted,
+    receive: Box<Receiver>,
 }
 
 impl std::fmt::Debug for SocketBody {
@@ -102,10 +144,10 @@ impl std::fmt::Debug for SocketBody {
 impl SocketBody {
     /// Spawns a task that reads the client's frames, and returns the outgoing body.
     pub(crate) fn start(self, payload: Payload) -> BodyReader {
-        let SocketBody { reader, mut receive } = self;
+        let SocketBody { reader, accepted, mut receive } = self;
         let answers = reader.watch();
         actix_rt::spawn(async move {
-            let reason = read(payload, &mut receive, &answers).await;
+            let reason = read(payload, accepted, &mut receive, &answers).await;
             answers.end(reason.map_or(Bytes::new(), |reason| encoded(Message::Close(Some(reason)))));
         });
         reader
@@ -115,12 +157,18 @@ impl SocketBody {
 /// Reads frames until the connection closes, or returns the reason to close it with.
 async fn read(
     mut payload: Payload,
-    receive: &mut (dyn FnMut(String) -> Future<()> + Send),
+    accepted: Accepted,
+    receive: &mut Receiver,
     answers: &Watch,
 ) -> Option<CloseReason> {
-    let too_large = || Some((CloseCode::Size, format!("a message may have at most {MAX_TEXT} bytes")).into());
-    let mut codec = Codec::new().max_size(MAX_TEXT);
-    let (mut bytes, mut text) = (BytesMut::new(), BytesMut::new());
+    let too_large =
+        |limit| Some((CloseCode::Size, format!("a message may have at most {limit} bytes")).into());
+    let frame_limit = if accepted == Accepted::Text { MAX_TEXT } else { MAX_BINARY };
+    let mut codec = Codec::new().max_size(frame_limit);
+    let mut bytes = BytesMut::new();
+    let mut fragments = BytesMut::new();
+    // The first fragment of a message gives its kind.
+    let mut is_binary = false;
     loop {
         let frame = match codec.decode(&mut bytes) {
             Ok(Some(frame)) => frame,
@@ -128,38 +176,47 @@ async fn read(
                 bytes.extend_from_slice(&payload.next().await?.ok()?);
                 continue;
             }
-            Err(ProtocolError::Overflow) => return too_large(),
+            Err(ProtocolError::Overflow) => return too_large(frame_limit),
             Err(error) => return Some((CloseCode::Protocol, error.to_string()).into()),
         };
-        let complete = match frame {
-            Frame::Text(part) | Frame::Continuation(Item::Last(part)) => {
-                text.extend_from_slice(&part);
-                true
-            }
-            Frame::Continuation(Item::FirstText(part) | Item::Continue(part)) => {
-                text.extend_from_slice(&part);
-                false
+        match frame {
+            Frame::Text(_) | Frame::Continuation(Item::FirstText(_)) => is_binary = false,
+            Frame::Binary(_) | Frame::Continuation(Item::FirstBinary(_)) => is_binary = true,
+            _ => {}
+        }
+        let (part, is_last) = match frame {
+            Frame::Text(part) | Frame::Binary(part) | Frame::Continuation(Item::Last(part)) => (part, true),
+            Frame::Continuation(Item::FirstText(part) | Item::FirstBinary(part) | Item::Continue(part)) => {
+                (part, false)
             }
             Frame::Ping(data) => {
                 answers.write(encoded(Message::Pong(data))).ok()?;
                 continue;
             }
             Frame::Pong(_) => continue,
-            Frame::Binary(_) | Frame::Continuation(Item::FirstBinary(_)) => {
-                return Some((CloseCode::Unsupported, "only text messages are supported").into());
-            }
             Frame::Close(_) => return Some(CloseCode::Normal.into()),
         };
-        if text.len() > MAX_TEXT {
-            return too_large();
+        if is_binary && accepted == Accepted::Text {
+            return Some((CloseCode::Unsupported, "only text messages are supported").into());
         }
-        if complete {
-            let Ok(text) = String::from_utf8(text.split().to_vec()) else {
-                return Some((CloseCode::Invalid, "a text message must be UTF-8").into());
-            };
-            // Abandoned if the process has exited, in which case it has dropped its `WebSocket` too.
-            let _ = receive(text).await;
+        let limit = if is_binary { MAX_BINARY } else { MAX_TEXT };
+        if fragments.len() + part.len() > limit {
+            return too_large(limit);
         }
+        fragments.extend_from_slice(&part);
+        if !is_last {
+            continue;
+        }
+        let whole = fragments.split().freeze();
+        let message = if is_binary {
+            SocketMessage::Binary(whole)
+        } else if let Ok(text) = String::from_utf8(whole.into()) {
+            SocketMessage::Text(text)
+        } else {
+            return Some((CloseCode::Invalid, "a text message must be UTF-8").into());
+        };
+        // Abandoned if the process has exited, in which case it has dropped its `WebSocket` too.
+        let _ = receive(message).await;
     }
 }
 

@@ -135,7 +135,13 @@ async fn proxy(
     tolerate_outages(stream.tcp());
     if head.status == StatusCode::SWITCHING_PROTOCOLS {
         #[cfg(feature = "websocket")]
-        return Ok(super::forward_web_socket::proxy_websocket(&request, stream, bytes, permit));
+        return Ok(super::forward_web_socket::proxy_websocket(
+            &request,
+            &head.headers,
+            stream,
+            bytes,
+            permit,
+        ));
         #[cfg(not(feature = "websocket"))]
         return Ok(Response::text(
             StatusCode::NOT_IMPLEMENTED,

@@ -11,28 +11,31 @@ use tokio_util::codec::{Decoder, Encoder};
 use super::forward::{PAUSE, WAITING_MAX};
 use super::write_all;
 use crate::future::Promise;
-use crate::http::{Outgoing, Response, WebSocket};
+use crate::http::{Accepted, BINARY_LIMIT_HEADER, HeaderMap, Outgoing, Response, SocketMessage, WebSocket};
 use crate::tls::Socket;
 
 /// Maximum size of a WebSocket message from the upstream node, in bytes.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 const READ_BYTES: usize = 64 << 10;
 
-/// Bridges the client's WebSocket to the upstream node's.
+/// Bridges the client's WebSocket to the upstream node's, which has responded with `upstream_headers`.
 pub(super) fn proxy_websocket(
     request: &Outgoing,
+    upstream_headers: &HeaderMap,
     stream: Socket,
     bytes: BytesMut,
     permit: OwnedSemaphorePermit,
 ) -> Response {
     let (say, said) = unbounded_channel();
-    let receive = move |text: String| {
+    let receive = move |message: SocketMessage| {
         let (promise, passed) = Promise::new();
         // If the send fails, the connection is closing.
-        let _ = say.send((text, promise));
+        let _ = say.send((message, promise));
         passed
     };
-    match WebSocket::accept_with(&request.headers, receive) {
+    let takes_binary = upstream_headers.contains_key(BINARY_LIMIT_HEADER);
+    let accepted = if takes_binary { Accepted::TextAndBinary } else { Accepted::Text };
+    match WebSocket::accept_with(&request.headers, accepted, receive) {
         Ok((response, socket)) => {
             actix_rt::spawn(async move {
                 relay_messages(stream, bytes, socket, said).await;
@@ -49,14 +52,18 @@ async fn relay_messages(
     stream: Socket,
     mut bytes: BytesMut,
     client: WebSocket,
-    mut said: UnboundedReceiver<(String, Promise<()>)>,
+    mut said: UnboundedReceiver<(SocketMessage, Promise<()>)>,
 ) {
     let (mut from, mut to) = tokio::io::split(stream);
     let there = async {
         let mut frame = BytesMut::new();
-        while let Some((text, passed)) = said.recv().await {
+        while let Some((message, passed)) = said.recv().await {
+            let message = match message {
+                SocketMessage::Text(text) => ws::Message::Text(text.into()),
+                SocketMessage::Binary(data) => ws::Message::Binary(data),
+            };
             // Fails for continuations only.
-            let _ = ws::Codec::new().client_mode().encode(ws::Message::Text(text.into()), &mut frame);
+            let _ = ws::Codec::new().client_mode().encode(message, &mut frame);
             if write_all(&mut to, &frame).await.is_err() {
                 return;
             }

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use libprocess::http::{Request, Response, WebSocket};
+use libprocess::http::{Request, Response, SocketMessage, WebSocket};
 use libprocess::{Context, Node, Pid, Process};
 use mesos_testkit::eventually;
 
@@ -33,6 +33,20 @@ impl Echo {
         }
     }
 
+    fn open_binary(&mut self, request: Request, ctx: &mut Context<Self>) -> Response {
+        let pid = ctx.pid();
+        let receive = move |message| {
+            let text = match message {
+                SocketMessage::Text(text) => text,
+                SocketMessage::Binary(data) => format!("{} raw", data.len()),
+            };
+            pid.dispatch(move |echo, _| echo.received(&text))
+        };
+        let (response, socket) = WebSocket::accept_binary(&request, receive).expect("an upgrade");
+        self.socket = Some(socket);
+        response
+    }
+
     fn received(&mut self, text: &str) {
         if let Some(socket) = &self.socket {
             let _ = socket.send(format!("{} bytes: {}", text.len(), &text[..text.len().min(9)]));
@@ -46,6 +60,7 @@ impl Echo {
 impl Process for Echo {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.route("/socket", Self::open);
+        ctx.route("/binary", Self::open_binary);
     }
 }
 
@@ -78,6 +93,8 @@ impl Client {
             assert!(head.contains(&format!("\r\n{line}\r\n")), "{head}");
         }
         assert!(!head.contains("transfer-encoding"), "{head}");
+        // A client learns from this header alone whether it may send binary messages.
+        assert_eq!(head.contains("libprocess-binary-limit: 262144\r\n"), path.ends_with("/binary"), "{head}");
         Client(stream)
     }
 
@@ -112,6 +129,7 @@ impl Client {
 }
 
 const TEXT: u8 = 0x81;
+const BINARY: u8 = 0x82;
 const CLOSE: u8 = 0x88;
 
 #[test]
@@ -125,6 +143,29 @@ fn messages_are_echoed_until_either_side_closes() {
     texts_pass(&gate, "/gate/to/echo/socket", &echo);
     gate.shutdown().wait(SOON).unwrap();
     node.shutdown().wait(SOON).unwrap();
+}
+
+#[test]
+fn binary_messages_arrive_whole_and_have_their_own_limit() {
+    let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
+    node.spawn("echo", Echo::default()).unwrap();
+    let gate = Node::builder().listen("127.0.0.1:0").start().unwrap();
+    gate.spawn("gate", ProxyProcess(node.address())).unwrap();
+    for (node, path) in [(&node, "/echo/binary"), (&gate, "/gate/to/echo/binary")] {
+        let mut client = Client::open(node, path);
+        client.send(0x02, &[0xff; 90_000]);
+        client.send(0x80, &[0xff; 9]);
+        assert_eq!(client.receive(), (TEXT, b"9 bytes: 90009 raw".to_vec()));
+        client.send(TEXT, b"hello");
+        assert_eq!(client.receive(), (TEXT, b"5 bytes: hello".to_vec()));
+        client.send(0x02, &vec![0; 256 << 10]);
+        client.send(0x80, &[0]);
+        assert_eq!(client.receive().0, CLOSE);
+
+        let mut client = Client::open(node, path);
+        client.send(TEXT, &[b'x'; 70_000]);
+        assert_eq!(client.receive().0, CLOSE);
+    }
 }
 
 #[test]
@@ -168,7 +209,7 @@ fn texts_pass(node: &Node, path: &str, echo: &Pid<Echo>) {
     assert!(client.is_closed(), "the process has dropped its end");
 
     // An oversized message, a binary message, and invalid UTF-8.
-    for (first, data) in [(TEXT, vec![b'x'; 70_000]), (0x82, vec![1]), (TEXT, vec![0xff])] {
+    for (first, data) in [(TEXT, vec![b'x'; 70_000]), (BINARY, vec![1]), (TEXT, vec![0xff])] {
         let mut client = Client::open(node, path);
         client.send(first, &data);
         assert_eq!(client.receive().0, CLOSE);

@@ -114,7 +114,9 @@ pub fn open(terminal: Option<[u16; 2]>) -> io::Result<(Input, Output, ContainerE
         rustix::fs::fchmod(pipe, rustix::fs::Mode::from_raw_mode(0o666))?;
     }
     // A smaller pipe works too, with more reads.
-    let _ = fcntl(&output, FcntlArg::F_SETPIPE_SZ(BATCH_BYTES as i32));
+    for pipe in [&to_input, &output] {
+        let _ = fcntl(pipe, FcntlArg::F_SETPIPE_SZ(BATCH_BYTES as i32));
+    }
     let stdio = Stdio { input: path(&input), output: path(&output), errors: path(&errors) };
     let file = |end: OwnedFd| File::from(end);
     let own = Output {

@@ -1,7 +1,7 @@
 //! Interactive access to task containers: exec sessions, and attaching to TTYs.
 //!
 //! - `/exec` is the WebSocket behind `mesos exec` and `mesos attach`. The client sends a run or attach
-//!   request, then its input. Bytes are Base64-encoded, because only text frames are supported.
+//!   request, then its input. A binary message is stdin or stdout. In a text message, bytes are Base64.
 //!   `?framework_id=…&task_id=…` restricts the connection to one task: the master authorizes access to that
 //!   task and proxies the request.
 //! - The calls `LAUNCH_NESTED_CONTAINER_SESSION`, `ATTACH_CONTAINER_OUTPUT` and `ATTACH_CONTAINER_INPUT` do
@@ -9,7 +9,7 @@
 
 mod feed;
 
-use libprocess::http::{Answer, Request, Response, StatusCode, WebSocket};
+use libprocess::http::{Answer, Request, Response, SocketMessage, StatusCode, WebSocket};
 use libprocess::{Context, Future};
 use mesos_api::v1::agent::call;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo};
@@ -61,8 +61,14 @@ pub(super) fn exec(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>
         session.call(|it, _| it.only = Some(only));
     }
     let hears = session.clone();
-    let receive = move |text: String| hears.dispatch(move |it, ctx| it.handle_message(&text, ctx)).flatten();
-    match WebSocket::accept(&request, receive) {
+    let receive = move |message: SocketMessage| {
+        let handled = hears.dispatch(move |session, ctx| match message {
+            SocketMessage::Text(text) => session.handle_message(&text, ctx),
+            SocketMessage::Binary(data) => session.write_input(SessionInput::Input(data.into()), ctx),
+        });
+        handled.flatten()
+    };
+    match WebSocket::accept_binary(&request, receive) {
         Ok((response, socket)) => {
             session.call(|it, ctx| it.add_client(Client::Socket(socket), ctx));
             response.into()

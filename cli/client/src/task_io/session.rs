@@ -17,8 +17,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Maximum bytes of stdin per message, to stay below the agent's message size limit.
-const INPUT_CHUNK_BYTES: usize = 24 << 10;
+/// Maximum bytes of stdin in a text message, to stay below the agent's limit.
+const TEXT_INPUT_BYTES: usize = 24 << 10;
 /// The detach sequence, Ctrl-P Ctrl-Q.
 const DETACH_KEYS: (u8, u8) = (16, 17);
 
@@ -205,7 +205,7 @@ fn forward_stdin(
     progress: Option<indicatif::ProgressBar>,
 ) -> Option<Stop> {
     let is_terminal = stdin.is_terminal();
-    let mut piece = vec![0; INPUT_CHUNK_BYTES];
+    let mut piece = vec![0; to.binary_limit().unwrap_or(TEXT_INPUT_BYTES)];
     let mut last = 0;
     loop {
         let read = match stdin.read(&mut piece) {
@@ -227,18 +227,30 @@ fn forward_stdin(
             Ok(n) => {
                 progress.iter().for_each(|it| it.inc(n as u64));
                 let typed = &piece[..n];
-                let leaves = (last, typed[0]) == DETACH_KEYS
-                    || typed.windows(2).any(|it| (it[0], it[1]) == DETACH_KEYS);
-                if can_detach && leaves {
+                if can_detach && has_detach_keys(last, typed) {
                     return Some(Stop::Detached);
                 }
                 last = typed[n - 1];
-                send(to, &ClientMessage::Input(BASE64.encode(typed)))
+                send_input(to, typed)
             }
         };
         if sent.is_err() {
             return None;
         }
+    }
+}
+
+fn has_detach_keys(previous_key: u8, typed: &[u8]) -> bool {
+    let previous_keys = std::iter::once(&previous_key).chain(typed);
+    previous_keys.zip(typed).any(|(first, second)| (*first, *second) == DETACH_KEYS)
+}
+
+/// During a rolling upgrade, the agent or the master in front of it may take only text.
+fn send_input(to: &WebSocketSender, input: &[u8]) -> anyhow::Result<()> {
+    if to.binary_limit().is_some() {
+        Ok(to.send_bytes(input.to_vec())?)
+    } else {
+        send(to, &ClientMessage::Input(BASE64.encode(input)))
     }
 }
 
