@@ -52,10 +52,12 @@ pub struct Table {
 
 impl Table {
     /// Reads [decoded](decode) text. The separator is whichever of the comma, the semicolon and the tab divides the first row most often.
+    /// Excel's line `sep=;` before that row is skipped.
     ///
     /// # Errors
     /// If there is no row, if a row has another number of cells than the first, or if a quote is not closed.
     pub fn parse(text: &str) -> Result<Table, TableError> {
+        let text = without_separator_hint(text);
         let n_columns =
             |separator: &u8| rows(text, *separator).flatten().next().map_or(0, |row| row.cells.len());
         // The last of equals wins, so a single column may have commas and semicolons in its cells.
@@ -74,6 +76,14 @@ impl Table {
             });
         }
         Ok(Table { columns, rows })
+    }
+}
+
+/// Keeps the line end, so that the rows keep their line numbers.
+fn without_separator_hint(text: &str) -> &str {
+    match text.strip_prefix("sep=").and_then(|rest| rest.strip_prefix([',', ';', '\t'])) {
+        Some(rest) if rest.starts_with('\n') => rest,
+        _ => text,
     }
 }
 
@@ -138,6 +148,7 @@ mod tests {
             b"\xef\xbb\xbfa,b\r\n\r\n1,\"x y\"\r\n,\r\n",
             b"\n a ; b\r1;x y\r",
             b"\"a\",\"b\"\n\"1\",\"x y\"\n",
+            b"sep=;\r\na;b\r\n1;x y",
             &utf16,
         ] {
             assert_eq!(cells(form).unwrap(), "a|b / 1|x y", "{form:?}");
