@@ -9,11 +9,14 @@ use crossterm::terminal::{disable_raw_mode, enable_raw_mode};
 
 use crate::error::CommandError;
 
-/// Prints a question, and returns the answer in lower case, without the spaces around it.
+/// Prints a question, and returns the answer in lower case, without the spaces around it. Fails after Ctrl-D, which is no answer.
 pub(crate) fn line(question: &str) -> anyhow::Result<String> {
     eprint!("{question}");
     let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
+    if std::io::stdin().read_line(&mut answer)? == 0 {
+        eprintln!();
+        bail!(CommandError::Usage("nothing was changed".to_owned()));
+    }
     Ok(answer.trim().to_lowercase())
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
     let sandbox = task.sandbox(&client)?;
     let missing = || {
         CommandError::NotFound(format!(
-            "task {} has no file `{path}` in its sandbox; `mesos exec TASK -- cat PATH` reads other files of its container",
+            "task {} has no file `{path}` in its sandbox, where a job's directory is `work/`; `mesos exec TASK -- cat PATH` reads other files of its container",
             task.id
         ))
     };
