@@ -58,6 +58,13 @@ pub struct InheritedShipment {
     pub tasks: IndexSet,
 }
 
+impl InheritedShipment {
+    /// Returns the ID of its shipment, unless the submitter has fetched it.
+    pub fn unfetched_id(&self) -> Option<u64> {
+        (self.id != 0).then_some(self.id)
+    }
+}
+
 /// Where a job runs. The submission decides that for all its tasks, nodes and attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -115,6 +122,11 @@ impl Shipment {
     pub const INCOMPLETE: &str = ".mesos-incomplete";
     /// A file beside the copy, by which commands in the job recognize it. It has the job's ID.
     pub const COPY_MARKER: &str = ".work-is-temporary";
+
+    /// Returns whether the queue has withheld its ID, because the reader is not the submitter.
+    pub fn is_hidden(&self) -> bool {
+        self.id == 0
+    }
 
     /// Returns the root of the worker's copy that contains `directory`, an absolute path. It is deleted when the worker exits.
     pub fn copy_around(directory: &Path) -> Option<&Path> {

@@ -1,6 +1,6 @@
 //! Refuses a sweep whose tasks would not get the values that its author means.
 
-use super::shell::{Quoting, is_plain, precedes_code, script_of};
+use super::shell::{Context, Quoting, is_plain, precedes_code, script_of};
 use super::{Parameter, Sweep, braces};
 
 /// A declared output has braces that are not a placeholder.
@@ -83,15 +83,16 @@ impl Sweep {
 
     fn check_script(&self, script: &str) -> Result<(), SweepError> {
         for (place, name) in braces(script) {
-            let (quoting, start) = Quoting::at_end_of(&script[..place.start]);
-            let word_before = script.get(..start).and_then(|before| before.split_whitespace().next_back());
+            let Context { quoting, opened_at } = Context::at_end_of(&script[..place.start]);
             match quoting {
                 Quoting::None => self.check_known(name)?,
                 // The value is written into the document, and one of its lines could end that.
                 Quoting::Verbatim => self.refuse_value(name, multiline_value)?,
                 Quoting::Single | Quoting::Double => {
+                    let Some(quote) = opened_at else { continue };
+                    let word_before = script[..quote].split_whitespace().next_back();
                     let is_whole_word =
-                        place.start == start + 1 && script[place.end..].starts_with(['\'', '"']);
+                        place.start == quote + 1 && script[place.end..].starts_with(['\'', '"']);
                     if word_before.is_some_and(precedes_code) && !is_whole_word {
                         self.refuse_value(name, special_value)?;
                     }
@@ -116,7 +117,9 @@ impl Sweep {
         }
         let mut known =
             Vec::from_iter(self.parameters.iter().map(|parameter| format!("`{{{}}}`", parameter.name)));
-        known.extend(self.parameters.is_empty().then(|| "`{}`".to_owned()));
+        if known.is_empty() {
+            known.push("`{}`".to_owned());
+        }
         Err(SweepError::Unknown { name: name.to_owned(), known: known.join(", ") })
     }
 

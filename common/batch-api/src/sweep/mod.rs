@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::check::{SweepError, UnknownPlaceholder};
-use self::shell::{Quoting, is_plain};
+use self::shell::{Context, Quoting, is_plain};
 use crate::is_default;
 
 /// The parameters of an array. The first combination has the first value of each parameter, and the last parameter varies fastest.
@@ -143,9 +143,10 @@ impl Sweep {
             text += &template[n_done..place.start];
             n_done = place.end;
             text += &match values.get(name) {
+                // Even a plain value could be the delimiter of a here-document.
                 Some(value) if is_code && (!is_plain(value) || text.contains("<<")) => {
                     let variable = variable(values.keys().take_while(|other| **other != name).count());
-                    match Quoting::at_end_of(&text).0 {
+                    match Context::at_end_of(&text).quoting {
                         Quoting::None => format!("\"${variable}\""),
                         Quoting::Single => format!("'\"${variable}\"'"),
                         Quoting::Double => format!("${{{variable}}}"),

@@ -52,63 +52,96 @@ pub(super) enum Quoting {
     Verbatim,
 }
 
-impl Quoting {
-    /// Also returns where in `code` the innermost quotes or parentheses that are still open begin.
-    pub(super) fn at_end_of(code: &str) -> (Quoting, usize) {
-        // The constructs that are open, by their closing characters. Quoting starts anew in a command substitution.
-        let mut open = Vec::new();
-        let mut starts = Vec::new();
-        // The here-documents that start after the current line: their delimiters, and whether those are quoted.
-        let mut documents = Vec::new();
-        let (mut rest, mut previous) = (code, '\n');
+/// A point of a script.
+pub(super) struct Context {
+    pub(super) quoting: Quoting,
+    /// The offset of the innermost quote or parenthesis that is open there.
+    pub(super) opened_at: Option<usize>,
+}
+
+/// A quote or a parenthesis that is not closed yet. Quoting starts anew in a command substitution.
+struct Open {
+    closing: char,
+    offset: usize,
+}
+
+/// A here-document whose text starts after the current line.
+struct HereDocument {
+    delimiter: String,
+    quoting: Quoting,
+}
+
+impl HereDocument {
+    /// `rest` is what follows the `<<`.
+    fn parse(rest: &str) -> HereDocument {
+        let word = rest.trim_start_matches(['-', ' ', '\t']);
+        let word = word.split(|c| " \t\n;&|<>()".contains(c)).next().unwrap_or_default();
+        let delimiter = word.replace(['\'', '"', '\\'], "");
+        let quoting = if delimiter == word { Quoting::Double } else { Quoting::Verbatim };
+        HereDocument { delimiter, quoting }
+    }
+
+    /// Returns what follows the document at the start of `text`, or `None` if it does not end.
+    fn skip<'a>(&self, mut text: &'a str) -> Option<&'a str> {
+        loop {
+            let (line, rest) = text.split_once('\n')?;
+            if line.trim_start_matches('\t') == self.delimiter {
+                return Some(rest);
+            }
+            text = rest;
+        }
+    }
+}
+
+impl Context {
+    pub(super) fn at_end_of(code: &str) -> Context {
+        let mut open: Vec<Open> = Vec::new();
+        let mut documents: Vec<HereDocument> = Vec::new();
+        let mut rest = code;
+        let mut previous = '\n';
         while let Some(c) = rest.chars().next() {
+            let offset = code.len() - rest.len();
             rest = &rest[c.len_utf8()..];
-            match (open.last().copied(), c) {
+            match (open.last().map(|innermost| innermost.closing), c) {
                 (Some(closing), _) if c == closing => _ = open.pop(),
                 (Some('\''), _) => {}
                 (_, '\\') => rest = rest.strip_prefix(|_| true).unwrap_or(rest),
                 (_, '$') if rest.starts_with('(') => {
                     rest = &rest[1..];
-                    open.push(')');
+                    open.push(Open { closing: ')', offset });
                 }
-                (_, '`') => open.push(c),
+                (_, '`') => open.push(Open { closing: c, offset }),
                 (Some('"'), _) => {}
-                (_, '\'' | '"') => open.push(c),
-                (_, '(') => open.push(')'),
+                (_, '\'' | '"') => open.push(Open { closing: c, offset }),
+                (_, '(') => open.push(Open { closing: ')', offset }),
                 (_, '#') if " \t\n;&|(".contains(previous) => rest = rest.trim_start_matches(|c| c != '\n'),
+                // A here-string.
                 (_, '<') if rest.starts_with("<<") => rest = &rest[2..],
                 (_, '<') if rest.starts_with('<') => {
-                    let word = rest[1..].trim_start_matches(['-', ' ', '\t']);
-                    let word = word.split(|c| " \t\n;&|<>()".contains(c)).next().unwrap_or_default();
-                    let delimiter = word.replace(['\'', '"', '\\'], "");
-                    // `$((1 << 4))` is a shift.
-                    if !open.ends_with(&[')', ')']) {
-                        documents.push((delimiter != word, delimiter));
+                    // As in `$((1 << 4))`.
+                    let is_shift =
+                        matches!(open[..], [.., Open { closing: ')', .. }, Open { closing: ')', .. }]);
+                    if !is_shift {
+                        documents.push(HereDocument::parse(&rest[1..]));
                     }
                 }
                 (_, '\n') => {
-                    for (is_quoted, delimiter) in std::mem::take(&mut documents) {
-                        loop {
-                            let Some((line, after)) = rest.split_once('\n') else {
-                                return (if is_quoted { Quoting::Verbatim } else { Quoting::Double }, 0);
-                            };
-                            rest = after;
-                            if line.trim_start_matches('\t') == delimiter {
-                                break;
-                            }
+                    for document in documents.drain(..) {
+                        match document.skip(rest) {
+                            Some(after) => rest = after,
+                            None => return Context { quoting: document.quoting, opened_at: None },
                         }
                     }
                 }
                 _ => {}
             }
-            starts.resize(open.len(), code.len() - rest.len() - c.len_utf8());
             previous = c;
         }
-        let quoting = match open.last() {
+        let quoting = match open.last().map(|innermost| innermost.closing) {
             Some('\'') => Quoting::Single,
             Some('"') => Quoting::Double,
             _ => Quoting::None,
         };
-        (quoting, starts.pop().unwrap_or(0))
+        Context { quoting, opened_at: open.last().map(|innermost| innermost.offset) }
     }
 }

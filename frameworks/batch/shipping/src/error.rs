@@ -37,6 +37,10 @@ pub enum ShipError {
     NodeCollision(PathBuf),
     #[error("the masters no longer have the job's files")]
     Missing,
+    #[error("`{}` is corrupt: {cause}", path.display())]
+    Journal { path: PathBuf, cause: serde_json::Error },
+    #[error(transparent)]
+    Table(#[from] mesos_table::TableError),
     #[error("the masters sent corrupt data")]
     Corrupt,
     #[error(

@@ -164,10 +164,10 @@ impl Versions {
                 && !predecessors.contains(rival)
                 && digest(version) != digest(&file)
             {
-                return Err(match *rival == job {
-                    true => ShipError::TaskCollision(path.to_owned()),
-                    false => ShipError::JobCollision { path: path.to_owned(), first: *rival, second: job },
-                });
+                if *rival == job {
+                    return Err(ShipError::TaskCollision(path.to_owned()));
+                }
+                return Err(ShipError::JobCollision { path: path.to_owned(), first: *rival, second: job });
             }
             files.push((path.to_owned(), (job, file)));
         }

@@ -21,7 +21,9 @@ pub mod batch;
 mod chunks;
 mod error;
 mod gitignore;
+mod hidden;
 mod input;
+pub mod journal;
 mod layer;
 mod outputs;
 mod pack;
@@ -37,6 +39,7 @@ mod unpack;
 
 pub use error::ShipError;
 pub use gitignore::{MESOSIGNORE, escape_path, is_git_directory, is_withheld};
+pub use hidden::{HIDDEN_SUFFIX, hidden_from_git};
 pub use input::{Digests, Input, Omission, PackCache, Selection};
 pub use layer::{Layer, Versions, Writer, digest};
 pub use outputs::{InvalidOutput, Outputs};

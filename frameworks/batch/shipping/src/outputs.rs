@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::path::{Component, Path, PathBuf};
 
+use mesos_batch_api::Sweep;
+
 use crate::tree::is_results_directory;
 
 /// Relative paths of files or directories. `*` stands for any part of a name but a leading dot, as in sh(1).
@@ -41,6 +43,11 @@ impl Outputs {
             }
         }
         outputs
+    }
+
+    /// Returns the paths that the `declared` outputs stand for in the task `index` of a sweep.
+    pub fn paths_of_task(declared: &[String], sweep: &Sweep, index: u32) -> Vec<String> {
+        declared.iter().flat_map(|template| Outputs::normalize(&sweep.path(template, index))).collect()
     }
 
     /// Returns a path as it is declared: without `./` and a final `/`.

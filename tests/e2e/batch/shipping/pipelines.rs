@@ -39,11 +39,14 @@ fn a_job_gets_the_results_that_a_wait_for_its_dependency_would_fetch() {
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
-fn a_copy_has_no_incomplete_journal() {
-    let output = run("mesos submit -d --hold --ship=always --name=a -- echo >&2
-        mesos submit -d --ship=always --name=b --after=a -- 'echo a.results/*.out a.results/*.jsonl' >&2
-        mesos promote a >&2; mesos wait b >&2; cat b.results/1.out");
-    assert_eq!(output, "a.results/1.out a.results/*.jsonl\n");
+fn a_later_job_gets_the_table_and_only_the_declared_outputs_of_a_sweep_that_is_not_fetched() {
+    let output = run(r#"for rule in '' a.results; do
+            rm -rf *.results *.csv; echo $rule > .mesosignore
+            mesos submit -d --hold --name=a --grid=n=x,y --output='{n}.csv' -- 'touch {n}.csv scratch.csv' >&2
+            mesos submit -d --name=b --after=a -- 'echo *.csv; cut -d, -f1-3 a.results/results.csv || ls -d *.results' >&2
+            mesos promote a >&2; mesos wait b >&2; cat b.results/1.out
+        done"#);
+    assert_eq!(output, "x.csv y.csv\ntask,n,outcome\n1,x,succeeded\n2,y,succeeded\nx.csv y.csv\nb.results\n");
 }
 
 /// Task 1 is fetched before the later job is submitted, and task 2 is not.
@@ -163,6 +166,19 @@ fn a_sweep_asks_before_it_mixes_two_runs_of_its_dependency() {
         prep 2; fit || echo $?; fit -d || echo $?
         fit --keep; fit; cat f2; fit --start-over; cat f2");
     assert_eq!(output, "1\n6\n6\n1\n2\n");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn an_edit_beside_the_files_of_a_dependency_is_a_change_and_their_arrival_is_not() {
+    let output = run(
+        r#"mesos submit -d --hold --name=prep --output=data -- 'mkdir data; touch data/1 log' >&2
+        fit() { mesos submit --name=fit --after=prep --array=1-$1 $2 -- true 2>&1 | grep -o '`[^`]*` has changed' || echo runs; }
+        fit 1 -d; mesos promote prep >&2; mesos wait fit >&2; fit 2
+        echo overwritten > data/1; touch data/extra; fit 3; fit 3 --keep
+        echo edited > prep.results/1/log; fit 4"#,
+    );
+    assert_eq!(output, "runs\nruns\n`data/extra` has changed\nruns\n`prep.results/1/log` has changed\n");
 }
 
 #[test]

@@ -57,3 +57,11 @@ fn no_result_of_an_index_stands_for_a_value() {
         mesos submit --name=s --keep --lines=values -- echo {} || echo $?"#);
     assert_eq!(output, "6\n");
 }
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn results_without_a_record_of_their_inputs_are_not_continued_unasked() {
+    let output = run("sweep() { mesos submit --ship=always --name=s --array=1-2 -- echo $1 >&2 || echo $?; }
+        sweep old; rm s.results/job.json; sweep new; sweep old");
+    assert_eq!(output, "6\n6\n");
+}

@@ -7,8 +7,7 @@ use std::path::Path;
 
 use mesos_batch_api::{IndexSet, Parameter, ShipMode};
 use mesos_batch_shipping::Digests;
-
-use super::results::Definition;
+use mesos_batch_shipping::journal::Definition;
 
 /// How many changed files are named.
 const FILES_SHOWN_MAX: usize = 5;
@@ -64,6 +63,26 @@ pub(super) enum Choice {
     StartOver,
 }
 
+/// What becomes of the old work.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Decision {
+    /// It is set aside.
+    StartOver,
+    /// It is kept, and the other tasks get the inputs that it has had.
+    Continue,
+    /// It is kept, and the other tasks may get other inputs.
+    KeepWithNewInputs,
+}
+
+impl From<Choice> for Decision {
+    fn from(choice: Choice) -> Decision {
+        match choice {
+            Choice::Keep => Decision::KeepWithNewInputs,
+            Choice::StartOver => Decision::StartOver,
+        }
+    }
+}
+
 /// How the inputs have changed since the earlier submission.
 #[derive(Debug, PartialEq)]
 pub(super) enum Change {
@@ -110,19 +129,30 @@ impl fmt::Display for Change {
 
 impl Past {
     /// Returns whether a submission of this kind would start with old work, or leave tasks out because of it.
-    pub(super) fn has_work_for(&self, new: Kind) -> bool {
+    fn has_work_for(&self, new: Kind) -> bool {
         // A single job always runs again.
         let has_results = !self.succeeded.is_empty() && (self.kind, new) != (Kind::Single, Kind::Single);
         has_results || !self.saved.is_empty() || !self.expired.is_empty()
     }
 
-    /// Returns how a submission begins if there is no old work to protect. A sweep's tasks keep their numbers.
-    pub(super) fn default_choice(&self, new: Kind) -> Choice {
-        if self.kind == new && new != Kind::Single { Choice::Keep } else { Choice::StartOver }
+    /// Decides about a submission of the kind `new`, with the choice of its flags. Returns `None` if that depends on its [`changes`].
+    pub(super) fn decide(&self, new: Kind, choice: Option<Choice>) -> Option<Decision> {
+        if choice == Some(Choice::StartOver) {
+            return Some(Decision::StartOver);
+        }
+        if !self.has_work_for(new) {
+            // There is nothing to protect, but a sweep's tasks keep their numbers.
+            let is_same_sweep = self.kind == new && new != Kind::Single;
+            return Some(if is_same_sweep { Decision::KeepWithNewInputs } else { Decision::StartOver });
+        }
+        if choice == Some(Choice::Keep) && self.kind == new {
+            return Some(Decision::KeepWithNewInputs);
+        }
+        None
     }
 }
 
-/// Lists the differences. `is_exempt` holds for the files that do not count: the sweep's own table and outputs.
+/// Lists the differences. `is_exempt` holds for the files that do not count, such as the sweep's own table and outputs.
 pub(super) fn changes(old: &Inputs, new: &Inputs, is_exempt: impl Fn(&Path) -> bool) -> Vec<Change> {
     let mut changes = Vec::new();
     if old.kind != new.kind {
@@ -140,7 +170,9 @@ pub(super) fn changes(old: &Inputs, new: &Inputs, is_exempt: impl Fn(&Path) -> b
     if let (Some(old), Some(new)) = (&old.predecessors, &new.predecessors) {
         let rerun = new.iter().filter(|(name, run)| old.get(*name).is_some_and(|old| old != *run));
         changes.extend(rerun.map(|(name, _)| Change::Predecessor(name.clone())));
-        flags.extend((!old.keys().eq(new.keys())).then_some("--after"));
+        if !old.keys().eq(new.keys()) {
+            flags.insert("--after");
+        }
     }
     changes.extend(flags.into_iter().map(|flag| Change::Flag(flag.to_owned())));
     if old.mode != new.mode {
@@ -150,7 +182,9 @@ pub(super) fn changes(old: &Inputs, new: &Inputs, is_exempt: impl Fn(&Path) -> b
     } else if let (Some(old_files), Some(new_files)) = (&old.files, &new.files) {
         let mut paths = changed_files(old_files, new_files, new.mode);
         paths.retain(|path| !is_exempt(Path::new(path)));
-        changes.extend((!paths.is_empty()).then_some(Change::Files(paths)));
+        if !paths.is_empty() {
+            changes.push(Change::Files(paths));
+        }
     }
     changes
 }

@@ -2,20 +2,14 @@
 
 use mesos_batch_api::{IndexSet, Sweep};
 use mesos_batch_shipping::Outputs;
-
-use super::results::Journal;
-
-/// Returns the outputs of one task.
-pub(super) fn of_task(declared: &[String], sweep: &Sweep, index: u32) -> Vec<String> {
-    declared.iter().flat_map(|template| Outputs::normalize(&sweep.path(template, index))).collect()
-}
+use mesos_batch_shipping::journal::Journal;
 
 /// Returns the outputs of these tasks. One with a `*` stays as it is, because a pattern for each task would be slow to match.
 pub(super) fn of_tasks(declared: &[String], sweep: &Sweep, tasks: &IndexSet) -> Vec<String> {
     let (templates, mut outputs): (Vec<_>, Vec<_>) =
         declared.iter().cloned().partition(|output| output.contains('{') && !output.contains('*'));
     if !templates.is_empty() {
-        outputs.extend(tasks.iter().flat_map(|index| of_task(&templates, sweep, index)));
+        outputs.extend(tasks.iter().flat_map(|index| Outputs::paths_of_task(&templates, sweep, index)));
     }
     outputs
 }

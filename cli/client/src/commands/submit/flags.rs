@@ -13,9 +13,10 @@ use mesos_batch_api::{
     Array, Command, Gpus, JobSpec, Memory, Program, Request, Submission, Sweep, Warning, hostlist,
 };
 use mesos_batch_shipping::Outputs;
+use mesos_batch_shipping::journal::Definition;
 
 use super::continuation::Choice;
-use super::results::{Definition, sha256};
+use super::results::sha256;
 use super::sweep::SweepFlags;
 use super::terminal;
 use crate::client::ClusterFlags;

@@ -4,6 +4,7 @@ mod continuation;
 mod declared;
 pub(crate) mod flags;
 mod follow;
+mod inherited;
 mod interrupt;
 mod mode;
 mod omissions;
@@ -23,16 +24,17 @@ use std::time::Duration;
 
 use anyhow::bail;
 use mesos_batch_api::{Action, JobRef, JobView, ShipMode, Shipment, State};
+use mesos_batch_shipping::journal::{Definition, Journal};
 
-use self::continuation::{Change, Choice};
+use self::continuation::Change;
 pub(crate) use self::flags::SubmitFlags;
-use self::follow::Follower;
 pub use self::follow::fetch_remaining;
+use self::follow::{Follower, collect_earlier};
 pub(crate) use self::follow::{fetch, wait};
 pub(crate) use self::output::{print_output, stderr_tail};
 use self::pipeline::job_of;
 use self::plan::{Draft, Planned};
-use self::results::{Definition, JobFile, Journal, Results, results_directory};
+use self::results::{JobFile, Results, results_directory};
 pub(crate) use self::shipments::check_retry;
 pub use self::shipments::repair_shipments;
 use super::jobs::describe::{overall_state, state_name};
@@ -101,7 +103,7 @@ fn name(flags: &SubmitFlags, definition: &Definition) -> anyhow::Result<String> 
     }
     let mut name = flags.program_name().to_owned();
     for n in 2.. {
-        let journal = Journal::read(&results_directory(&name), drop)?;
+        let journal = Journal::read(&results_directory(&name))?;
         if journal.headers.last().is_none_or(|header| header.definition == *definition) {
             break;
         }
@@ -144,7 +146,7 @@ fn settle_earlier_job(
     let state = overall_state(&view);
     let directory = results.directory.display();
     // The queue shows the shipment's ID only to its submitter, who alone can fetch the files.
-    if let Some(shipment) = view.job.spec.shipment.as_ref().filter(|shipment| shipment.id == 0) {
+    if let Some(shipment) = view.job.spec.shipment.as_ref().filter(|shipment| shipment.is_hidden()) {
         if file.is_collected && state.is_terminal() {
             return Ok(None);
         }
@@ -153,11 +155,11 @@ fn settle_earlier_job(
             shipment.namespace
         )));
     }
+    // The command that followed the job has died, so repeating it is the way to get the results.
     let is_unnoticed = state == State::Completed && !file.is_collected && !file.is_detached;
+    let asks_for_new_job = flags.detach || flags.tty || draft.request != file.request;
     let mut difference = "may have other flags or variables".to_owned();
-    // A detached submission asks for a new job, and so does one with a terminal.
-    if draft.request == file.request && !flags.detach && !flags.tty && (!state.is_terminal() || is_unnoticed)
-    {
+    if !asks_for_new_job && (!state.is_terminal() || is_unnoticed) {
         // A job that runs in the directory itself sees the edits anyway.
         let sees_edits = file.mode == ShipMode::Never && !state.is_terminal();
         let is_missed = |change: &Change| !(sees_edits && matches!(change, Change::Files(_)));
@@ -174,7 +176,7 @@ fn settle_earlier_job(
         )));
     }
     // A job that is collected may have been retried since.
-    Follower::new(queue, &view.job, Some(results)).collect()?;
+    collect_earlier(queue, &view.job, Some(results))?;
     // Its outputs may have come into place.
     draft.forget_snapshot();
     Ok(None)
@@ -186,47 +188,53 @@ fn submit(
     planned: Planned,
     results: &mut Results,
 ) -> anyhow::Result<JobView> {
-    let Planned { mut submission, mut file, choice } = planned;
+    let Planned { mut submission, file } = planned;
     let previous = results.job.clone();
     // That submission may have created the job, and this one must not create a second.
-    let unanswered = previous.clone().filter(|previous| {
-        let has_same_files = file.mode != ShipMode::Always || previous.inputs == file.inputs;
-        previous.id.is_none() && previous.request == file.request && has_same_files
-    });
-    if let Some(unanswered) = &unanswered {
-        file.key.clone_from(&unanswered.key);
-    } else {
-        results.set_job(Some(file.clone()))?;
+    let unanswered = previous.clone().filter(|previous| is_unanswered_attempt(previous, &file));
+    match &unanswered {
+        Some(unanswered) => submission.key.clone_from(&unanswered.key),
+        None => {
+            submission.key.clone_from(&file.key);
+            results.set_job(Some(file.clone()))?;
+        }
     }
-    submission.key.clone_from(&file.key);
+    let key = submission.key.clone();
     if !flags.detach {
         interrupt::catch(queue, None)?;
     }
-    let submitted = queue.submit(submission);
-    if unanswered.is_none() && submitted.as_ref().is_err_and(|error| !crate::queue::is_unavailable(error)) {
-        // The results of a job that was set aside must not be collected again.
-        results.set_job(if choice == Choice::Keep { previous } else { None })?;
-    }
-    let submitted = submitted?;
+    let submitted = match queue.submit(submission) {
+        Ok(submitted) => submitted,
+        Err(error) => {
+            if !crate::queue::is_unavailable(&error) {
+                results.set_job(previous)?;
+            }
+            return Err(error);
+        }
+    };
     if !flags.detach {
         interrupt::catch(queue, Some(submitted.id))?;
     }
-    submitted.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    for warning in &submitted.warnings {
+        eprintln!("warning: {warning}");
+    }
     let view = queue.view(submitted.id.into())?;
     let shipment = view.job.spec.shipment.as_ref().map(|shipment| shipment.id);
     let file = match unanswered {
-        // The queue has returned the job of that submission.
+        // The queue knew the key, so the job has the files of the earlier submission.
         Some(unanswered) if shipment != file.shipment => unanswered,
         _ => file,
     };
-    results.set_job(Some(JobFile {
-        id: Some(view.job.id),
-        submitted_at: view.job.submitted_at,
-        shipment,
-        ..file
-    }))?;
+    let submitted_at = view.job.submitted_at;
+    results.set_job(Some(JobFile { key, id: Some(view.job.id), submitted_at, shipment, ..file }))?;
     discard_others(queue, shipment, results)?;
     Ok(view)
+}
+
+/// Returns whether `previous` is the same submission as `file`, and has had no response.
+fn is_unanswered_attempt(previous: &JobFile, file: &JobFile) -> bool {
+    let has_same_files = file.mode != ShipMode::Always || previous.inputs == file.inputs;
+    previous.id.is_none() && previous.request == file.request && has_same_files
 }
 
 /// Discards the shipments of failed submissions and of the earlier job, whose saves the `current` shipment has.

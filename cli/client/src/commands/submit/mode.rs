@@ -12,7 +12,7 @@ use crate::commands::jobs::session::QueueSession;
 use crate::error::CommandError;
 use crate::poll::retry_during_outage;
 
-/// How far the jobs before it have come has no part in this, so the same commands give the same result.
+/// Returns where the job runs. That does not depend on the progress of the jobs before it, so the same commands give the same result.
 pub(super) fn choose(
     queue: &QueueSession,
     flags: &SubmitFlags,
@@ -20,7 +20,7 @@ pub(super) fn choose(
     root: &Path,
     pipeline: &Pipeline,
 ) -> anyhow::Result<ShipMode> {
-    let follows = |mode| pipeline.modes.values().any(|it| *it == mode);
+    let follows = |mode| pipeline.modes.values().any(|earlier| *earlier == mode);
     let avoids_directory = why_copy(flags, root).is_some()
         || submission.program.image.is_some()
         || follows(ShipMode::Always)
@@ -58,9 +58,9 @@ fn check_mode(
     }
     // The queue checks only dependencies, which a stage is not once it has been fetched.
     for (job, earlier) in &pipeline.modes {
-        mode.check_follows(job, *earlier).map_err(|it| CommandError::Usage(it.to_string()))?;
+        mode.check_follows(job, *earlier).map_err(|error| CommandError::Usage(error.to_string()))?;
     }
-    let runs_here = flags.chdir.as_ref().is_none_or(|it| Path::new(it).starts_with(root));
+    let runs_here = flags.chdir.as_ref().is_none_or(|chdir| Path::new(chdir).starts_with(root));
     match pipeline.unfetched_output {
         Some(job) if runs_here => Err(CommandError::Conflict(format!(
             "the output of job {job} comes to this directory only with `mesos wait {job}`; run that first, or give both jobs --ship=never"
@@ -85,7 +85,7 @@ fn why_copy(flags: &SubmitFlags, root: &Path) -> Option<&'static str> {
 fn is_own_cluster(queue: &QueueSession, submission: &Submission) -> anyhow::Result<bool> {
     let is_local = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
     let has_local_master =
-        queue.master.first().resolve().is_ok_and(|all| all.iter().any(|it| is_local(it.ip())));
+        queue.master.first().resolve().is_ok_and(|all| all.iter().any(|address| is_local(address.ip())));
     if !has_local_master
         || queue.submit(Submission { dry_run: true, ..submission.clone() })?.owner.user
             != mesos_driver::user()
@@ -94,6 +94,6 @@ fn is_own_cluster(queue: &QueueSession, submission: &Submission) -> anyhow::Resu
     }
     // A client that may not list the agents, such as a job, gets a copy.
     let agents = retry_during_outage(|| queue.master.agents()).unwrap_or_default();
-    let is_local_agent = |pid: &str| Upid::parse_ip(pid).is_some_and(|it| is_local(it.address().ip()));
-    Ok(!agents.is_empty() && agents.iter().all(|it| is_local_agent(it.pid())))
+    let is_local_agent = |pid: &str| Upid::parse_ip(pid).is_some_and(|pid| is_local(pid.address().ip()));
+    Ok(!agents.is_empty() && agents.iter().all(|agent| is_local_agent(agent.pid())))
 }

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use mesos_batch_api::{Job, JobRef, JobRow, NodeShare, State};
+use mesos_batch_shipping::journal::Journal;
 
-use super::results::{Journal, local_directory, open_if_present};
+use super::results::{local_directory, open_if_present};
 use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
 use crate::error::{CLOSED_PIPE, CommandError};
@@ -75,7 +76,7 @@ fn has_stale_output(job: &Job, results: &Path, row: &JobRow) -> anyhow::Result<b
     if row.restarts == 0 || !job.spec.returns_output() {
         return Ok(false);
     }
-    Ok(!(row.state.is_terminal() && row.n_archives > 0 && Journal::read(results, drop)?.has_delivered(row)))
+    Ok(!(row.state.is_terminal() && row.n_archives > 0 && Journal::read(results)?.has_delivered(row)))
 }
 
 pub(super) fn task_of(queue: &QueueSession, node: &NodeShare) -> anyhow::Result<Task> {

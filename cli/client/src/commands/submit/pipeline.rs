@@ -8,8 +8,9 @@ use mesos_batch_api::{
     Dependency, IndexSet, InheritedShipment, Job, JobId, JobRef, JobView, ShipMode, Shipment, State,
 };
 use mesos_batch_shipping::is_withheld;
+use mesos_batch_shipping::journal::Journal;
 
-use super::results::{JobFile, Journal, is_superseded, local_directory, results_directory};
+use super::results::{JobFile, is_superseded, local_directory, results_directory};
 use super::{array_tasks, declared};
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
@@ -24,20 +25,28 @@ pub(super) struct Stage {
     follows: IndexSet,
 }
 
-/// Returns the stages in `root` with these names, and all stages before those, each after its own predecessors. Stages may run in a
-/// loop, which ends at the stage `own`. Also returns the names whose results are gone.
-pub(super) fn lineage(root: &Path, names: &[String], own: &str) -> anyhow::Result<(Vec<Stage>, Vec<String>)> {
-    let mut search =
-        Search { root, seen: BTreeSet::from([own.to_owned()]), stages: Vec::new(), missing: Vec::new() };
-    names.iter().try_for_each(|name| search.visit(name))?;
-    Ok((search.stages, search.missing))
+/// The stages before a job, directly or not.
+#[derive(Default)]
+pub(super) struct Lineage {
+    /// Each comes after its own predecessors.
+    pub(super) stages: Vec<Stage>,
+    /// The names whose results are gone.
+    missing: Vec<String>,
+}
+
+/// Finds the stages in `root` with these names, and all stages before those. Stages may run in a loop, which ends at the stage `own`.
+pub(super) fn lineage(root: &Path, names: &[String], own: &str) -> anyhow::Result<Lineage> {
+    let mut search = Search { root, seen: BTreeSet::from([own.to_owned()]), found: Lineage::default() };
+    for name in names {
+        search.visit(name)?;
+    }
+    Ok(search.found)
 }
 
 struct Search<'a> {
     root: &'a Path,
     seen: BTreeSet<String>,
-    stages: Vec<Stage>,
-    missing: Vec<String>,
+    found: Lineage,
 }
 
 impl Search<'_> {
@@ -46,17 +55,18 @@ impl Search<'_> {
             return Ok(());
         }
         let Some(file) = JobFile::read(&self.root.join(results_directory(name)))? else {
-            self.missing.push(name.to_owned());
+            self.found.missing.push(name.to_owned());
             return Ok(());
         };
         file.after.iter().try_for_each(|earlier| self.visit(earlier))?;
         let mut follows = IndexSet::default();
-        for (position, stage) in (0..).zip(&self.stages).filter(|(_, stage)| file.after.contains(&stage.name))
+        for (position, stage) in
+            (0..).zip(&self.found.stages).filter(|(_, stage)| file.after.contains(&stage.name))
         {
             follows.insert(position);
             follows.insert_all(&stage.follows);
         }
-        self.stages.push(Stage { name: name.to_owned(), file, follows });
+        self.found.stages.push(Stage { name: name.to_owned(), file, follows });
         Ok(())
     }
 }
@@ -105,13 +115,13 @@ impl Pipeline {
             }
             let target = queue.resolve(word)?;
             let job = queue.view(target.clone())?.job;
-            let is_stage = local_directory(&job).is_some_and(|path| path.is_relative());
-            match is_stage && target.indices.is_none() {
-                true => pipeline.names.push(job.spec.name),
-                false => others.push((target, job, is_stage)),
+            if is_stage(&job) && target.indices.is_none() {
+                pipeline.names.push(job.spec.name);
+            } else {
+                others.push((target, job));
             }
         }
-        let (stages, missing) = lineage(root, &pipeline.names, own)?;
+        let Lineage { stages, missing } = lineage(root, &pipeline.names, own)?;
         if let Some(name) = missing.first() {
             bail!(CommandError::Conflict(format!(
                 "the results of `{name}`, which comes before this job, were removed. Submit it again, or omit --after to use the directory as it is"
@@ -120,20 +130,22 @@ impl Pipeline {
         for stage in stages {
             pipeline.add_stage(queue, stage, root)?;
         }
-        for (target, job, is_stage) in others {
-            pipeline.add_other(target, &job, is_stage, own, root)?;
+        for (target, job) in others {
+            pipeline.add_other(target, &job, own, root)?;
         }
         Ok(pipeline)
     }
 
-    /// Returns two lists of results directories: the first is shipped completely, the second only with its outputs.
-    pub(super) fn results(&self) -> (Vec<PathBuf>, Vec<PathBuf>) {
-        let of = |ships: bool| {
-            let jobs =
-                self.shipments.iter().filter(|job| job.ships_results == ships && !job.results.is_empty());
-            jobs.map(|job| PathBuf::from(&job.results)).collect()
-        };
-        (of(true), of(false))
+    /// Returns the results directories that the copy gets completely.
+    pub(super) fn shipped_results(&self) -> Vec<PathBuf> {
+        let jobs = self.shipments.iter().filter(|job| job.ships_results);
+        jobs.map(|job| PathBuf::from(&job.results)).collect()
+    }
+
+    /// Returns the results directories from which the copy gets only the outputs.
+    pub(super) fn withheld_results(&self) -> Vec<PathBuf> {
+        let withheld = self.shipments.iter().filter(|job| !job.ships_results && !job.results.is_empty());
+        withheld.filter(|job| !job.outputs.is_empty()).map(|job| PathBuf::from(&job.results)).collect()
     }
 
     fn add_stage(
@@ -143,7 +155,7 @@ impl Pipeline {
         root: &Path,
     ) -> anyhow::Result<()> {
         let results = results_directory(&name);
-        let journal = Journal::read(&results, drop)?;
+        let journal = Journal::read(&results)?;
         let left_out = journal.left_out();
         if file.is_recreated {
             bail!(CommandError::Conflict(format!(
@@ -155,25 +167,27 @@ impl Pipeline {
             )));
         }
         let mut tasks = journal.current_successes();
-        let mut shipment = 0;
+        let mut unfetched_id = None;
         if !journal.asked().difference(&tasks).is_empty() {
             let job = unfinished_job(queue, &name, &file, &journal)?;
             self.dependencies.push(Dependency::AfterOk(job.id.into()));
-            self.unfetched_output =
-                self.unfetched_output.or((file.mode == ShipMode::OutputOnly).then_some(job.id));
-            shipment = job.spec.shipment.map_or(0, |shipment| shipment.id);
-            tasks.insert_all(&journal.asked());
-            if shipment == 0 && file.mode == ShipMode::Always {
+            if file.mode == ShipMode::OutputOnly {
+                self.unfetched_output.get_or_insert(job.id);
+            }
+            let shipment = job.spec.shipment.filter(|shipment| !shipment.is_hidden());
+            unfetched_id = shipment.map(|shipment| shipment.id);
+            if unfetched_id.is_none() && file.mode == ShipMode::Always {
                 bail!(CommandError::Conflict(format!(
                     "only the submitter of job {} can get its files",
                     job.id
                 )));
             }
+            tasks.insert_all(&journal.asked());
         }
         if file.mode == ShipMode::Always {
             self.outputs.extend(declared::of_journal(&file.outputs, &journal));
             self.shipments.push(InheritedShipment {
-                id: shipment,
+                id: unfetched_id.unwrap_or_default(),
                 job: file.id.unwrap_or_default(),
                 ships_results: !is_withheld(root, &results)?,
                 results: results.display().to_string(),
@@ -188,60 +202,65 @@ impl Pipeline {
     }
 
     /// Adds a job whose results are not in this directory, or some tasks of a stage.
-    fn add_other(
-        &mut self,
-        target: JobRef,
-        job: &Job,
-        is_stage: bool,
-        own: &str,
-        root: &Path,
-    ) -> anyhow::Result<()> {
+    fn add_other(&mut self, target: JobRef, job: &Job, own: &str, root: &Path) -> Result<(), CommandError> {
         let id = job.id;
         self.modes.insert(id.to_string(), job.spec.ship_mode());
         self.runs.insert(job.spec.name.clone(), id.to_string());
         self.dependencies.push(Dependency::AfterOk(target.clone()));
+        let Some(shipment) = &job.spec.shipment else { return Ok(()) };
         if !job.spec.runs_in_copy() {
             return Ok(());
         }
-        let Some(shipment) = &job.spec.shipment else {
-            return Ok(());
+        let is_inherited = !shipment.is_hidden() && (is_stage(job) || is_copy_of(id, root));
+        if !is_inherited {
+            return check_needs_no_files(job, shipment, root);
+        }
+        let all_tasks = job.spec.array.as_ref().map_or_else(|| (1..=1).into(), |array| array.indices.clone());
+        let mut inherited = InheritedShipment {
+            id: shipment.id,
+            job: id,
+            outputs: shipment.outputs.clone(),
+            tasks: target.indices.unwrap_or(all_tasks),
+            ..InheritedShipment::default()
         };
-        if shipment.id != 0 && (is_stage || is_copy_of(id, root)) {
-            let all = job.spec.array.as_ref().map_or_else(|| (1..=1).into(), |array| array.indices.clone());
-            let ships_results = job.spec.name != own;
-            self.outputs.extend(shipment.outputs.clone());
-            self.shipments.push(InheritedShipment {
-                id: shipment.id,
-                job: id,
-                results: if ships_results {
-                    results_directory(&job.spec.name).display().to_string()
-                } else {
-                    String::new()
-                },
-                ships_results,
-                follows: IndexSet::default(),
-                outputs: shipment.outputs.clone(),
-                tasks: target.indices.unwrap_or(all),
-            });
-            return Ok(());
+        // A job of the same name needs the results directory for itself.
+        if job.spec.name != own {
+            inherited.ships_results = true;
+            inherited.results = results_directory(&job.spec.name).display().to_string();
         }
-        let is_from_here = shipment.id != 0 && Path::new(job.submit_directory()) == root;
-        if is_from_here && (!shipment.outputs.is_empty() || !is_superseded(job)) {
-            bail!(CommandError::Conflict(format!(
-                "the results of job {id} were removed, were replaced by a later job, or are on another machine. Submit it again, or omit \
-                 --after to use the directory as it is"
-            )));
-        } else if !shipment.outputs.is_empty() {
-            let (owner, advice) = match shipment.id {
-                0 => (format!("its submitter, {}", shipment.namespace), "get them from there, and submit"),
-                _ => (job.submit_directory().to_owned(), "submit both jobs from one directory, or"),
-            };
-            bail!(CommandError::Conflict(format!(
-                "the outputs of job {id} belong to {owner}; {advice} without --after once `mesos wait {id}` has returned"
-            )));
-        }
+        self.outputs.extend(shipment.outputs.clone());
+        self.shipments.push(inherited);
         Ok(())
     }
+}
+
+/// Returns whether the job's results are in the current directory.
+fn is_stage(job: &Job) -> bool {
+    local_directory(job).is_some_and(|path| path.is_relative())
+}
+
+/// Fails if a job from `root` would expect files of `job`, which it can only wait for.
+fn check_needs_no_files(job: &Job, shipment: &Shipment, root: &Path) -> Result<(), CommandError> {
+    let id = job.id;
+    let has_outputs = !shipment.outputs.is_empty();
+    let is_from_here = !shipment.is_hidden() && Path::new(job.submit_directory()) == root;
+    if is_from_here && (has_outputs || !is_superseded(job)) {
+        return Err(CommandError::Conflict(format!(
+            "the results of job {id} were removed, were replaced by a later job, or are on another machine. Submit it again, or omit \
+             --after to use the directory as it is"
+        )));
+    }
+    if !has_outputs {
+        return Ok(());
+    }
+    let advice = if shipment.is_hidden() {
+        format!("its submitter, {}; get them from there, and submit", shipment.namespace)
+    } else {
+        format!("{}; submit both jobs from one directory, or", job.submit_directory())
+    };
+    Err(CommandError::Conflict(format!(
+        "the outputs of job {id} belong to {advice} without --after once `mesos wait {id}` has returned"
+    )))
 }
 
 /// Returns the job of a stage whose results are not all here. Fails unless it may still succeed.
@@ -258,7 +277,9 @@ fn unfinished_job(
         if !state.is_terminal() || state == State::Completed {
             return Ok(view.job);
         }
-        view.indices.get(&State::Completed).into_iter().for_each(|tasks| succeeded.insert_all(tasks));
+        if let Some(tasks) = view.indices.get(&State::Completed) {
+            succeeded.insert_all(tasks);
+        }
     }
     let advice = format!("run `mesos retry {}`, or submit it again", shell_word(name));
     if journal.headers.last().is_some_and(|header| !header.definition.is_array) {

@@ -7,13 +7,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use mesos_batch_api::{IndexSet, Output, Program, ShipMode, Shipment, Submission};
+use mesos_batch_shipping::journal::{Definition, Header, Journal};
 use mesos_batch_shipping::protocol::ArchiveName;
 use mesos_batch_shipping::{Digests, InvalidOutput, Outputs, Remote, Selection, is_git_directory};
 
-use super::continuation::{self, Change, Choice, Inputs, Kind, Past};
+use super::continuation::{self, Change, Choice, Decision, Inputs, Kind, Past};
 use super::flags::SubmitFlags;
+use super::inherited::InheritedFiles;
 use super::pipeline::Pipeline;
-use super::results::{Definition, Header, JobFile, Results, results_directory, sha256};
+use super::results::{JobFile, Results, results_directory, sha256};
 use super::shipments::stored_archives;
 use super::snapshot::{self, Snapshot};
 use super::{array_tasks, declared, mode};
@@ -44,8 +46,6 @@ pub(super) struct Draft<'a> {
 pub(super) struct Planned {
     pub(super) submission: Submission,
     pub(super) file: JobFile,
-    /// What has become of the old work.
-    pub(super) choice: Choice,
 }
 
 /// The saves that the tasks without a success would start with.
@@ -99,7 +99,6 @@ impl<'a> Draft<'a> {
         let tasks = submission.spec.array.as_ref().map(|array| array.indices.clone()).unwrap_or_default();
         let own_outputs = declared::of_tasks(outputs, &submission.program.sweep, &tasks);
         let selection = snapshot::selection(&root, &results, &own_outputs, &pipeline);
-        let snapshot = None;
         Ok(Draft {
             queue,
             flags,
@@ -110,7 +109,7 @@ impl<'a> Draft<'a> {
             root,
             pipeline,
             selection,
-            snapshot,
+            snapshot: None,
             warnings,
         })
     }
@@ -137,18 +136,16 @@ impl<'a> Draft<'a> {
     #[expect(clippy::disallowed_methods, reason = "not an actor")]
     pub(super) fn plan(mut self, results: &mut Results) -> anyhow::Result<Option<Planned>> {
         let saves = self.saves(results)?;
-        let (choice, is_unchanged) = self.choose(results, &saves)?;
-        let keeps = choice == Choice::Keep;
-        let header = self.number_tasks(results, keeps)?;
-        let succeeded = if keeps { results.journal.succeeded.clone() } else { IndexSet::default() };
-        let rest = header.steps.difference(&succeeded);
-        let mut file = match &results.job {
-            Some(latest) if is_unchanged => latest.clone(),
-            _ => JobFile::default(),
-        };
-        file.predecessors = Some(self.pipeline.runs.clone());
+        let decision = self.decide(results, &saves)?;
+        let no_work = Journal::default();
+        let kept = if decision == Decision::StartOver { &no_work } else { &results.journal };
+        let header = self.header(&kept.headers)?;
+        let rest = header.steps.difference(&kept.succeeded);
+        self.shipment.continues_sweep = !kept.succeeded.is_empty();
         if rest.is_empty() {
-            self.accept_inputs(results, file, is_unchanged)?;
+            if decision == Decision::KeepWithNewInputs {
+                self.accept_inputs(results)?;
+            }
             results.begin(header)?;
             return Ok(None);
         }
@@ -156,58 +153,69 @@ impl<'a> Draft<'a> {
             let n_kept = number((header.steps.len() - rest.len()) as f64);
             eprintln!("{n_kept} of {} had succeeded before", array_tasks(header.steps.len()));
         }
+        self.submission.program.sweep.positions.clone_from(&header.positions);
         self.flags.warn(&self.submission);
+        if let Some(array) = &mut self.submission.spec.array {
+            array.indices = rest;
+        }
+
         std::fs::File::create(self.shipment.marker(&results.directory))?;
         let files = self.upload()?;
-        if keeps && !saves.archives.is_empty() {
+        if decision == Decision::StartOver {
+            results.start_over()?;
+        } else {
+            self.take_over(&saves)?;
+            results.set_failures_aside()?;
+        }
+        results.begin(header)?;
+
+        let mut file = self.job_file();
+        if decision == Decision::Continue
+            && let Some(latest) = &results.job
+        {
+            file.inputs.clone_from(&latest.inputs);
+            file.image.clone_from(&latest.image);
+        }
+        if file.inputs.is_none()
+            && let Some(files) = files
+        {
+            file.inputs = Some(results.write_inputs(&files)?);
+        }
+        let Draft { mut submission, shipment, .. } = self;
+        submission.spec.shipment = Some(Shipment { expected_image: file.image.clone(), ..shipment });
+        Ok(Some(Planned { submission, file }))
+    }
+
+    /// Returns what is known of the job before its submission, except for its inputs.
+    fn job_file(&self) -> JobFile {
+        JobFile {
+            key: format!("{:032x}", rand::random::<u128>()),
+            request: self.request.clone(),
+            shipment: Some(self.shipment.id),
+            mode: self.shipment.mode,
+            is_detached: self.flags.detach,
+            outputs: self.shipment.outputs.clone(),
+            after: self.pipeline.names.clone(),
+            predecessors: Some(self.pipeline.runs.clone()),
+            ..JobFile::default()
+        }
+    }
+
+    /// Copies the earlier job's saves to the new shipment.
+    fn take_over(&self, saves: &Saves) -> anyhow::Result<()> {
+        if !saves.archives.is_empty() {
             let records = Vec::from_iter(saves.archives.iter().map(ArchiveName::to_string));
             Remote::new(self.queue, saves.shipment).copy(&records, self.remote())?;
             eprintln!("the last save is restored; --start-over begins without it");
         }
-
-        if keeps {
-            results.set_failures_aside()?
-        } else {
-            results.start_over()?
-        }
-        results.begin(header)?;
-        if file.inputs.is_none() {
-            file.inputs = files.map(|files| results.write_inputs(&files)).transpose()?;
-        }
-        let Draft { flags, mut submission, mut shipment, request, pipeline, .. } = self;
-        shipment.continues_sweep = !succeeded.is_empty();
-        shipment.expected_image.clone_from(&file.image);
-        let file = JobFile {
-            key: format!("{:032x}", rand::random::<u128>()),
-            request,
-            shipment: Some(shipment.id),
-            mode: shipment.mode,
-            is_detached: flags.detach,
-            outputs: shipment.outputs.clone(),
-            after: pipeline.names,
-            inputs: file.inputs,
-            predecessors: file.predecessors,
-            image: file.image,
-            ..JobFile::default()
-        };
-        submission.spec.array.iter_mut().for_each(|array| array.indices = rest.clone());
-        submission.spec.shipment = Some(shipment);
-        Ok(Some(Planned { submission, file, choice }))
+        Ok(())
     }
 
     /// Notes the inputs that the user has kept finished results for, so that the question is not asked again.
-    fn accept_inputs(
-        &mut self,
-        results: &mut Results,
-        file: JobFile,
-        is_unchanged: bool,
-    ) -> anyhow::Result<()> {
-        if is_unchanged {
-            return Ok(());
-        }
+    fn accept_inputs(&mut self, results: &mut Results) -> anyhow::Result<()> {
         let Some(latest) = results.job.clone() else { return Ok(()) };
         let inputs = self.files()?.map(|files| results.write_inputs(&files)).transpose()?;
-        results.set_job(Some(JobFile { inputs, predecessors: file.predecessors, ..latest }))
+        results.set_job(Some(JobFile { inputs, predecessors: Some(self.pipeline.runs.clone()), ..latest }))
     }
 
     fn kind(&self) -> Kind {
@@ -231,46 +239,45 @@ impl<'a> Draft<'a> {
         Ok(Saves { shipment, archives })
     }
 
-    /// Decides what becomes of the old work. Also returns whether it is continued with the inputs that it has had.
-    fn choose(&mut self, results: &Results, saves: &Saves) -> anyhow::Result<(Choice, bool)> {
-        let Some(header) = results.journal.headers.last() else { return Ok((Choice::StartOver, false)) };
+    /// Decides what becomes of the old work. Asks the user if the inputs have changed.
+    fn decide(&mut self, results: &Results, saves: &Saves) -> anyhow::Result<Decision> {
+        let journal = &results.journal;
+        let Some(latest) = journal.headers.last() else { return Ok(Decision::StartOver) };
         let saved: IndexSet = saves.archives.iter().map(|save| save.index).collect();
-        let past = Past {
-            kind: Kind::of(&header.definition, &header.parameters),
-            succeeded: results.journal.succeeded.clone(),
-            expired: results.journal.saved.intersection(&header.steps).difference(&saved),
+        let mut past = Past {
+            kind: Kind::of(&latest.definition, &latest.parameters),
+            succeeded: journal.succeeded.clone(),
+            expired: journal.saved.difference(&saved),
             saved,
         };
-        let kind = self.kind();
-        match self.flags.choice() {
-            Some(Choice::StartOver) => return Ok((Choice::StartOver, false)),
-            _ if !past.has_work_for(kind) => {
-                return Ok((past.default_choice(kind), false));
-            }
-            Some(Choice::Keep) if past.kind == kind => {
-                return Ok((Choice::Keep, false));
-            }
-            _ => {}
+        if past.kind == self.kind() && !past.expired.is_empty() {
+            past.expired = past.expired.intersection(&self.header(&journal.headers)?.steps);
+        }
+        if let Some(decision) = past.decide(self.kind(), self.flags.choice()) {
+            return Ok(decision);
         }
         let mut changes = self.changes(results)?;
-        changes.extend((!past.expired.is_empty()).then_some(Change::ExpiredSaves(past.expired)));
-        if changes.is_empty() {
-            return Ok((Choice::Keep, true));
+        if !past.expired.is_empty() {
+            changes.push(Change::ExpiredSaves(past.expired));
         }
-        Ok((ask(&results.directory, &changes, !past.succeeded.is_empty())?, false))
+        if changes.is_empty() {
+            return Ok(Decision::Continue);
+        }
+        let old_work = if past.succeeded.is_empty() { "a save" } else { "results" };
+        Ok(ask(&results.directory, old_work, &changes)?.into())
     }
 
     /// Lists what has changed since the latest job in the results directory.
     pub(super) fn changes(&mut self, results: &Results) -> anyhow::Result<Vec<Change>> {
-        let (Some(header), Some(file)) = (results.journal.headers.last(), &results.job) else {
-            return Ok(Vec::new());
-        };
+        let Some(header) = results.journal.headers.last() else { return Ok(Vec::new()) };
+        // Without this file, the old inputs are not known, and that is a change.
+        let file = results.job.clone().unwrap_or(JobFile { mode: self.shipment.mode, ..JobFile::default() });
         let old = Inputs {
             kind: Kind::of(&header.definition, &header.parameters),
             definition: header.definition.clone(),
             mode: file.mode,
             files: results.read_inputs()?,
-            predecessors: file.predecessors.clone(),
+            predecessors: file.predecessors,
         };
         let new = Inputs {
             kind: self.kind(),
@@ -279,29 +286,26 @@ impl<'a> Draft<'a> {
             files: if old.files.is_some() { self.files()? } else { None },
             predecessors: Some(self.pipeline.runs.clone()),
         };
-        let own_outputs = declared::of_journal(&file.outputs, &results.journal);
-        let outputs = Outputs::new([own_outputs, self.pipeline.outputs.clone()].concat());
+        let own_outputs = Outputs::new(declared::of_journal(&file.outputs, &results.journal));
         let tables = self.flags.sweep.files(&self.root);
-        let Selection { results: whole, outputs_in, .. } = &self.selection;
-        // The files of the jobs before it change only with their runs.
+        let inherited = InheritedFiles::of(&self.pipeline.shipments, &old, &new)?;
         let is_exempt = |path: &Path| {
-            outputs.covers(path)
-                || tables.iter().chain(whole).chain(outputs_in).any(|exempt| path.starts_with(exempt))
+            own_outputs.covers(path) || tables.iter().any(|table| table == path) || inherited.contains(path)
         };
         Ok(continuation::changes(&old, &new, is_exempt))
     }
 
-    /// Gives each task its index, and returns what the journal notes of this submission.
-    fn number_tasks(&mut self, results: &Results, keeps: bool) -> Result<Header, CommandError> {
-        let sweep = &mut self.submission.program.sweep;
-        if keeps && !sweep.parameters.is_empty() {
-            sweep.number_after(&Vec::from_iter(results.journal.headers.iter().map(Header::sweep)));
+    /// Returns what the journal notes of this submission. A task keeps the index that it has had in the `earlier` ones.
+    fn header(&self, earlier: &[Header]) -> Result<Header, CommandError> {
+        let mut sweep = self.submission.program.sweep.clone();
+        if !earlier.is_empty() && !sweep.parameters.is_empty() {
+            sweep.number_after(&Vec::from_iter(earlier.iter().map(Header::sweep)));
         }
         Ok(Header {
             definition: self.definition.clone(),
-            parameters: sweep.parameters.clone(),
-            positions: sweep.positions.clone(),
-            steps: self.flags.sweep.indices(sweep)?.unwrap_or_else(|| (1..=1).into()),
+            steps: self.flags.sweep.indices(&sweep)?.unwrap_or_else(|| (1..=1).into()),
+            parameters: sweep.parameters,
+            positions: sweep.positions,
         })
     }
 
@@ -336,16 +340,17 @@ impl<'a> Draft<'a> {
 }
 
 /// Asks on a terminal, and otherwise refuses the submission.
-fn ask(directory: &Path, changes: &[Change], has_results: bool) -> anyhow::Result<Choice> {
-    let what = if has_results { "results" } else { "a save" };
+fn ask(directory: &Path, old_work: &str, changes: &[Change]) -> anyhow::Result<Choice> {
     let list = Vec::from_iter(changes.iter().map(Change::to_string)).join("; ");
     let text =
-        format!("`{}` has {what} from an earlier submission, and since then {list}", directory.display());
+        format!("`{}` has {old_work} from an earlier submission, and since then {list}", directory.display());
     if changes.contains(&Change::Kind) {
         bail!(CommandError::Conflict(format!("{text}. Pass --start-over, or choose another --name")));
     }
     if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
-        match &*prompt::line(&format!("{text}.\nKeep {what} (k), start over (s), or do nothing (Enter)? "))? {
+        match &*prompt::line(&format!(
+            "{text}.\nKeep {old_work} (k), start over (s), or do nothing (Enter)? "
+        ))? {
             "k" | "keep" => return Ok(Choice::Keep),
             "s" | "start over" => return Ok(Choice::StartOver),
             _ => bail!(CommandError::Conflict("nothing was submitted".to_owned())),

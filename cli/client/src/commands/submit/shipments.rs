@@ -88,7 +88,8 @@ pub(super) fn progress(verb: &'static str) -> impl Fn(f64) + Sync {
     let n_reports = AtomicU64::new(0);
     move |done| {
         let n_due = (now() - started) as u64 / REPORT_SECS;
-        if bar.is_hidden() && n_reports.swap(n_due, Ordering::Relaxed) < n_due {
+        let n_reported = n_reports.swap(n_due, Ordering::Relaxed);
+        if bar.is_hidden() && n_reported < n_due {
             eprintln!("{verb}: {:.0}%", 100.0 * done);
         } else if now() > started + 0.5 {
             bar.set_position((1000.0 * done) as u64);
@@ -129,15 +130,17 @@ pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Resul
         |why| CommandError::Conflict(format!("job {} cannot be requeued: {why}; submit it again", job.id));
     // The queue refuses another user's job.
     if let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output)
-        && shipment.id != 0
+        && !shipment.is_hidden()
     {
         if is_superseded(job) {
             bail!(refusal(format!("another job has taken over `{name}`")));
         } else if job.spec.runs_in_copy() && !Remote::new(queue, shipment.id).has(INPUT)? {
             bail!(refusal(LOST.to_owned()));
         }
-        for earlier in shipment.after.iter().filter(|earlier| earlier.id != 0) {
-            if !Remote::new(queue, earlier.id).has(INPUT)? {
+        for earlier in &shipment.after {
+            if let Some(id) = earlier.unfetched_id()
+                && !Remote::new(queue, id).has(INPUT)?
+            {
                 bail!(refusal(format!("the masters no longer have the files of job {}", earlier.job)));
             }
         }

@@ -27,14 +27,14 @@ pub(super) struct Snapshot {
 
 /// `results` is the job's own `NAME.results`.
 pub(super) fn selection(root: &Path, results: &Path, outputs: &[String], pipeline: &Pipeline) -> Selection {
-    let (whole, outputs_in) = pipeline.results();
+    let whole = pipeline.shipped_results();
     let mut excluded = vec![results.to_owned()];
     excluded.extend(whole.iter().map(|results| results.join(INPUTS)));
     excluded.extend(cache_directory().and_then(|cache| Some(cache.strip_prefix(root).ok()?.to_owned())));
     Selection {
         outputs: Outputs::new([&pipeline.outputs, outputs].concat()),
         results: whole,
-        outputs_in,
+        outputs_in: pipeline.withheld_results(),
         excluded,
     }
 }
@@ -67,7 +67,7 @@ pub(super) fn list(root: &Path, selection: &Selection, limit: u64) -> anyhow::Re
     let files = counted(input.files().count() as f64, "file");
     eprintln!(
         "would ship {files} ({}); the team's limit is {}",
-        HumanBytes(input.archive_bytes()),
+        HumanBytes(input.file_bytes()),
         HumanBytes(limit)
     );
     match input.files().max_by_key(|(_, size)| *size) {
@@ -103,7 +103,7 @@ impl Snapshot {
         self.check_search_path();
         let uploaded = self.input.upload(remote.with_progress(&progress("shipping")), &mut self.cache);
         let (digests, n_bytes_sent) = uploaded.map_err(|error| explain(&self.root, error))?;
-        let size = self.input.archive_bytes();
+        let size = self.input.file_bytes();
         eprintln!(
             "shipped {} ({}, of which {} had to be sent)",
             counted(digests.len() as f64, "file"),

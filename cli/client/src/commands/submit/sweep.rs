@@ -133,12 +133,12 @@ impl SweepFlags {
             unused.map(|parameter| format!("{{{}}} must occur in the command or in --env", parameter.name));
         sweep.parameters = lines.into_iter().chain(columns).chain(self.grid.clone()).collect();
         let mut names = BTreeSet::new();
-        if let Some(Parameter { name, .. }) =
-            sweep.parameters.iter().find(|parameter| !names.insert(&parameter.name))
-        {
-            bail!(CommandError::Usage(format!(
-                "`{name}` is given twice; list its values in one --grid, or in one column"
-            )));
+        for Parameter { name, .. } in &sweep.parameters {
+            if !names.insert(name) {
+                bail!(CommandError::Usage(format!(
+                    "`{name}` is given twice; list its values in one --grid, or in one column"
+                )));
+            }
         }
         if self.array.is_some() || !sweep.parameters.is_empty() {
             sweep.bind_command(argv).map_err(|error| CommandError::Usage(error.to_string()))?;

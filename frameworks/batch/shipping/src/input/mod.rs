@@ -17,7 +17,7 @@ pub struct Selection {
     pub outputs: Outputs,
     /// Shipped in any case: the `NAME.results` of the jobs before it.
     pub results: Vec<PathBuf>,
-    /// The `NAME.results` of the jobs before it of which only the outputs are shipped.
+    /// The `NAME.results` of the jobs before it of which only the journal and the outputs are shipped.
     pub outputs_in: Vec<PathBuf>,
     /// Relative paths that are never shipped, and not mentioned.
     pub excluded: Vec<PathBuf>,
@@ -76,6 +76,11 @@ impl Input {
     pub fn files(&self) -> impl Iterator<Item = (&Path, u64)> {
         let files = self.entries.iter().filter(|entry| !entry.is_directory());
         files.map(|entry| (entry.path.as_path(), entry.stamp.size))
+    }
+
+    /// Returns the total size of the files, in bytes.
+    pub fn file_bytes(&self) -> u64 {
+        self.files().map(|(_, size)| size).fold(0, u64::saturating_add)
     }
 
     /// Returns the approximate size of the archive, in bytes.

@@ -169,10 +169,11 @@ impl Scan<'_> {
     }
 
     fn is_required(&self, path: &Path) -> bool {
-        let Selection { outputs, results, .. } = self.selection;
+        let Selection { outputs, results, outputs_in, .. } = self.selection;
         outputs.covers(path)
             || results.iter().any(|results| path.starts_with(results))
             || self.within_withheld_task(path).is_some_and(|rest| outputs.covers(rest))
+            || outputs_in.iter().any(|results| results.join(JOURNAL) == path)
     }
 
     fn leads_to_required(&self, path: &Path) -> bool {

@@ -34,8 +34,11 @@ struct Open {
 
 impl Open {
     fn may_start(&self) -> bool {
-        let is_small = |next: &Replicate| next.request.operation.is_charged();
-        self.waiting.front().is_some_and(|next| is_small(next) || self.n_unanswered < READS_PER_BATCH_MAX)
+        // Only writes are charged, and their replies take no room.
+        let has_small_reply = |next: &Replicate| next.request.operation.is_charged();
+        self.waiting
+            .front()
+            .is_some_and(|next| has_small_reply(next) || self.n_unanswered < READS_PER_BATCH_MAX)
     }
 }
 

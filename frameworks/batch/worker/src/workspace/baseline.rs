@@ -68,7 +68,9 @@ impl Baseline {
                 return Ok(false);
             }
         }
-        self.watch.iter_mut().for_each(Watch::clear);
+        if let Some(watch) = &mut self.watch {
+            watch.clear();
+        }
         Ok(true)
     }
 

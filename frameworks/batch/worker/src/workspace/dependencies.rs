@@ -6,8 +6,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use mesos_batch_api::{InheritedShipment, Shipment};
+use mesos_batch_shipping::journal::{Header, Journal};
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName, INPUT};
-use mesos_batch_shipping::{EntryKind, JOURNAL, Layer, Outputs, Remote, TABLE, Transport, Versions, Writer};
+use mesos_batch_shipping::{
+    EntryKind, JOURNAL, Layer, Outputs, Remote, Transport, Versions, Writer, hidden_from_git,
+};
 
 use crate::error::WorkerError;
 
@@ -25,12 +28,13 @@ pub(super) fn lay_over(
     let mut warning = None;
     for (position, job) in jobs.iter().enumerate() {
         let results = results_of(job, root, &sandbox.join(WITHHELD).join(position.to_string()))?;
-        if job.id != 0 {
-            download(Remote::new(link, job.id), job, root, &results)?;
+        if let Some(id) = job.unfetched_id() {
+            download(Remote::new(link, id), job, root, &results)?;
+            Journal::complete(&results, &job.tasks)?;
         }
         let followed = (0..).zip(jobs).filter(|(earlier, _)| job.follows.contains(*earlier));
         let predecessors = Vec::from_iter(followed.map(|(_, earlier)| earlier.job));
-        let outputs = Outputs::new(job.outputs.clone());
+        let sweep = Journal::read(&results)?.headers.last().map(Header::sweep);
         for writer in Writer::all_in(&results)?.into_iter().filter(|writer| job.tasks.contains(writer.index))
         {
             let directory = results.join(writer.directory());
@@ -41,6 +45,11 @@ pub(super) fn lay_over(
                     writer.directory()
                 ));
             }
+            let outputs = Outputs::new(match &sweep {
+                Some(sweep) => Outputs::paths_of_task(&job.outputs, sweep, writer.index),
+                // A job that submits its own successor has no journal in its copy.
+                None => job.outputs.clone(),
+            });
             let layer = Layer::read(&directory, &outputs)?;
             versions.add(&layer, job.job, &predecessors)?;
             layer.place(root, |_| Ok(()))?;
@@ -59,7 +68,7 @@ fn results_of(job: &InheritedShipment, root: &Path, withheld: &Path) -> Result<P
     }
     let results = if job.ships_results { &shipped } else { withheld };
     fs::create_dir_all(results).map_err(WorkerError::file("create", results))?;
-    // The submitter has shipped the outputs in it, and nothing else.
+    // The submitter has shipped the journal and the outputs in it, and nothing else.
     if !job.ships_results && !job.outputs.is_empty() && !job.results.is_empty() && shipped.is_dir() {
         fs::rename(&shipped, withheld).map_err(WorkerError::file("move", &shipped))?;
     }
@@ -84,9 +93,10 @@ fn download(
     let saves = ArchiveName::latest_saves(all).into_values();
     let archives = Vec::from_iter(last_results.values().copied().chain(saves));
 
-    // Only the submitter completes the journal, and a program would take a part of it for the whole.
-    remove(&results.join(JOURNAL))?;
-    remove(&results.join(TABLE))?;
+    // A job that was queued by 1.0.0 does not say which tasks complete the journal.
+    if job.tasks.is_empty() {
+        remove(&results.join(JOURNAL))?;
+    }
     for writer in archives.iter().map(ArchiveName::writer) {
         for name in writer.streams().into_iter().chain([writer.directory()]) {
             remove(&results.join(name))?;
@@ -100,10 +110,13 @@ fn download(
             removed.entry(writer).or_default().push(path.to_owned());
             return None;
         }
-        match writer.is_stream(path, Path::new(&job.results)) {
-            true => path.file_name().map(PathBuf::from),
-            false => Some(Path::new(&writer.directory()).join(path)),
+        if writer.is_stream(path, Path::new(&job.results)) {
+            return path.file_name().map(PathBuf::from);
         }
+        // A result has the name that a fetch would give it. An output has to keep its own.
+        let is_output = archives[position].kind == ArchiveKind::Save;
+        let name = if is_output { path.to_owned() } else { hidden_from_git(path, kind) };
+        Some(Path::new(&writer.directory()).join(name))
     };
     remote.download_all(&records, results, place)?.into_iter().collect::<Result<(), _>>()?;
     for (writer, paths) in removed {

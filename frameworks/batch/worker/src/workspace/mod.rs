@@ -72,7 +72,7 @@ pub(crate) struct Workspace {
     /// The files that the task has not written on this node: the input, and the files from the other nodes.
     known: Tree,
     /// Whether the copy has files that exist nowhere else.
-    has_unreturned_files: bool,
+    must_keep_copy: bool,
     /// The [`siblings`] of the copy before the current attempt.
     siblings: BTreeSet<String>,
 }
@@ -132,7 +132,7 @@ impl Workspace {
             input: Tree::default(),
             known: Tree::default(),
             unshared: Vec::new(),
-            has_unreturned_files: false,
+            must_keep_copy: false,
             siblings: BTreeSet::new(),
         };
         if job.spec.runs_in_copy() {
@@ -184,7 +184,8 @@ impl Workspace {
 
     /// Gives the attempt the outputs of the task's earlier attempts. Blocks during the download.
     pub(crate) fn begin_attempt(&mut self, launch: &Launch, attempt: &Attempt) -> Result<(), WorkerError> {
-        (self.declared, self.unshared) = Default::default();
+        self.declared.clear();
+        self.unshared.clear();
         for pattern in launch.job.spec.shipment.iter().flat_map(|shipment| &shipment.outputs) {
             let path = attempt
                 .index
@@ -229,7 +230,7 @@ impl Workspace {
     /// Undoes what the latest attempt has done to the copy. Returns false if another attempt cannot use it.
     pub(crate) fn reset(&mut self) -> bool {
         // Such files stay for `mesos cp`, so the next attempt needs another sandbox.
-        let has_left_files = self.has_unreturned_files || !self.new_siblings().is_empty();
+        let has_left_files = self.must_keep_copy || !self.new_siblings().is_empty();
         !has_left_files && self.baseline.as_mut().is_some_and(|baseline| baseline.reset().unwrap_or(false))
     }
 
@@ -252,7 +253,7 @@ impl Drop for Workspace {
     fn drop(&mut self) {
         // An agent that is not root could not delete the sandbox otherwise.
         let mut removed = fs::set_permissions(self.sandbox.join(PARENT), Permissions::from_mode(0o700));
-        if !self.has_unreturned_files && !std::thread::panicking() {
+        if !self.must_keep_copy && !std::thread::panicking() {
             removed = fs::remove_file(self.sandbox.join(Shipment::COPY)).and(fs::remove_dir_all(&self.root));
         }
         if let Err(error) = removed {

@@ -1,5 +1,6 @@
 //! Returns what an attempt has written. Only its declared outputs can fail it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -17,13 +18,14 @@ impl Workspace {
     /// Uploads what the attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
     /// Returns a warning about the files that it could not upload.
     pub(crate) fn return_files(&mut self, outcome: &mut Outcome) -> Result<Option<String>, WorkerError> {
-        self.has_unreturned_files = true;
+        self.must_keep_copy = true;
         let returned = self.upload(outcome).map_err(WorkerError::Upload);
         let warning = returned.inspect_err(|error| outcome.message = error.to_string())?;
-        self.has_unreturned_files = false;
+        self.must_keep_copy = false;
         Ok(warning.map(|error| format!("not all files have reached the masters: {error}")))
     }
 
+    /// Returns why some undeclared files are not on the masters.
     fn upload(&mut self, outcome: &mut Outcome) -> Result<Option<ShipError>, ShipError> {
         let written = self.written()?;
         let has_written = !written.is_empty();
@@ -40,18 +42,29 @@ impl Workspace {
         }
         let stray_link = others.paths().find(|path| self.outputs.covers(path)).map(Path::to_owned);
         // First, so that a submitter who finds the result finds the final save too.
-        let mut saved = Ok(());
-        if needs_save {
-            saved = outputs
-                .check_readable(&self.root)
-                .and_then(|()| self.save(&self.root.clone(), &outputs, &removed));
+        let saved = if needs_save { self.save_last(&outputs, &removed, outcome) } else { Ok(()) };
+        // The result has the job's errors, so it is uploaded even if an output fails the task.
+        let warning = self.upload_result(others, outcome)?;
+        saved?;
+        if let Some(path) = stray_link {
+            return Err(ShipError::StrayLink(path));
         }
+        Ok(warning)
+    }
+
+    /// Stores the final save. Without room for it, fails, and keeps the outputs on the node.
+    fn save_last(
+        &mut self,
+        outputs: &Tree,
+        removed: &BTreeSet<PathBuf>,
+        outcome: &mut Outcome,
+    ) -> Result<(), ShipError> {
+        outputs.check_readable(&self.root)?;
+        let saved = self.save(&self.root.clone(), outputs, removed);
         if saved.as_ref().is_err_and(ShipError::is_lack_of_room) {
             self.keep_on_node(outputs.paths(), outcome)?;
         }
-        let warning = self.upload_result(others, outcome)?;
-        saved?;
-        stray_link.map_or(Ok(warning), |path| Err(ShipError::StrayLink(path)))
+        saved
     }
 
     /// An empty directory is no change, and an output that has lost all its files is not written.
@@ -78,6 +91,7 @@ impl Workspace {
         outcome: &mut Outcome,
     ) -> Result<Option<ShipError>, ShipError> {
         let mut warning = None;
+        // The last try has only the marker.
         for limit in [self.limit, SMALL_RESULT_BYTES.min(self.limit), 0] {
             for (path, error) in files.remove_unshippable(&self.root, limit) {
                 if error.is_lack_of_room() {

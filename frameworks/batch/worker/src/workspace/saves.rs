@@ -25,6 +25,13 @@ const PASSES_MAX: u32 = 5;
 /// The pause is also at least this many times as long as the previous save.
 const PAUSE_PER_SAVE: u32 = 2;
 
+/// What a save does about an output that the job is rewriting in place.
+#[derive(Clone, Copy, PartialEq)]
+enum Rewrites {
+    Await,
+    Ignore,
+}
+
 impl Workspace {
     /// Unpacks the latest saves of the current task. Files from this node's save count as written by this attempt.
     pub(super) fn restore(&mut self) -> Result<(), ShipError> {
@@ -83,53 +90,72 @@ impl Workspace {
         mut on_error: impl FnMut(ShipError),
     ) {
         let Some(mut snapshot) = workspace.lock().snapshot.take() else { return };
-        let (started, mut pause, mut waits_since) = (now(), PAUSE_MIN, None);
+        let started = now();
+        let mut pause = PAUSE_MIN;
+        // Since when an output has been in the middle of a rewrite.
+        let mut waits_since = None;
         while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             let looked_at = now();
-            let may_wait = looked_at - *waits_since.get_or_insert(looked_at) < REWRITE_TIMEOUT;
-            pause = match workspace.lock().save_now(&mut snapshot, may_wait) {
-                Err(ShipError::Rewritten(_)) if may_wait => PAUSE_MIN,
-                result => {
-                    waits_since = None;
-                    result.unwrap_or_else(&mut on_error);
-                    ((now() - started) / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX)
+            let waited = looked_at - *waits_since.get_or_insert(looked_at);
+            let rewrites = if waited < REWRITE_TIMEOUT { Rewrites::Await } else { Rewrites::Ignore };
+            let saved = workspace.lock().save_now(&mut snapshot, rewrites);
+            if rewrites == Rewrites::Await && matches!(saved, Err(ShipError::Rewritten(_))) {
+                pause = PAUSE_MIN;
+            } else {
+                waits_since = None;
+                pause = ((now() - started) / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX);
+                if let Err(error) = saved {
+                    on_error(error);
                 }
-            };
+            }
             pause = pause.max((now() - looked_at) * PAUSE_PER_SAVE);
         }
     }
 
     /// Saves only files that have existed together. Fails with `Rewritten` if the job changes them faster than they are copied.
-    fn save_now(&mut self, snapshot: &mut Snapshot, may_wait: bool) -> Result<(), ShipError> {
-        let mut gone = BTreeSet::new();
-        for pass in 1.. {
-            let files = match self.written_outputs() {
-                Err(ShipError::File { .. }) => return Ok(()),
-                files => files?,
-            };
-            let processes = || mesos_process_tree::descendants(std::process::id());
-            if may_wait && let Some(path) = snapshot.rewritten(&files, &self.known, processes) {
-                return Err(ShipError::Rewritten(path.to_owned()));
-            }
-            gone = self.removed_outputs();
-            // A listing takes time, so only a second one shows that its versions have existed together.
-            let is_unchanged = |()| self.written_outputs().unwrap_or_default().check_only_grown_since(&files);
-            match snapshot.update(&files).and_then(is_unchanged) {
-                Ok(()) => break,
-                // The next pass copies only what has changed since.
-                Err(ShipError::Rewritten(_)) if pass < PASSES_MAX => {}
-                error => return error,
-            }
-        }
+    fn save_now(&mut self, snapshot: &mut Snapshot, rewrites: Rewrites) -> Result<(), ShipError> {
+        let Some(removed) = self.update(snapshot, rewrites)? else { return Ok(()) };
         if snapshot.has_changed {
             let files = Tree::outputs(snapshot.directory(), &self.outputs)?;
             // The job may be between removing its checkpoint and writing the next. Its end is saved in any case.
             if !files.is_empty() {
-                self.save(snapshot.directory(), &files, &gone)?;
+                self.save(snapshot.directory(), &files, &removed)?;
             }
             snapshot.has_changed = false;
         }
         Ok(())
+    }
+
+    /// Copies the outputs to the snapshot. Returns the removed outputs, or `None` if a directory has vanished during the listing.
+    fn update(
+        &self,
+        snapshot: &mut Snapshot,
+        rewrites: Rewrites,
+    ) -> Result<Option<BTreeSet<PathBuf>>, ShipError> {
+        let mut n_passes = 0;
+        loop {
+            n_passes += 1;
+            let files = match self.written_outputs() {
+                Err(ShipError::File { .. }) => return Ok(None),
+                files => files?,
+            };
+            let processes = || mesos_process_tree::descendants(std::process::id());
+            if rewrites == Rewrites::Await
+                && let Some(path) = snapshot.rewritten(&files, &self.known, processes)
+            {
+                return Err(ShipError::Rewritten(path.to_owned()));
+            }
+            let removed = self.removed_outputs();
+            // A listing takes time, so only a second one shows that its versions have existed together.
+            let check_unchanged =
+                |()| self.written_outputs().unwrap_or_default().check_only_grown_since(&files);
+            match snapshot.update(&files).and_then(check_unchanged) {
+                Ok(()) => return Ok(Some(removed)),
+                // The next pass copies only what has changed since.
+                Err(ShipError::Rewritten(_)) if n_passes < PASSES_MAX => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Stores all of `files` or nothing, because a save replaces the previous one.

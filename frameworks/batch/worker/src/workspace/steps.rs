@@ -29,14 +29,13 @@ impl Sharing {
 impl Workspace {
     /// On the first node: stores what has changed since the last call. That includes caches, where compilers put their programs.
     pub(crate) fn share_changes(&mut self) -> Result<(), ShipError> {
-        let mut result = Ok(());
-        for _ in 0..PASSES_MAX {
-            result = self.try_share_changes();
-            if !matches!(result, Err(ShipError::Rewritten(_))) {
-                break;
+        for _ in 1..PASSES_MAX {
+            match self.try_share_changes() {
+                Err(ShipError::Rewritten(_)) => {}
+                result => return result,
             }
         }
-        result
+        self.try_share_changes()
     }
 
     fn try_share_changes(&mut self) -> Result<(), ShipError> {
@@ -71,7 +70,9 @@ impl Workspace {
         });
         for archive in archives {
             self.take_archive(&archive)?;
-            self.sharing.iter_mut().for_each(|sharing| sharing.n_archives = archive.sequence + 1);
+            if let Some(sharing) = &mut self.sharing {
+                sharing.n_archives = archive.sequence + 1;
+            }
         }
         Ok(())
     }
@@ -106,8 +107,14 @@ impl Workspace {
         }
         // These are the first node's files, which this node does not return.
         let now = Tree::copy(&self.root, &self.outputs)?;
-        taken.iter().for_each(|path| self.known.adopt(path, &now));
+        for path in &taken {
+            self.known.adopt(path, &now);
+        }
         wait_for_next_timestamp();
-        downloaded.and(collision.map_or(Ok(()), Err))
+        downloaded?;
+        match collision {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 }

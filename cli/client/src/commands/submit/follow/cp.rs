@@ -12,7 +12,7 @@ use super::{check_delivered, collect_predecessors};
 use crate::client::Client;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::{QueueSession, with_history};
-use crate::commands::submit::results::{JobFile, Results, is_superseded, local_directory};
+use crate::commands::submit::results::{Results, is_superseded, local_directory};
 use crate::commands::submit::shipments::{discard, stored_archives};
 use crate::error::CommandError;
 use crate::names::Scope;
@@ -31,7 +31,7 @@ pub fn fetch_remaining(master: &Client) -> anyhow::Result<()> {
     let query = Query { is_newest_first: false, ..with_history(Filter::default()) };
     let mut n_lost = 0;
     for JobView { job, .. } in queue.retry(|| queue.api.query_all(&query))?.jobs {
-        if let Err(error) = fetch_unless_collected(queue, &job) {
+        if let Err(error) = fetch_rest(queue, &job) {
             eprintln!("job {}: {error:#}", job.id);
             n_lost += 1;
         }
@@ -44,19 +44,23 @@ pub fn fetch_remaining(master: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn fetch_unless_collected(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
-    let Some(shipment) = job.spec.shipment.as_ref().filter(|_| job.spec.returns_output()) else {
-        return Ok(());
-    };
-    // The masters keep the files of a failed job for a retry.
-    let file = local_directory(job).map(|directory| JobFile::read(&directory)).transpose()?.flatten();
-    if file.is_some_and(|file| file.is_collected)
-        || is_superseded(job)
-        || stored_archives(queue, shipment.id)?.is_empty()
-    {
+/// The masters keep the files of a failed job for a retry, so they may all be here already.
+fn fetch_rest(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
+    let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else { return Ok(()) };
+    if !job.spec.returns_output() || is_superseded(job) || stored_archives(queue, shipment.id)?.is_empty() {
         return Ok(());
     }
-    fetch(queue, &job.id.to_string(), None, false)
+    let mut results = open_destination(job, Path::new(name), None)?;
+    let n_bytes_before = results.journal.n_bytes;
+    let n_files = fetch_into(queue, &queue.view(job.id.into())?, &mut results)?;
+    if n_files > 0 || results.journal.n_bytes > n_bytes_before {
+        report(n_files, &results);
+    }
+    Ok(())
+}
+
+fn report(n_files: usize, results: &Results) {
+    outln!("fetched {} to {}", counted(n_files as f64, "file"), results.directory.display());
 }
 
 /// Fetches to the directory that the job was submitted from, or only its results to `to`. Then deletes the masters' copy if
@@ -79,7 +83,7 @@ pub(crate) fn fetch(
     let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else {
         bail!(missing())
     };
-    if shipment.id == 0 && job.spec.returns_output() {
+    if shipment.is_hidden() && job.spec.returns_output() {
         let submitter = &shipment.namespace;
         bail!(CommandError::NotAllowed(format!(
             "only the submitter of job {id}, {submitter}, can fetch its files"
@@ -100,7 +104,7 @@ pub(crate) fn fetch(
     }
     let mut results = open_destination(job, Path::new(name), to)?;
     let n_files = fetch_into(queue, &view, &mut results)?;
-    outln!("fetched {} to {}", counted(n_files as f64, "file"), results.directory.display());
+    report(n_files, &results);
     if discards {
         discard(queue, shipment.id, &results.directory)?;
     }

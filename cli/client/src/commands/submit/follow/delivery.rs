@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use mesos_batch_api::{IndexSet, Job, JobRow, JobView, State, Sweep};
 use mesos_batch_shipping::Remote;
+use mesos_batch_shipping::journal::{Line, named_values};
 use mesos_batch_shipping::protocol::INPUT;
 
 use super::fetcher::{Fetched, Fetcher};
 use super::outputs::Placer;
-use crate::commands::jobs::describe::overall_state;
+use crate::commands::jobs::describe::{elapsed_secs, failure, overall_state};
 use crate::commands::jobs::session::QueueSession;
-use crate::commands::submit::results::{Header, JobFile, Line, Results, named_values};
+use crate::commands::submit::results::{JobFile, Results};
 use crate::commands::submit::shipments::{LOST, discard};
 use crate::output::counted;
 
@@ -39,7 +40,7 @@ impl<'a> Delivery<'a> {
             queue,
             job,
             file: results.job.clone().unwrap_or_default(),
-            sweep: results.journal.headers.last().map(Header::sweep).unwrap_or_default(),
+            sweep: results.journal.sweep(),
             results,
             fetcher: shipment.map(|shipment| Fetcher::new(queue, job, shipment)),
             placer: None,
@@ -71,7 +72,9 @@ impl<'a> Delivery<'a> {
                 Err(error) => outcome = outcome.and(Err(error)),
             }
         }
-        self.placer.iter_mut().try_for_each(Placer::sync)?;
+        if let Some(placer) = &mut self.placer {
+            placer.sync()?;
+        }
         self.results.record(lines)?;
         outcome
     }
@@ -88,7 +91,7 @@ impl<'a> Delivery<'a> {
 
     /// Copies the outputs of a success into place, and returns the row's line.
     fn line(&mut self, row: &JobRow, fetched: Fetched) -> anyhow::Result<Line> {
-        let mut line = Line::of(row);
+        let mut line = line_of(row);
         line.values = named_values(&self.sweep, line.step);
         line.inputs.clone_from(&self.file.inputs);
         line.image.clone_from(&self.image);
@@ -96,14 +99,17 @@ impl<'a> Delivery<'a> {
             if fetched.is_lost && row.index.is_none() {
                 eprintln!("warning: job {}: {LOST}", self.job.id);
             }
-            fetched.left_on_node.iter().for_each(|why| eprintln!("warning: task {}: {why}", line.step));
+            if let Some(why) = &fetched.left_on_node {
+                eprintln!("warning: task {}: {why}", line.step);
+                line.incomplete = true;
+            }
             let may_have_lost_save = fetched.is_lost && !self.file.outputs.is_empty();
             return Ok(Line { saved: fetched.has_save || may_have_lost_save, ..line });
         }
         let refusal = match fetched {
             Fetched { is_lost: true, .. } => Some(format!("{LOST}. The same `mesos submit` runs it again")),
             Fetched { left_on_node: Some(why), .. } => Some(why),
-            _ => self.place(row)?,
+            Fetched { n_nodes, .. } => self.place(line.step, n_nodes)?,
         };
         if let Some(why) = refusal {
             self.undelivered.insert(line.step, why.clone());
@@ -112,7 +118,7 @@ impl<'a> Delivery<'a> {
         Ok(line)
     }
 
-    fn place(&mut self, row: &JobRow) -> anyhow::Result<Option<String>> {
+    fn place(&mut self, index: u32, n_nodes: u32) -> anyhow::Result<Option<String>> {
         if self.file.outputs.is_empty() || self.file.is_recreated {
             return Ok(None);
         }
@@ -120,7 +126,7 @@ impl<'a> Delivery<'a> {
             Some(placer) => placer,
             none => none.insert(Placer::new(self.job.id, &self.file.outputs, &self.sweep, self.results)?),
         };
-        placer.place(row, self.results)
+        placer.place(index, n_nodes, self.results)
     }
 
     /// Delivers the successes whose rows the history no longer has, so that they do not run again.
@@ -137,13 +143,9 @@ impl<'a> Delivery<'a> {
             self.undelivered.extend(unseen.iter().map(|index| (index, LOST.to_owned())));
             return Ok(());
         }
-        let mut rows = unseen.iter().map(|index| JobRow {
-            index: Some(index),
-            state: State::Completed,
-            ..JobRow::default()
-        });
-        while let batch @ [_, ..] = &Vec::from_iter(rows.by_ref().take(UNSEEN_BATCH_SIZE))[..] {
-            self.deliver(batch)?;
+        let row = |index: &u32| JobRow { index: Some(*index), state: State::Completed, ..JobRow::default() };
+        for indices in Vec::from_iter(unseen.iter()).chunks(UNSEEN_BATCH_SIZE) {
+            self.deliver(&Vec::from_iter(indices.iter().map(row)))?;
         }
         Ok(())
     }
@@ -160,8 +162,10 @@ impl<'a> Delivery<'a> {
                 self.results.directory.join("1").display()
             );
         }
-        self.placer.iter().for_each(|placer| placer.report(self.results));
-        // It has the saves of the tasks that this job has left out.
+        if let Some(placer) = &self.placer {
+            placer.report(self.results);
+        }
+        // The shipment must stay while it has saves of tasks that this job has left out.
         let is_complete = overall_state(view) == State::Completed
             && self.undelivered.is_empty()
             && self.results.journal.saved.is_empty();
@@ -172,5 +176,23 @@ impl<'a> Delivery<'a> {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// Returns the line of a terminal row, without its values and inputs.
+fn line_of(row: &JobRow) -> Line {
+    let is_plain_exit = row.state == State::Completed || row.state == State::Failed && row.message.is_empty();
+    // A task that exits with 0 when it is terminated has not succeeded.
+    let has_exit = row.exit.code != 0 || row.state == State::Completed;
+    Line {
+        step: row.index.unwrap_or(1),
+        exit: has_exit.then_some(row.exit.code),
+        signal: (row.exit.signal != 0).then_some(row.exit.signal),
+        error: (!is_plain_exit).then(|| failure(row)),
+        secs: Some(elapsed_secs(row).unwrap_or_default()),
+        agent: row.nodes.first().map(|node| node.host.clone()).unwrap_or_default(),
+        ended_at: row.ended_at,
+        restarts: (row.restarts > 0).then_some(row.restarts),
+        ..Line::default()
     }
 }

@@ -40,14 +40,17 @@ impl Display {
     }
 
     fn note(&mut self, text: &str) {
-        self.bar.as_mut().map_or_else(|| eprintln!("{text}"), |bar| bar.note(text));
+        match &mut self.bar {
+            Some(bar) => bar.note(text),
+            None => eprintln!("{text}"),
+        }
     }
 
     /// For an array, mentions only one task for each attempt.
     fn mention_restart(&mut self, progress: &Progress) {
         let previous =
-            progress.active.iter().filter_map(|row| row.previous.as_deref()).max_by_key(|it| it.restarts);
-        if let Some(row) = previous.filter(|it| it.restarts >= self.n_mentioned) {
+            progress.active.iter().filter_map(|row| row.previous.as_deref()).max_by_key(|row| row.restarts);
+        if let Some(row) = previous.filter(|row| row.restarts >= self.n_mentioned) {
             self.n_mentioned = row.restarts + 1;
             let task = row.index.map(|index| format!("_{index}")).unwrap_or_default();
             let host =
@@ -65,8 +68,9 @@ impl Display {
             (self.active_at, self.shown) = (now(), None);
         } else if let Some(row) = progress.active.iter().find(|row| row.reason != Reason::None)
             && now() - self.active_at > QUIET_SECS
-            && self.shown.replace(row.reason) != Some(row.reason)
+            && self.shown != Some(row.reason)
         {
+            self.shown = Some(row.reason);
             self.note(&format!("job {} {}", self.id, describe::status(row)));
         }
         if !progress.counts.is_empty()
@@ -90,19 +94,17 @@ struct Warnings {
 impl Warnings {
     /// The tasks of an array tend to be alike, so this prints the first message, and counts the others.
     fn update(&mut self, progress: &Progress) {
-        for row in progress
-            .results
-            .iter()
-            .filter(|it| it.state == State::Completed && !it.message.is_empty() && it.unreturned.is_empty())
-        {
+        for row in progress.results.iter().filter(|row| {
+            row.state == State::Completed && !row.message.is_empty() && row.unreturned.is_empty()
+        }) {
             let Some(node) = row.nodes.first() else { continue };
             if self.indices.is_empty() {
-                let index = row.index.map(|it| format!("array task {it}: ")).unwrap_or_default();
+                let index = row.index.map(|index| format!("array task {index}: ")).unwrap_or_default();
                 let others = if row.nodes.len() > 1 { ", or another node of the job" } else { "" };
                 eprintln!("warning: {index}{} (task {} on {}{others})", row.message, node.task_id, node.host);
             }
             self.indices.insert(row.index.unwrap_or(1));
-            self.sandboxes.extend(row.nodes.iter().map(|it| it.task_id.clone()));
+            self.sandboxes.extend(row.nodes.iter().map(|node| node.task_id.clone()));
         }
         if progress.is_done && self.indices.len() > 1 {
             let shown = Vec::from_iter(self.sandboxes.iter().take(SANDBOXES_SHOWN_MAX).map(String::as_str));

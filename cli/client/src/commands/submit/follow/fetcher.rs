@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use mesos_batch_api::{Job, JobRow, Output, Shipment, State};
+use mesos_batch_api::{Job, JobId, JobRow, NodeShare, Output, Shipment, State};
 use mesos_batch_shipping::protocol::{ArchiveKind, ArchiveName};
-use mesos_batch_shipping::{EntryKind, Layer, Remote, ShipError, Writer};
+use mesos_batch_shipping::{EntryKind, Layer, Remote, ShipError, Writer, hidden_from_git};
 
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::sandbox_copy::copy;
@@ -23,29 +23,6 @@ use crate::commands::submit::shipments::{progress, repair_shipments};
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(200);
 /// How many files wait for the disk together.
 const SYNC_THREADS: usize = 16;
-/// See [`hidden_from_git`].
-pub(super) const HIDDEN_SUFFIX: &str = ".from-job";
-
-/// Appends `.from-job` to each `.git` in `path`, and to a file `HEAD`. With either, Git would take a directory for a repository, and
-/// run the commands in the job's `config` there. See gitrepository-layout(5).
-///
-/// A name that already has that suffix gets another, so that no two files collide.
-pub(super) fn hidden_from_git(path: &Path, kind: EntryKind) -> PathBuf {
-    let mut hidden = PathBuf::new();
-    let mut parts = path.iter().peekable();
-    while let Some(part) = parts.next() {
-        let name = part.to_str().unwrap_or_default();
-        let stem = name.trim_end_matches(HIDDEN_SUFFIX);
-        let is_head = stem == "HEAD" || cfg!(target_os = "macos") && stem.eq_ignore_ascii_case("HEAD");
-        let is_file = parts.peek().is_none() && kind != EntryKind::Directory;
-        if stem.eq_ignore_ascii_case(".git") || is_head && (is_file || stem != name) {
-            hidden.push(format!("{name}{HIDDEN_SUFFIX}"));
-        } else {
-            hidden.push(part);
-        }
-    }
-    hidden
-}
 
 /// Returns once these files and directories are on disk.
 pub(super) fn sync_all(paths: &[PathBuf]) -> anyhow::Result<()> {
@@ -72,6 +49,8 @@ pub(super) struct Fetched {
     /// Whether the masters lack some of them.
     pub(super) is_lost: bool,
     pub(super) has_save: bool,
+    /// The number of its nodes, up to the last that has files.
+    pub(super) n_nodes: u32,
     /// Why those for which the masters had no room have not come from their node.
     pub(super) left_on_node: Option<String>,
 }
@@ -79,8 +58,45 @@ pub(super) struct Fetched {
 /// An archive, and where it goes in the results directory.
 struct Download {
     archive: ArchiveName,
-    /// The number of its attempt from 1, if a later attempt has started.
+    destination: Destination,
+}
+
+/// Where the files of one attempt on one node go, relative to the results directory.
+struct Destination {
+    writer: Writer,
+    directory: PathBuf,
+    /// The number of the attempt from 1, if a later attempt has started.
     attempt: Option<u32>,
+}
+
+impl Destination {
+    fn new(job: JobId, writer: Writer, attempt: Option<u32>) -> Destination {
+        let directory = match attempt {
+            Some(attempt) => Output::of_attempt(&Results::earlier(job).join(writer.directory()), attempt),
+            None => PathBuf::from(writer.directory()),
+        };
+        Destination { writer, directory, attempt }
+    }
+
+    /// The streams of earlier attempts stay beside the current ones, as they do in a shared directory.
+    fn stream(&self, name: &Path) -> PathBuf {
+        match self.attempt {
+            Some(attempt) => Output::of_attempt(name, attempt),
+            None => name.to_owned(),
+        }
+    }
+
+    /// Returns the directory and the streams.
+    fn paths(&self) -> Vec<PathBuf> {
+        let mut paths = vec![self.directory.clone()];
+        paths.extend(self.writer.streams().iter().map(|name| self.stream(Path::new(name))));
+        paths
+    }
+}
+
+/// Returns whether this is a success of which the queue's history has kept only the index.
+fn is_forgotten(row: &JobRow) -> bool {
+    row.state == State::Completed && row.nodes.is_empty()
 }
 
 /// Its caller holds the lock on the results.
@@ -110,14 +126,7 @@ impl<'a> Fetcher<'a> {
         rows: &[&JobRow],
         results: &Results,
     ) -> anyhow::Result<BTreeMap<u32, Fetched>> {
-        let has_outputs =
-            self.job.spec.shipment.as_ref().is_some_and(|shipment| !shipment.outputs.is_empty());
-        let may_have_files = |row: &&JobRow| match row.nodes.is_empty() {
-            // The history has dropped the row of this success.
-            true => row.state == State::Completed,
-            false => row.n_archives > 0 || row.restarts > 0 || has_outputs || !row.unreturned.is_empty(),
-        };
-        let rows = Vec::from_iter(rows.iter().copied().filter(may_have_files));
+        let rows = Vec::from_iter(rows.iter().copied().filter(|row| self.may_have_files(row)));
         if rows.is_empty() {
             return Ok(BTreeMap::new());
         }
@@ -134,7 +143,8 @@ impl<'a> Fetcher<'a> {
             let is_lost = !self.has_results_of(row);
             let planned = if is_lost { Vec::new() } else { self.make_room(row, results)? };
             let has_save = planned.iter().any(|download| download.archive.kind == ArchiveKind::Save);
-            fetched.insert(index, Fetched { is_lost, has_save, left_on_node: None });
+            fetched
+                .insert(index, Fetched { is_lost, has_save, n_nodes: self.n_nodes(row), left_on_node: None });
             downloads.extend(planned);
         }
         for index in self.download(&downloads, results)? {
@@ -142,7 +152,7 @@ impl<'a> Fetcher<'a> {
         }
         for row in rows {
             fetched.entry(row.index.unwrap_or(1)).or_default().left_on_node =
-                self.fetch_from_nodes(row, results)?;
+                self.fetch_from_nodes(row, results);
         }
         Ok(fetched)
     }
@@ -158,10 +168,28 @@ impl<'a> Fetcher<'a> {
         for archive in ArchiveName::latest_saves(self.archives.values().flatten().copied()).into_values() {
             if is_running(archive.index) {
                 self.set_aside(archive.writer(), results)?;
-                downloads.push(Download { archive, attempt: None });
+                downloads.push(self.plan(archive, None));
             }
         }
         Ok(self.download(&downloads, results)?.is_empty())
+    }
+
+    fn may_have_files(&self, row: &JobRow) -> bool {
+        if row.nodes.is_empty() {
+            return is_forgotten(row);
+        }
+        let has_outputs =
+            self.job.spec.shipment.as_ref().is_some_and(|shipment| !shipment.outputs.is_empty());
+        row.n_archives > 0 || row.restarts > 0 || has_outputs || !row.unreturned.is_empty()
+    }
+
+    fn n_nodes(&self, row: &JobRow) -> u32 {
+        let n_with_files = self.archives_of(row).map(|archive| archive.node + 1).max().unwrap_or(1);
+        n_with_files.max(row.nodes.len() as u32)
+    }
+
+    fn plan(&self, archive: ArchiveName, attempt: Option<u32>) -> Download {
+        Download { archive, destination: Destination::new(self.job.id, archive.writer(), attempt) }
     }
 
     fn list(&mut self) -> Result<(), ShipError> {
@@ -186,58 +214,56 @@ impl<'a> Fetcher<'a> {
     fn make_room(&self, row: &JobRow, results: &Results) -> anyhow::Result<Vec<Download>> {
         let index = row.index.unwrap_or(1);
         let all_results = self.archives_of(row).filter(|archive| archive.kind == ArchiveKind::Result);
-        let restarts = match row.nodes.is_empty() {
-            true => all_results.clone().map(|archive| archive.restarts).max().unwrap_or(0),
-            false => row.restarts,
+        let restarts = if is_forgotten(row) {
+            all_results.clone().map(|archive| archive.restarts).max().unwrap_or(0)
+        } else {
+            row.restarts
         };
-        for node in 0..row.nodes.len().max(1) as u32 {
+        for node in 0..self.n_nodes(row) {
             self.set_aside(Writer { index, node }, results)?;
         }
         let mut downloads = Vec::new();
         for archive in all_results.filter(|archive| archive.restarts <= restarts) {
             let attempt = (archive.restarts < restarts).then_some(archive.restarts + 1);
-            downloads.push(Download { archive, attempt });
+            downloads.push(self.plan(archive, attempt));
         }
         let saves = ArchiveName::latest_saves(self.archives_of(row)).into_values();
-        downloads.extend(saves.map(|archive| Download { archive, attempt: None }));
+        downloads.extend(saves.map(|archive| self.plan(archive, None)));
         Ok(downloads)
     }
 
-    /// Returns a writer's directory and then its streams, relative to the results directory.
-    fn paths(&self, writer: Writer, attempt: Option<u32>) -> Vec<PathBuf> {
-        let mut paths =
-            Vec::from_iter([writer.directory()].into_iter().chain(writer.streams()).map(PathBuf::from));
-        let Some(attempt) = attempt else { return paths };
-        // The streams stay beside the current ones, as they do in a shared directory.
-        paths[0] = Results::earlier(self.job.id).join(&paths[0]);
-        paths.iter().map(|path| Output::of_attempt(path, attempt)).collect()
-    }
-
-    /// Gives the files of a failed attempt its name. Anything else there is from a save, or from a fetch that was interrupted.
+    /// Frees a writer's paths. The files of a failed attempt get the name of that attempt.
     fn set_aside(&self, writer: Writer, results: &Results) -> anyhow::Result<()> {
-        let attempt = results.journal.failed.get(&writer.index).map(|restarts| restarts + 1);
-        for (path, earlier) in self.paths(writer, None).iter().zip(self.paths(writer, attempt)) {
-            let (path, earlier) = (results.directory.join(path), results.directory.join(earlier));
-            let moved = match path.symlink_metadata() {
-                Err(_) => Ok(()),
-                Ok(_) if !earlier.exists() => {
-                    results.create_earlier(self.job.id).and_then(|_| fs::rename(&path, earlier))
-                }
-                Ok(file) if file.is_dir() => fs::remove_dir_all(&path),
-                Ok(_) => fs::remove_file(&path),
+        let root = &results.directory;
+        let failed_attempt = results.journal.failed.get(&writer.index).map(|restarts| restarts + 1);
+        let current = Destination::new(self.job.id, writer, None).paths();
+        let of_attempt = Destination::new(self.job.id, writer, failed_attempt).paths();
+        for (path, earlier) in current.iter().zip(of_attempt) {
+            let (path, earlier) = (root.join(path), root.join(earlier));
+            let Ok(file) = path.symlink_metadata() else { continue };
+            // Anything else is from a save, or from a fetch that was interrupted.
+            let is_of_failure = failed_attempt.is_some() && !earlier.exists();
+            let freed = if is_of_failure {
+                results.create_earlier(self.job.id).and_then(|_| fs::rename(&path, earlier))
+            } else if file.is_dir() {
+                fs::remove_dir_all(&path)
+            } else {
+                fs::remove_file(&path)
             };
-            moved.with_context(|| format!("cannot move {}", path.display()))?;
+            freed.with_context(|| format!("cannot move {}", path.display()))?;
         }
         Ok(())
     }
 
-    /// Returns where an entry of a writer's archive goes, relative to the results directory.
-    fn destination(&mut self, writer: Writer, paths: &[PathBuf], entry: &Path, kind: EntryKind) -> PathBuf {
-        let is_stream =
-            matches!(&self.job.output, Output::Directory(name) if writer.is_stream(entry, Path::new(name)));
+    /// Counts an entry that arrives, and warns if it is renamed. Returns its path in the results directory.
+    fn receive(&mut self, destination: &Destination, entry: &Path, kind: EntryKind) -> PathBuf {
         // The streams are printed, so they must not lead to other local files.
-        if is_stream && kind == EntryKind::File {
-            return paths[if entry.extension() == Some("out".as_ref()) { 1 } else { 2 }].clone();
+        if kind == EntryKind::File
+            && let Output::Directory(results) = &self.job.output
+            && destination.writer.is_stream(entry, Path::new(results))
+            && let Some(name) = entry.file_name()
+        {
+            return destination.stream(Path::new(name));
         }
         let hidden = hidden_from_git(entry, kind);
         if hidden != entry && hidden.parent() == entry.parent() {
@@ -245,17 +271,16 @@ impl<'a> Fetcher<'a> {
                 "warning: {entry:?} arrives as {hidden:?}, so that Git does not run the job's hooks here"
             );
         }
-        self.n_files += usize::from(kind == EntryKind::File && entry != Shipment::INCOMPLETE);
-        paths[0].join(hidden)
+        if kind == EntryKind::File && entry != Shipment::INCOMPLETE {
+            self.n_files += 1;
+        }
+        destination.directory.join(hidden)
     }
 
     /// Returns the tasks of which the masters have lost an archive meanwhile.
     fn download(&mut self, downloads: &[Download], results: &Results) -> anyhow::Result<Vec<u32>> {
         let root = &results.directory;
         let records = Vec::from_iter(downloads.iter().map(|download| download.archive.to_string()));
-        let paths = Vec::from_iter(
-            downloads.iter().map(|download| self.paths(download.archive.writer(), download.attempt)),
-        );
         let mut written = BTreeSet::new();
         let mut removed = BTreeMap::<usize, Vec<PathBuf>>::new();
         let (remote, show_progress) = (self.remote, progress("fetching"));
@@ -265,8 +290,7 @@ impl<'a> Fetcher<'a> {
                     removed.entry(position).or_default().push(entry.to_owned());
                     return None;
                 }
-                let path =
-                    self.destination(downloads[position].archive.writer(), &paths[position], entry, kind);
+                let path = self.receive(&downloads[position].destination, entry, kind);
                 written.extend(path.ancestors().map(|path| root.join(path)));
                 Some(path)
             });
@@ -279,67 +303,76 @@ impl<'a> Fetcher<'a> {
             }
         }
         for (position, entries) in removed {
-            Layer::note_removed(root, &paths[position][0], &entries)?;
+            Layer::note_removed(root, &downloads[position].destination.directory, &entries)?;
         }
         sync_all(&Vec::from_iter(written))?;
         Ok(lost)
     }
 
     /// Fetches the files for which the masters had no room. Returns why some are still there.
-    fn fetch_from_nodes(&mut self, row: &JobRow, results: &Results) -> anyhow::Result<Option<String>> {
+    fn fetch_from_nodes(&mut self, row: &JobRow, results: &Results) -> Option<String> {
         let index = row.index.unwrap_or(1);
-        for (position, node) in
-            (0..).zip(&row.nodes).filter(|(position, _)| row.unreturned.contains(*position))
-        {
-            let writer = Writer { index, node: position };
-            let staging = tempfile::TempDir::with_prefix_in(".mesos-", &results.directory)?;
-            let source = format!("{}/{index}", Shipment::UNRETURNED);
-            let paths = self.paths(writer, None);
-            let fetched = sandbox_of(self.queue, node)
-                .and_then(|sandbox| {
-                    copy(&sandbox, &source, staging.path(), true)?.context("its sandbox no longer has them")
-                })
-                .and_then(|n_skipped| {
-                    self.move_in(staging.path(), Path::new(""), writer, &paths, &results.directory)?;
-                    ensure!(n_skipped == 0, "{n_skipped} were skipped");
-                    Ok(())
-                });
-            if let Err(error) = fetched {
-                return Ok(Some(format!(
-                    "some of its files are still on {}: {error:#}; `mesos wait {}` tries again",
-                    node.host, self.job.id
-                )));
+        for position in 0..self.n_nodes(row) {
+            let destination = Destination::new(self.job.id, Writer { index, node: position }, None);
+            let marker = results.directory.join(&destination.directory).join(Shipment::INCOMPLETE);
+            if is_forgotten(row) && marker.exists() {
+                return Some("some of its files are on a node that the queue no longer knows. The same `mesos submit` runs it again".to_owned());
             }
-            // It may be missing.
-            let _ = fs::remove_file(results.directory.join(&paths[0]).join(Shipment::INCOMPLETE));
-        }
-        Ok(None)
-    }
-
-    /// Moves the files below `directory` of `staging` to their destinations.
-    fn move_in(
-        &mut self,
-        staging: &Path,
-        directory: &Path,
-        writer: Writer,
-        paths: &[PathBuf],
-        root: &Path,
-    ) -> io::Result<()> {
-        for entry in fs::read_dir(staging.join(directory))? {
-            let entry = entry?;
-            let path = directory.join(entry.file_name());
-            if entry.file_type()?.is_dir() {
-                self.move_in(staging, &path, writer, paths, root)?;
+            let Some(node) = row.nodes.get(position as usize) else { continue };
+            if !row.unreturned.contains(position) {
                 continue;
             }
-            let to = self.destination(writer, paths, &path, EntryKind::File);
-            if to.ancestors().skip(1).any(|parent| root.join(parent).is_symlink()) {
-                return Err(io::Error::other(format!("{} is below a symlink", to.display())));
+            if let Err(error) = self.fetch_from_node(node, &destination, &results.directory) {
+                return Some(format!(
+                    "some of its files are still on {}: {error:#}; `mesos wait {}` tries again",
+                    node.host, self.job.id
+                ));
             }
-            let to = root.join(to);
-            fs::create_dir_all(to.parent().unwrap_or(root))?;
-            fs::rename(entry.path(), to)?;
+            // The masters may have had no room even for the marker.
+            let _ = fs::remove_file(marker);
         }
+        None
+    }
+
+    /// Returns once the files are on disk below `root`, the results directory.
+    fn fetch_from_node(
+        &mut self,
+        node: &NodeShare,
+        destination: &Destination,
+        root: &Path,
+    ) -> anyhow::Result<()> {
+        let staging = tempfile::TempDir::with_prefix_in(".mesos-", root)?;
+        let source = format!("{}/{}", Shipment::UNRETURNED, destination.writer.index);
+        let sandbox = sandbox_of(self.queue, node)?;
+        let n_skipped =
+            copy(&sandbox, &source, staging.path(), true)?.context("its sandbox no longer has them")?;
+        let mut written = BTreeSet::new();
+        for entry in files_below(staging.path(), Path::new(""))? {
+            let path = self.receive(destination, &entry, EntryKind::File);
+            let is_below_symlink = path.ancestors().skip(1).any(|parent| root.join(parent).is_symlink());
+            ensure!(!is_below_symlink, "{} is below a symlink", path.display());
+            let target = root.join(&path);
+            fs::create_dir_all(target.parent().unwrap_or(root))?;
+            fs::rename(staging.path().join(entry), target)?;
+            written.extend(path.ancestors().map(|path| root.join(path)));
+        }
+        sync_all(&Vec::from_iter(written))?;
+        ensure!(n_skipped == 0, "{n_skipped} were skipped");
         Ok(())
     }
+}
+
+/// Lists all but the directories below `directory` of `root`, relative to `root`.
+fn files_below(root: &Path, directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(root.join(directory))? {
+        let entry = entry?;
+        let path = directory.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            files.extend(files_below(root, &path)?);
+        } else {
+            files.push(path);
+        }
+    }
+    Ok(files)
 }

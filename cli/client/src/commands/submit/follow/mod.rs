@@ -11,8 +11,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use mesos_batch_api::{Job, JobId, JobView, Output, Progress, State, Watch};
+use mesos_batch_api::{Job, JobId, JobView, Output, Progress, Shipment, State, Watch};
 use mesos_batch_shipping::is_results_directory;
+use mesos_batch_shipping::journal::Journal;
 
 pub(crate) use self::cp::fetch;
 pub use self::cp::fetch_remaining;
@@ -20,7 +21,7 @@ use self::delivery::Delivery;
 use self::display::Display;
 use super::output::LiveOutput;
 use super::pipeline::{job_of, lineage};
-use super::results::{Journal, Results, is_superseded, local_directory, removed_meanwhile};
+use super::results::{Results, is_superseded, local_directory, removed_meanwhile};
 use super::shipments::stored_archives;
 use super::{array_tasks, interrupt};
 use crate::commands::jobs::describe::{self, overall_state};
@@ -75,14 +76,16 @@ fn recreate_results(job: &Job) -> anyhow::Result<()> {
 /// Returns the job's results directory if it is on this machine, once no other process is writing to it.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for another process")]
 fn lock_results(job: &Job) -> anyhow::Result<Option<Results>> {
+    // Only the submitter may write to that directory.
+    if job.spec.shipment.as_ref().is_some_and(Shipment::is_hidden) {
+        return Ok(None);
+    }
     let mut report_at = Some(now() + QUIET_SECS);
     // The files are not here until another follower has finished, and that follower may be killed.
-    // Others see no ID of the shipment, and must not write to the submitter's directory.
-    while let Some(directory) =
-        local_directory(job).filter(|_| job.spec.shipment.as_ref().is_none_or(|it| it.id != 0))
-    {
+    while let Some(directory) = local_directory(job) {
         if let Some(results) = Results::lock(&directory)? {
-            return Ok(local_directory(job).and(Some(results)));
+            // Another job may have taken the directory over meanwhile.
+            return Ok(results.is_of(job).then_some(results));
         }
         if report_at.take_if(|at| now() > *at).is_some() {
             eprintln!("waiting: another process is writing results to `{}`", directory.display());
@@ -99,20 +102,32 @@ fn collect_predecessors(queue: &QueueSession, job: &Job, results: &Results) -> a
     }
     let Some(file) = &results.job else { return Ok(()) };
     let root = results.directory.parent().unwrap_or(Path::new(""));
-    for stage in lineage(root, &file.after, &job.spec.name)?.0 {
-        let journal = Journal::read(&root.join(super::results::results_directory(&stage.name)), drop)?;
+    for stage in lineage(root, &file.after, &job.spec.name)?.stages {
+        let journal = Journal::read(&root.join(super::results::results_directory(&stage.name)))?;
         if journal.asked().difference(&journal.succeeded).is_empty() {
             continue;
         }
-        let view = job_of(queue, &stage.file)?;
-        if let Some(view) =
-            view.filter(|view| view.job.id < job.id && overall_state(view) == State::Completed)
-        {
-            let collected = Follower::new(queue, &view.job, lock_results(&view.job)?.as_mut()).collect();
+        let Some(view) = job_of(queue, &stage.file)? else { continue };
+        if view.job.id < job.id && overall_state(&view) == State::Completed {
+            let collected = collect_earlier(queue, &view.job, lock_results(&view.job)?.as_mut());
             collected.with_context(|| {
                 format!("cannot fetch the files of job {}, which comes before it", view.job.id)
             })?;
         }
+    }
+    Ok(())
+}
+
+/// Records the results of a job that the user has not asked about. What cannot be delivered is only a warning.
+pub(super) fn collect_earlier(
+    queue: &QueueSession,
+    job: &Job,
+    results: Option<&mut Results>,
+) -> anyhow::Result<()> {
+    let mut follower = Follower::new(queue, job, results);
+    follower.collect()?;
+    if let Err(error) = check_delivered(job.id, &follower.undelivered) {
+        eprintln!("warning: {error}");
     }
     Ok(())
 }
@@ -161,7 +176,9 @@ impl<'a> Follower<'a> {
         let view = self
             .collect()
             .with_context(|| format!("cannot follow job {id}; `mesos wait {id}` tries again"))?;
-        self.output.take().map(LiveOutput::finish).transpose()?;
+        if let Some(output) = self.output.take() {
+            output.finish()?;
+        }
         if is_array {
             outln!("{}", self.summary(&view));
         } else if exit_code(&view) != 0 {
@@ -195,7 +212,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Returns once the job has ended and its results are recorded.
-    pub(super) fn collect(&mut self) -> anyhow::Result<JobView> {
+    fn collect(&mut self) -> anyhow::Result<JobView> {
         let queue = self.queue.clone();
         let mut results = self.results.take();
         let mut delivery = results.as_deref_mut().map(|results| Delivery::new(&queue, self.job, results));
@@ -218,7 +235,8 @@ impl<'a> Follower<'a> {
             if let Some(delivery) = &mut delivery {
                 // A task that was cancelled, and is retried now, may still wait for them.
                 let has_run = progress.results.iter().any(|row| !row.nodes.is_empty());
-                if (progress.is_done || has_run) && std::mem::take(&mut awaits_predecessors) {
+                if awaits_predecessors && (progress.is_done || has_run) {
+                    awaits_predecessors = false;
                     collect_predecessors(&self.queue, self.job, delivery.results)?;
                 }
                 delivery.deliver(&progress.results)?;
@@ -254,7 +272,7 @@ impl<'a> Follower<'a> {
         let id = job.id;
         match &job.spec.shipment {
             _ if !job.spec.returns_output() => {}
-            Some(shipment) if shipment.id == 0 => {
+            Some(shipment) if shipment.is_hidden() => {
                 eprintln!(
                     "the job's files were not fetched: only its submitter, {}, can fetch them",
                     shipment.namespace
@@ -313,11 +331,11 @@ impl<'a> Follower<'a> {
                 view.rows.first().map(describe::status).unwrap_or_default()
             );
         };
-        let count = |state| view.indices.get(&state).map_or(0, |it| it.len());
+        let count = |state| view.indices.get(&state).map_or(0, |tasks| tasks.len());
         let (n, n_cancelled) = (array.indices.len(), count(State::Cancelled));
         let n_completed = count(State::Completed).saturating_sub(self.undelivered.len() as u64);
         let n_failed = n.saturating_sub(n_completed + n_cancelled);
-        let journal = self.results.as_ref().map(|it| &it.journal);
+        let journal = self.results.as_ref().map(|results| &results.journal);
         let with_earlier = journal.map(|journal| journal.asked().intersection(&journal.succeeded).len());
         let n_succeeded = with_earlier.unwrap_or(0).max(n_completed);
         let mut text =
@@ -328,8 +346,10 @@ impl<'a> Follower<'a> {
             let took_ms = self.ended_ms.saturating_sub(self.job.submitted_at.0) as f64;
             text += &format!("; {} in {}", array_tasks(n), span(took_ms / 1000.0));
         }
-        text.extend(self.results.iter().map(|it| format!("; see {}", it.directory.display())));
-        if let Some(left_out) = journal.map(Journal::left_out).filter(|it| !it.is_empty()) {
+        if let Some(results) = &self.results {
+            text += &format!("; see {}", results.directory.display());
+        }
+        if let Some(left_out) = journal.map(Journal::left_out).filter(|tasks| !tasks.is_empty()) {
             text += &format!("\nnot part of this job, and without success in earlier jobs: {left_out}");
         }
         if !self.failures.is_empty() {

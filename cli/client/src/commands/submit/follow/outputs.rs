@@ -6,13 +6,13 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use mesos_batch_api::{JobId, JobRow, Sweep};
+use mesos_batch_api::{JobId, Sweep};
 use mesos_batch_shipping::{
-    EntryKind, Layer, Outputs, ShipError, Versions, Writer, is_credential, is_git_directory,
+    EntryKind, HIDDEN_SUFFIX, Layer, Outputs, ShipError, Versions, Writer, hidden_from_git, is_credential,
+    is_git_directory,
 };
 
-use super::fetcher::{HIDDEN_SUFFIX, hidden_from_git, sync_all};
-use crate::commands::submit::declared;
+use super::fetcher::sync_all;
 use crate::commands::submit::results::{Results, vacant};
 use crate::output::counted;
 
@@ -60,23 +60,27 @@ impl Placer {
     }
 
     fn layer(&self, writer: Writer, results: &Results) -> Result<Layer, ShipError> {
-        let outputs = Outputs::new(declared::of_task(&self.declared, &self.sweep, writer.index));
+        let outputs = Outputs::new(Outputs::paths_of_task(&self.declared, &self.sweep, writer.index));
         Layer::read(&results.directory.join(writer.directory()), &outputs)
     }
 
     /// Returns why the task has failed, if its outputs must not come into place.
-    pub(super) fn place(&mut self, row: &JobRow, results: &Results) -> anyhow::Result<Option<String>> {
+    pub(super) fn place(
+        &mut self,
+        index: u32,
+        n_nodes: u32,
+        results: &Results,
+    ) -> anyhow::Result<Option<String>> {
         let mut layers = Vec::new();
-        for node in 0..row.nodes.len().max(1) as u32 {
-            let writer = Writer { index: row.index.unwrap_or(1), node };
-            let (layer, directory) =
-                (self.layer(writer, results)?, results.directory.join(writer.directory()));
+        for node in 0..n_nodes {
+            let writer = Writer { index, node };
+            let layer = self.layer(writer, results)?;
             if let Some(path) = layer.paths().find(|path| self.is_protected(path)) {
                 return Ok(Some(format!(
                     "its output `{}` stays in {}, because no job may write credentials, a `.git` or a `HEAD` here. Let the job rename it, or \
                      pack it with tar",
                     path.display(),
-                    directory.display()
+                    results.directory.join(writer.directory()).display()
                 )));
             }
             match self.versions.add(&layer, self.job, &[]) {

@@ -1,8 +1,6 @@
 //! `NAME.results`, the directory on the submitter's machine with the outcome and the files of each task.
 
 mod job_file;
-mod journal;
-mod table;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use mesos_batch_api::{Job, JobId};
+use mesos_batch_shipping::journal::{self, Header, Journal, Line};
 use mesos_batch_shipping::{Digests, EARLIER, JOURNAL, TABLE};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use self::job_file::JOB_FILE;
 pub(super) use self::job_file::{JobFile, is_superseded, local_directory};
-pub(super) use self::journal::{Definition, Header, Journal, Line, named_values};
 use crate::error::CommandError;
 use crate::output_file::write_durably;
 
@@ -76,7 +74,7 @@ impl Results {
             Err(fs::TryLockError::WouldBlock) => return Ok(None),
             locked => locked.with_context(failed)?,
         }
-        let journal = Journal::read(directory, drop)?;
+        let journal = Journal::read(directory)?;
         file.set_len(journal.n_bytes).with_context(failed)?;
         Ok(Some(Results { directory: directory.to_owned(), journal, job: JobFile::read(directory)?, file }))
     }
@@ -114,6 +112,7 @@ impl Results {
         let path = self.directory.join(JOB_FILE);
         match &job {
             Some(job) => write_durably(&path, 0o666, serde_json::to_vec(job)?)?,
+            None if self.job.is_none() => {}
             None => fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?,
         }
         self.job = job;
@@ -159,6 +158,10 @@ impl Results {
             fs::copy(self.directory.join(JOURNAL), &copy)
                 .with_context(|| format!("cannot write {}", copy.display()))?;
         }
+        // That job must not be collected again. A submission without a response may have to be repeated with its key.
+        if self.job.as_ref().is_some_and(|job| job.id.is_some()) {
+            self.set_job(None)?;
+        }
         self.journal = Journal::default();
         Ok(self.file.set_len(0)?)
     }
@@ -201,7 +204,9 @@ impl Results {
     /// Notes that the job's end has been reported. `image` is the digest of its image.
     pub(super) fn close(&mut self, image: Option<String>) -> anyhow::Result<()> {
         self.file.sync_data()?;
-        table::write(&self.directory)?;
+        if let Some(table) = journal::table(&self.directory)? {
+            write_durably(&self.directory.join(TABLE), 0o666, table)?;
+        }
         let job = self.job.clone().unwrap_or_default();
         self.set_job(Some(JobFile { is_collected: true, image: image.or(job.image.clone()), ..job }))
     }
@@ -237,13 +242,13 @@ impl Results {
 }
 
 /// Returns 7 for `7`, `7.node-1`, `7.out`, `7.err` and `7.out.attempt-1`. Similar names, such as `07.out`, are the user's own files.
-fn index_of_output(name: &str) -> Option<u32> {
-    let exact = |text: &str| text.parse::<u32>().ok().filter(|number| number.to_string() == text);
-    let (index, number) = [".out.attempt-", ".err.attempt-", ".node-"]
-        .iter()
-        .find_map(|it| name.split_once(it))
-        .unwrap_or((name.strip_suffix(".out").or(name.strip_suffix(".err")).unwrap_or(name), "0"));
-    exact(number).and(exact(index))
+pub(super) fn index_of_output(name: &str) -> Option<u32> {
+    let number = |text: &str| text.parse::<u32>().ok().filter(|number| number.to_string() == text);
+    let Some((index, suffix)) = name.split_once('.') else { return number(name) };
+    let is_numbered = |prefix: &str| suffix.strip_prefix(prefix).and_then(number).is_some();
+    let is_of_task = matches!(suffix, "out" | "err")
+        || ["node-", "out.attempt-", "err.attempt-"].into_iter().any(is_numbered);
+    if is_of_task { number(index) } else { None }
 }
 
 /// Creates a missing directory. The job may run as another user, so any user who could replace the directory may write to it.
@@ -264,12 +269,10 @@ fn create_directory(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use mesos_batch_api::{JobRow, State};
-
     use super::*;
 
-    fn line(index: u32, state: State) -> Line {
-        Line::of(&JobRow { index: Some(index), state, ..JobRow::default() })
+    fn line(step: u32, exit: i32) -> Line {
+        Line { step, exit: Some(exit), ..Line::default() }
     }
 
     #[test]
@@ -277,8 +280,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = |index| directory.path().join(format!("{index}.err"));
         let mut results = Results::lock(directory.path()).unwrap().unwrap();
-        for (index, state) in [(1, State::Completed), (2, State::Timeout)] {
-            results.record(vec![line(index, state)]).unwrap();
+        for (index, exit) in [(1, 0), (2, 1)] {
+            results.record(vec![line(index, exit)]).unwrap();
             fs::write(path(index), "text").unwrap();
         }
         results.set_failures_aside().unwrap();
@@ -298,10 +301,10 @@ mod tests {
             assert!(Results::lock(directory.path()).unwrap().is_none());
             let (definition, parameters, positions) = Default::default();
             results.begin(Header { definition, parameters, positions, steps: (1..=3).into() }).unwrap();
-            results.record(vec![line(1, State::Completed), line(2, State::Timeout)]).unwrap();
+            results.record(vec![line(1, 0), line(2, 1)]).unwrap();
             results.file.write_all(br#"{"step":3,"exit":0"#).unwrap();
         }
-        assert_eq!(Journal::read(directory.path(), drop).unwrap().succeeded.to_string(), "1");
+        assert_eq!(Journal::read(directory.path()).unwrap().succeeded.to_string(), "1");
         assert_eq!(fs::read_to_string(directory.path().join(JOURNAL)).unwrap().lines().count(), 4);
     }
 

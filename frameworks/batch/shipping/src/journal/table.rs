@@ -3,16 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use mesos_batch_shipping::TABLE;
+use super::{Journal, Line, named_values};
+use crate::ShipError;
 
-use super::journal::{Journal, Line, named_values};
-
-/// Writes a row for each task that has ended, and for each combination of values that has not run.
-pub(super) fn write(directory: &Path) -> anyhow::Result<()> {
+/// Returns the table of the journal in `directory`, or `None` for a single job. It has a row for each task that has ended, and for
+/// each combination of values that has not run.
+///
+/// # Errors
+/// As [`Journal::read`].
+pub fn table(directory: &Path) -> Result<Option<Vec<u8>>, ShipError> {
     let mut lines = BTreeMap::new();
-    let journal = Journal::read(directory, |line| _ = lines.insert(line.step, line))?;
+    let journal = Journal::read_lines(directory, |line| _ = lines.insert(line.step, line))?;
     let Some(header) = journal.headers.last().filter(|header| header.definition.is_array) else {
-        return Ok(());
+        return Ok(None);
     };
     let sweep = header.sweep();
     if !sweep.parameters.is_empty() {
@@ -30,18 +33,18 @@ pub(super) fn write(directory: &Path) -> anyhow::Result<()> {
     names.extend(Vec::from_iter(earlier_names.into_iter().filter(|name| !names.contains(name))));
 
     let columns = [&["task"][..], &names, &["outcome", "exit", "error", "seconds", "node"]].concat();
-    let rows = lines.values().map(|line| row(line, &names));
-    let text =
-        mesos_table::to_csv(std::iter::once(columns.into_iter().map(str::to_owned).collect()).chain(rows))?;
-    crate::output_file::write_durably(&directory.join(TABLE), 0o666, text)
+    let mut rows = vec![Vec::from_iter(columns.into_iter().map(str::to_owned))];
+    rows.extend(lines.values().map(|line| row(line, &names)));
+    Ok(Some(mesos_table::to_csv(rows)?))
 }
 
 fn row(line: &Line, names: &[&str]) -> Vec<String> {
-    let has_run = line.has_succeeded() || line.ended_at.is_some();
-    let outcome = match (line.has_succeeded(), has_run) {
-        (true, _) => "succeeded",
-        (false, true) => "failed",
-        (false, false) => "not run",
+    let outcome = if line.has_succeeded() {
+        "succeeded"
+    } else if line.ended_at.is_some() {
+        "failed"
+    } else {
+        "not run"
     };
     let signal = line.signal.map(|signal| format!("signal {signal}"));
     let mut cells = vec![line.step.to_string()];
@@ -50,7 +53,7 @@ fn row(line: &Line, names: &[&str]) -> Vec<String> {
         outcome.to_owned(),
         line.exit.map(|code| code.to_string()).unwrap_or_default(),
         line.error.clone().or(signal).unwrap_or_default(),
-        if has_run { line.secs.to_string() } else { String::new() },
+        line.secs.map(|secs| secs.to_string()).unwrap_or_default(),
         line.agent.clone(),
     ]);
     cells
