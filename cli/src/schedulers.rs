@@ -62,7 +62,7 @@ impl Process for Description {
 
     fn initialize(&mut self, ctx: &mut libprocess::Context<Self>) {
         static JSON: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
-            let mut api = mesos_api::openapi::Document::new::<services::spec::Invalid>();
+            let mut api = mesos_api::openapi::Document::new::<mesos_services_api::spec::Invalid>();
             services::describe(&mut api);
             mesos_batch::describe(&mut api);
             api.finish().to_string()

@@ -184,7 +184,7 @@ pub(crate) fn meant_by(word: &str, mesos: &clap::Command) -> Option<String> {
         "describe" | "history" | "inspect" => "show",
         "sacct" | "sbatch" | "scancel" | "sinfo" | "squeue" | "srun" => return Some(format!("slurm {word}")),
         _ if path_of(word) != word => word,
-        _ => mesos_services::nearest_match(
+        _ => mesos_services_api::nearest_match(
             word,
             mesos.get_subcommands().filter(|it| !it.is_hide_set()).map(clap::Command::get_name),
         )?,

@@ -10,7 +10,7 @@ pub(crate) use combinations::RULES;
 use mesos_cli::args::combinations::IneffectiveFlag;
 pub(crate) use mesos_cli::args::{FlagError, complete, entries};
 use mesos_cli::args::{names, underscored};
-use mesos_services::nearest_match;
+use mesos_services_api::nearest_match;
 
 /// The agent flags whose default in Apache Mesos is an empty path. Any other empty path stays an error, because an unset
 /// variable in `--credential=$FILE` must not turn authentication off.

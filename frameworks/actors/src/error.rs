@@ -49,7 +49,7 @@ pub enum SpawnError {
     #[error("the resources `{0}` must include `cpus` and `mem`, as in `cpus:0.5;mem:64`")]
     MissingResources(String),
     #[error(transparent)]
-    Constraint(#[from] mesos_host::constraints::InvalidConstraint),
+    Constraint(#[from] mesos_constraints::InvalidConstraint),
     #[error(
         "the environment variable `{0}` is invalid: a name is not empty, has no `=` and does not begin with `MESOS_`; a value has at most 64 KiB; neither has a NUL"
     )]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use libprocess::RestartPolicy;
 use mesos_api::resources::Resources;
 use mesos_api::v1::Offer;
-use mesos_host::constraints::{self, Constraint};
+use mesos_constraints::{self as constraints, Constraint};
 
 use crate::error::SpawnError;
 

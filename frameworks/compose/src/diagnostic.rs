@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
-use mesos_services::nearest_match;
+use mesos_services_api::nearest_match;
 
 pub(crate) type Result<T, E = Diagnostic> = std::result::Result<T, E>;
 

@@ -1,7 +1,7 @@
 use std::fs;
 
 use mesos_discovery::{ClusterFeatures, Feature};
-use mesos_services::marathon;
+use mesos_services_api::marathon;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -10,7 +10,7 @@
 //! | `resolver` | turns a name into a stack, a service or a job |
 //! | `restore` | holds a scheduler after a restore, and plans what it will do when it resumes |
 //! | `roles` | subscribes to the roles of the workloads |
-//! | `access`, `constraints` | who may see and run a workload, and where it may run |
+//! | `access` | who may see and run a workload |
 //! | `usage` | store usage, to reject changes before the store is full |
 //!
 //! # Invariants
@@ -26,7 +26,6 @@
 pub mod access;
 mod body;
 mod commits;
-pub mod constraints;
 mod deferred;
 mod parts;
 mod persistence;

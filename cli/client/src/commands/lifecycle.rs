@@ -7,8 +7,8 @@ use clap::Args;
 use mesos_api::names::Kind::{self, Job, Service, Stack};
 use mesos_api::names::Object;
 use mesos_batch_api::Action;
-use mesos_services::responses::ServiceRow;
-use mesos_services::stacks::Change;
+use mesos_services_api::responses::ServiceRow;
+use mesos_services_api::stacks::Change;
 
 use super::job_control;
 use super::services::{DeploymentFlags, follow, request};

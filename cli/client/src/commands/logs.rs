@@ -11,7 +11,7 @@ use mesos_api::duration::parse_abbreviated;
 use mesos_api::logs::{LINES_MAX, LogLine, Logs, Stream, source};
 use mesos_api::names::{Kind, Object};
 use mesos_batch_api::JobRef;
-use mesos_services::responses::ServiceRow;
+use mesos_services_api::responses::ServiceRow;
 
 use super::jobs::session::QueueSession;
 use super::services::Services;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::Args;
 use mesos_api::filter::{Filter, JsonRow};
-use mesos_services::responses::ServiceRow;
+use mesos_services_api::responses::ServiceRow;
 use serde::Serialize;
 
 use super::job_show::{JOBS, JobRow, row};

@@ -6,8 +6,8 @@ use anyhow::bail;
 use clap::Args;
 use mesos_api::names::Kind;
 use mesos_discovery::Feature;
-use mesos_services::spec::PathId;
-use mesos_services::stacks::{Apply, Change};
+use mesos_services_api::spec::PathId;
+use mesos_services_api::stacks::{Apply, Change};
 
 use super::run_once;
 use super::services::define::SpecFlags;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use mesos_api::wait_status::shell_status_in;
-use mesos_services::stacks::{Change, Outcome, StackStatus};
+use mesos_services_api::stacks::{Change, Outcome, StackStatus};
 use nix::poll::{PollFd, PollFlags, poll};
 
 use super::services::why;

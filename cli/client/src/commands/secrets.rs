@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRow, SetSecret, VALUE_MAX};
-use mesos_services::responses::ServiceRow;
-use mesos_services::stacks::{Apply, Change};
+use mesos_services_api::responses::ServiceRow;
+use mesos_services_api::stacks::{Apply, Change};
 
 use super::services::{DeploymentFlags, Services, request};
 use crate::change::ChangeFlags;

@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use mesos_api::names::Kind;
 use mesos_batch_api::JobRef;
-use mesos_services::stacks::{Outcome, Phase};
+use mesos_services_api::stacks::{Outcome, Phase};
 
 use super::job_show::row;
 use super::jobs::session::QueueSession;

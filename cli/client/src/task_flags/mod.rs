@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use clap::{ArgAction, Args};
 use mesos_api::resources::Resources;
 use mesos_api::v1::{Volume, environment};
-use mesos_services::spec::{self, Command, EnvValue, TaskTemplate};
+use mesos_services_api::spec::{self, Command, EnvValue, TaskTemplate};
 pub use rate::RateFlags;
 use serde_json::Value;
 pub(crate) use volume::VolumeFlag;

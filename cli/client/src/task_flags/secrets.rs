@@ -4,7 +4,7 @@ use clap::{ArgAction, Args};
 use mesos_api::secrets::reference;
 use mesos_api::v1::{Volume, environment, volume};
 use mesos_auth::directory::secrets::{SecretError, SecretName};
-use mesos_services::spec::{EnvValue, Mount, MountSource, TaskTemplate};
+use mesos_services_api::spec::{EnvValue, Mount, MountSource, TaskTemplate};
 
 #[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(crate) struct SecretReferenceFlags {

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use mesos_api::json::{JsonError, from_value_strict};
 use mesos_api::v1::{Volume, volume};
-use mesos_services::spec::{DEFAULT_VOLUME_SIZE, Mount, MountSource, PersistentVolume};
+use mesos_services_api::spec::{DEFAULT_VOLUME_SIZE, Mount, MountSource, PersistentVolume};
 use serde_json::Value;
 
 use super::size::{AmountError, megabytes};

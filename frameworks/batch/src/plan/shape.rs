@@ -7,7 +7,7 @@ use std::ops::Range;
 use mesos_api::Timestamp;
 use mesos_api::resources::{Limits, Name, Quantities, Scalar};
 use mesos_batch_api::{Gpus, JobSpec, Memory, Request};
-use mesos_host::constraints::{Constraint, are_satisfied};
+use mesos_constraints::{Constraint, are_satisfied};
 
 use super::node::Node;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use mesos_discovery::{Feature, OPTIONAL_LIMITS_LABEL, PORTABLE_MOUNTS_VARIABLE};
-use mesos_services::spec::{EnvValue, Limit, Limits};
+use mesos_services_api::spec::{EnvValue, Limit, Limits};
 
 use super::{Service, StackNetwork};
 

@@ -8,7 +8,7 @@ use std::{fs, io};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesos_batch_shipping::{Input, Omission, Selection, ShipError, is_credential};
-use mesos_services::spec::{SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount};
+use mesos_services_api::spec::{SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount};
 
 use crate::diagnostic::Result;
 use crate::load::{read_at_most, unreadable};

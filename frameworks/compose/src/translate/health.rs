@@ -1,6 +1,6 @@
 //! `healthcheck`.
 
-use mesos_services::spec::{Command, HealthTiming, ImageMode};
+use mesos_services_api::spec::{Command, HealthTiming, ImageMode};
 
 use super::{Service, units};
 use crate::diagnostic::Result;

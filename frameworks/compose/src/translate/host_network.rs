@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesos_discovery::Feature;
-use mesos_services::spec::ServiceSpec;
+use mesos_services_api::spec::ServiceSpec;
 
 use super::Service;
 use super::ports::Port;

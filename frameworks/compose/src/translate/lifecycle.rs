@@ -1,6 +1,6 @@
 //! When the instances of a service start, restart and are replaced.
 
-use mesos_services::spec::{
+use mesos_services_api::spec::{
     Capacity, Condition, FailureAction, HealthTiming, Mode, Restart, RolloutPolicy, Schedule,
 };
 

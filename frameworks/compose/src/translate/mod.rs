@@ -20,7 +20,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 
 use mesos_discovery::ClusterFeatures;
-use mesos_services::spec::{PathId, ServiceSpec};
+use mesos_services_api::spec::{PathId, ServiceSpec};
 
 pub use self::build::Build;
 pub use self::host_network::StackNetwork;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesos_services::spec::{HostPort, Membership, NetworkMode, Port, Published};
+use mesos_services_api::spec::{HostPort, Membership, NetworkMode, Port, Published};
 
 use super::{Service, ports};
 use crate::diagnostic::Result;

@@ -1,6 +1,6 @@
 //! How many instances a service has, and on which agents.
 
-use mesos_services::spec::{Constraint, Mode};
+use mesos_services_api::spec::{Constraint, Mode};
 
 use super::Service;
 use crate::diagnostic::Result;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use mesos_services::spec::{LONG_LIST_MAX, Protocols};
+use mesos_services_api::spec::{LONG_LIST_MAX, Protocols};
 
 use crate::diagnostic::Result;
 use crate::node::Node;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesos_services::spec::{Command, EnvValue, Image, ImageMode, Ipc, PathId, Security, Ulimit};
+use mesos_services_api::spec::{Command, EnvValue, Image, ImageMode, Ipc, PathId, Security, Ulimit};
 
 use super::{Service, units};
 use crate::File;

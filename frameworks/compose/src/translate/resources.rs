@@ -1,6 +1,6 @@
 //! CPUs, memory and GPUs. As under Docker, a service has no limit unless it sets one.
 
-use mesos_services::spec::{Limit, Limits, Resources};
+use mesos_services_api::spec::{Limit, Limits, Resources};
 
 use super::{Service, units};
 use crate::diagnostic::Result;

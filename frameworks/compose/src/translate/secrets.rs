@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use mesos_auth::directory::secrets::fingerprinted;
 use mesos_discovery::Feature;
-use mesos_services::spec::{EnvValue, Mount, MountSource, SHIPPED_BYTES_MAX};
+use mesos_services_api::spec::{EnvValue, Mount, MountSource, SHIPPED_BYTES_MAX};
 
 use super::{Service, files, units};
 use crate::diagnostic::Result;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use mesos_services::spec::{
+use mesos_services_api::spec::{
     self, DEFAULT_VOLUME_SIZE, MountSource, PersistentVolume, VolumeMount, anonymous_name, name_label,
 };
 

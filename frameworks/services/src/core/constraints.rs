@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use mesos_api::v1::Offer;
-use mesos_host::constraints::{self, Constraint, value};
-pub(super) use mesos_host::constraints::{excludes_host, matches};
+use mesos_constraints::{self as constraints, Constraint, value};
+pub(super) use mesos_constraints::{excludes_host, matches};
 
 use super::Instance;
 use crate::spec::ServiceSpec;

@@ -206,6 +206,6 @@ fn numbered(original: &Value, n: usize, is_chain: bool) -> Value {
 
 /// Converts the valid ones among Marathon's definitions to the specs of a deploy.
 pub(super) fn specs(definitions: impl IntoIterator<Item = Value>) -> Value {
-    let read = |it| mesos_services::marathon::read(serde_json::from_value(it).ok()?).ok();
+    let read = |it| mesos_services_api::marathon::read(serde_json::from_value(it).ok()?).ok();
     json!(definitions.into_iter().filter_map(read).collect::<std::collections::BTreeMap<_, _>>())
 }

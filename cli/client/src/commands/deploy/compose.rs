@@ -6,7 +6,7 @@ use anyhow::bail;
 use clap::{ArgAction, Args};
 use mesos_auth::directory::secrets::{CLUSTER_OWNER, SecretError, SecretName, SetSecret, VALUE_MAX};
 use mesos_compose::{File, Options, Project, SecretStore, Stack, StackNetwork, Target};
-use mesos_services::stacks::Plan;
+use mesos_services_api::stacks::Plan;
 
 use crate::client::{Client, percent_encode};
 use crate::commands::services::DeploymentFlags;

@@ -11,9 +11,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use mesos_services::marathon::responses::Info;
-use mesos_services::marathon::{apps_in, groups_in, ignored_fields};
-use mesos_services::stacks::{Apply, Change};
+use mesos_services_api::marathon::responses::Info;
+use mesos_services_api::marathon::{apps_in, groups_in, ignored_fields};
+use mesos_services_api::stacks::{Apply, Change};
 use serde_json::{Map, Value};
 
 use self::compose::ComposeFlags;

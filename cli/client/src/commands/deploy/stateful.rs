@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
 use mesos_api::v1::Resource;
-use mesos_services::marathon::App;
-use mesos_services::stacks::{Action, Plan};
+use mesos_services_api::marathon::App;
+use mesos_services_api::stacks::{Action, Plan};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -4,9 +4,9 @@ use anyhow::Context;
 use mesos_api::error::ErrorCode;
 use mesos_api::names::{Kind, Object};
 use mesos_api::views::Page;
-use mesos_services::responses::{ServiceDetail, ServiceRow};
-use mesos_services::spec::Invalid;
-use mesos_services::stacks::{Apply, Plan, StackSpecs, StackStatus};
+use mesos_services_api::responses::{ServiceDetail, ServiceRow};
+use mesos_services_api::spec::Invalid;
+use mesos_services_api::stacks::{Apply, Plan, StackSpecs, StackStatus};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

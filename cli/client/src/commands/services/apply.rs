@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use mesos_discovery::ClusterFeatures;
-use mesos_services::stacks::{Action, Apply, Change, Plan};
+use mesos_services_api::stacks::{Action, Apply, Change, Plan};
 
 use super::api::Services;
 use super::follow::follow;

@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 
 use clap::{ArgAction, Args};
-use mesos_services::spec::{
+use mesos_services_api::spec::{
     self, Attachment, DockerOptions, HealthCheck, HostPort, HttpProbe, Image, ImageMode, Mode, Network,
     NetworkMode, PortRef, Probe, Restart, Schedule, ServiceSpec,
 };

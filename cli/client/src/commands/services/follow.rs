@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use indicatif::ProgressBar;
-use mesos_services::stacks::{
+use mesos_services_api::stacks::{
     Action, Cause, Phase, Plan, RevisionSummary, ServicePlan, StackPlan, StackStatus,
 };
 

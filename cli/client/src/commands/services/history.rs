@@ -1,6 +1,6 @@
 //! The revisions of a stack.
 
-use mesos_services::stacks::{Action, Cause, RevisionState, RevisionSummary, StackStatus};
+use mesos_services_api::stacks::{Action, Cause, RevisionState, RevisionSummary, StackStatus};
 
 use super::api::Services;
 use crate::output::{Rows, now, print, span};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use mesos_services::spec::{FailureAction, RolloutPolicy, ServiceSpec};
+use mesos_services_api::spec::{FailureAction, RolloutPolicy, ServiceSpec};
 
 use crate::flags;
 

@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
-use mesos_services::spec::{Network, NetworkMode, Port, Protocols, Published};
+use mesos_services_api::spec::{Network, NetworkMode, Port, Protocols, Published};
 
 use crate::error::CommandError;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::bail;
-use mesos_services::responses::ServiceAddresses;
-use mesos_services::stacks::{
+use mesos_services_api::responses::ServiceAddresses;
+use mesos_services_api::stacks::{
     Failure, FailureReason, Fault, NoRollback, Outcome, Phase, ServiceStatus, StackPlan, StackStatus,
 };
 

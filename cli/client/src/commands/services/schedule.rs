@@ -1,7 +1,7 @@
 //! Services that run on a schedule.
 
-use mesos_services::responses::ScheduleStatus;
-use mesos_services::spec::Schedule;
+use mesos_services_api::responses::ScheduleStatus;
+use mesos_services_api::spec::Schedule;
 
 use crate::output::{now, seconds, span};
 

@@ -2,8 +2,8 @@
 
 use mesos_api::Timestamp;
 use mesos_api::names::Object;
-use mesos_services::responses::{InstanceRow, Run, ServiceDetail, ServiceRow};
-use mesos_services::stacks::{Outcome, Phase, StackStatus};
+use mesos_services_api::responses::{InstanceRow, Run, ServiceDetail, ServiceRow};
+use mesos_services_api::stacks::{Outcome, Phase, StackStatus};
 
 use super::api::Services;
 use super::{history, report, schedule};

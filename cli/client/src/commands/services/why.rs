@@ -1,7 +1,7 @@
 //! `mesos why web`: a sentence on the state of a service, and the problems that its scheduler has reported.
 
-use mesos_services::responses::ServiceDetail;
-use mesos_services::stacks::{Cause, Outcome, Phase, RevisionState, StackStatus};
+use mesos_services_api::responses::ServiceDetail;
+use mesos_services_api::stacks::{Cause, Outcome, Phase, RevisionState, StackStatus};
 use serde_json::json;
 
 use super::api::Services;

@@ -10,7 +10,7 @@ use clap::Args;
 use indicatif::{HumanBytes, ProgressBar};
 use mesos_api::built_in::volume::{EXPORT, IMPORT};
 use mesos_api::names::Kind;
-use mesos_services::stacks::{Apply, Change};
+use mesos_services_api::stacks::{Apply, Change};
 use serde_json::json;
 use tokio::signal::unix::SignalKind;
 

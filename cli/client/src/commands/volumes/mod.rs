@@ -14,8 +14,8 @@ use mesos_api::v1::resource::disk_info::Persistence;
 use mesos_api::v1::resource::{DiskInfo, ReservationInfo};
 use mesos_api::v1::value::{self, Scalar};
 use mesos_api::v1::{Resource, Volume, volume};
-use mesos_services::spec::{cannot_resize, parse_persistence_id};
-use mesos_services::stacks::{Change, VolumeState};
+use mesos_services_api::spec::{cannot_resize, parse_persistence_id};
+use mesos_services_api::stacks::{Change, VolumeState};
 use serde_json::json;
 
 use self::copy::CopyFlags;

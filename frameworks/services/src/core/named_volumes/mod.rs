@@ -19,7 +19,7 @@ pub(super) use self::mount::Site;
 pub(crate) use self::moves::VolumeError;
 use super::instance::has_terminated;
 use super::volumes::persistence_id;
-use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints};
+use super::{Instance, ManagedService, Services, Timestamp, constraints};
 use crate::spec::parse_persistence_id;
 use crate::spec::{Invalid, PathId, ServiceSpec, ShippedMount};
 

@@ -107,12 +107,6 @@ impl Request {
     }
 }
 
-impl Cause {
-    pub(super) fn is_rollback(self) -> bool {
-        matches!(self, Cause::Rollback | Cause::AutomaticRollback(_))
-    }
-}
-
 impl Services {
     /// Validates a request, and returns what it would change.
     pub(crate) fn plan(&self, request: &Request) -> Result<Edits, ChangeError> {

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::marathon::{Group, HistoryError};
+use crate::scheduler::api::marathon::{Group, HistoryError};
 
 #[test]
 fn an_app_is_started_scaled_replaced_and_deleted() {

@@ -25,11 +25,12 @@ use mesos_api::release::{Progress, ReleaseRequest, ReleaseStatus};
 use mesos_api::resources::Resources;
 use mesos_api::v1::offer::Operation;
 use mesos_api::v1::{Offer, Resource, TaskInfo, TaskState, TaskStatus};
+use mesos_services_api::marathon;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::*;
-use crate::marathon::{self, Groups};
+use crate::scheduler::api::marathon::Groups;
 use crate::spec::ServiceSpec;
 use crate::stacks::Cause;
 

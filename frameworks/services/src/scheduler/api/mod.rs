@@ -10,7 +10,7 @@
 
 mod addresses;
 mod authorize;
-pub mod marathon;
+pub(crate) mod marathon;
 mod stacks;
 mod submit;
 
@@ -20,6 +20,7 @@ use libprocess::http::{Method, Request, Response, StatusCode};
 use mesos_api::error::ErrorCode;
 use mesos_auth::Permissions;
 use mesos_host::{BodyError, Parameter, check_query, has_flag, parse_body, response};
+use mesos_services_api::marathon::groups::ReadError;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -63,16 +64,18 @@ impl ApiError {
     }
 
     /// Prefixes the paths of all validation errors with `outer`, for a nested spec.
-    fn within(self, outer: &str) -> ApiError {
-        ApiError { body: self.body.within(outer), ..self }
-    }
-
     fn into_response(self) -> Response {
         let mut body = serde_json::json!(self.body);
         self.extra.into_iter().for_each(|(name, value)| body[name] = value);
         let response =
             response(StatusCode::from_u16(self.body.status).unwrap_or(StatusCode::BAD_REQUEST), &body);
         self.code.into_iter().fold(response, |it, code| it.header(ErrorCode::HEADER, &code.name()))
+    }
+}
+
+impl ReadError for ApiError {
+    fn within(self, outer: &str) -> ApiError {
+        ApiError { body: self.body.within(outer), ..self }
     }
 }
 
@@ -114,17 +117,6 @@ fn path_id(parts: &[&str]) -> Result<PathId, ApiError> {
     let text = format!("/{}", parts.join("/").trim_start_matches('/'));
     PathId::resolve(&text, &PathId::root())
         .map_err(|why| ApiError::new(404, format!("`{}` is not an ID: {why}", libprocess::quoted(&text))))
-}
-
-/// Returns whether a value is null, false or empty.
-fn is_blank(value: &Value) -> bool {
-    match value {
-        Value::Null | Value::Bool(false) => true,
-        Value::String(text) => text.is_empty(),
-        Value::Array(list) => list.is_empty(),
-        Value::Object(object) => object.values().all(is_blank),
-        Value::Bool(true) | Value::Number(_) => false,
-    }
 }
 
 impl Call<'_, '_> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use libprocess::http::Method;
+use mesos_services_api::marathon::groups::ReadError;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 

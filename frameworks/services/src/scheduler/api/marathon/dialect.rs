@@ -33,16 +33,21 @@ impl Dialect {
     pub(super) fn shown(self, id: &PathId, (version, spec): Version<'_>, client: &Permissions) -> App {
         let may_change = client.allow(Action::DeployService, Some(id.as_str()))
             && crate::access::check_run_service(client, &spec.written).is_ok();
-        let app = if may_change { App::of(id, &spec.written) } else { App::of(id, &spec.written.redacted()) };
-        let info = VersionInfo {
+        let mut app =
+            if may_change { App::of(id, &spec.written) } else { App::of(id, &spec.written.redacted()) };
+        app.version = version.to_string();
+        app.version_info = Some(VersionInfo {
             last_scaling_at: version.to_string(),
             last_config_change_at: spec.changed_at.to_string(),
-        };
-        self.without_unknown_keys(App { version: version.to_string(), version_info: Some(info), ..app })
+        });
+        self.without_unknown_keys(app)
     }
 
-    pub(super) fn without_unknown_keys(self, app: App) -> App {
-        if self == Dialect::Marathon { App { extensions: Default::default(), ..app } } else { app }
+    pub(super) fn without_unknown_keys(self, mut app: App) -> App {
+        if self == Dialect::Marathon {
+            app.extensions = Default::default();
+        }
+        app
     }
 
     /// Adds the stored extensions of `id` to its new `definition`, if the client cannot have seen them.

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::http::{Method, Response, StatusCode};
 use mesos_auth::Permissions;
+use mesos_services_api::marathon::groups::{GroupChanges, GroupReader, check_role};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use super::apps::LazySeq;
-use super::definition::{self, RequestBudget, refuse_other_fields};
+use super::definition::refuse_other_fields;
 use super::history::{HistoryError, Version};
 use super::render::{self, Embedded};
 use super::{
@@ -19,11 +20,8 @@ use super::{
 };
 use crate::access::{self, Audience, may_view_group};
 use crate::core::{Request, Services, Timestamp};
-use crate::spec::{INSTANCES_MAX, Invalid, LONG_LIST_MAX, PathId, check_count, length_of};
+use crate::spec::{INSTANCES_MAX, Invalid, PathId};
 use crate::stacks::Cause;
-
-/// The accepted fields of a group. `version` is included because clients round-trip responses.
-const FIELDS: [&str; 7] = ["id", "apps", "pods", "groups", "dependencies", "enforceRole", "version"];
 
 impl Call<'_, '_> {
     pub(super) fn groups(&mut self, path: &[&str]) -> ApiResult {
@@ -211,12 +209,13 @@ impl Call<'_, '_> {
         let prepare = |id: &PathId, member: &mut Map<String, Value>| {
             self.check_change(id).map(|()| self.dialect().keep_extensions(services, id, member))
         };
-        let mut reader = GroupReader::new(groups, &prepare);
+        let mut reader = GroupReader::new(&groups.settings, &prepare);
         reader.read(&definition, &group)?;
         if !is_new && !self.has("partialUpdate") {
-            reader.delete_unlisted(services, &group);
+            reader.delete_unlisted(services.within(&group).map(|(id, _)| id), &group);
         }
-        let (request, mut edits, budget) = reader.finish();
+        let GroupChanges { services, groups: mut edits, budget } = reader.finish();
+        let request = Request { services, ..Request::default() };
         let warn = self.dialect().warnings(budget)?;
         if self.has("partialUpdate") && !definition.contains_key("dependencies") {
             // The root group is unchanged, so the client needs no permission for it.
@@ -381,145 +380,4 @@ fn not_kept(error: HistoryError, version: Timestamp) -> ApiError {
         ),
     };
     ApiError::new(404, why)
-}
-
-fn check_role(group: &PathId, enforce_role: bool) -> Result<(), Invalid> {
-    if enforce_role && group.parts().count() != 1 {
-        return Err(Invalid::value("/enforceRole", "is only allowed on top-level groups"));
-    }
-    Ok(())
-}
-
-/// Authorizes the change of an app, and completes its definition before it is parsed.
-type Prepare<'a> = &'a dyn Fn(&PathId, &mut Map<String, Value>) -> Result<(), ApiError>;
-
-/// Parses a group's JSON body into a change request.
-pub(super) struct GroupReader<'a> {
-    old: &'a Groups,
-    prepare: Prepare<'a>,
-    budget: RequestBudget,
-    request: Request,
-    edits: GroupEdits,
-    /// The groups whose body has an `apps` list, and those with a `groups` list.
-    with_apps: BTreeSet<PathId>,
-    with_groups: BTreeSet<PathId>,
-}
-
-impl<'a> GroupReader<'a> {
-    pub(super) fn new(old: &'a Groups, prepare: Prepare<'a>) -> GroupReader<'a> {
-        GroupReader {
-            old,
-            prepare,
-            budget: RequestBudget::default(),
-            request: Request::default(),
-            edits: GroupEdits::new(),
-            with_apps: BTreeSet::new(),
-            with_groups: BTreeSet::new(),
-        }
-    }
-
-    pub(super) fn finish(self) -> (Request, GroupEdits, RequestBudget) {
-        (self.request, self.edits, self.budget)
-    }
-
-    /// Parses a group and its members. The ID length limit bounds the recursion, because each subgroup has a
-    /// longer ID.
-    pub(super) fn read(&mut self, definition: &Map<String, Value>, group: &PathId) -> Result<(), ApiError> {
-        group.check_size()?;
-        self.budget.ignore_unknown(definition::other_fields(definition, &FIELDS))?;
-        let settings = self.settings(definition, group)?;
-        self.budget.specs.charge(length_of(&settings))?;
-        if self.edits.insert(group.clone(), Some(settings)).is_some() {
-            return Err(Invalid::value("/id", format!("`{group}` is listed twice")).into());
-        }
-        if list(definition, "pods")?.is_some_and(|pods| !pods.is_empty()) {
-            return Err(Invalid::value("/pods", definition::NO_PODS).into());
-        }
-        for kind in ["apps", "groups"] {
-            let Some(list) = list(definition, kind)? else { continue };
-            if kind == "apps" { &mut self.with_apps } else { &mut self.with_groups }.insert(group.clone());
-            for (n, member) in list.iter().enumerate() {
-                let member = member
-                    .as_object()
-                    .ok_or_else(|| Invalid::json(format!("/{kind}"), "expected objects"))?;
-                self.read_member(kind, member, group)
-                    .map_err(|failure| failure.within(&format!("/{kind}/{n}")))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Parses one element of the list named `kind`.
-    fn read_member(
-        &mut self,
-        kind: &str,
-        definition: &Map<String, Value>,
-        group: &PathId,
-    ) -> Result<(), ApiError> {
-        let id = id_in(definition, group)?;
-        id.check_size()?;
-        if !id.is_within(group) || id == *group {
-            return Err(Invalid::value("/id", format!("`{id}` is not in the group {group}")).into());
-        }
-        if kind == "groups" {
-            return self.read(definition, &id);
-        }
-        let mut definition = definition.clone();
-        (self.prepare)(&id, &mut definition)?;
-        let (_, service) = definition::read_within(definition, group, &mut self.budget)?;
-        if self.request.services.insert(id.clone(), Some(service)).is_some() {
-            return Err(Invalid::value("/id", format!("`{id}` is listed twice")).into());
-        }
-        Ok(())
-    }
-
-    /// Returns the group's new settings. Omitted settings keep their values.
-    fn settings(&self, definition: &Map<String, Value>, group: &PathId) -> Result<Group, Invalid> {
-        let mut settings = self.old.settings.get(group).cloned().unwrap_or_default();
-        if let Some(dependencies) = list(definition, "dependencies")? {
-            check_count(dependencies.len(), LONG_LIST_MAX, "/dependencies")?;
-            let resolve = |need: &Value| {
-                let need = need.as_str().ok_or_else(|| Invalid::json("/dependencies", "expected strings"))?;
-                PathId::resolve(need, &group.parent())
-                    .map_err(|why| Invalid::value("/dependencies", why.to_string()))
-            };
-            settings.dependencies = dependencies.iter().map(resolve).collect::<Result<_, _>>()?;
-        }
-        if let Some(enforce_role) = definition.get("enforceRole").filter(|it| !it.is_null()) {
-            settings.enforce_role = enforce_role
-                .as_bool()
-                .ok_or_else(|| Invalid::json("/enforceRole", "expected true or false"))?;
-            check_role(group, settings.enforce_role)?;
-        }
-        Ok(settings)
-    }
-
-    /// Deletes the apps and subgroups that a list in the body omits.
-    fn delete_unlisted(&mut self, services: &Services, group: &PathId) {
-        let mut named: BTreeSet<PathId> = self.edits.keys().cloned().collect();
-        for id in self.request.services.keys().chain(self.edits.keys()) {
-            // The ID `data/db` implies the group `data`.
-            let _ = id.ancestors().find(|ancestor| !named.insert(ancestor.clone()));
-        }
-        let is_unlisted =
-            |group: &PathId| !named.contains(group) && self.with_groups.contains(&group.parent());
-        let is_in_unlisted = |id: &PathId| id.ancestors().any(|it| is_unlisted(&it));
-        for (id, _) in services.within(group) {
-            if self.with_apps.contains(&id.parent()) || is_in_unlisted(id) {
-                self.request.services.entry(id.clone()).or_insert(None);
-            }
-        }
-        for (id, _) in self.old.within(group).filter(|(id, _)| is_unlisted(id) || is_in_unlisted(id)) {
-            self.edits.entry(id.clone()).or_insert(None);
-        }
-    }
-}
-
-/// Returns the list `name` of a group's body, or `None` if it is absent.
-fn list<'a>(definition: &'a Map<String, Value>, name: &str) -> Result<Option<&'a [Value]>, Invalid> {
-    match definition.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::Array(list)) => Ok(Some(list)),
-        Some(_) => Err(Invalid::json(format!("/{name}"), "expected a list")),
-    }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use mesos_services_api::marathon::groups::GroupReader;
 use serde_json::{Map, Value};
 
 use super::definition::{self, RequestBudget, refuse_ignored};
-use super::groups::GroupReader;
 use super::{ApiError, Call, Group, GroupEdits, id_in};
 use crate::access;
 use crate::core::{Request, SERVICES_MAX};
@@ -66,14 +66,13 @@ impl Call<'_, '_> {
     /// Returns the settings that differ from the current settings.
     fn import_groups(&self, groups: &[Map<String, Value>]) -> Result<GroupEdits, ApiError> {
         let old = &self.scheduler.adapter.groups;
-        let has_no_apps = |_: &PathId, _: &mut Map<String, Value>| {
-            Err(Invalid::value("/groups", "must have no apps").into())
-        };
-        let mut reader = GroupReader::new(old, &has_no_apps);
+        let has_no_apps =
+            |_: &PathId, _: &mut Map<String, Value>| Err(Invalid::value("/groups", "must have no apps"));
+        let mut reader = GroupReader::new(&old.settings, &has_no_apps);
         for group in groups {
             reader.read(group, &id_in(group, &PathId::root())?)?;
         }
-        let (_, mut edits, _) = reader.finish();
+        let mut edits = reader.finish().groups;
         edits.retain(|id, new| Group::effect(new.as_ref()) != Group::effect(old.settings.get(id)));
         Ok(edits)
     }

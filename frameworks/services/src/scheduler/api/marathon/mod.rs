@@ -1,4 +1,4 @@
-//! The adapter for [Marathon's API](https://mesosphere.github.io/marathon/api-console/index.html), and for its files.
+//! The adapter for [Marathon's API](https://mesosphere.github.io/marathon/api-console/index.html).
 //!
 //! It converts apps to specs and back, and derives deployments from revisions. It stores only the settings of groups, and the last
 //! deletions.
@@ -12,19 +12,16 @@
 // | module | contents |
 // | --- | --- |
 // | `apps`, `groups`, `tasks`, `deployments`, `info`, `monitoring` | the handlers |
-// | `definition` | the format of apps |
-// | `import`, `files` | definitions that `mesos deploy` sends, and reads |
+// | `import` | definitions that `mesos deploy` sends |
 // | `tree`, `history` | the settings of groups, and their earlier versions |
 // | `plans`, `events` | deployments and events, derived from what the core reports |
-// | `render`, `responses`, `dialect` | the bodies of responses |
+// | `render`, `dialect` | the bodies of responses |
 // | `parameters`, `labels` | query parameters |
 // | `variables` | the environment of tasks |
 mod apps;
-mod definition;
 mod deployments;
 mod dialect;
 mod events;
-mod files;
 mod groups;
 mod history;
 mod import;
@@ -34,28 +31,29 @@ mod monitoring;
 mod parameters;
 mod plans;
 mod render;
-pub mod responses;
 mod tasks;
 mod tree;
 mod variables;
 
 use std::collections::BTreeSet;
 
-pub use definition::{App, IgnoredField, read};
 use dialect::Dialect;
-pub use files::{DocumentError, apps_in, groups_in, ignored_fields};
 #[cfg(test)]
 pub(crate) use history::HistoryError;
 use libprocess::http::StatusCode;
 use mesos_host::response;
+use mesos_services_api::marathon::definition::{self, App, is_blank};
+use mesos_services_api::marathon::groups::id_in;
+pub(crate) use mesos_services_api::marathon::groups::{Group, GroupEdits};
+use mesos_services_api::marathon::responses;
 use serde_json::{Map, Value, json};
-pub(crate) use tree::{Group, GroupEdits, Groups};
+pub(crate) use tree::Groups;
 pub(crate) use variables::variables;
 
-use super::{ApiError, ApiResult, Call, Submitted, is_blank, ok, path_id};
+use super::{ApiError, ApiResult, Call, Submitted, ok, path_id};
 use crate::access::Audience;
 use crate::core::{Request, Services, Timestamp, Transition};
-use crate::spec::{Invalid, PathId};
+use crate::spec::Invalid;
 use crate::stacks::RevisionState;
 
 /// The adapter's state.
@@ -99,16 +97,6 @@ impl ApiError {
         self.body.details.iter_mut().for_each(|it| it.path = definition::path_in_definition(&it.path, true));
         self
     }
-}
-
-/// Extracts a definition's ID, so that the client can be authorized before the rest is parsed.
-fn id_in(definition: &Map<String, Value>, group: &PathId) -> Result<PathId, Invalid> {
-    let id = match definition.get("id") {
-        Some(Value::String(id)) => id,
-        None | Some(Value::Null) => return Err(Invalid::value("/id", "must not be empty")),
-        Some(_) => return Err(Invalid::json("/id", "expected a string")),
-    };
-    PathId::resolve(id, group).map_err(|why| Invalid::value("/id", why.to_string()))
 }
 
 /// Builds the response to an update. Clients poll until the deployment is no longer listed.

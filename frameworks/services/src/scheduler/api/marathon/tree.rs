@@ -7,10 +7,10 @@ use mesos_auth::Permissions;
 use mesos_auth::share::ShareExceeded;
 use mesos_host::{Entry, LoadError};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::definition::{inherited, set_inherited};
 use super::history::Deletions;
+use super::{Group, GroupEdits};
 use crate::access::may_view_group;
 use crate::core::{Request, Services, Timestamp, Transition, check_shares};
 use crate::spec::{Budget, Invalid, PathId, ServiceSpec};
@@ -20,28 +20,6 @@ use crate::stacks::Action;
 const KEY: &str = "groups";
 /// The maximum number of groups, and of groups with settings plus their dependencies.
 const GROUPS_MAX: usize = 20_000;
-
-/// The settings of a group.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct Group {
-    /// Services and groups that must be running before this group's services start.
-    pub(crate) dependencies: Vec<PathId>,
-    /// Whether new services get the group's name as their role. Top-level groups only.
-    pub(crate) enforce_role: bool,
-    pub(crate) version: Timestamp,
-}
-
-impl Group {
-    /// Returns the settings that affect the members of a group, which may have none.
-    pub(crate) fn effect(group: Option<&Group>) -> Value {
-        let Group { dependencies, enforce_role, .. } = group.cloned().unwrap_or_default();
-        json!({"dependencies": dependencies, "enforceRole": enforce_role})
-    }
-}
-
-/// New settings by group. `None` deletes them.
-pub(crate) type GroupEdits = BTreeMap<PathId, Option<Group>>;
 
 /// What the groups need besides the services.
 #[derive(Default, Serialize, Deserialize)]

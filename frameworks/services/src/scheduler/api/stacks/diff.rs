@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use crate::scheduler::api::is_blank;
 use crate::spec::ServiceSpec;
+use mesos_services_api::marathon::definition::is_blank;
 
 /// Longer values are truncated.
 const VALUE_MAX: usize = 60;
