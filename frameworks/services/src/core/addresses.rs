@@ -17,6 +17,36 @@ pub(crate) struct VirtualIp {
     subnet: Subnet,
 }
 
+/// Where the search for a free address goes on. Rotating through the subnet keeps a freed address unused while an agent with an old
+/// table may still route to it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct AddressCursor {
+    last_assigned: Option<Ipv4Addr>,
+    #[serde(skip)]
+    is_dirty: bool,
+}
+
+impl AddressCursor {
+    /// Takes the next `n` addresses of `subnet` that are not `used`, or as many as there are.
+    fn take(&mut self, n: usize, subnet: Subnet, used: &BTreeSet<Ipv4Addr>) -> Vec<Ipv4Addr> {
+        let last = self.last_assigned.unwrap_or(subnet.network());
+        let after = subnet.hosts().filter(|address| *address > last);
+        let before = subnet.hosts().filter(|address| *address <= last);
+        let taken = Vec::from_iter(after.chain(before).filter(|address| !used.contains(address)).take(n));
+        if let Some(address) = taken.last() {
+            self.last_assigned = Some(*address);
+            self.is_dirty = true;
+        }
+        taken
+    }
+
+    /// Returns whether it has to be stored again.
+    pub(super) fn take_dirty(&mut self) -> bool {
+        std::mem::take(&mut self.is_dirty)
+    }
+}
+
 impl ManagedService {
     /// Returns the specs that are the target or still run, newest first.
     pub(crate) fn live_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
@@ -75,16 +105,13 @@ impl Services {
         if wanted.is_empty() {
             return;
         }
-        let (subnet, used) = (self.subnet(), self.used_addresses().collect::<BTreeSet<_>>());
-        // Rotating through the subnet keeps a freed address unused while an agent with an old table may still route to it.
-        let last = self.last_address.unwrap_or(subnet.network());
-        let rotated = subnet.hosts().filter(|it| *it > last).chain(subnet.hosts().filter(|it| *it <= last));
-        let mut free = rotated.filter(|it| !used.contains(it));
+        let subnet = self.subnet();
+        let used = self.used_addresses().collect();
+        let mut free = self.address_cursor.take(wanted.len(), subnet, &used).into_iter();
         for (id, instance) in wanted {
             let (Some(managed), Some(address)) = (self.all.get_mut(&id), free.next()) else {
                 return tracing::error!(service = %id, %subnet, "no address is free; see --services_subnet");
             };
-            (self.last_address, self.dirty.last_address) = (Some(address), true);
             match instance {
                 Some(id) => _ = managed.instances.entry(id).and_modify(|it| it.overlay_ip = Some(address)),
                 None => managed.status.virtual_ip = Some(VirtualIp { address, subnet }),

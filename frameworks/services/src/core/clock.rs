@@ -4,9 +4,9 @@
 
 use mesos_api::clock::{ClockStep, resume_timeout};
 
+use super::instance::Trial;
 use super::tasks::LAUNCH_TIMEOUT;
-use super::volumes::GIVEN_UP_AFTER;
-use super::{Phase, Services, Timestamp};
+use super::{Life, Services, Timestamp};
 use crate::spec::Unreachable;
 
 /// An unreachable timeout that is overdue by fewer seconds than this has expired during the failover.
@@ -15,7 +15,7 @@ const FAILOVER_SECS: u64 = 60;
 impl Services {
     /// Moves every running timeout along with the clock.
     pub(crate) fn clock_stepped(&mut self, step: ClockStep) {
-        self.wakeups.values_mut().for_each(|at| step.apply(at));
+        self.wakeups.clock_stepped(step);
         for managed in self.all.values_mut() {
             for delay in [&mut managed.delay, &mut managed.restore_delay] {
                 if delay.length > 0 {
@@ -24,17 +24,17 @@ impl Services {
                     delay.until = Timestamp::default();
                 }
             }
-            managed.status.rollout.progress.iter_mut().for_each(|it| step.apply(&mut it.at));
+            managed.status.rollout.clock_stepped(step);
             managed.queue.since.iter_mut().for_each(|since| step.apply(since));
             for instance in managed.instances.values_mut() {
-                instance.stop_at.iter_mut().chain(&mut instance.ready_since).for_each(|at| step.apply(at));
-                let is_launching = instance.task.as_ref().is_some_and(|task| task.started_at.is_none());
-                match &mut instance.phase {
-                    Phase::Killing(since) | Phase::Unreachable(since) | Phase::Inactive(since) => {
-                        step.apply(since)
-                    }
-                    Phase::Active if is_launching => step.apply(&mut instance.staged_at),
-                    Phase::Active | Phase::Waiting => {}
+                if let Some(time) = instance.life.time_mut() {
+                    step.apply(time);
+                }
+                if let Trial::Running { since } = &mut instance.trial {
+                    step.apply(since);
+                }
+                if instance.is_launching() {
+                    step.apply(&mut instance.staged_at);
                 }
                 if let Some(task) = &mut instance.task {
                     task.grace_since = task.grace_since.or(task.started_at);
@@ -44,9 +44,7 @@ impl Services {
         }
         self.pulls.values_mut().for_each(|it| step.apply(&mut it.since));
         self.unreserved_since.clear();
-        for volumes in self.unneeded.values_mut() {
-            step.apply(&mut volumes.since);
-        }
+        self.releases.clock_stepped(step);
     }
 
     /// Restarts the timeouts that an earlier scheduler stored, where they do not fit this scheduler's clock.
@@ -59,32 +57,29 @@ impl Services {
                 _ => (u64::MAX, u64::MAX),
             };
             // The routers may not have learned of a withdrawal yet.
-            let stop_at = managed.latest_stop_time(now);
+            let latest_stop_time = managed.latest_stop_time(now);
             for instance in managed.instances.values_mut() {
-                instance.stop_at = instance.stop_at.and(Some(stop_at));
-                let is_launching = instance.task.as_ref().is_some_and(|task| task.started_at.is_none());
-                match &mut instance.phase {
-                    Phase::Killing(since) => *since = now.min(*since),
-                    Phase::Unreachable(since) => {
+                if instance.is_launching() {
+                    resume_timeout(&mut instance.staged_at, LAUNCH_TIMEOUT, now);
+                }
+                match &mut instance.life {
+                    Life::Withdrawn { kill_at } => *kill_at = latest_stop_time,
+                    Life::Killing { since } => *since = now.min(*since),
+                    Life::Unreachable { since } => {
                         resume_timeout(since, inactive.saturating_add(FAILOVER_SECS), now)
                     }
-                    Phase::Inactive(since) => {
+                    Life::Replaced { unreachable_since: since } => {
                         resume_timeout(since, expunge.saturating_add(FAILOVER_SECS), now);
                         // The instance has been replaced, so it stays inactive.
                         since.0 = since.0.min(now.0.saturating_sub(inactive.saturating_mul(1000)));
                     }
-                    Phase::Active if is_launching => {
-                        resume_timeout(&mut instance.staged_at, LAUNCH_TIMEOUT, now)
-                    }
-                    Phase::Active | Phase::Waiting => {}
+                    Life::Active | Life::Waiting => {}
                 }
                 if let Some(task) = &mut instance.task {
                     task.grace_since = task.started_at.map(|at| at.min(now));
                 }
             }
         }
-        for volumes in self.unneeded.values_mut() {
-            resume_timeout(&mut volumes.since, GIVEN_UP_AFTER, now);
-        }
+        self.releases.adopt_stored_times(now);
     }
 }

@@ -6,7 +6,7 @@ use mesos_api::vacate::VacateReason;
 use super::managed::OfferStats;
 use super::replace::{self, Counts, Limits};
 use super::rollout::{Halt, Hold};
-use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
+use super::{Instance, Life, ManagedService, Mismatch, Services, Timestamp};
 use crate::spec::{Capacity, PathId};
 
 /// Seconds that a new version waits for a fixed host port before an old instance frees it. Longer than the offer filter.
@@ -42,7 +42,7 @@ struct Actions {
 impl Instance {
     /// Returns whether the instance holds a place in its service, and is not about to leave it.
     fn is_staying(&self) -> bool {
-        self.is_active() && !self.is_withdrawn() && !self.is_evicted
+        self.life == Life::Active && !self.is_evicted
     }
 }
 
@@ -79,14 +79,14 @@ impl ManagedService {
     }
 
     fn classify(&self, instance: &Instance, needs_replacement: bool) -> Option<Class> {
-        Some(match instance.phase {
-            Phase::Inactive(_) | Phase::Waiting => return None,
+        Some(match instance.life {
+            Life::Replaced { .. } | Life::Waiting => return None,
             _ if instance.is_being_killed() => Class::Killing,
-            _ if !needs_replacement && instance.is_stable && self.is_ready(instance) == Some(true) => {
+            _ if !needs_replacement && instance.is_stable() && self.is_ready(instance) == Some(true) => {
                 Class::New
             }
             _ if !needs_replacement => Class::NewWaiting,
-            _ if !instance.is_running() || (!instance.is_stable && instance.is_unpublished) => {
+            _ if !instance.is_running() || (!instance.is_stable() && instance.is_unpublished) => {
                 Class::OldUnhealthy
             }
             _ if self.is_ready(instance).is_none() => Class::OldUnknown,
@@ -139,7 +139,7 @@ impl ManagedService {
     /// Selects `n` instances that satisfy `may`. The instances that contribute least to the capacity come first.
     fn select_weakest(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<String> {
         let rank = |it: &Instance| {
-            let weaknesses = [!self.is_published(it), it.is_absent(), !it.is_stable, it.is_evicted];
+            let weaknesses = [!self.is_published(it), it.is_absent(), !it.is_stable(), it.is_evicted];
             weaknesses.iter().take_while(|is_weak| !**is_weak).count()
         };
         let mut selected = Vec::new();
@@ -243,7 +243,7 @@ impl ManagedService {
             Some(Hold::Halted(Halt::Paused)) => {
                 let has_failed = |it: &Instance| {
                     is_current(it)
-                        && !it.is_stable
+                        && !it.is_stable()
                         && it.is_unpublished
                         && it.volumes.is_empty()
                         && !self.target_spec().stops_first()
@@ -312,7 +312,7 @@ impl Services {
     /// instances for each event would take quadratic time.
     pub(super) fn instance_changed(&mut self, id: &PathId, now: Timestamp) {
         if self.all.get(id).is_some_and(|it| it.instances.len() > UNBATCHED_INSTANCES_MAX) {
-            self.wakeups.insert(id.clone(), now);
+            self.wakeups.wake_by(id, now);
             return;
         }
         self.drive(id, now);
@@ -323,14 +323,15 @@ impl Services {
         self.changed.insert(id.clone());
         self.dequeue(id);
         self.stranded.remove(id);
-        self.wakeups.remove(id);
+        self.wakeups.cancel(id);
         self.update_publication(id, now);
         self.update_wanted(id);
         self.record_capacity(id);
         let Some(managed) = self.all.get(id) else { return };
-        let is_due = |it: &&Instance| match it.phase {
-            Phase::Killing(_) | Phase::Waiting => false,
-            _ => managed.is_being_deleted || it.stop_at.is_some_and(|at| at <= now),
+        let is_due = |it: &&Instance| match it.life {
+            Life::Killing { .. } | Life::Waiting => false,
+            Life::Withdrawn { kill_at } if kill_at <= now => true,
+            _ => managed.is_being_deleted,
         };
         let due: Vec<_> = managed.instances.values().filter(is_due).map(|it| it.id.clone()).collect();
         let evicted = managed.immovable_evictions();
@@ -374,7 +375,7 @@ impl Services {
         let is_upgrading = managed.fallback_version().is_some();
         let n_stable = managed.n_instances(|it| {
             let is_leaving = it.is_withdrawn() || (is_upgrading && it.is_evicted);
-            it.is_stable && it.is_running() && !is_leaving
+            it.is_stable() && it.is_running() && !is_leaving
         });
         if !is_upgrading {
             managed.status.capacity = n_stable;
@@ -420,13 +421,12 @@ impl Services {
         let needs_replacement =
             |it: &Instance| it.is_active() && (it.is_evicted || it.template_id != managed.status.template_id);
         let may_give_way = managed.to_launch > 0 && managed.instances.values().any(needs_replacement);
-        let times = [managed.next_transition(), may_give_way.then(|| now.after_secs(1))];
-        times.into_iter().flatten().for_each(|at| self.wake_by(id, at));
-    }
-
-    /// Makes a service converge again, at `at` or earlier.
-    pub(super) fn wake_by(&mut self, id: &PathId, at: Timestamp) {
-        self.wakeups.entry(id.clone()).and_modify(|it| *it = at.min(*it)).or_insert(at);
+        if let Some(at) = managed.next_transition() {
+            self.wakeups.wake_by(id, at);
+        }
+        if may_give_way {
+            self.wakeups.wake_by(id, now.after_secs(1));
+        }
     }
 
     /// Returns whether a service waits for a point in time. Call [`wake`](Self::wake) frequently until none does.
@@ -436,9 +436,7 @@ impl Services {
 
     /// Continues the services whose minimum healthy time or shutdown delay has expired, or whose events were batched.
     pub(crate) fn wake(&mut self, now: Timestamp) {
-        let due: Vec<_> =
-            self.wakeups.iter().filter(|(_, at)| **at <= now).map(|(id, _)| id.clone()).collect();
-        for id in due {
+        for id in self.wakeups.due(now) {
             self.drive(&id, now);
         }
     }

@@ -93,11 +93,11 @@ impl ManagedService {
         let needed = STABLE_SECS
             + if crashes.is_loop() && crashes.kind != CrashKind::Unhealthy { crashes.uptime_secs } else { 0 };
         // A change that fails must still be able to name the crash.
-        let is_changing = self.status.rollout.progress.is_some();
+        let is_changing = self.status.rollout.progressed_at().is_some();
         let current = self
             .instances
             .values()
-            .filter(|it| it.template_id == self.status.template_id && (it.is_stable || !is_changing));
+            .filter(|it| it.template_id == self.status.template_id && (it.is_stable() || !is_changing));
         crashes.has_recovered =
             current.filter(|it| it.is_healthy() && uptime_secs(it, now) >= needed).count()
                 >= self.status.wanted;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_api::v1::Offer;
 
 use super::offers::is_for_role;
-use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints, is_in_maintenance};
+use super::{Instance, Life, ManagedService, Services, Timestamp, constraints, is_in_maintenance};
 
 /// An agent without an instance is forgotten after this many ticks without an offer. Longer than the offer filter.
 const SILENT_TICKS_MAX: u8 = 20;
@@ -48,9 +48,9 @@ impl ManagedService {
         let eligible = self.coverage.0.iter().filter(|(_, it)| !it.is_excluded).map(|(agent, _)| agent);
         // New constraints remove no instance until they have proven to match some agent.
         let is_proven =
-            self.placed_instances().any(|it| it.template_id == self.status.template_id && it.is_stable);
-        let kept = self.placed_instances().filter(|it| match it.phase {
-            Phase::Unreachable(_) => true,
+            self.placed_instances().any(|it| it.template_id == self.status.template_id && it.is_stable());
+        let kept = self.placed_instances().filter(|it| match it.life {
+            Life::Unreachable { .. } => true,
             _ => !is_proven && it.is_active() && !it.is_evicted,
         });
         eligible.chain(kept.map(|it| &it.agent_id)).cloned().collect()

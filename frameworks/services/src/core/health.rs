@@ -31,7 +31,7 @@ impl Services {
         };
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         let (condition, was_healthy) = (instance.condition(), instance.is_healthy());
-        let is_new = !instance.has_been_healthy;
+        let is_new = !instance.checks.has_been_healthy();
         let Some(task) = instance.task_mut(task_id) else { return };
         let Some(check) = service.template.health_checks.get(n) else { return };
         // The agent applies the grace period to its own checks.
@@ -50,14 +50,13 @@ impl Services {
         let health = task.health.entry(n).or_default();
         let in_grace_period = health.first_success.is_none() && now.secs_since(started) < grace_secs;
         if failure.is_some() && in_grace_period {
-            instance.awaits_check = false;
+            instance.checks.note_health(false);
             return;
         }
         let (before, has_failed) = (health.alive, failure.is_some());
         health.note(failure, now);
         let (is_alive, failures) = (health.alive, health.consecutive_failures);
-        instance.awaits_check = false;
-        instance.has_been_healthy |= instance.is_healthy();
+        instance.checks.note_health(instance.is_healthy());
         if before != is_alive {
             self.instance_event(instance_id, InstanceEvent::CheckChanged { has_passed: is_alive }, now);
         }
@@ -87,8 +86,7 @@ impl Services {
         let instance_id = instance_of(task_id);
         let Some(id) = self.owners.get(instance_id).cloned() else { return };
         if let Some(instance) = self.all.get_mut(&id).and_then(|it| it.instances.get_mut(instance_id)) {
-            instance.is_ready |= is_ready;
-            instance.readiness = Some(result);
+            instance.checks.note_readiness(is_ready, result);
         }
         self.instance_changed(&id, now);
     }

@@ -16,11 +16,12 @@
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
 //! | `named_volumes` | volumes that belong to a group, and that its services share |
+//! | `releases` | the volumes that await destruction |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `addresses` | virtual IPs, overlay IPs and published ports |
 //! | `problems`, `crashes` | what `mesos status` reports |
 //! | `restore`, `receipt` | comparing restored state with what runs, and taking back unchanged tasks |
-//! | `clock` | steps of the wall clock |
+//! | `wakeups`, `clock` | timers, and steps of the wall clock |
 //! | `index` | services by role, and the service ports and addresses in use |
 //! | `event`, `transition` | what subscribers are told about services, and about revisions |
 //! | `stored` | persistence |
@@ -53,6 +54,7 @@ mod ports;
 mod problems;
 mod publication;
 mod receipt;
+mod releases;
 mod replace;
 mod residency;
 mod restart;
@@ -70,6 +72,7 @@ pub(super) mod tests;
 mod transition;
 mod unreachable;
 mod volumes;
+mod wakeups;
 
 pub(crate) use self::master_limits::MasterLimits;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -77,7 +80,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 pub(super) use self::spec::Spec;
 pub(super) use agents::SEARCH_ROUND;
 pub(super) use event::{Event, EventKind, InstanceEvent};
-pub(super) use instance::{Address, CheckFailure, Instance, Phase, Task};
+pub(super) use instance::{Address, CheckFailure, Instance, Life, Task};
 pub(super) use launch::{ExtraVariables, needs_of, variable_name};
 pub(super) use managed::ManagedService;
 pub(super) use mesos_api::Timestamp;
@@ -112,8 +115,7 @@ pub(super) struct Services {
     pub(super) absent_agents: BTreeSet<String>,
     /// The agents that are draining or due for maintenance.
     vacating_agents: BTreeMap<String, mesos_api::vacate::VacateReason>,
-    /// When each service that waits for a timer must converge again.
-    wakeups: BTreeMap<PathId, Timestamp>,
+    wakeups: wakeups::Wakeups,
     /// Maps each instance ID to its service.
     owners: HashMap<String, PathId>,
     /// A superset of the services that have instances to launch.
@@ -128,12 +130,10 @@ pub(super) struct Services {
     agents: agents::KnownAgents,
     index: index::Index,
     named_volumes: named_volumes::NamedVolumes,
-    /// Volumes that await destruction, by the ID of their former instance.
-    unneeded: BTreeMap<String, volumes::UnneededVolumes>,
+    pub(super) releases: releases::Releases,
     /// Since when an agent's offers have lacked the reservation of a lost first launch, by instance ID.
     unreserved_since: BTreeMap<String, Timestamp>,
-    /// The virtual or overlay IP that was assigned last.
-    last_address: Option<std::net::Ipv4Addr>,
+    address_cursor: addresses::AddressCursor,
     /// See `template_hash`.
     salt: String,
     effects: Vec<Effect>,
@@ -279,15 +279,15 @@ impl Services {
                 grace: grace_secs.or(service.template.process.stop_grace_seconds).map(f64::from),
             });
         }
-        let was_unreachable = matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_));
-        (instance.phase, instance.stop_at) = (Phase::Killing(now), None);
+        let was_unreachable = instance.is_unreachable();
+        instance.life = Life::Killing { since: now };
         self.dirty.instances.insert(id.to_owned());
         if was_unreachable {
             // An unreachable agent cannot confirm the kill. If the task comes back, it is killed as an
             // orphan.
             self.retire(&owner, id, now);
             // No status update will start the service's next step.
-            self.wake_by(&owner, now);
+            self.wakeups.wake_by(&owner, now);
         }
     }
 }

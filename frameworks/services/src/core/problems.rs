@@ -6,7 +6,7 @@ use mesos_api::problems::{Condition, WorkloadProblem};
 
 use super::crashes::CrashKind;
 use super::named_volumes::NamedVolume;
-use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
+use super::{Instance, Life, ManagedService, Mismatch, Services, Timestamp};
 use crate::spec::PathId;
 use crate::spec::{DEFAULT_VOLUME_SIZE, INCOMING, is_copy};
 use crate::stacks::{self, RevisionState};
@@ -173,7 +173,7 @@ impl Diagnosis<'_> {
         let is_counted =
             index.and_then(|n| task.health.get(&n)).is_some_and(|it| it.consecutive_failures > 0);
         let grace_secs = match index {
-            Some(_) if is_counted && instance.has_been_healthy => 0,
+            Some(_) if is_counted && instance.checks.has_been_healthy() => 0,
             _ if is_counted || failure.is_answer => CHECK_GRACE_SECS,
             Some(_) => DEPLOYMENT_GRACE_SECS,
             // The first probe often comes before the task listens, so wait for the second.
@@ -346,8 +346,8 @@ impl Diagnosis<'_> {
     }
 
     fn absent_agents(&self) -> Option<WorkloadProblem> {
-        let hosts =
-            self.hosts(|it| self.services.is_disconnected(it) || matches!(it.phase, Phase::Unreachable(_)))?;
+        let hosts = self
+            .hosts(|it| self.services.is_disconnected(it) || matches!(it.life, Life::Unreachable { .. }))?;
         let problem = self.problem(
             Condition::AgentAbsent,
             "is on an absent agent",
@@ -372,7 +372,7 @@ impl Diagnosis<'_> {
             step("still starting", |it| it.is_active() && !it.is_running()),
             step("still stopping", Instance::is_being_killed),
             step("no health check has passed yet", |it| it.is_running() && !it.is_healthy()),
-            step("not stable yet", |it| it.is_running() && !it.is_stable),
+            step("not stable yet", |it| it.is_running() && !it.is_stable()),
         ];
         match steps.into_iter().flatten().next() {
             Some(step) => step,

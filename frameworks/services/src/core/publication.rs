@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use mesos_api::problems::ProblemRequest;
 use mesos_api::vacate::VacateReason;
 
-use super::{Instance, ManagedService, Services, Timestamp};
+use super::instance::Trial;
+use super::{Instance, Life, ManagedService, Services, Timestamp};
 use crate::spec::PathId;
 
 /// The minimum healthy time of a service without a rollout policy.
@@ -38,12 +39,12 @@ impl ManagedService {
         let has_gate = || self.spec_of(instance).template.readiness_check.is_some();
         if !instance.is_running() || instance.is_withdrawn() {
             Some(false)
-        } else if instance.is_checked() && instance.awaits_check {
+        } else if instance.is_checked() && instance.checks.awaits_result() {
             None
         } else if !instance.is_healthy() {
             Some(false)
-        } else if !instance.is_ready && has_gate() {
-            instance.readiness.as_ref().map(|_| false)
+        } else if !instance.checks.has_been_ready() && has_gate() {
+            instance.checks.readiness_result().map(|_| false)
         } else {
             Some(true)
         }
@@ -77,8 +78,12 @@ impl ManagedService {
     /// Returns when the next instance becomes stable, or must be killed.
     pub(super) fn next_transition(&self) -> Option<Timestamp> {
         let min_healthy = self.min_healthy_secs();
-        let active = self.instances.values().filter(|it| it.is_active());
-        active.filter_map(|it| it.stop_at.or(it.ready_since.map(|since| after(since, min_healthy)))).min()
+        let next = |instance: &Instance| match (instance.life, instance.trial) {
+            (Life::Withdrawn { kill_at }, _) => Some(kill_at),
+            (Life::Active, Trial::Running { since }) => Some(after(since, min_healthy)),
+            _ => None,
+        };
+        self.instances.values().filter_map(next).min()
     }
 }
 
@@ -90,12 +95,21 @@ impl Services {
         let readiness: Vec<_> = managed.instances.values().map(|it| managed.is_ready(it)).collect();
         let (mut has_reachable, mut has_proven) = (false, false);
         for (instance, &is_ready) in managed.instances.values_mut().zip(&readiness) {
-            // An absent agent cannot report a crash.
-            let is_on_trial = is_ready == Some(true) && !instance.is_stable && !instance.is_absent();
-            instance.ready_since = is_on_trial.then(|| instance.ready_since.unwrap_or(now));
-            if instance.ready_since.take_if(|since| after(*since, min_healthy) <= now).is_some() {
-                instance.is_stable = true;
-                self.dirty.instances.insert(instance.id.clone());
+            if !instance.is_stable() {
+                // An absent agent cannot report a crash.
+                let is_on_trial = is_ready == Some(true) && !instance.is_absent();
+                let since = match instance.trial {
+                    Trial::Running { since } => since,
+                    _ => now,
+                };
+                if !is_on_trial {
+                    instance.trial = Trial::Pending;
+                } else if after(since, min_healthy) > now {
+                    instance.trial = Trial::Running { since };
+                } else {
+                    instance.trial = Trial::Passed;
+                    self.dirty.instances.insert(instance.id.clone());
+                }
             }
             if is_ready.unwrap_or(!instance.is_unpublished) {
                 let is_proven = instance.is_proven(template_id);
@@ -105,7 +119,7 @@ impl Services {
         }
         for (instance, is_ready) in managed.instances.values_mut().zip(readiness) {
             let was_published = !instance.is_unpublished;
-            let is_held_back = has_proven && !instance.is_stable && !was_published;
+            let is_held_back = has_proven && !instance.is_stable() && !was_published;
             let is_avoided = has_reachable && instance.n_absent_reports >= ABSENT_REPORTS_MAX;
             let is_published = is_ready.unwrap_or(was_published) && !is_held_back && !is_avoided;
             if is_published != was_published {
@@ -118,14 +132,15 @@ impl Services {
     /// Withdraws an instance and kills it after the shutdown delay. An instance without traffic is killed at once.
     pub(crate) fn stop(&mut self, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.owners.get(instance_id).and_then(|id| self.all.get_mut(id)) else { return };
-        let stop_at = managed.latest_stop_time(now);
+        let kill_at = managed.latest_stop_time(now);
         let Some(instance) = managed.instances.get_mut(instance_id).filter(|it| !it.is_being_killed()) else {
             return;
         };
-        if !instance.is_running() || (instance.is_unpublished && !instance.is_stable) {
+        if !instance.is_running() || (instance.is_unpublished && !instance.is_stable()) {
             return self.kill(instance_id, now);
         }
-        (instance.stop_at, instance.is_unpublished) = (Some(stop_at), true);
+        instance.life = Life::Withdrawn { kill_at };
+        instance.is_unpublished = true;
         self.dirty.instances.insert(instance_id.to_owned());
     }
 
@@ -139,9 +154,11 @@ impl Services {
             let Some(id) = self.owners.get(instance_id) else { continue };
             let Some(managed) = self.all.get_mut(id) else { continue };
             let at = managed.stop_time(now);
-            if let Some(stop_at) = managed.instances.get_mut(instance_id).and_then(|it| it.stop_at.as_mut()) {
-                *stop_at = at.min(*stop_at);
-                self.wake_by(&id.clone(), at);
+            if let Some(instance) = managed.instances.get_mut(instance_id)
+                && let Life::Withdrawn { kill_at } = &mut instance.life
+            {
+                *kill_at = at.min(*kill_at);
+                self.wakeups.wake_by(id, at);
             }
         }
     }

@@ -4,8 +4,9 @@
 use mesos_api::v1::{Offer, TaskState};
 use serde::{Deserialize, Serialize};
 
+use super::instance::Data;
 use super::pool::owner_of;
-use super::{Instance, Phase, Services, Timestamp, constraints, volumes};
+use super::{Instance, Life, Services, Timestamp, constraints, volumes};
 use crate::spec::{PathId, ServiceSpec};
 
 /// A first launch never reached its agent if the agent's offers lack its reservation for this many seconds.
@@ -35,7 +36,7 @@ impl Instance {
 
     /// Returns whether the instance has volumes on an unreachable agent.
     pub(super) fn is_stranded(&self) -> bool {
-        !self.volumes.is_empty() && matches!(self.phase, Phase::Unreachable(_) | Phase::Inactive(_))
+        !self.volumes.is_empty() && self.is_unreachable()
     }
 }
 
@@ -57,8 +58,9 @@ impl Services {
             for task in instance.task.iter_mut().filter(|task| !task.has_terminated()) {
                 (task.state, task.since) = (Some(TaskState::TaskGone), now);
             }
-            instance.phase = Phase::Waiting;
-            if std::mem::take(&mut instance.is_lost) {
+            instance.life = Life::Waiting;
+            if instance.data == Data::Lost {
+                instance.data = Data::Kept;
                 managed.status.data_loss = None;
                 self.dirty.services.insert(id.clone());
             }
@@ -113,8 +115,11 @@ impl Services {
     /// Records that an operator has marked the agent of a stopped instance gone.
     pub(super) fn lose_volumes(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let Some(instance) = managed.instances.get_mut(instance_id).filter(|it| !it.is_lost) else { return };
-        instance.is_lost = true;
+        let Some(instance) = managed.instances.get_mut(instance_id) else { return };
+        if instance.data != Data::Kept {
+            return;
+        }
+        instance.data = Data::Lost;
         let host = instance.host.clone();
         tracing::warn!(service = %id, host, "the data of an instance is lost: its agent was marked gone");
         managed.status.data_loss = Some(DataLoss { host, at: now, version: managed.latest() });

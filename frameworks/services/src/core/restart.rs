@@ -119,7 +119,7 @@ impl Services {
         let has_exited = matches!(status.state(), TaskState::TaskFinished | TaskState::TaskFailed)
             && status.reason() != task_status::Reason::ContainerLaunchFailed
             && !is_lost_with_agent(status);
-        let counts = has_exited || service.has_one_attempt() && !instance.is_wiped;
+        let counts = has_exited || service.has_one_attempt() && !instance.is_discarded();
         if policy.condition == Restart::Always
             || !counts
             || instance.template_id != managed.status.template_id

@@ -17,7 +17,7 @@ use super::receipt::Receipt;
 use super::rollout::Hold;
 use super::stacks::Turnover;
 use super::volumes::{is_member, persistence_id};
-use super::{Instance, ManagedService, Phase, Services, Spec, Task, Timestamp};
+use super::{Instance, Life, ManagedService, Services, Spec, Task, Timestamp};
 use crate::spec::Restart;
 use crate::spec::{PathId, ServiceSpec};
 use crate::spec::{is_copy, parse_persistence_id};
@@ -61,7 +61,7 @@ impl Services {
         let mut differences = self.destroyed_volumes(&defined, &reservations, inventory);
         differences.extend(self.compare_named_volumes(&reservations, inventory));
         for (instance, reservation) in &reservations {
-            if parse_persistence_id(instance).is_some() && !self.is_releasing(instance) {
+            if parse_persistence_id(instance).is_some() && !self.releases.contains(instance) {
                 continue;
             }
             let Some((consequence, detail)) = self.compare_reservation(instance, reservation, &defined)
@@ -139,7 +139,7 @@ impl Services {
                 .filter(|it| is_gone(&it.id, &it.agent_id) && !has_copy(&it.id))
                 .map(|it| (&it.id, &it.host));
             let instances =
-                managed.instances.values().filter(|it| !it.is_wiped && is_gone(&it.id, &it.agent_id));
+                managed.instances.values().filter(|it| !it.is_discarded() && is_gone(&it.id, &it.agent_id));
             let own =
                 instances.flat_map(|it| it.volumes.iter().map(|volume| (&volume.persistence_id, &it.host)));
             let detail = format!("it no longer exists, so {id} runs without its data");
@@ -160,7 +160,7 @@ impl Services {
     ) -> Vec<Difference> {
         let named = reservations
             .iter()
-            .filter(|(id, _)| parse_persistence_id(id).is_some() && !self.is_releasing(id));
+            .filter(|(id, _)| parse_persistence_id(id).is_some() && !self.releases.contains(id));
         let found =
             named.filter_map(|(id, it)| Some((id.to_string(), self.found_volume(id, it, inventory)?)));
         // A holder may mount an unfinished copy, or the source of a finished move.
@@ -224,7 +224,9 @@ impl Services {
     ) -> Option<(Consequence, String)> {
         let name = name_of(instance);
         let known = self.instance(instance);
-        if self.is_releasing(instance) || known.is_some_and(|(id, it)| it.is_wiped || !defined.contains(id)) {
+        if self.releases.contains(instance)
+            || known.is_some_and(|(id, it)| it.is_discarded() || !defined.contains(id))
+        {
             return Some((Consequence::Delete, format!("{name} or this instance was deleted")));
         }
         if known.is_some() {
@@ -259,7 +261,7 @@ impl Services {
             staged_at: managed.latest(),
             task: Some(Task::new(Vec::new(), false, Timestamp(0))),
             volumes,
-            phase: Phase::Waiting,
+            life: Life::Waiting,
             ..Instance::default()
         };
         place(reservation.agent, &mut instance, &service);
@@ -283,7 +285,7 @@ impl Services {
         if managed.fallback_version().is_some()
             && template_ids.iter().all(|it| *it == managed.status.template_id)
         {
-            managed.status.rollout.healthy = None;
+            managed.status.rollout.forget_healthy_version();
         }
         if template_ids.is_empty()
             && (managed.latest_spec().may_change_data() || managed.target_spec().may_change_data())
@@ -331,7 +333,7 @@ impl Services {
         let stored = managed.instances.get(instance_of(task_id)).cloned();
         let has_its_volumes = match &stored {
             Some(stored) => {
-                stored.is_waiting() && !stored.is_wiped && stored.agent_id == task.agent_id.as_str()
+                stored.is_waiting() && !stored.is_discarded() && stored.agent_id == task.agent_id.as_str()
             }
             None => !spec.template.has_persistent_volumes(),
         };
@@ -460,7 +462,7 @@ impl Services {
                     self.owners.remove(id);
                     return false;
                 }
-                if !instance.is_wiped {
+                if !instance.is_discarded() {
                     await_relaunch(
                         instance,
                         running.get(id.as_str()).and_then(|it| it.first().copied()),
@@ -475,7 +477,7 @@ impl Services {
 
 /// Marks an instance as stopped. `newer` is a task of a later launch, which will be killed as an orphan.
 fn await_relaunch(instance: &mut Instance, newer: Option<&v1::Task>, now: Timestamp) {
-    instance.phase = Phase::Waiting;
+    instance.life = Life::Waiting;
     instance.task.iter_mut().for_each(|task| task.state = Some(TaskState::TaskKilled));
     if let Some(launch) = newer.and_then(|it| it.task_id.as_str().rsplit('.').next()?.parse().ok()) {
         // The next task gets an unused ID, and `mark_spares` prefers the volumes that were in use.

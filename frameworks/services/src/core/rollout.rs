@@ -2,6 +2,7 @@
 //!
 //! `stacks` decides when a service moves, and `replace` which instances start and stop.
 
+use mesos_api::clock::ClockStep;
 use serde::{Deserialize, Serialize};
 
 use super::crashes::{CrashKind, LOOP_MIN};
@@ -32,25 +33,52 @@ pub(crate) enum Halt {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Rollout {
     /// The latest version whose instances all became stable. It fills the gaps during an upgrade.
-    pub(super) healthy: Option<Timestamp>,
+    healthy: Option<Timestamp>,
     /// The latest version that became ready or completed.
     done: Option<Timestamp>,
     awaits_promotion: bool,
     halt: Option<Halt>,
-    pub(super) failure: Option<Failure>,
+    failure: Option<Failure>,
     /// Not stored: the deadline restarts after a failover, because no instance could start in the meantime.
     #[serde(skip)]
-    pub(super) progress: Option<Progress>,
+    progress: Option<Progress>,
 }
 
 /// The furthest point that an upgrade has reached.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Progress {
+struct Progress {
     /// The start of the deadline.
-    pub(super) at: Timestamp,
+    at: Timestamp,
     n_stable: usize,
     /// The length of the series of crashes when `n_stable` was reached.
     n_crashes: u32,
+}
+
+impl Rollout {
+    /// Returns why the latest spec has failed. Only another change clears that.
+    pub(super) fn failure(&self) -> Option<&Failure> {
+        self.failure.as_ref()
+    }
+
+    pub(super) fn fail(&mut self, failure: Failure) {
+        self.failure = Some(failure);
+    }
+
+    /// Returns when the deadline last started, or `None` if no change is under way.
+    pub(super) fn progressed_at(&self) -> Option<Timestamp> {
+        self.progress.map(|progress| progress.at)
+    }
+
+    /// Keeps the earlier version from filling the gaps of this upgrade.
+    pub(super) fn forget_healthy_version(&mut self) {
+        self.healthy = None;
+    }
+
+    pub(super) fn clock_stepped(&mut self, step: ClockStep) {
+        if let Some(progress) = &mut self.progress {
+            step.apply(&mut progress.at);
+        }
+    }
 }
 
 impl ManagedService {

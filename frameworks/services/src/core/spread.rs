@@ -42,7 +42,7 @@ impl<'a> Crowding<'a> {
         for instance in managed.placed_instances() {
             for group in crowding.groups(instance) {
                 let (n_stable, n) = crowding.counts.entry(group).or_default();
-                *n_stable += usize::from(instance.is_stable);
+                *n_stable += usize::from(instance.is_stable());
                 *n += 1;
             }
         }
@@ -65,7 +65,7 @@ impl<'a> Crowding<'a> {
     fn remove(&mut self, instance: &'a Instance) {
         for group in self.groups(instance) {
             self.counts.entry(group).and_modify(|(n_stable, n)| {
-                *n_stable -= usize::from(instance.is_stable);
+                *n_stable -= usize::from(instance.is_stable());
                 *n -= 1;
             });
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::instance::Checks;
 use super::{Instance, ManagedService, Services, Timestamp};
 use crate::spec::PathId;
 use mesos_host::{Entry, LoadError};
@@ -39,10 +40,8 @@ pub(super) struct DirtyKeys {
     pub(super) stacks: BTreeSet<PathId>,
     /// The stack, the service and the version.
     pub(super) specs: BTreeSet<(PathId, PathId, Timestamp)>,
-    pub(super) unneeded: bool,
     pub(super) volumes: bool,
     pub(super) salt: bool,
-    pub(super) last_address: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,7 +62,7 @@ impl Services {
         for (key, value) in entries {
             let wrong = |source| LoadError::Corrupt { key: key.clone(), source };
             if key == UNNEEDED {
-                services.unneeded = serde_json::from_str(&value).map_err(wrong)?;
+                services.releases = serde_json::from_str(&value).map_err(wrong)?;
             } else if let Some(Ok(id)) =
                 key.strip_suffix(STACK_SUFFIX).map(|it| PathId::resolve(it, &PathId::root()))
             {
@@ -75,7 +74,7 @@ impl Services {
             } else if key == SALT {
                 services.salt = value;
             } else if key == LAST_ADDRESS {
-                services.last_address = serde_json::from_str(&value).map_err(wrong)?;
+                services.address_cursor = serde_json::from_str(&value).map_err(wrong)?;
             } else if key == VOLUMES {
                 services.named_volumes = serde_json::from_str(&value).map_err(wrong)?;
             } else if !key.starts_with('/') {
@@ -99,9 +98,7 @@ impl Services {
             return Err(LoadError::MissingSpec { key: format!("{id}{STACK_SUFFIX}") });
         }
         for StoredInstance { service, mut instance } in instances {
-            instance.awaits_check = true;
-            instance.is_ready = instance.is_stable;
-            instance.has_been_healthy = instance.is_running();
+            instance.checks = Checks::assumed(instance.is_running(), instance.is_stable());
             // An instance without a service is dropped, and killed as an orphan on its next status update.
             if let Some(managed) = services.all.get_mut(&service) {
                 services.owners.insert(instance.id.clone(), service);
@@ -145,12 +142,12 @@ impl Services {
                 spec.and_then(|it| serde_json::to_string(it).ok()),
             ));
         }
-        if dirty.unneeded {
-            entries.push((UNNEEDED.to_owned(), serde_json::to_string(&self.unneeded).ok()));
+        if self.releases.take_dirty() {
+            entries.push((UNNEEDED.to_owned(), serde_json::to_string(&self.releases).ok()));
         }
         entries.extend(dirty.salt.then(|| (SALT.to_owned(), Some(self.salt.clone()))));
-        if dirty.last_address {
-            entries.push((LAST_ADDRESS.to_owned(), serde_json::to_string(&self.last_address).ok()));
+        if self.address_cursor.take_dirty() {
+            entries.push((LAST_ADDRESS.to_owned(), serde_json::to_string(&self.address_cursor).ok()));
         }
         if dirty.volumes {
             entries.push((VOLUMES.to_owned(), serde_json::to_string(&self.named_volumes).ok()));

@@ -6,9 +6,9 @@ use mesos_api::pull_progress;
 use mesos_api::v1::{TaskState, TaskStatus, task_status};
 
 use super::crashes::CrashKind;
-use super::instance::{Address, Condition, has_terminated, instance_of};
+use super::instance::{Address, Condition, Data, has_terminated, instance_of};
 use super::managed::TaskFailure;
-use super::{CheckFailure, Effect, EventKind, InstanceEvent, Phase, Services, Timestamp};
+use super::{CheckFailure, Effect, EventKind, InstanceEvent, Life, Services, Timestamp};
 use crate::spec::{PathId, Unreachable};
 
 /// An instance that is still staging after this many seconds is killed and relaunched.
@@ -153,14 +153,14 @@ impl Services {
             }
         } else if has_terminated(state) {
             self.instance_terminated(id, instance_id, state, status, now);
-        } else if matches!(instance.phase, Phase::Killing(_))
+        } else if matches!(instance.life, Life::Killing { .. })
             && state != TaskState::TaskKilling
             && status.reason() == task_status::Reason::Reconciliation
         {
             // Resend the kill, which is lost if it was sent while disconnected from the master.
             self.kill(instance_id, now);
-        } else if matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_)) {
-            instance.phase = Phase::Active;
+        } else if instance.is_unreachable() {
+            instance.life = Life::Active;
             self.dirty.instances.insert(instance_id.to_owned());
         }
     }
@@ -214,22 +214,19 @@ impl Services {
         let Some(managed) = self.all.get_mut(id) else { return };
         let strategy = managed.target_spec().on_unreachable();
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
-        let before = instance.phase;
-        let since = match before {
-            Phase::Unreachable(since) | Phase::Inactive(since) => since,
-            _ => now,
-        };
-        instance.phase = Phase::Unreachable(since);
+        let before = instance.life;
+        let since = before.unreachable_since().unwrap_or(now);
+        instance.life = Life::Unreachable { since };
         if let Unreachable::Replace { after_seconds, forget_after_seconds } = strategy {
             let away = now.secs_since(since);
             if away >= after_seconds {
-                instance.phase = Phase::Inactive(since);
+                instance.life = Life::Replaced { unreachable_since: since };
             }
             if away >= forget_after_seconds {
                 return self.retire(id, instance_id, now);
             }
         }
-        if instance.phase != before {
+        if instance.life != before {
             self.dirty.instances.insert(instance_id.to_owned());
         }
     }
@@ -292,7 +289,9 @@ impl Services {
             managed.target_spec().has_one_attempt() && managed.instances.len() <= managed.status.wanted;
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
-        instance.is_wiped |= !instance.has_run() && has_never_started(status);
+        if !instance.has_run() && has_never_started(status) {
+            instance.data = Data::Discarded;
+        }
         let is_unwanted = is_last_attempt || !instance.is_being_killed() && has_failed(status);
         if is_unwanted && !self.record_exit(id, instance_id, status) {
             self.record_failure(id, instance_id, state, status, now);
@@ -311,8 +310,8 @@ impl Services {
             instance.task.iter().flat_map(|task| &task.ports).for_each(|port| agent.ports.free(*port));
         }
         let has_volumes = !instance.volumes.is_empty();
-        if has_volumes && !instance.is_wiped && !is_being_deleted {
-            instance.phase = Phase::Waiting;
+        if has_volumes && !instance.is_discarded() && !is_being_deleted {
+            instance.life = Life::Waiting;
             return;
         }
         if let Some(instance) = managed.instances.remove(instance_id) {
@@ -336,14 +335,14 @@ impl Services {
             for instance in managed.instances.values() {
                 let is_staging =
                     |state: Option<TaskState>| state.is_none_or(|it| it == TaskState::TaskStaging);
-                match instance.phase {
-                    Phase::Killing(since) if now.secs_since(since) >= KILL_RETRY_SECS => {
+                match instance.life {
+                    Life::Killing { since } if now.secs_since(since) >= KILL_RETRY_SECS => {
                         kill.push(instance.id.clone())
                     }
-                    Phase::Unreachable(_) | Phase::Inactive(_) => {
+                    Life::Unreachable { .. } | Life::Replaced { .. } => {
                         away.push((id.clone(), instance.id.clone()))
                     }
-                    Phase::Active
+                    Life::Active
                         if instance.task.as_ref().is_some_and(|task| is_staging(task.state))
                             && now.secs_since(instance.staged_at) >= LAUNCH_TIMEOUT =>
                     {

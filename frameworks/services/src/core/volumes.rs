@@ -1,31 +1,19 @@
 //! Persistent volumes. An instance that has volumes also reserves all its other resources.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
-use mesos_api::release::{Progress, ReleaseStatus, Reservation};
+use mesos_api::release::Reservation;
 use mesos_api::resources::{Entry, Scalar};
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::resource::disk_info::{Persistence, Source, source};
 use mesos_api::v1::resource::{DiskInfo, ReservationInfo, reservation_info};
 use mesos_api::v1::{Label, Labels, Resource, Volume, volume};
 use mesos_driver::OfferRemainder;
-use serde::{Deserialize, Serialize};
 
-use super::instance::LocalVolume;
+use super::instance::{Data, LocalVolume};
 use super::pool::{Access, OWNER};
-use super::{Instance, Phase, Services, Timestamp};
+use super::{Instance, Life, Services, Timestamp};
 use crate::spec::{DiskKind, PathId, PersistentVolume};
-
-/// Stop waiting for an absent agent after this many seconds.
-pub(super) const GIVEN_UP_AFTER: u64 = 7 * 24 * 60 * 60;
-
-/// The volumes of a removed instance, or a named volume, which await destruction.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct UnneededVolumes {
-    pub(super) reservation: Reservation,
-    pub(super) since: Timestamp,
-}
 
 /// Takes the disk for a new volume.
 pub(super) fn take_disk(
@@ -126,7 +114,7 @@ pub(super) fn create_operation(volumes: Vec<Resource>) -> Operation {
 
 /// Returns whether an instance has volumes and counts toward its service's target instance count.
 pub(super) fn is_member(instance: &Instance) -> bool {
-    let is_replaced = instance.is_wiped || matches!(instance.phase, Phase::Inactive(_));
+    let is_replaced = instance.is_discarded() || matches!(instance.life, Life::Replaced { .. });
     !instance.volumes.is_empty() && instance.spare_since.is_none() && !is_replaced
 }
 
@@ -143,9 +131,8 @@ impl Services {
         let mut members: Vec<_> = managed.instances.values_mut().filter(|it| is_member(it)).collect();
         let n_too_many = members.len().saturating_sub(managed.status.wanted);
         members.retain(|it| n_too_many > 0 && (it.is_being_killed() || it.is_waiting()));
-        members.sort_by_key(|it| match it.phase {
-            Phase::Killing(killed_at) => (Reverse(Some(killed_at)), None),
-            Phase::Active => (Reverse(it.stop_at), None),
+        members.sort_by_key(|it| match it.life {
+            Life::Killing { since: time } | Life::Withdrawn { kill_at: time } => (Reverse(Some(time)), None),
             _ => (Reverse(None), last_change(it)),
         });
         for instance in members.into_iter().take(n_too_many) {
@@ -159,7 +146,8 @@ impl Services {
         let Some(managed) = self.all.get_mut(id) else { return };
         let n_members = managed.instances.values().filter(|it| is_member(it)).count();
         let n = n.min(managed.status.wanted.saturating_sub(n_members));
-        let spares = managed.instances.values_mut().filter(|it| it.spare_since.is_some() && !it.is_wiped);
+        let spares =
+            managed.instances.values_mut().filter(|it| it.spare_since.is_some() && !it.is_discarded());
         let mut spares: Vec<_> = spares.collect();
         spares.sort_by_key(|it| Reverse((it.spare_since, last_change(it))));
         for instance in spares.into_iter().take(n) {
@@ -171,43 +159,14 @@ impl Services {
     /// Schedules an instance's volumes for destruction.
     pub(super) fn free(&mut self, instance: &Instance, now: Timestamp) {
         let Instance { id, agent_id, role, .. } = instance.clone();
-        self.release(id, Reservation { agent_id, role }, now);
-    }
-
-    pub(super) fn release(&mut self, owner: String, reservation: Reservation, now: Timestamp) {
-        self.unneeded.insert(owner, UnneededVolumes { reservation, since: now });
-        self.dirty.unneeded = true;
-    }
-
-    /// Returns whether the volumes of an instance, or the named volume with this persistence ID, await destruction.
-    pub(crate) fn is_releasing(&self, owner: &str) -> bool {
-        self.unneeded.contains_key(owner)
-    }
-
-    /// Returns the reservations to release, by owner. The caller must persist the state first.
-    pub(crate) fn unneeded_reservations(&self) -> BTreeMap<String, Reservation> {
-        self.unneeded.iter().map(|(owner, it)| (owner.clone(), it.reservation.clone())).collect()
-    }
-
-    /// Applies the master's answer to a request for [`Services::unneeded_reservations`].
-    pub(crate) fn update_releases(&mut self, status: &ReleaseStatus, now: Timestamp) {
-        let before = self.unneeded.len();
-        self.unneeded.retain(|owner, unneeded| match status.0.get(owner) {
-            Some(Progress::Released) => false,
-            Some(Progress::Pending(agent_id)) => {
-                unneeded.reservation.agent_id.clone_from(agent_id);
-                true
-            }
-            None => now.secs_since(unneeded.since) < GIVEN_UP_AFTER,
-        });
-        self.dirty.unneeded |= before != self.unneeded.len();
+        self.releases.add(id, Reservation { agent_id, role }, now);
     }
 
     /// Kills an instance and destroys its volumes.
     pub(crate) fn wipe(&mut self, id: &str, now: Timestamp) {
         let Some(owner) = self.owners.get(id).cloned() else { return };
         let Some(instance) = self.all.get_mut(&owner).and_then(|it| it.instances.get_mut(id)) else { return };
-        instance.is_wiped = true;
+        instance.data = Data::Discarded;
         if instance.is_waiting() {
             return self.retire(&owner, id, now);
         }

@@ -230,7 +230,7 @@ impl Hosted for ServiceScheduler {
                 calls.then(reply.outcome(), |scheduler, status, calls| {
                     let Ok(status) = status else { return };
                     let now = scheduler.now(calls);
-                    scheduler.services.update_releases(&status, now);
+                    scheduler.services.releases.update(&status, now);
                     scheduler.after_change(calls);
                 });
             }
@@ -441,7 +441,7 @@ impl ServiceScheduler {
     }
 
     fn release_reservations(&mut self, calls: &mut Calls<'_>) {
-        let reservations = self.services.unneeded_reservations();
+        let reservations = self.services.releases.reservations();
         let Some(id) = calls.framework_id().filter(|_| !reservations.is_empty() && !self.is_held()) else {
             return;
         };

@@ -115,7 +115,7 @@ impl Services {
         }
         let destination = self.named_volumes.attached.get(&format!("{path}{INCOMING}"));
         let is_known = self.named_volume(id).is_some() || destination.is_some_and(|it| it.id == id);
-        if is_known || self.is_releasing(id) || owner_of(&resource.reservations) != Some(id) {
+        if is_known || self.releases.contains(id) || owner_of(&resource.reservations) != Some(id) {
             return;
         }
         let role = resource.reservations.last().map_or("*", |it| it.role());

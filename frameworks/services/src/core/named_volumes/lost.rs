@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::{NamedVolume, NamedVolumes, mounted};
+use crate::core::instance::Data;
 use crate::core::{Instance, Request, Services, Timestamp};
 use crate::spec::{Invalid, PathId, ServiceSpec};
 use crate::stacks::Cause;
@@ -31,7 +32,7 @@ impl Services {
             .get(id)
             .into_iter()
             .flat_map(|it| it.instances.values())
-            .filter(|it| it.is_lost && it.spare_since.is_none())
+            .filter(|instance| instance.data == Data::Lost && instance.spare_since.is_none())
     }
 
     /// Says which lost volume the service `id` waits for, and how to go on.

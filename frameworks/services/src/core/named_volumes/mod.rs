@@ -142,8 +142,7 @@ impl NamedVolumes {
 impl ManagedService {
     /// Returns whether `instance` mounts a named volume on an unreachable agent.
     pub(super) fn is_stranded_with_named_volume(&self, instance: &Instance) -> bool {
-        matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_))
-            && self.spec_of(instance).template.has_named_volumes()
+        instance.is_unreachable() && self.spec_of(instance).template.has_named_volumes()
     }
 
     fn has_live_task(&self) -> bool {
@@ -383,7 +382,7 @@ impl Services {
     }
 
     fn release_named_volume(&mut self, NamedVolume { id, agent_id, role, .. }: NamedVolume, now: Timestamp) {
-        self.release(id, Reservation { agent_id, role }, now);
+        self.releases.add(id, Reservation { agent_id, role }, now);
         self.dirty.volumes = true;
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{ChangeError, Edit, Edits, Removal, Request, Revision};
 use crate::access::Audience;
+use crate::core::instance::Data;
 use crate::core::rollout::Rollout;
 use crate::core::spec::Spec;
 use crate::core::{ManagedService, Services, Timestamp, Transition};
@@ -193,7 +194,9 @@ impl Services {
                 .persistent_volumes()
                 .eq(spec.written.template.persistent_volumes())
             {
-                managed.instances.values_mut().for_each(|it| it.is_wiped = true);
+                for instance in managed.instances.values_mut() {
+                    instance.data = Data::Discarded;
+                }
                 self.dirty.instances.extend(managed.instances.keys().cloned());
             }
         }

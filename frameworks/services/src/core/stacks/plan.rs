@@ -347,7 +347,7 @@ impl ManagedService {
     /// or of a scheduled run stands.
     fn may_retry(&self) -> bool {
         let has_result = self.is_once() || self.status.schedule.is_some();
-        match self.status.rollout.failure.as_ref().map(|it| &it.reason) {
+        match self.status.rollout.failure().map(|it| &it.reason) {
             Some(FailureReason::Exited) | None => self.has_given_up() && !has_result,
             Some(_) => true,
         }

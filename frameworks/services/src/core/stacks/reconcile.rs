@@ -140,7 +140,7 @@ impl Services {
         let revision = stack.latest();
 
         let rolling = pending().filter(|(_, it)| it.has_moved() && it.counts().new < it.rollout_target());
-        let last_progress = rolling.filter_map(|(_, it)| it.status.rollout.progress).map(|it| it.at).max();
+        let last_progress = rolling.filter_map(|(_, managed)| managed.status.rollout.progressed_at()).max();
         let is_alone = revision.changes.values().filter(|it| **it != Action::Remove).count() <= 1;
         let counts_crashes = can_roll_back
             || is_alone
@@ -150,13 +150,13 @@ impl Services {
             Some((service.clone(), reason))
         };
         let failures: Vec<_> =
-            pending().filter(|(_, it)| it.status.rollout.failure.is_none()).filter_map(failure).collect();
+            pending().filter(|(_, it)| it.status.rollout.failure().is_none()).filter_map(failure).collect();
         let pending: Vec<_> = pending().map(|(service, _)| service.clone()).collect();
         let (is_deploying, is_good) =
             (revision.state == RevisionState::Deploying, revision.state == RevisionState::Good);
         failures.into_iter().for_each(|(service, reason)| self.fail_service(&service, reason));
 
-        let failure = pending.iter().find_map(|it| self.all.get(it)?.status.rollout.failure.clone());
+        let failure = pending.iter().find_map(|it| self.all.get(it)?.status.rollout.failure().cloned());
         match failure {
             _ if is_good => {}
             _ if pending.is_empty() => self.end_revision(id, RevisionState::Good),
@@ -258,7 +258,7 @@ impl Services {
         let Some(managed) = self.all.get_mut(id) else { return };
         tracing::warn!(service = %id, %reason, "a service has failed to deploy");
         let fault = if managed.has_moved() { managed.suspect() } else { None };
-        managed.status.rollout.failure = Some(Failure { service: id.to_string(), reason, fault });
+        managed.status.rollout.fail(Failure { service: id.to_string(), reason, fault });
         self.dirty.services.insert(id.clone());
     }
 

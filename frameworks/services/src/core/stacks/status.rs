@@ -19,7 +19,7 @@ impl Services {
             return Phase::Leaving;
         } else if managed.is_done() {
             return self.phase_when_done(managed);
-        } else if let Some(failure) = &managed.status.rollout.failure {
+        } else if let Some(failure) = managed.status.rollout.failure() {
             return Phase::Failed(failure.reason.clone());
         }
         match &revision.state {
@@ -47,7 +47,7 @@ impl Services {
     /// Returns whether instances run, but none passes its health checks. After a failover, that is unknown until they are checked.
     fn has_only_unhealthy(&self, managed: &ManagedService) -> bool {
         let mut up = managed.instances.values().filter(|it| self.is_up(it)).peekable();
-        up.peek().is_some() && up.all(|it| !it.is_healthy() && !it.awaits_check)
+        up.peek().is_some() && up.all(|it| !it.is_healthy() && !it.checks.awaits_result())
     }
 
     fn n_up(&self, managed: &ManagedService) -> usize {

@@ -346,7 +346,7 @@ impl ServicesFixture {
     /// Releases the unneeded reservations on the agents that are reachable, as the master would.
     fn release(&mut self) {
         let request =
-            ReleaseRequest { reservations: self.services.unneeded_reservations(), ..Default::default() };
+            ReleaseRequest { reservations: self.services.releases.reservations(), ..Default::default() };
         let mut status = ReleaseStatus::default();
         let reachable = self.agents.keys().filter(|it| !self.unreachable_agents.contains(*it));
         for agent in reachable.cloned().collect::<Vec<_>>() {
@@ -359,7 +359,7 @@ impl ServicesFixture {
             let here = request.reservations.iter().filter(|(_, it)| it.agent_id == agent);
             status.0.extend(here.map(|(owner, _)| (owner.clone(), Progress::Released)));
         }
-        self.services.update_releases(&status, self.now);
+        self.services.releases.update(&status, self.now);
         self.act();
     }
 

@@ -94,7 +94,7 @@ pub(super) fn app(
 
 /// Returns the latest readiness check results.
 pub(super) fn readiness(managed: &ManagedService) -> Value {
-    managed.instances.values().filter_map(|it| it.readiness.clone()).collect()
+    managed.instances.values().filter_map(|instance| instance.checks.readiness_result().cloned()).collect()
 }
 
 #[derive(Default)]

@@ -7,7 +7,7 @@ use mesos_api::names::{Candidate, Kind, Match, Object};
 use mesos_api::views::{Facet, Page};
 use serde_json::{Value, json};
 
-use crate::core::{Instance, ManagedService, Phase, Services, Task, Timestamp};
+use crate::core::{Instance, Life, ManagedService, Services, Task, Timestamp};
 use crate::responses::{InstanceRow, LastFailure, ServiceDetail, ServiceRow};
 use crate::scheduler::ServiceScheduler;
 use crate::scheduler::api::{ApiError, ApiResult, Call, ok};
@@ -122,7 +122,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
         "stopped"
     } else if !disconnected_agents.is_empty() {
         "disconnected"
-    } else if managed.instances.values().any(|it| matches!(it.phase, Phase::Unreachable(_))) {
+    } else if managed.instances.values().any(|it| matches!(it.life, Life::Unreachable { .. })) {
         "unreachable"
     } else if running().count() < managed.status.wanted {
         "starting"

@@ -34,7 +34,7 @@ impl Call<'_, '_> {
 
     fn volume_states(&self) -> Response {
         let (services, released) =
-            (&self.scheduler.services, self.scheduler.services.unneeded_reservations());
+            (&self.scheduler.services, self.scheduler.services.releases.reservations());
         let named = services.named_volume_states().map(|(it, state)| (&it.id, &it.role, state));
         let all = named.chain(released.iter().map(|(id, it)| (id, &it.role, VolumeState::Deleting)));
         let visible = all.filter(|(_, role, _)| self.permissions.allow(Action::ViewRole, Some(role)));
@@ -101,7 +101,7 @@ impl Call<'_, '_> {
         let (group, name) = parse_volume_id(&id)?;
         self.check_change(&group)?;
         let accepted = response(StatusCode::ACCEPTED, &serde_json::json!({"id": id}));
-        if self.scheduler.services.is_releasing(&id) {
+        if self.scheduler.services.releases.contains(&id) {
             return Ok(accepted);
         }
         let Some(volume) = self.requested_volume(&id) else {
