@@ -6,17 +6,17 @@
 //! 3. A service moves to its new spec when its own dependencies hold for their new specs. `converge` does the rest.
 //! 4. A one-off service runs whenever its template changes, unless a rollback restores a spec that it has completed with.
 //! 5. A revision is good once every service has been ready. Only then are the services that it prunes removed.
-//! 6. If a service fails, the last good revision is applied again, unless there is none, or a changed one-off service or
-//!    a changed service with a writable volume has started since. Then no further instance is replaced.
+//! 6. If a service fails, the last good revision is applied again if that is safe. Otherwise no further instance is replaced.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `plan` | what a request changes, or why it is refused |
 //! | `apply` | stores a plan as new revisions |
 //! | `pulls` | rule 2 |
-//! | `needs` | rule 3 |
+//! | `needs`, `reconcile` | rule 3 |
 //! | `results` | rule 4 |
-//! | `reconcile` | rules 3 to 6 |
+//! | `supervise`, `removals` | rule 5 |
+//! | `rollback` | rule 6 |
 //! | `status` | what clients see |
 
 mod apply;
@@ -24,8 +24,11 @@ mod needs;
 mod plan;
 mod pulls;
 mod reconcile;
+mod removals;
 mod results;
+mod rollback;
 mod status;
+mod supervise;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,9 +36,9 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::plan::{ChangeError, Edit, Edits, Refresh, Request, Turnover};
 pub(super) use self::pulls::Pull;
-#[cfg(test)]
-pub(super) use self::reconcile::PromoteError;
 pub(crate) use self::results::OneOff;
+#[cfg(test)]
+pub(super) use self::supervise::PromoteError;
 use super::Timestamp;
 use super::spec::Spec;
 use crate::spec::{PathId, length_of};
@@ -176,13 +179,6 @@ impl Stack {
         })
     }
 
-    /// Notes that the instances of `service` may have changed data, unless the latest revision is good.
-    pub(in crate::core) fn note_changed_data(&mut self, service: &PathId) {
-        if self.latest().state != RevisionState::Good {
-            self.changed_data.get_or_insert_with(|| service.clone());
-        }
-    }
-
     fn unresolved(&self) -> impl Iterator<Item = (&PathId, &Spec)> {
         self.specs_of(self.latest()).filter(|(_, spec)| !spec.is_resolved())
     }
@@ -193,25 +189,6 @@ impl Stack {
         known
             .find(|it| it.image == spec.image && it.written.has_same_template(&spec.written))
             .map(|it| it.template_id)
-    }
-
-    /// Returns the revision that a rollback without a number restores. After a rollback that is the current revision, so that
-    /// `deploy || rollback` does not go back twice.
-    pub(crate) fn rollback_target(&self) -> Option<&Revision> {
-        let latest = self.latest();
-        if self.last_good != Some(latest.number) || matches!(latest.cause, Cause::AutomaticRollback(_)) {
-            return self.last_good();
-        }
-        let mut good = self.revisions.iter().rev().filter(|it| it.state == RevisionState::Good);
-        good.find(|it| !self.have_same_content(it, latest))
-    }
-
-    fn have_same_content(&self, one: &Revision, other: &Revision) -> bool {
-        let is_same = |((_, one), (_, other)): ((_, &Spec), (_, &Spec))| {
-            one.written.instances == other.written.instances && one.has_same_template(other)
-        };
-        one.services.keys().eq(other.services.keys())
-            && self.specs_of(one).zip(self.specs_of(other)).all(is_same)
     }
 
     pub(in crate::core) fn spec_at(&self, id: &PathId, version: Timestamp) -> Option<&Spec> {
