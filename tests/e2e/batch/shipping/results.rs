@@ -21,6 +21,21 @@ fn a_temporary_cluster_fetches_the_results_before_it_deletes_them() {
 
 #[test]
 #[ignore = "slow: cargo xtask long"]
+fn a_temporary_cluster_fetches_a_job_that_was_retried_after_its_failure_was_fetched() {
+    let (local, dir) = (Local::start(&[]), shared_dir());
+    let master = format!("127.0.0.1:{}", local.port);
+    let run = |words: &[&str]| capture(mesos().args(words).current_dir(&dir).env("MESOS_MASTER", &master));
+    let command = r#"echo "$SLURM_RESTART_COUNT" > model; [ -n "$SLURM_RESTART_COUNT" ]"#;
+    assert_eq!(run(&["submit", "--name=a", "--output=model", "--", command]).code, Some(1));
+    assert_eq!(run(&["retry", "--yes", "a"]).code, Some(0));
+    let state = || run(&["slurm", "sacct", "-nPX", "-oState", "-j1"]).stdout;
+    eventually_is(SOON, "the retry has ended", "COMPLETED\n".to_owned(), state);
+    drop(local);
+    assert_eq!(std::fs::read_to_string(dir.path().join("model")).unwrap(), "1\n");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
 fn a_job_that_empties_its_directory_keeps_its_output() {
     let output = run("mesos submit --name=a --ship=always -- 'echo one; until [ -s a.results/1.out ]; do sleep 0.01; done; rm -r ./*; echo two'
         cat a.results/1.out");
