@@ -30,6 +30,8 @@ const PAUSE: Duration = Duration::from_millis(4);
 const HEARTBEAT: Duration = Duration::from_secs(30);
 /// How long the stdin of an aborted command stays open. The container is killed well within this time.
 const ABORTED_INPUT_LINGER: Duration = Duration::from_secs(10);
+/// How long a client may take to close the connection after the last message.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A message from a WebSocket client.
 #[derive(Deserialize)]
@@ -140,6 +142,8 @@ pub(crate) struct Session {
     output_ended: bool,
     /// Whether stdout goes to a WebSocket as binary messages.
     is_binary: bool,
+    /// Whether the session only waits for its client to disconnect.
+    is_finished: bool,
     /// Whether clients may still wait for the exit status after the session closes.
     is_kept: bool,
     /// The permissions of the client that opened the session.
@@ -165,6 +169,7 @@ impl Session {
             is_aborted: false,
             output_ended: false,
             is_binary: false,
+            is_finished: false,
             is_kept: false,
             permissions,
             only: None,
@@ -240,8 +245,23 @@ impl Session {
         ctx.terminate_self();
     }
 
+    /// Sends the outcome of the command. `mesos exec` may still be sending stdin, and to close a connection with unread data resets
+    /// it, which discards the output on its way. So that client closes the connection itself.
+    fn finish_with(&mut self, said: &ServerMessage, ctx: &mut Context<Self>) {
+        if !self.is_binary {
+            return self.close_with(said, ctx);
+        }
+        self.send_message(said);
+        self.input = None;
+        self.is_finished = true;
+        ctx.delay(CLOSE_TIMEOUT, |_, ctx| ctx.terminate_self());
+    }
+
     /// Handles a WebSocket message. The next message is read once the future resolves.
     pub(crate) fn handle_message(&mut self, text: &str, ctx: &mut Context<Self>) -> Future<()> {
+        if self.is_finished {
+            return Future::ready(());
+        }
         match serde_json::from_str(text) {
             Ok(
                 ClientMessage::Run { framework_id, task_id, .. }
@@ -266,7 +286,7 @@ impl Session {
                 let started = self.run(at, command, terminal, ctx);
                 ctx.then(started, |session, started, ctx| match started {
                     Ok(Ok(())) => {}
-                    Ok(Err((_, why))) => session.close_with(&ServerMessage::Refused(why), ctx),
+                    Ok(Err((_, why))) => session.finish_with(&ServerMessage::Refused(why), ctx),
                     Err(_) => session.close_with(&ServerMessage::Refused("agent failed".to_owned()), ctx),
                 });
             }
@@ -437,7 +457,7 @@ impl Session {
             if self.is_aborted {
                 ctx.terminate_self()
             } else {
-                self.close_with(&ServerMessage::Exit(exit), ctx)
+                self.finish_with(&ServerMessage::Exit(exit), ctx)
             }
         }
     }
