@@ -40,6 +40,10 @@ pub(crate) fn split_path<'a>(client: &Client, text: &'a str) -> Option<(&'a str,
 
 /// Returns a filter of `mesos tasks` for the containers of the service, job or task that `word` stands for.
 pub(crate) fn containers(scope: Scope, client: &Client, word: &str) -> anyhow::Result<String> {
+    // As a filter, it would match every task.
+    if word.trim().is_empty() {
+        bail!(CommandError::Usage("the name is empty".to_owned()));
+    }
     let job: JobRef = match find(scope, client, word, &[Kind::Service, Kind::Job])? {
         None => return Ok(word.strip_prefix("task:").unwrap_or(word).to_owned()),
         Some(Object { kind: Kind::Job, id }) => id.parse()?,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::rc::Rc;
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};
 
 use crate::ShipError;
 
@@ -75,6 +75,9 @@ impl Rules {
     /// Adds the rules of `directory`.
     pub(crate) fn enter(mut self, directory: &Path) -> Result<Rules, ShipError> {
         if directory.join(".git").exists() {
+            if let Some(users_rules) = gitconfig_excludes_path() {
+                self.git.extend(load(directory, &users_rules)?);
+            }
             self.git.extend(load(directory, &git_directory(directory)?.join("info/exclude"))?);
             self.repository =
                 Some(Rc::new(Repository { root: directory.to_owned(), tracked: OnceCell::new() }));

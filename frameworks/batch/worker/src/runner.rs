@@ -191,9 +191,9 @@ impl Runner {
     fn new(mut launch: Launch, ip: IpAddr, shared: Arc<Shared>) -> Result<Runner, WorkerError> {
         let sandbox = sandbox().map_err(WorkerError::system("open the sandbox"))?;
         crate::program::check_user(&launch)?;
-        let mut workspace = Workspace::prepare(&mut launch, &sandbox, shared.events.clone())?;
+        let workspace = Workspace::prepare(&mut launch, &sandbox, shared.events.clone())?;
         let mut warnings = Vec::from_iter(std::env::var(mesos_api::built_in::IMAGE_WARNING_VARIABLE));
-        warnings.extend(workspace.as_mut().and_then(|workspace| workspace.input_warning.take()));
+        warnings.extend(workspace.as_ref().and_then(|workspace| workspace.input_warning.clone()));
         let workspace = workspace.map(|workspace| Arc::new(Mutex::new(workspace)));
         shared.workspace.get_or_init(|| workspace.as_ref().map(Arc::downgrade).unwrap_or_default());
         let node = launch.nodes.get(launch.node_index).ok_or(WorkerError::NodeIndex(launch.node_index))?;

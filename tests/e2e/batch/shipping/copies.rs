@@ -140,3 +140,22 @@ fn a_job_with_a_terminal_ends_if_its_client_is_killed() {
         mesos wait a >&2 || echo $?"#);
     assert_eq!(output, "129\n");
 }
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn the_users_own_ignore_file_counts_as_in_git() {
+    let output = run("export HOME=$PWD/..; git init -q; touch .env code
+        echo .env > ../ignored; git config --global core.excludesFile $HOME/ignored
+        mesos submit --ship=always --name=a -- ls -A");
+    assert_eq!(output, "a.results\ncode\n");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn exec_returns_the_output_of_a_command_that_leaves_its_stdin_unread() {
+    let output = run("mesos submit -d --ship=always --name=a -- sleep 600 >&2; seq 1000000 > ../numbers
+        until mesos exec a -- true 2>/dev/null; do sleep 0.1; done
+        for n in 1 2 3 4 5; do mesos exec a -- sh -c 'head -n 1; exit 3' < ../numbers || echo $?; done
+        mesos exec '' -- true 2>&1 | grep -o 'name is empty'");
+    assert_eq!(output, "1\n3\n".repeat(5) + "name is empty\n");
+}

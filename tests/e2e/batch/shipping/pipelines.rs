@@ -287,3 +287,13 @@ fn stages_can_run_in_a_loop() {
         stage a; stage b a; stage c b; stage a c; stage b a; stage c b; echo $(cat log)"#);
     assert_eq!(output, "a b c a b c\n");
 }
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn a_stage_does_not_get_an_old_result_beside_its_new_input_unasked() {
+    let output = run("prep() { N=$1 mesos submit --name=prep --output=data -- 'echo $N > data' >&2; }
+        train() { mesos submit --name=train --after=prep --output=model -- cp data model >&2; }
+        look() { mesos submit $1 --name=look --after=train -- 'echo $(cat data model)' || echo $?; }
+        prep 1; train; prep 2; look; look --keep; train; look");
+    assert_eq!(output, "6\n2 1\n2 2\n");
+}

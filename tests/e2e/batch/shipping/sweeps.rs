@@ -65,3 +65,21 @@ fn results_without_a_record_of_their_inputs_are_not_continued_unasked() {
         sweep old; rm s.results/job.json; sweep new; sweep old");
     assert_eq!(output, "6\n6\n");
 }
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn a_row_that_returns_is_refused_if_another_row_has_replaced_its_output() {
+    let output = run(r#"for rate in 1 2 1; do
+            printf 'name,rate\na,%s\n' $rate > t.csv
+            mesos submit --name=s --table=t.csv --output='{name}.txt' -- 'echo {rate} > {name}.txt' >&2 && cat a.txt || echo $?
+        done"#);
+    assert_eq!(output, "1\n2\n6\n");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask long"]
+fn an_input_that_matches_an_output_is_still_an_input() {
+    let output = run("sweep() { mesos submit --name=s --array=1-$1 --output='*.json' -- cp config.json out-{}.json >&2 && echo 0 || echo $?; }
+        echo 1 > config.json; sweep 1; echo mine > out-1.json; sweep 2; echo 2 > config.json; sweep 3");
+    assert_eq!(output, "0\n0\n6\n");
+}

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mesos_batch_api::{IndexSet, Parameter, ShipMode};
 use mesos_batch_shipping::Digests;
@@ -98,6 +98,8 @@ pub(super) enum Change {
     /// A job before it was submitted again.
     Predecessor(String),
     ExpiredSaves(IndexSet),
+    /// A task returns to the sweep, and the output in place is another task's.
+    ReplacedOutput(PathBuf),
 }
 
 impl fmt::Display for Change {
@@ -122,7 +124,12 @@ impl fmt::Display for Change {
                 }
             }
             Change::Predecessor(name) => write!(f, "`{name}`, which comes before it, has another run"),
-            Change::ExpiredSaves(tasks) => write!(f, "the masters no longer have the save of task {tasks}"),
+            Change::ExpiredSaves(tasks) => {
+                write!(f, "the masters no longer have the save of task {tasks}, which would begin again")
+            }
+            Change::ReplacedOutput(path) => {
+                write!(f, "a task with other values has replaced `{}`", path.display())
+            }
         }
     }
 }

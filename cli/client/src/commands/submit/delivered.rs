@@ -1,15 +1,97 @@
-//! Tells which files in the submitter's directory come from the jobs before a job. Their arrival is no change of its inputs.
+//! Tells which files in the submitter's directory come from a job, or from the jobs before it. Their arrival is no change of its inputs.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use mesos_batch_api::InheritedShipment;
+use mesos_batch_api::{IndexSet, InheritedShipment};
 use mesos_batch_shipping::journal::Journal;
-use mesos_batch_shipping::{JOURNAL, Layer, Outputs, Writer};
+use mesos_batch_shipping::{JOURNAL, Layer, Outputs, ShipError, Versions, Writer};
 
 use super::continuation::Inputs;
-use super::results::index_of_output;
+use super::declared;
+use super::results::{Results, index_of_output};
 
+/// Lists what each of the `tasks` has written to the `declared` outputs.
+fn layers(
+    results: &Path,
+    declared: &[String],
+    journal: &Journal,
+    tasks: &IndexSet,
+) -> Result<Vec<Layer>, ShipError> {
+    let mut layers = Vec::new();
+    if declared.is_empty() {
+        return Ok(layers);
+    }
+    let writers = Writer::all_in(results)?;
+    let mut remaining = tasks.clone();
+    // A task that the sweep has dropped has its values in an earlier header.
+    for header in journal.headers.iter().rev() {
+        let sweep = header.sweep();
+        let own = remaining.intersection(&header.steps);
+        remaining.remove_all(&own);
+        for writer in writers.iter().filter(|writer| own.contains(writer.index)) {
+            let outputs = Outputs::new(Outputs::paths_of_task(declared, &sweep, writer.index));
+            layers.push(Layer::read(&results.join(writer.directory()), &outputs)?);
+        }
+    }
+    Ok(layers)
+}
+
+/// Returns an output that one of the `tasks` has written before the sweep dropped it, and that a later task has written differently.
+pub(super) fn replaced_output(
+    results: &Results,
+    declared: &[String],
+    tasks: &IndexSet,
+) -> Result<Option<PathBuf>, ShipError> {
+    let journal = &results.journal;
+    let returning = tasks.intersection(&journal.succeeded).difference(&journal.current_successes());
+    if returning.is_empty() {
+        return Ok(None);
+    }
+    let mut versions = Versions::default();
+    for tasks in [journal.current_successes(), returning] {
+        for layer in layers(&results.directory, declared, journal, &tasks)? {
+            match versions.add(&layer, 0, &[]) {
+                Err(ShipError::TaskCollision(path)) => return Ok(Some(path)),
+                added => added?,
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// The outputs of a job's own tasks. A file that only matches `--output`, and that no success has written, is an input.
+pub(super) struct OwnOutputs {
+    declared: Outputs,
+    written: BTreeSet<PathBuf>,
+}
+
+impl OwnOutputs {
+    pub(super) fn of(results: &Results, declared: &[String]) -> Result<OwnOutputs, ShipError> {
+        let journal = &results.journal;
+        let mut written = BTreeSet::new();
+        for layer in layers(&results.directory, declared, journal, &journal.succeeded)? {
+            written.extend(layer.paths().map(Path::to_owned));
+        }
+        // The user may have deleted the tasks' directories.
+        for header in &journal.headers {
+            let succeeded = header.steps.intersection(&journal.succeeded);
+            if !succeeded.is_empty() {
+                written.extend(
+                    declared::of_tasks(declared, &header.sweep(), &succeeded).into_iter().map(PathBuf::from),
+                );
+            }
+        }
+        Ok(OwnOutputs { declared: Outputs::new(declared::of_journal(declared, journal)), written })
+    }
+
+    /// To delete a declared output is no change either.
+    pub(super) fn contains(&self, path: &Path) -> bool {
+        self.written.contains(path) || self.declared.covers(path) && path.symlink_metadata().is_err()
+    }
+}
+
+/// The files of the jobs before a job.
 #[derive(Default)]
 pub(super) struct InheritedFiles {
     /// The outputs that are laid over the snapshot, whatever it has there.
@@ -29,12 +111,7 @@ impl InheritedFiles {
         let mut files = InheritedFiles::default();
         for job in jobs.iter().filter(|job| !job.results.is_empty()) {
             let results = PathBuf::from(&job.results);
-            let sweep = Journal::read(&results)?.sweep();
-            for writer in
-                Writer::all_in(&results)?.into_iter().filter(|writer| job.tasks.contains(writer.index))
-            {
-                let outputs = Outputs::new(Outputs::paths_of_task(&job.outputs, &sweep, writer.index));
-                let layer = Layer::read(&results.join(writer.directory()), &outputs)?;
+            for layer in layers(&results, &job.outputs, &Journal::read(&results)?, &job.tasks)? {
                 files.outputs.extend(layer.paths().map(Path::to_owned));
             }
             let journal = format!("{}/{JOURNAL}", job.results);

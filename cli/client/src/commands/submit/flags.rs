@@ -43,7 +43,7 @@ const SCRIPT_HEAD_BYTES: u64 = 16 << 10;
 
 The job runs with your environment, in a copy of this directory; see --ship for when it runs in the directory itself. Each task adds a
 line to NAME.results/results.jsonl. Task 17 prints to NAME.results/17.out and 17.err, and what it writes in a copy comes to NAME.results/17/.
-The index replaces {#}, and also {} without --lines. It is in $MESOS_STEP and $SLURM_ARRAY_TASK_ID too. The job's stdin is empty.
+The index replaces {#}, and also {} in an --array without values. It is in $MESOS_STEP and $SLURM_ARRAY_TASK_ID too. The job's stdin is empty.
 
 Ctrl-C cancels the job. If anything else ends this program, the job keeps running, and the same command follows it again. Once an array
 has ended, the same command runs the tasks that have not succeeded, and any new ones. If files or flags have changed since, it says which,

@@ -2,9 +2,9 @@
 
 mod continuation;
 mod declared;
+mod delivered;
 pub(crate) mod flags;
 mod follow;
-mod inherited;
 mod interrupt;
 mod mode;
 mod omissions;

@@ -94,6 +94,8 @@ pub(super) struct Pipeline {
     pub(super) modes: BTreeMap<String, ShipMode>,
     /// A job with `--chdir` whose stdout is not here yet.
     pub(super) unfetched_output: Option<JobId>,
+    /// Why the results of the stages may not belong together, with the remedy.
+    pub(super) doubt: Option<String>,
 }
 
 impl Pipeline {
@@ -156,15 +158,24 @@ impl Pipeline {
     ) -> anyhow::Result<()> {
         let results = results_directory(&name);
         let journal = Journal::read(&results)?;
-        let left_out = journal.left_out();
         if file.is_recreated {
             bail!(CommandError::Conflict(format!(
                 "the results of `{name}` were removed or copied, so they may be incomplete. Submit it again, or omit --after"
             )));
-        } else if !left_out.is_empty() {
-            bail!(CommandError::Conflict(format!(
+        }
+        let left_out = journal.left_out();
+        if !left_out.is_empty() {
+            self.doubt.get_or_insert(format!(
                 "the tasks {left_out} of `{name}` have not succeeded, and its latest submission left them out; submit them again"
-            )));
+            ));
+        }
+        // The stages before it are in `runs` by now.
+        for (earlier, run) in file.predecessors.iter().flatten() {
+            if self.runs.get(earlier).is_some_and(|latest| latest != run) {
+                self.doubt.get_or_insert(format!(
+                    "`{earlier}` has run again since `{name}`; submit `{name}` again"
+                ));
+            }
         }
         let mut tasks = journal.current_successes();
         let mut unfetched_id = None;

@@ -9,11 +9,11 @@ use anyhow::bail;
 use mesos_batch_api::{IndexSet, Output, Program, ShipMode, Shipment, Submission};
 use mesos_batch_shipping::journal::{Definition, Header, Journal};
 use mesos_batch_shipping::protocol::ArchiveName;
-use mesos_batch_shipping::{Digests, InvalidOutput, Outputs, Remote, Selection, is_git_directory};
+use mesos_batch_shipping::{Digests, InvalidOutput, Remote, Selection, is_git_directory};
 
 use super::continuation::{self, Change, Choice, Decision, Inputs, Kind, Past};
+use super::delivered::{InheritedFiles, OwnOutputs, replaced_output};
 use super::flags::SubmitFlags;
-use super::inherited::InheritedFiles;
 use super::pipeline::Pipeline;
 use super::results::{JobFile, Results, results_directory, sha256};
 use super::shipments::stored_archives;
@@ -84,6 +84,11 @@ impl<'a> Draft<'a> {
         }
         let results = results_directory(&submission.spec.name);
         let pipeline = Pipeline::resolve(queue, &flags.after, &submission.spec.name, &root)?;
+        if let Some(doubt) = &pipeline.doubt
+            && flags.choice() != Some(Choice::Keep)
+        {
+            bail!(CommandError::Conflict(format!("{doubt}, or pass --keep to use what is there")));
+        }
         submission.spec.role = flags.tenancy.role_of_job();
         submission.spec.dependencies.clone_from(&pipeline.dependencies);
         submission.program.output = Output::Directory(results.display().to_string());
@@ -260,6 +265,12 @@ impl<'a> Draft<'a> {
         if !past.expired.is_empty() {
             changes.push(Change::ExpiredSaves(past.expired));
         }
+        if changes.is_empty() && !self.shipment.outputs.is_empty() {
+            let tasks = self.header(&journal.headers)?.steps;
+            changes.extend(
+                replaced_output(results, &self.shipment.outputs, &tasks)?.map(Change::ReplacedOutput),
+            );
+        }
         if changes.is_empty() {
             return Ok(Decision::Continue);
         }
@@ -286,11 +297,11 @@ impl<'a> Draft<'a> {
             files: if old.files.is_some() { self.files()? } else { None },
             predecessors: Some(self.pipeline.runs.clone()),
         };
-        let own_outputs = Outputs::new(declared::of_journal(&file.outputs, &results.journal));
+        let own_outputs = OwnOutputs::of(results, &file.outputs)?;
         let tables = self.flags.sweep.files(&self.root);
         let inherited = InheritedFiles::of(&self.pipeline.shipments, &old, &new)?;
         let is_exempt = |path: &Path| {
-            own_outputs.covers(path) || tables.iter().any(|table| table == path) || inherited.contains(path)
+            own_outputs.contains(path) || tables.iter().any(|table| table == path) || inherited.contains(path)
         };
         Ok(continuation::changes(&old, &new, is_exempt))
     }

@@ -40,9 +40,9 @@ pub(super) fn lay_over(
             let directory = results.join(writer.directory());
             if job.ships_results && directory.join(Shipment::INCOMPLETE).exists() {
                 warning = Some(format!(
-                    "{}/{} is incomplete, because the masters had no room for all its files",
+                    "{} is incomplete, because the masters had no room for some files of the tasks that have a {}",
                     job.results,
-                    writer.directory()
+                    Shipment::INCOMPLETE
                 ));
             }
             let outputs = Outputs::new(match &sweep {

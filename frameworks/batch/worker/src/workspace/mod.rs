@@ -214,6 +214,10 @@ impl Workspace {
 
     /// Describes what the user may expect of the latest attempt, and does not get.
     pub(crate) fn warning(&self) -> Option<String> {
+        self.input_warning.clone().or_else(|| self.warning_about_siblings())
+    }
+
+    fn warning_about_siblings(&self) -> Option<String> {
         let paths = self.new_siblings();
         paths.first().map(|first| {
             let (what, verb) = match paths.len() {

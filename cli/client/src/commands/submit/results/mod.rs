@@ -167,7 +167,12 @@ impl Results {
     }
 
     /// Sets aside the files of the tasks that have not succeeded, before they run again. A silent task would not replace them.
+    /// The table goes too, because it lacks the new tasks.
     pub(super) fn set_failures_aside(&self) -> anyhow::Result<()> {
+        let table = self.directory.join(TABLE);
+        if table.exists() {
+            fs::remove_file(&table).with_context(|| format!("cannot remove {}", table.display()))?;
+        }
         self.set_aside(|name| {
             index_of_output(name).is_some_and(|index| !self.journal.succeeded.contains(index))
         })
