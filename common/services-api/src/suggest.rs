@@ -7,7 +7,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// most two letters and a third of its length differ (Damerau-Levenshtein), or if one name abbreviates the other.
 ///
 /// ```
-/// use mesos_services::nearest_match;
+/// use mesos_services_api::nearest_match;
 ///
 /// assert_eq!(nearest_match("instnaces", ["mem", "instances"]), Some("instances"));
 /// assert_eq!(nearest_match("colour", ["mem", "instances"]), None);

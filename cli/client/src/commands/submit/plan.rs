@@ -138,7 +138,6 @@ impl<'a> Draft<'a> {
     }
 
     /// Prepares the results directory and uploads the job's files. Returns `None` if all its tasks have succeeded before.
-    #[expect(clippy::disallowed_methods, reason = "not an actor")]
     pub(super) fn plan(mut self, results: &mut Results) -> anyhow::Result<Option<Planned>> {
         let saves = self.saves(results)?;
         let decision = self.decide(results, &saves)?;
@@ -192,6 +191,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns what is known of the job before its submission, except for its inputs.
+    #[expect(clippy::disallowed_methods, reason = "not an actor")]
     fn job_file(&self) -> JobFile {
         JobFile {
             key: format!("{:032x}", rand::random::<u128>()),

@@ -272,8 +272,8 @@ mod tests {
         let directory = directory.path();
         let fetched = [
             r#"{"command":[],"is_array":true,"parameters":[{"name":"n","values":["a","b","c"]}],"steps":"1-3"}"#,
-            r#"{"step":1,"exit":0,"values":{"n":"a"},"secs":1.5,"agent":"m1","ended_at":5}"#,
-            r#"{"step":2,"exit":1,"values":{"n":"b"},"secs":2.0,"agent":"m1","ended_at":6}"#,
+            r#"{"step":1,"exit":0,"values":{"n":"a"},"secs":1.5,"agent":"m1","ended_at":"2027-01-01T00:00:05.000Z"}"#,
+            r#"{"step":2,"exit":1,"values":{"n":"b"},"secs":2.0,"agent":"m1","ended_at":"2027-01-01T00:00:06.000Z"}"#,
             r#"{"step":3,"ex"#,
         ];
         fs::write(directory.join(JOURNAL), fetched.join("\n")).unwrap();
