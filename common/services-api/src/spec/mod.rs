@@ -120,7 +120,7 @@ impl ServiceSpec {
         self.has_same_template(other) && self.pull == other.pull
     }
 
-    /// Returns whether its tasks get a user namespace if they belong to a team. See [`mesos_auth::admission::map_image_users`].
+    /// Returns whether its tasks get a user namespace if they belong to a team. See `mesos_auth::admission::map_image_users`.
     pub fn can_map_users(&self) -> bool {
         let TaskTemplate { image, process, .. } = &self.template;
         image.is_some()

@@ -2,7 +2,7 @@
 //!
 //! One Traefik serves all teams, and rejects its whole configuration for one unknown field. So:
 //!
-//! 1. A label is in [`FIELDS`] and has a value of its type, or the spec is refused.
+//! 1. A label is in `FIELDS` and has a value of its type, or the spec is refused.
 //! 2. Every name gets the stack as a prefix, so a label can refer only to its own stack, or to the admin's `@file` middlewares.
 //! 3. A rule matches only the hosts that it names, and a host belongs to one team.
 //! 4. A middleware is complete, adds a bounded amount to a request, and is no nested chain, so that Traefik builds each router, and in bounded memory.
