@@ -17,7 +17,7 @@ pub(crate) struct VirtualIp {
     subnet: Subnet,
 }
 
-/// Where the search for a free address goes on. Rotating through the subnet keeps a freed address unused while an agent with an old
+/// The position of the next search for a free address. Rotating through the subnet keeps a freed address unused while an agent with an old
 /// table may still route to it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -1,4 +1,4 @@
-//! The volumes that await destruction: those of removed instances, and destroyed named volumes. The master releases them.
+//! The volumes that await destruction: a removed instance's volumes, and destroyed named volumes. The master releases them.
 
 use std::collections::BTreeMap;
 

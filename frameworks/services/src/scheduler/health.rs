@@ -118,13 +118,18 @@ fn checks(managed: &ManagedService, instance: &Instance) -> Vec<(Key, u32, Probe
             CheckKind::Health { ignores_1xx: check.ignore_1xx },
         ))
     });
-    let readiness =
-        template.readiness_check.as_ref().filter(|_| !instance.checks.has_been_ready()).and_then(|check| {
-            let probe = probe(check.http.port, Some(&check.http), false, check.timeout_seconds)?;
-            let (name, codes) = (check.name.clone(), check.ready_codes.clone());
-            let purpose = CheckKind::Readiness { name, codes, shows_answer: check.keep_response };
-            Some(((task_id.clone(), None), check.interval_seconds, probe, purpose))
-        });
+    let mut readiness = None;
+    if !instance.checks.has_been_ready()
+        && let Some(check) = &template.readiness_check
+        && let Some(probe) = probe(check.http.port, Some(&check.http), false, check.timeout_seconds)
+    {
+        let purpose = CheckKind::Readiness {
+            name: check.name.clone(),
+            codes: check.ready_codes.clone(),
+            shows_answer: check.keep_response,
+        };
+        readiness = Some(((task_id.clone(), None), check.interval_seconds, probe, purpose));
+    }
     health.chain(readiness).collect()
 }
 

@@ -86,7 +86,7 @@ pub(crate) enum Data {
     Discarded,
 }
 
-// The stored forms are those of 1.0.0, which the other masters may still run during an upgrade.
+// These types keep the storage format of 1.0.0, because other masters may still run that release during an upgrade.
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
