@@ -118,6 +118,11 @@ impl Layer {
         self.entries.paths().chain(self.removed.iter().map(PathBuf::as_path))
     }
 
+    /// Returns where the writer's version of one of its [`paths`](Layer::paths) is.
+    pub fn source(&self, path: &Path) -> PathBuf {
+        self.directory.join(path)
+    }
+
     /// Makes the same changes below `root`. Each file appears atomically, and no symlink is followed. `keep` gets the relative path of
     /// each file or symlink before it is replaced or removed.
     ///

@@ -69,11 +69,11 @@ fn results_without_a_record_of_their_inputs_are_not_continued_unasked() {
 #[test]
 #[ignore = "slow: cargo xtask long"]
 fn a_row_that_returns_is_refused_if_another_row_has_replaced_its_output() {
-    let output = run(r#"for rate in 1 2 1; do
-            printf 'name,rate\na,%s\n' $rate > t.csv
+    let output = run(r#"for row in a,1 a,2 a,1 b,3 a,1; do
+            printf 'name,rate\n%s\n' $row > t.csv
             mesos submit --name=s --table=t.csv --output='{name}.txt' -- 'echo {rate} > {name}.txt' >&2 && cat a.txt || echo $?
         done"#);
-    assert_eq!(output, "1\n2\n6\n");
+    assert_eq!(output, "1\n2\n6\n2\n6\n");
 }
 
 #[test]

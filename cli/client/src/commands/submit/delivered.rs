@@ -1,11 +1,11 @@
 //! Tells which files in the submitter's directory come from a job, or from the jobs before it. Their arrival is no change of its inputs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use mesos_batch_api::{IndexSet, InheritedShipment};
 use mesos_batch_shipping::journal::Journal;
-use mesos_batch_shipping::{JOURNAL, Layer, Outputs, ShipError, Versions, Writer};
+use mesos_batch_shipping::{JOURNAL, Layer, Outputs, ShipError, Writer, digest};
 
 use super::continuation::Inputs;
 use super::declared;
@@ -37,23 +37,31 @@ fn layers(
     Ok(layers)
 }
 
-/// Returns an output that one of the `tasks` has written before the sweep dropped it, and that a later task has written differently.
+/// Returns an output of a task that returns to the sweep with `tasks`, if any other task has written a different version.
 pub(super) fn replaced_output(
     results: &Results,
     declared: &[String],
     tasks: &IndexSet,
 ) -> Result<Option<PathBuf>, ShipError> {
     let journal = &results.journal;
-    let returning = tasks.intersection(&journal.succeeded).difference(&journal.current_successes());
+    let dropped = journal.succeeded.difference(&journal.current_successes());
+    let returning = tasks.intersection(&dropped);
     if returning.is_empty() {
         return Ok(None);
     }
-    let mut versions = Versions::default();
-    for tasks in [journal.current_successes(), returning] {
-        for layer in layers(&results.directory, declared, journal, &tasks)? {
-            match versions.add(&layer, 0, &[]) {
-                Err(ShipError::TaskCollision(path)) => return Ok(Some(path)),
-                added => added?,
+    let mut returning_files = BTreeMap::new();
+    for layer in layers(&results.directory, declared, journal, &returning)? {
+        for path in layer.paths() {
+            returning_files.insert(path.to_owned(), layer.source(path));
+        }
+    }
+    let others = journal.succeeded.difference(&returning);
+    for layer in layers(&results.directory, declared, journal, &others)? {
+        for path in layer.paths() {
+            if let Some(returning_file) = returning_files.get(path)
+                && digest(returning_file) != digest(&layer.source(path))
+            {
+                return Ok(Some(path.to_owned()));
             }
         }
     }
@@ -127,10 +135,12 @@ impl InheritedFiles {
     }
 
     pub(super) fn contains(&self, path: &Path) -> bool {
-        if let Some(entry) =
-            self.settled.iter().find_map(|results| path.strip_prefix(results).ok()?.iter().next())
-        {
-            return entry.to_str().and_then(index_of_output).is_none();
+        for results in &self.settled {
+            if let Ok(within) = path.strip_prefix(results) {
+                let top_name = within.iter().next().and_then(|name| name.to_str());
+                let is_of_task = top_name.and_then(index_of_output).is_some();
+                return !is_of_task;
+            }
         }
         self.outputs.contains(path) || self.grown.iter().any(|results| path.starts_with(results))
     }
