@@ -201,7 +201,7 @@ impl KnownIds {
                     Request {
                         shipment: 1,
                         role: String::new(),
-                        operation: Operation::PutChunk(Data(vec![1])),
+                        operation: Operation::PutChunk(Data::from(vec![1])),
                     },
                     None::<()>,
                     None::<()>,

@@ -16,6 +16,16 @@ use parking_lot::Mutex;
 
 /// Accounting granularity in bytes, so that small messages do not contend on the shared counter.
 pub(crate) const STEP: usize = 64 << 10;
+
+/// Returns how many more bytes to allocate for a full buffer with `n_bytes` of an incomplete message.
+///
+/// Each growth copies the buffer, and doubling would copy a large message once more in total. The room is bounded, because
+/// only the bytes that have arrived are charged.
+pub(crate) fn room_after(n_bytes: usize) -> usize {
+    const GROWTH: usize = 7;
+    const ROOM_MAX: usize = 4 << 20;
+    (GROWTH * n_bytes).min(ROOM_MAX)
+}
 /// Each budget is 1/16 of available memory, clamped to between 64 MiB and 512 MiB.
 const MEMORY_DIVISOR: u64 = 16;
 const BUDGET_MIN: u64 = 64 << 20;

@@ -9,6 +9,8 @@ use std::task::{Context, Poll, ready};
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+use crate::net::budget::room_after;
+
 /// Buffer space for each read.
 const READ: usize = 64 << 10;
 
@@ -53,7 +55,7 @@ fn poll_into(
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<ReadOutcome>> {
     if buffer.capacity() - buffer.len() < READ / 4 {
-        buffer.reserve(READ);
+        buffer.reserve(READ.max(room_after(buffer.len())));
     }
     let n = ready!(pin!(from.read_buf(buffer)).poll(cx))?;
     Poll::Ready(Ok(match n {

@@ -159,7 +159,7 @@ fn a_job_learns_nothing_of_the_files_that_its_owner_has_shipped_for_another_team
     assert!(status == 400 && why.contains("cannot get its files"), "{status} {why}");
 
     let request = |operation| json!(Request { shipment: 1, role: String::new(), operation });
-    let upload = request(Operation::PutChunk(Data(b"pin=1234".to_vec())));
+    let upload = request(Operation::PutChunk(Data::from(b"pin=1234".to_vec())));
     assert_eq!(send(&alice.token, "/jobs/queue/files", upload).1.trim(), r#""stored""#);
     submit(&alice, &["--account=eng"]);
     let token = fs::read_to_string(sandbox_on(cluster.dir.path()).join(".token.mesos-private")).unwrap();

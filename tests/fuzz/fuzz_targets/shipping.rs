@@ -17,7 +17,11 @@ struct Archive<'a>(&'a [u8]);
 impl Transport for Archive<'_> {
     fn call(&self, requests: &[Request]) -> Result<Vec<Reply>, ShipError> {
         let is_record = matches!(requests[0].operation, Operation::GetRecord(_));
-        Ok(vec![Reply::Data(Data(if is_record { Sha256::digest(self.0).to_vec() } else { self.0.to_vec() }))])
+        Ok(vec![Reply::Data(Data::from(if is_record {
+            Sha256::digest(self.0).to_vec()
+        } else {
+            self.0.to_vec()
+        }))])
     }
 }
 

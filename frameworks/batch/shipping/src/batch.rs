@@ -4,6 +4,7 @@
 //! "batch:"  length of the head (u32, big-endian)  head (JSON)  the data of each item
 //! ```
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +85,11 @@ pub struct Batch<T> {
 impl<T: Item> Batch<T> {
     /// Returns the message with these items.
     pub fn encode(number: u64, items: &[T]) -> Vec<u8> {
+        Self::encode_after(&[], number, items)
+    }
+
+    /// Returns `envelope` followed by the message. This saves a second copy of the data.
+    pub fn encode_after(envelope: &[u8], number: u64, items: &[T]) -> Vec<u8> {
         let mut head = Head { number, items: Vec::new() };
         let mut data = Vec::new();
         for item in items {
@@ -93,13 +99,22 @@ impl<T: Item> Batch<T> {
         }
         let head = serde_json::to_vec(&head).expect("requests and replies have no maps");
         let length = (head.len() as u32).to_be_bytes();
-        let mut parts = vec![PREFIX, &length, &head];
+        let mut parts = vec![envelope, PREFIX, &length, &head];
         parts.extend(data);
         parts.concat()
     }
 
-    /// Returns `None` for any other message.
+    /// Copies the data. Returns `None` for any other message.
     pub fn decode(message: &[u8]) -> Option<Batch<T>> {
+        Self::decode_with(message, Bytes::copy_from_slice)
+    }
+
+    /// As [`Batch::decode`], but the data of the items shares the memory of `message`.
+    pub fn decode_shared(message: &Bytes) -> Option<Batch<T>> {
+        Self::decode_with(message, |data| message.slice_ref(data))
+    }
+
+    fn decode_with(message: &[u8], own: impl Fn(&[u8]) -> Bytes) -> Option<Batch<T>> {
         let (length, rest) = message.strip_prefix(PREFIX)?.split_first_chunk()?;
         let (head, mut rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
         if head.len() > HEAD_BYTES_MAX || rest.len() > 2 * BATCH_BYTES {
@@ -113,7 +128,7 @@ impl<T: Item> Batch<T> {
         for (mut item, length) in head.items {
             let bytes = rest.split_off(..length)?;
             if let Some(data) = item.data_mut() {
-                *data = Data(bytes.to_vec());
+                *data = Data(own(bytes));
             }
             items.push(item);
         }
@@ -127,8 +142,10 @@ mod tests {
 
     #[test]
     fn a_batch_keeps_its_data_and_a_truncated_one_is_refused() {
-        let items = vec![Reply::Data(Data(vec![0, 255])), Reply::Missing, Reply::Data(Data(vec![7]))];
+        let items =
+            vec![Reply::Data(Data::from(vec![0, 255])), Reply::Missing, Reply::Data(Data::from(vec![7]))];
         let message = Batch::encode(3, &items);
+        assert_eq!(Batch::<Reply>::decode_shared(&message.clone().into()), Batch::decode(&message));
         assert_eq!(Batch::decode(&message), Some(Batch { number: 3, items }));
         for length in 0..message.len() {
             assert_eq!(Batch::<Reply>::decode(&message[..length]), None);

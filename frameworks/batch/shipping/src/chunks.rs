@@ -5,9 +5,11 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
+use bytes::{Bytes, BytesMut};
 use fastcdc::v2020::FastCDC;
 
 use crate::ShipError;
+use crate::batch::BATCH_BYTES;
 use crate::protocol::{Hash, OBJECT_BYTES_MAX, hash};
 
 const BYTES_MIN: usize = 128 << 10;
@@ -69,17 +71,17 @@ impl Manifest {
 }
 
 /// Gets each chunk with its name.
-type Sink<'a> = &'a mut dyn FnMut(Hash, Vec<u8>) -> Result<(), ShipError>;
+type Sink<'a> = &'a mut dyn FnMut(Hash, Bytes) -> Result<(), ShipError>;
 
 pub(crate) struct ChunkWriter<'a> {
     sink: Sink<'a>,
-    buffer: Vec<u8>,
+    buffer: BytesMut,
     chunks: Vec<Hash>,
 }
 
 impl<'a> ChunkWriter<'a> {
     pub(crate) fn new(sink: Sink<'a>) -> ChunkWriter<'a> {
-        ChunkWriter { sink, buffer: Vec::new(), chunks: Vec::new() }
+        ChunkWriter { sink, buffer: BytesMut::new(), chunks: Vec::new() }
     }
 
     /// Returns the chunks that are complete.
@@ -107,8 +109,7 @@ impl<'a> ChunkWriter<'a> {
         while self.buffer.len() > n_kept {
             let first = FastCDC::new(&self.buffer, BYTES_MIN, BYTES_AVERAGE, BYTES_MAX).next();
             let length = first.map_or(self.buffer.len(), |chunk| chunk.length);
-            let chunk = self.buffer[..length].to_vec();
-            self.buffer.drain(..length);
+            let chunk = self.buffer.split_to(length).freeze();
             let name = hash(&chunk);
             self.chunks.push(name);
             (self.sink)(name, chunk)?;
@@ -119,6 +120,11 @@ impl<'a> ChunkWriter<'a> {
 
 impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // A new buffer begins with a copy of the rest of the old one, so a large archive gets few and large buffers.
+        let is_full = self.buffer.capacity() - self.buffer.len() < bytes.len();
+        if is_full && self.buffer.len() >= BYTES_MIN {
+            self.buffer.reserve(BATCH_BYTES);
+        }
         self.buffer.extend_from_slice(bytes);
         self.drain(BYTES_MAX).map_err(io::Error::other)?;
         Ok(bytes.len())

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -233,7 +234,13 @@ pub enum StoreError {
 /// Bytes that are serialized as Base64.
 #[derive(Clone, Debug, Default, PartialEq, JsonSchema)]
 #[schemars(inline)]
-pub struct Data(#[schemars(with = "String")] pub Vec<u8>);
+pub struct Data(#[schemars(with = "String")] pub Bytes);
+
+impl From<Vec<u8>> for Data {
+    fn from(bytes: Vec<u8>) -> Data {
+        Data(bytes.into())
+    }
+}
 
 impl Serialize for Data {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -243,7 +250,7 @@ impl Serialize for Data {
 
 impl<'de> Deserialize<'de> for Data {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Data, D::Error> {
-        BASE64_STANDARD.decode(String::deserialize(deserializer)?).map(Data).map_err(D::Error::custom)
+        BASE64_STANDARD.decode(String::deserialize(deserializer)?).map(Data::from).map_err(D::Error::custom)
     }
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
+
 use crate::batch::{BATCH_BYTES, BATCH_ITEMS_MAX, Item};
 use crate::chunks::{ChunkWriter, Manifest};
 use crate::protocol::{
@@ -96,7 +98,7 @@ impl<'a> Remote<'a> {
             let chunks = std::thread::scope(|scope| {
                 let mut uploader = Uploader::new(self, scope);
                 let mut n_done = 0;
-                let mut add = |name, chunk: Vec<u8>| {
+                let mut add = |name, chunk: Bytes| {
                     n_done += chunk.len();
                     self.report(n_done as f64 / size.max(1) as f64);
                     uploader.add(name, chunk)
@@ -107,8 +109,8 @@ impl<'a> Remote<'a> {
                 n_bytes_sent += uploader.finish()?;
                 Ok::<_, ShipError>(chunks)
             })?;
-            let list = Manifest::write(&chunks, |list| self.write(Operation::PutChunk(Data(list))))?;
-            match self.write(Operation::PutRecord(record.to_owned(), Data(list))) {
+            let list = Manifest::write(&chunks, |list| self.write(Operation::PutChunk(list.into())))?;
+            match self.write(Operation::PutRecord(record.to_owned(), list.into())) {
                 Err(ShipError::Missing) => {}
                 stored => return stored.map(|()| n_bytes_sent),
             }
@@ -188,11 +190,11 @@ impl<'a> Remote<'a> {
         for (name, list) in records.iter().zip(self.read_records(records)?) {
             let list = list.ok_or(ShipError::Missing)?;
             chunks.extend(self.manifest(&list)?.into_set());
-            puts.push(Operation::PutRecord(name.clone(), Data(list)));
+            puts.push(Operation::PutRecord(name.clone(), list.into()));
         }
         let linked = to.link(chunks.iter().copied().collect())?;
         for name in chunks.difference(&linked) {
-            to.write(Operation::PutChunk(Data(self.read(Operation::GetChunk(*name))?)))?;
+            to.write(Operation::PutChunk(self.read(Operation::GetChunk(*name))?.into()))?;
         }
         to.write_all(puts)
     }
@@ -318,7 +320,7 @@ fn first_batch(requests: &[Request]) -> &[Request] {
 
 fn data_of(reply: Reply) -> Result<Option<Vec<u8>>, ShipError> {
     match reply {
-        Reply::Data(Data(bytes)) => Ok(Some(bytes)),
+        Reply::Data(Data(bytes)) => Ok(Some(bytes.into())),
         Reply::Missing => Ok(None),
         _ => Err(ShipError::Corrupt),
     }
@@ -339,7 +341,7 @@ struct ChunkReader<'a, 'scope, 'env> {
     downloader: &'a mut Downloader<'scope, 'env>,
     /// How many of the downloader's next chunks belong to this archive.
     n_unread: usize,
-    current: Cursor<Vec<u8>>,
+    current: Cursor<Bytes>,
 }
 
 impl ChunkReader<'_, '_, '_> {

@@ -257,8 +257,8 @@ fn an_archive_of_another_version_is_not_read() {
     let record = remote.read(Operation::GetRecord(INPUT.to_owned())).unwrap();
     let mut chunk = remote.read(Operation::GetChunk(record.try_into().unwrap())).unwrap();
     chunk[0] = ARCHIVE_VERSION + 1;
-    remote.write(Operation::PutChunk(Data(chunk.clone()))).unwrap();
-    remote.write(Operation::PutRecord("newer".to_owned(), Data(hash(&chunk).to_vec()))).unwrap();
+    remote.write(Operation::PutChunk(Data::from(chunk.clone()))).unwrap();
+    remote.write(Operation::PutRecord("newer".to_owned(), Data::from(hash(&chunk).to_vec()))).unwrap();
     assert!(matches!(remote.download("newer", copy.path()), Err(ShipError::Version(_))));
     assert!(all(copy.path()).is_empty());
 }
@@ -322,7 +322,7 @@ fn a_new_master_gets_copies_that_expire_with_the_originals() {
 #[test]
 fn a_record_is_not_stored_without_its_chunks() {
     let disk = Mutex::new(Disk::new(None, 1 << 30, |_| None));
-    let record = Operation::PutRecord(INPUT.to_owned(), Data(hash(b"lost").to_vec()));
+    let record = Operation::PutRecord(INPUT.to_owned(), Data::from(hash(b"lost").to_vec()));
     assert_eq!(Remote::new(&User("alice", &disk), 1).call(record).unwrap(), Reply::Missing);
 }
 

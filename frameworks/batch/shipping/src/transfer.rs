@@ -5,6 +5,8 @@ use std::panic::resume_unwind;
 use std::thread::{Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+
 use crate::batch::{BATCH_BYTES, BATCH_ITEMS_MAX};
 use crate::protocol::{Data, Hash, Operation, Reply, hash};
 use crate::{Remote, ShipError};
@@ -43,7 +45,7 @@ impl<'scope, T: Send + 'scope> InFlight<'scope, '_, T> {
 /// Stores the chunks that it is given, unless the masters have them.
 pub(crate) struct Uploader<'scope, 'env> {
     remote: Remote<'env>,
-    batch: Vec<(Hash, Vec<u8>)>,
+    batch: Vec<(Hash, Bytes)>,
     batch_bytes: usize,
     batch_bytes_max: usize,
     /// For each batch, the bytes that had to be sent, and how long that took.
@@ -65,7 +67,7 @@ impl<'scope, 'env> Uploader<'scope, 'env> {
     }
 
     #[expect(clippy::disallowed_methods, reason = "not an actor")]
-    pub(crate) fn add(&mut self, name: Hash, chunk: Vec<u8>) -> Result<(), ShipError> {
+    pub(crate) fn add(&mut self, name: Hash, chunk: Bytes) -> Result<(), ShipError> {
         self.batch_bytes += chunk.len();
         self.batch.push((name, chunk));
         if self.batch_bytes < self.batch_bytes_max && self.batch.len() < BATCH_ITEMS_MAX {
@@ -102,7 +104,7 @@ impl<'scope, 'env> Uploader<'scope, 'env> {
 }
 
 /// Returns the number of bytes that had to be sent.
-fn store(remote: Remote<'_>, batch: Vec<(Hash, Vec<u8>)>) -> Result<u64, ShipError> {
+fn store(remote: Remote<'_>, batch: Vec<(Hash, Bytes)>) -> Result<u64, ShipError> {
     let large = batch.iter().filter(|(_, chunk)| chunk.len() >= LINK_BYTES_MIN);
     let linked = remote.link(large.map(|(name, _)| *name).collect())?;
     let mut n_bytes = 0;
@@ -118,7 +120,7 @@ fn store(remote: Remote<'_>, batch: Vec<(Hash, Vec<u8>)>) -> Result<u64, ShipErr
 }
 
 /// The chunks of one reply, and how many were asked for. A chunk that the masters lack is `None`.
-type Fetched = (Vec<Option<Vec<u8>>>, usize);
+type Fetched = (Vec<Option<Bytes>>, usize);
 
 /// Reads a list of chunks ahead of their use.
 pub(crate) struct Downloader<'scope, 'env> {
@@ -129,7 +131,7 @@ pub(crate) struct Downloader<'scope, 'env> {
     /// How many chunks fit into a reply, judging by the latest one. `None` before the first.
     batch_len: Option<usize>,
     in_flight: InFlight<'scope, 'env, Fetched>,
-    ready: VecDeque<Option<Vec<u8>>>,
+    ready: VecDeque<Option<Bytes>>,
 }
 
 impl<'scope, 'env> Downloader<'scope, 'env> {
@@ -146,7 +148,7 @@ impl<'scope, 'env> Downloader<'scope, 'env> {
     }
 
     /// Returns the next chunk of the list, or `None` if the masters lack it.
-    pub(crate) fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, ShipError> {
+    pub(crate) fn next_chunk(&mut self) -> Result<Option<Bytes>, ShipError> {
         if self.ready.is_empty() {
             self.request_more()?;
             self.receive()?;
@@ -176,7 +178,7 @@ impl<'scope, 'env> Downloader<'scope, 'env> {
             self.n_requested = self.n_received;
         }
         // Half of what would fit, because the sizes of chunks vary.
-        let n_bytes: usize = chunks.iter().flatten().map(Vec::len).sum();
+        let n_bytes: usize = chunks.iter().flatten().map(Bytes::len).sum();
         self.batch_len = Some((chunks.len() * (BATCH_BYTES / 2) / n_bytes.max(1)).clamp(1, BATCH_ITEMS_MAX));
         self.ready.extend(chunks);
         self.remote.report(self.n_received as f64 / self.names.len() as f64);

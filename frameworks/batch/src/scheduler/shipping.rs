@@ -5,7 +5,7 @@ use std::time::Duration;
 use libprocess::{Future, Promise};
 use mesos_api::v1::{AgentId, ExecutorId};
 use mesos_batch_api::Job;
-use mesos_batch_api::protocol::with_version;
+use mesos_batch_api::protocol::{VERSION, with_version};
 use mesos_batch_shipping::batch::Batch;
 use mesos_batch_shipping::protocol::{ArchiveName, Frame, Operation, Reply, Request, StoreError};
 use mesos_batch_shipping::store::{self, Quota};
@@ -112,16 +112,17 @@ impl JobScheduler {
         calls: &mut Calls<'_>,
     ) -> bool {
         type Encode = fn(u64, Vec<Reply>) -> Vec<u8>;
-        let (number, mut requests, encode): (_, Vec<Request>, Encode) =
-            if let Some(batch) = Batch::decode(message) {
-                (batch.number, batch.items, |number, replies| Batch::encode(number, &replies))
-            } else if let Some(frame) = Frame::decode(message) {
-                (frame.number, vec![frame.body], |number, mut replies| {
-                    Frame { number, body: replies.pop() }.encode()
-                })
-            } else {
-                return false;
-            };
+        let (number, mut requests, encode): (_, Vec<Request>, Encode) = if let Some(batch) =
+            Batch::decode(message)
+        {
+            (batch.number, batch.items, |number, replies| Batch::encode_after(&[VERSION], number, &replies))
+        } else if let Some(frame) = Frame::decode(message) {
+            (frame.number, vec![frame.body], |number, mut replies| {
+                with_version(&Frame { number, body: replies.pop() }.encode())
+            })
+        } else {
+            return false;
+        };
         let job = self.queue.job_of_worker(executor.as_str(), agent.as_str());
         let replies = match job.filter(|job| requests.iter().all(|request| is_allowed(job, request))) {
             Some(job) => {
@@ -132,7 +133,7 @@ impl JobScheduler {
         };
         let (executor, agent) = (executor.clone(), agent.clone());
         calls.then(replies, move |_, replies, calls| {
-            calls.send_framework_message(executor, agent, with_version(&encode(number, replies)))
+            calls.send_framework_message(executor, agent, encode(number, replies))
         });
         true
     }

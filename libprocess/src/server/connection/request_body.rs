@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::State;
 use crate::http::{Response, StatusCode, header};
-use crate::net::budget::{BODIES, Holder, STEP, Share};
+use crate::net::budget::{BODIES, Holder, STEP, Share, room_after};
 #[cfg(feature = "gzip")]
 use crate::server::gzip::{GunzipError, decompress_request};
 
@@ -186,6 +186,9 @@ async fn arriving(
             // Common case: the body arrives in one chunk and is not copied.
             whole = chunk;
         } else {
+            if joined.capacity() < size {
+                joined.reserve(size - joined.len() + room_after(size));
+            }
             joined.extend_from_slice(&std::mem::take(&mut whole));
             joined.extend_from_slice(&chunk);
         }

@@ -168,7 +168,7 @@ impl Disk {
     }
 
     fn apply(&mut self, paths: &Paths, operation: &Operation) -> Result<Reply, StoreError> {
-        let found = |bytes: Option<Vec<u8>>| bytes.map_or(Reply::Missing, |bytes| Reply::Data(Data(bytes)));
+        let found = |bytes: Option<Vec<u8>>| bytes.map_or(Reply::Missing, |bytes| Reply::Data(bytes.into()));
         match operation {
             Operation::LinkChunk(hash) => self.link(paths, hash),
             Operation::PutChunk(Data(bytes)) => {

@@ -96,7 +96,7 @@ impl JobScheduler {
         identity.check_may_submit()?;
         let is_batch = request.header("Content-Type") == Some(BATCH_MEDIA_TYPE);
         let mut requests: Vec<protocol::Request> = match is_batch {
-            true => Batch::decode(&request.body).ok_or(ApiError::Batch)?.items,
+            true => Batch::decode_shared(&request.body).ok_or(ApiError::Batch)?.items,
             false => vec![parse_strictly(&request.body)?],
         };
         for request in &mut requests {
