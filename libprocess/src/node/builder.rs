@@ -61,6 +61,8 @@ pub struct NodeBuilder {
     access: AccessPolicy,
     #[cfg(feature = "http")]
     holds_requests: bool,
+    #[cfg(feature = "http")]
+    lacks_built_ins: bool,
 }
 
 #[derive(Clone)]
@@ -144,6 +146,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Leaves out the built-in endpoints, such as `/metrics` and `/logging/toggle`, for a node whose port only carries messages.
+    pub fn without_built_ins(mut self) -> NodeBuilder {
+        self.lacks_built_ins = true;
+        self
+    }
+
     fn start_listening(self, address: String, runtime: Runtime) -> Result<Node, StartError> {
         let listener = listen(&address).map_err(|source| StartError::Listen { address, source })?;
         let secure =
@@ -164,6 +172,9 @@ impl NodeBuilder {
         ));
         let node = Node::new(inner, clock, runtime);
         node.serve(listener);
+        if !self.lacks_built_ins {
+            node.start_built_ins();
+        }
         Ok(node)
     }
 }

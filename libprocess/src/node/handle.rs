@@ -56,6 +56,10 @@ impl Node {
     #[cfg(feature = "http")]
     pub(super) fn serve(&self, listener: std::net::TcpListener) {
         self.inner.add_server(server::serve(&self.inner, &self.runtime, listener, server::Port::Node));
+    }
+
+    #[cfg(feature = "http")]
+    pub(super) fn start_built_ins(&self) {
         builtin::start(&self.inner);
     }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use libprocess::interfaces::source_ip;
-use libprocess::{Address, Node, StartError, Upid};
+use libprocess::{Address, Node, NodeBuilder, StartError, Upid};
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId};
 use mesos_auth::token;
 use mesos_auth::token::Token;
@@ -132,10 +132,15 @@ impl ExecutorEnvironment {
     ///
     /// Fails if there is no route to the agent or the address cannot be bound.
     pub fn start_node(&self) -> Result<Node, StartError> {
-        Node::builder().listen(self.listen_address()?.to_string()).start()
+        self.node_builder()?.start()
     }
 
-    pub(super) fn listen_address(&self) -> Result<Address, StartError> {
+    /// Anybody on the network can connect to an executor, and it has no accounts. So it serves no pages.
+    pub(super) fn node_builder(&self) -> Result<NodeBuilder, StartError> {
+        Ok(Node::builder().listen(self.listen_address()?.to_string()).without_built_ins())
+    }
+
+    fn listen_address(&self) -> Result<Address, StartError> {
         let ip = match self.ip {
             Some(ip) => ip,
             None => source_ip(self.agent.address()).map_err(StartError::NoAddress)?,

@@ -59,9 +59,9 @@ impl<E: Executor> ExecutorDriver<E> {
         executor: E,
         environment: ExecutorEnvironment,
     ) -> Result<Outcome, ExecutorError> {
-        let listen = environment.listen_address()?;
+        let builder = environment.node_builder()?;
         let outcome = Runtime::on_this_thread(|runtime| {
-            let node = Node::builder().listen(listen.to_string()).runtime(runtime).start()?;
+            let node = builder.runtime(runtime).start()?;
             let (process, outcome) = ExecutorProcess::new(executor, environment);
             node.spawn(libprocess::Id::prefix("executor"), process)?;
             Ok::<_, ExecutorError>(outcome)
