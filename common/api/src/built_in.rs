@@ -18,6 +18,14 @@ pub mod volume {
     pub const IMPORT: &str = "mesos-volume-import";
 }
 
+/// The program of an exec session that connects its stdin and stdout to a TCP port of the container's loopback address. The port
+/// is its only argument.
+pub const CONNECT: &str = "mesos-connect";
+
+/// The program of an exec session that runs the task's own command. See
+/// [`ProcessOptions::awaits_session`](crate::process_options::ProcessOptions::awaits_session).
+pub const OWN_COMMAND: &str = "mesos-own-command";
+
 /// The principal of the batch queue. No account can have this name.
 pub const BATCH_PRINCIPAL: &str = "jobs";
 

@@ -90,6 +90,8 @@ pub enum Condition {
     VolumeDetached,
     /// A stable address does not work on some agents.
     AddressFailing,
+    /// An instance has crashed, and the service has recovered.
+    CrashedLately,
 }
 
 impl Condition {
@@ -105,6 +107,7 @@ impl Condition {
             Condition::DataLost => "data_lost",
             Condition::VolumeDetached => "volume_detached",
             Condition::AddressFailing => "address_failing",
+            Condition::CrashedLately => "crashed_lately",
         }
     }
 }

@@ -31,17 +31,41 @@ pub struct ProcessOptions {
     /// Whether the task only pulls its image. It then finishes with a [`ResolvedImage`] in JSON as its message.
     pub resolves_image: bool,
     /// If set, the container has a user namespace with its [team's IDs](crate::team_ids), and runs there as this `USER[:GROUP]`
-    /// of its image. Empty selects the image's `User`. The master moves `CommandInfo.user` here.
+    /// of its image. Empty selects the image's `User`. The master moves `CommandInfo.user` here. An exec session in
+    /// such a container can name another user of the image.
     pub image_user: Option<String>,
     /// Restrictions, and permissions within the container's own namespaces.
     pub security: Security,
-    /// Whether `/tmp` of a container without an image is a directory in its sandbox, like `PrivateTmp` of systemd.exec(5). It has no
-    /// effect if the sandbox, the program or a volume is in `/tmp`.
+    /// Whether the container only waits, so that a session with [`OWN_COMMAND`](crate::built_in::OWN_COMMAND) can run its command
+    /// with a client's stdin.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_session: bool,
+    /// The variables of the image that the process does not get.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unset_variables: BTreeSet<String>,
+    /// The owner and the mode of secrets and of single shipped files, by `container_path`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub file_access: BTreeMap<String, FileAccess>,
+    /// Whether `/tmp` of a container without an image is a directory in its sandbox, like `PrivateTmp` of systemd.exec(5). So is
+    /// `/var/tmp`, except in a batch job. A directory stays shared if the sandbox, the program or a volume is in it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub private_tmp: bool,
     /// Set for the worker of a batch job. Out of memory then kills one process, instead of the container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<JobProfile>,
+}
+
+/// The owner and the mode of a mounted file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct FileAccess {
+    /// A user ID of the image. By default, a secret belongs to root, and another file to the container's user.
+    pub uid: Option<u16>,
+    /// A group ID of the image, with the same default.
+    pub gid: Option<u16>,
+    /// The permission bits of a secret. The default is 0o444. See chmod(2).
+    pub mode: Option<u32>,
 }
 
 /// What limits a batch job, besides its CPUs, memory and GPUs.

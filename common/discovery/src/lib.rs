@@ -36,8 +36,8 @@ pub use ingress::{Routes, traefik_configuration};
 pub use messages::{Refusal, RouterStatus, StaleIngress, TableRequest, TableStatus};
 pub use subnet::{Subnet, SubnetError};
 pub use table::{
-    Instance, Port, Protocol, PublishedPort, Service, ServiceTable, StackMember, Target, TeamUsers,
-    TunnelVersion,
+    Instance, NAME_SERVERS_MAX, Port, Protocol, PublishedPort, Service, ServiceTable, StackMember, Target,
+    TeamUsers, TunnelVersion, is_remote_address,
 };
 pub use versioned::{Revision, TableUpdate, VersionedTable};
 

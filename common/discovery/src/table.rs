@@ -51,6 +51,17 @@ pub struct TeamUsers {
     pub image_ids: Option<RangeInclusive<u32>>,
 }
 
+/// The maximum number of [`Service::name_servers`], as in resolv.conf(5).
+pub const NAME_SERVERS_MAX: usize = 3;
+
+/// Returns whether `address` can belong to one other machine, as a name server must.
+pub fn is_remote_address(address: Ipv4Addr) -> bool {
+    let is_this_network = address.octets()[0] == 0;
+    let is_special =
+        address.is_loopback() || address.is_link_local() || address.is_multicast() || address.is_broadcast();
+    !is_this_network && !is_special
+}
+
 /// The addresses of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Service {
@@ -62,6 +73,9 @@ pub struct Service {
     pub routes: Option<Routes>,
     /// Additional entries for the `/etc/hosts` of its instances.
     pub extra_hosts: BTreeMap<String, IpAddr>,
+    /// The DNS servers of its instances, for names other than those of services. If it is empty, the machine's apply.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub name_servers: Vec<Ipv4Addr>,
     /// The ports of its spec, for SRV records.
     pub ports: Vec<Port>,
     /// The ports that answer on every agent.

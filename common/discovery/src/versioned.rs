@@ -291,6 +291,7 @@ fn differences(service: &str, old: Option<&Service>, new: Option<&Service>) -> V
         stack: it.stack.clone(),
         routes: it.routes.clone(),
         extra_hosts: it.extra_hosts.clone(),
+        name_servers: it.name_servers.clone(),
         ports: it.ports.clone(),
         published: it.published.clone(),
         images: it.images.clone(),

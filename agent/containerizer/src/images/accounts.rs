@@ -17,6 +17,8 @@ pub(crate) enum AccountError {
     Unmapped(u32),
     #[error("`image_user` needs a team's task")]
     NoTeam,
+    #[error("a session can have another user only in a team's image, which has users of its own")]
+    FixedUser,
     #[error("supplementary groups need an image that defines its users")]
     HostGroups,
     #[error("cannot read the image's {0}")]

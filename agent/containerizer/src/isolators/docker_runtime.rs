@@ -174,12 +174,13 @@ fn environment(config: &ContainerConfig, image: &Image) -> BTreeMap<String, Stri
         ["LIBPROCESS_IP", "LIBPROCESS_PORT"].contains(&name)
             || name.starts_with("MESOS_") && config.environment.contains_key(name)
     };
+    let unset = config.options().unset_variables;
     let of_image = image
         .runtime
         .env
         .iter()
         .filter_map(|it| it.split_once('='))
-        .filter(|it| !is_reserved(it.0) && *it != ("HOME", ""));
+        .filter(|it| !is_reserved(it.0) && *it != ("HOME", "") && !unset.contains(it.0));
     let home = config.account.iter().map(|account| ("HOME", account.home.as_str()));
     let digest = config.job_profile().map(|_| (DIGEST_VARIABLE, image.digest.as_str()));
     home.chain(of_image).chain(digest).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()

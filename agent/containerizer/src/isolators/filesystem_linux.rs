@@ -26,9 +26,10 @@ use crate::plan::{
 use crate::sandbox::volume_owner::admit_writer;
 use crate::sandbox::{SandboxError, make_sandbox, owner_of};
 
-const TMP: &str = "/tmp";
-/// See [`ProcessOptions::private_tmp`]. The suffix keeps the agent from serving its files.
-const PRIVATE_TMP: &str = ".tmp.mesos-private";
+/// The directories of [`ProcessOptions::private_tmp`], each with its name in the sandbox. The suffix keeps the agent from serving
+/// their files.
+const TMP: (&str, &str) = ("/tmp", ".tmp.mesos-private");
+const VAR_TMP: (&str, &str) = ("/var/tmp", ".var-tmp.mesos-private");
 
 #[derive(Clone)]
 pub(super) struct FilesystemLinux {
@@ -465,11 +466,17 @@ impl Isolator for FilesystemLinux {
                     source: Box::new(error),
                 })?);
             }
-            let needed = [&config.sandbox, Path::new(config.command.value())];
-            let hides_any =
-                needed.into_iter().chain(mounts.iter().map(|it| &*it.target)).any(|it| it.starts_with(TMP));
-            if options.private_tmp && !hides_any && !has_image(config.container.as_ref()) {
-                mounts.push(Mount::bind(sandbox_subdirectory(config, &config.sandbox, PRIVATE_TMP)?, TMP));
+            if options.private_tmp && !has_image(config.container.as_ref()) {
+                // Jobs keep scratch data in `/var/tmp` for later jobs.
+                let directories: &[_] = if options.job.is_some() { &[TMP] } else { &[TMP, VAR_TMP] };
+                for (path, name) in directories {
+                    let is_needed = config.sandbox.starts_with(path)
+                        || Path::new(config.command.value()).starts_with(path)
+                        || mounts.iter().any(|mount| mount.target.starts_with(path));
+                    if !is_needed && Path::new(path).is_dir() {
+                        mounts.push(Mount::bind(sandbox_subdirectory(config, &config.sandbox, name)?, *path));
+                    }
+                }
             }
             Ok(())
         };

@@ -55,11 +55,13 @@ impl Isolator for SecretVolumes {
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let grants = vec![IsolationFeature::Secrets];
-        let trees = config.options().file_trees;
+        let options = config.options();
+        let host_id =
+            |id: u16| config.account.as_ref().map_or(id.into(), |account| account.host_id(id.into()));
         let mut mounts = Vec::new();
         for volume in config.container.iter().flat_map(|container| &container.volumes) {
             let Some(secret) = secret_in(volume) else { continue };
-            let is_tree = trees.contains(&volume.container_path);
+            let is_tree = options.file_trees.contains(&volume.container_path);
             let kind = if is_tree { "files" } else { "secret" };
             let what = format!("mount the {kind} at `{}`", volume.container_path);
             let value = self.secrets.resolve(secret).map_err(refused(self.name(), what.clone()))?;
@@ -68,7 +70,19 @@ impl Isolator for SecretVolumes {
                 .mount_at(config, &volume.container_path)
                 .map_err(refused(self.name(), what))?;
             let read_only = !is_tree || volume.mode() == Mode::Ro;
-            mounts.push(Mount { secret: Some(plan::Secret(value)), is_tree, read_only, ..place });
+            let secret_access =
+                options.file_access.get(&volume.container_path).map(|access| plan::SecretAccess {
+                    uid: access.uid.map(host_id),
+                    gid: access.gid.map(host_id),
+                    mode: access.mode,
+                });
+            mounts.push(Mount {
+                secret: Some(plan::Secret(value)),
+                secret_access,
+                is_tree,
+                read_only,
+                ..place
+            });
         }
         let namespaces = if mounts.is_empty() { Vec::new() } else { vec![Namespace::Mount] };
         Ok(Preparation { grants, namespaces, mounts, ..Preparation::default() })

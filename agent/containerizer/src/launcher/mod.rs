@@ -3,6 +3,7 @@
 //! Its stdin has two lines: the plan from the agent, and an empty line once everything that needs the pid is done. It uses no
 //! threads and no async runtime, because it runs for every container and should cost a few milliseconds at most.
 
+mod connect;
 mod identity;
 mod inheritance;
 mod init;
@@ -144,6 +145,9 @@ fn launch(
     let control = input.in_root(&plan).replace_stdin()?;
     match (&plan.run, built_in) {
         (Run::Fetch(request), _) => call(|| fetcher::main(request), &filters, control, &parent),
+        (Run::Program(program), None) if program.path == mesos_api::built_in::CONNECT => {
+            call(|| connect::main(&program.arguments), &filters, control, &parent)
+        }
         (_, Some(main)) => call(main, &filters, control, &parent),
         (Run::Program(program) | Run::Task(program), None) => {
             let mut command = program.command();

@@ -490,6 +490,9 @@ impl<'a> MountView<'a> {
                 Some(tree) => Some(SecretFile::of_tree(tree, self.user.ids())?),
                 None => each.secret.as_ref().map(Secret::file).transpose()?,
             };
+            if let Some((secret, access)) = secret.as_ref().zip(each.secret_access) {
+                secret.set_access(access)?;
+            }
             let bound = secret.as_ref().map(SecretFile::path).or_else(|| Some(in_proc(&source.as_ref()?.0)));
             mount(bound.as_ref(), &in_proc(&at), NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
         }

@@ -2,13 +2,13 @@
 
 use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use mesos_api::process_options::FileTree;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
-use crate::plan::Secret;
+use crate::plan::{Secret, SecretAccess};
 
 /// A directory that exists on every host. The ramfs is mounted over it while a secret is being bind-mounted.
 const STAGING_MOUNT: &str = "/sys";
@@ -42,6 +42,15 @@ impl SecretFile {
         let file = SecretFile;
         crate::sandbox::file_tree::unpack(tree, &file.path(), owner)?;
         Ok(file)
+    }
+
+    /// The file is on a filesystem without setuid programs that only this container sees, so any owner is harmless.
+    pub(super) fn set_access(&self, access: SecretAccess) -> io::Result<()> {
+        chown(self.path(), access.uid, access.gid)?;
+        match access.mode {
+            Some(mode) => fs::set_permissions(self.path(), Permissions::from_mode(mode & 0o777)),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn path(&self) -> PathBuf {

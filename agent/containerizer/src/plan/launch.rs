@@ -94,6 +94,9 @@ pub struct Mount {
     /// If set, a file with this content is bind-mounted instead of `source`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<Secret>,
+    /// Replaces the default owner and mode of `secret`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) secret_access: Option<SecretAccess>,
     /// An overlay to mount at `source` first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) overlay: Option<Overlay>,
@@ -426,6 +429,14 @@ pub enum Run {
     Task(Program),
     /// Fetches the URIs of a command.
     Fetch(FetchRequest),
+}
+
+/// A [`FileAccess`](mesos_api::process_options::FileAccess) with the IDs that the launcher sees.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SecretAccess {
+    pub(crate) uid: Option<u32>,
+    pub(crate) gid: Option<u32>,
+    pub(crate) mode: Option<u32>,
 }
 
 /// The content of a secret. `Debug` redacts it.

@@ -34,6 +34,9 @@ pub struct LaunchRecord {
     pub(crate) checks: Vec<u8>,
     /// See [`TaskConfig::reports_details`](crate::plan::config::TaskConfig::reports_details).
     pub(crate) reports_details: bool,
+    /// The command of a task that leaves it to a session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) own_command: Option<super::Program>,
 }
 
 impl LaunchRecord {

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesos_api::built_in::OWN_COMMAND;
+use mesos_api::built_in::volume::HOLD;
 use mesos_api::process_options;
 use mesos_api::v1::{Image, Resource, TaskInfo};
 use mesos_supervisor::{Deadlines, Scope, Stop};
@@ -55,7 +57,7 @@ impl Runtime for Native {
         }
         refuse_unsupported(config.container.as_ref(), &preparation.grants)
             .map_err(|error| error.explained(&settings.left_out))?;
-        let program = stoppable(program, stop);
+        let (program, own_command) = hand_over_command(config, stoppable(program, stop));
         let run = if config.task.is_some() { Run::Task(program) } else { Run::Program(program) };
         let in_image = sandbox_in_image(settings, config);
         // A check or an exec session has its task's working directory and rlimits.
@@ -117,6 +119,7 @@ impl Runtime for Native {
             sandbox_in_image: in_image,
             security,
             stop,
+            own_command,
             failure_hint: preparation.failure_hint,
             checks: config.task.as_ref().map(|task| checks_of(&task.info)).unwrap_or_default(),
             reports_details: config.task.as_ref().is_some_and(|it| it.reports_details),
@@ -178,6 +181,17 @@ impl Native {
             return Err(SandboxError::ParentNotRunning);
         }
         Ok(Some(pid))
+    }
+}
+
+/// Returns the program to run, and the one to keep for a session. See [`process_options::ProcessOptions::awaits_session`].
+fn hand_over_command(config: &ContainerConfig, program: Program) -> (Program, Option<Program>) {
+    if config.task.is_some() && config.options().awaits_session {
+        return (Program { path: HOLD.to_owned(), arguments: vec![HOLD.to_owned()] }, Some(program));
+    }
+    match config.parent.as_ref().and_then(|task| task.own_command.as_ref()) {
+        Some(command) if program.path == OWN_COMMAND => (command.clone(), None),
+        _ => (program, None),
     }
 }
 

@@ -3,13 +3,15 @@
 //! An image's users are the image's. In a team they are mapped to the team's subordinate IDs. Elsewhere they are the host's
 //! IDs, so the master must trust the image. Any other container, such as a batch job, keeps its host user.
 
+use std::fs;
+
 use mesos_api::team_ids::TeamIds;
 use nix::unistd::geteuid;
 
 use super::settings::ContainerizerSettings;
 use crate::host::environment::DEFAULT_PATH;
 use crate::host::users::{groups_of, look_up};
-use crate::images::{AccountError, UserDatabase};
+use crate::images::{AccountError, LAYERS, UserDatabase};
 use crate::plan::{Account, ContainerConfig, ImageSemantics};
 use crate::sandbox::{SandboxError, owner_of};
 
@@ -35,12 +37,44 @@ pub(crate) fn resolve(
         }
         if is_session {
             config.environment = parent.environment.clone().into_iter().chain(config.environment).collect();
+            if let Some(user) = config.options().image_user {
+                let account = session_account(settings, &config, &user)?;
+                config.environment.insert("HOME".to_owned(), account.home.clone());
+                config.account = Some(account);
+            }
         }
     }
     if is_session {
         config.environment.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.to_owned());
     }
     Ok(config)
+}
+
+/// Resolves the `user` that a session asks for. In a team's user namespace, every user is the team's to become.
+fn session_account(
+    settings: &ContainerizerSettings,
+    config: &ContainerConfig,
+    user: &str,
+) -> Result<Account, SandboxError> {
+    let team_ids = config.parent.as_ref().and_then(|task| task.team_ids());
+    let (Some(task), Some(_)) = (&config.id.parent, team_ids) else {
+        return Err(AccountError::FixedUser.into());
+    };
+    let names = fs::read_to_string(settings.layout.provisioned(task).join(LAYERS));
+    let names = names.map_err(|error| AccountError::Read("list of layers", error))?;
+    let store = settings.images.store.join("layers");
+    let layers = Vec::from_iter(names.lines().map(|name| store.join(name)));
+    let account = Account { team_ids, ..UserDatabase::read(&layers)?.resolve(user)? };
+    check_mapped(&account)?;
+    Ok(account)
+}
+
+fn check_mapped(account: &Account) -> Result<(), AccountError> {
+    let highest = account.groups.iter().copied().fold(account.uid, u32::max);
+    if account.team_ids.is_some() && highest >= TeamIds::COUNT {
+        return Err(AccountError::Unmapped(highest));
+    }
+    Ok(())
 }
 
 fn account(
@@ -66,10 +100,7 @@ fn account(
             account.groups.push(database.group(name)?);
         }
     }
-    let highest = account.groups.iter().fold(account.uid, |highest, it| highest.max(*it));
-    if account.team_ids.is_some() && highest >= TeamIds::COUNT {
-        return Err(AccountError::Unmapped(highest).into());
-    }
+    check_mapped(&account)?;
     Ok(account)
 }
 

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use libprocess::http::{StatusCode, WebSocket};
 use libprocess::{Context, Future, Id, Pid, Process, SpawnError};
 use mesos_api::error::{ErrorCode, with_causes};
+use mesos_api::process_options::ProcessOptions;
 use mesos_api::v1::agent::{ProcessIo, process_io};
 use mesos_api::v1::{CommandInfo, ContainerId, DurationInfo, FrameworkId, TaskId};
 use mesos_api::wait_status;
@@ -37,6 +38,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ClientMessage {
+    /// A client that names a `user` calls it `run_as`, so that an agent which would ignore that field refuses the message.
+    #[serde(alias = "run_as")]
     Run {
         framework_id: String,
         task_id: String,
@@ -46,6 +49,8 @@ enum ClientMessage {
         /// Whether the client takes stdout as binary messages, which cost far less than Base64 in JSON.
         #[serde(default)]
         binary: bool,
+        /// A `USER[:GROUP]` of the task's image, instead of the task's user.
+        user: Option<String>,
     },
     /// Attach to a task's TTY.
     Attach {
@@ -272,17 +277,20 @@ impl Session {
                     ctx,
                 );
             }
-            Ok(ClientMessage::Run { framework_id, task_id, command, terminal, binary })
+            Ok(ClientMessage::Run { framework_id, task_id, command, terminal, binary, user })
                 if self.input.is_none() =>
             {
                 self.is_binary = binary;
                 let at = SessionTarget::Task(framework_id.into(), task_id.into());
-                let command = CommandInfo {
+                let mut command = CommandInfo {
                     shell: Some(false),
                     value: command.first().cloned(),
                     arguments: command,
                     ..Default::default()
                 };
+                if user.is_some() {
+                    ProcessOptions { image_user: user, ..ProcessOptions::default() }.store_in(&mut command);
+                }
                 let started = self.run(at, command, terminal, ctx);
                 ctx.then(started, |session, started, ctx| match started {
                     Ok(Ok(())) => {}

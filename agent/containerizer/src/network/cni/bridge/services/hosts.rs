@@ -39,6 +39,28 @@ pub(super) fn names<'a>(
     names
 }
 
+/// Returns the address of each published instance of the services that `client` knows as `name`. Swarm calls that `tasks.NAME`.
+pub(super) fn instances_named(
+    table: &ServiceTable,
+    client: &Service,
+    name: &str,
+) -> Option<BTreeSet<IpAddr>> {
+    let own = client.stack.as_ref()?;
+    let mut named = Vec::new();
+    for service in table.services.values() {
+        if let Some(member) = &service.stack
+            && member.names_for(own).any(|known| known.eq_ignore_ascii_case(name))
+        {
+            named.push((member.stack == own.stack, service));
+        }
+    }
+    // As for the name itself, the client's stack hides the others.
+    let is_of_own_stack = named.iter().map(|(is_own, _)| *is_own).max()?;
+    named.retain(|(is_own, _)| *is_own == is_of_own_stack);
+    let instances = named.into_iter().flat_map(|(_, service)| service.published_instances());
+    Some(instances.filter_map(|instance| instance.overlay_ip.map(IpAddr::V4).or(instance.agent_ip)).collect())
+}
+
 /// Returns the lines for one instance.
 pub(super) fn entries(table: &ServiceTable, service: &Service, instance: &Instance) -> String {
     names(table, service, instance)

@@ -4,7 +4,7 @@
 //! leads out of the container, and nftables to this server. The source address identifies the instance, since the kernel
 //! drops forged ones. The ports are privileged, so that no task can take them while the agent is down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::OwnedFd;
@@ -13,14 +13,16 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use mesos_discovery::{Instance, Service, ServiceTable, traefik_configuration};
+use mesos_discovery::{
+    Instance, NAME_SERVERS_MAX, Service, ServiceTable, is_remote_address, traefik_configuration,
+};
 use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, sockopt};
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 
 use super::hosts;
-use crate::network::cni::bridge::NAME;
 use crate::network::cni::bridge::firewall::DNS_PORT;
+use crate::network::cni::bridge::{NAME, is_on_bridge};
 use crate::network::cni::lock;
 use crate::network::dns::{DefaultDns, Mode, name_server};
 
@@ -29,8 +31,14 @@ pub(super) const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 pub(in crate::network::cni::bridge) const PROVIDER_PORT: u16 = 302;
 
 const TTL_SECS: u32 = 5;
-/// As many addresses fit in 512 bytes.
-const RECORDS_MAX: usize = 8;
+/// See RFC 1035, section 4.2.1. A client asks again over TCP if a reply is truncated.
+const UDP_REPLY_BYTES_MAX: usize = 512;
+/// The size of a compressed record with an IPv6 address.
+const AAAA_BYTES: usize = 28;
+/// The size of a compressed record with an IPv4 address.
+const A_BYTES: usize = 16;
+/// The prefix of the name that has an address for each instance of a service.
+const TASKS_PREFIX: &str = "tasks.";
 const MESSAGE_BYTES_MAX: usize = 4096;
 /// The limits on connections and forwarded queries in progress. Each has a thread.
 const REQUESTS_PER_TEAM_MAX: usize = 256;
@@ -114,8 +122,22 @@ enum Answer {
     Forward(Vec<u8>),
 }
 
-/// Returns `None` for a message that is not one question.
-fn answer(table: &ServiceTable, client: IpAddr, message: &[u8]) -> Option<Answer> {
+/// Returns the addresses of `name` for an instance, unless it is no name of a service.
+fn addresses_of(
+    table: &ServiceTable,
+    service: &Service,
+    instance: &Instance,
+    name: &str,
+) -> Option<BTreeSet<IpAddr>> {
+    let mut names = hosts::names(table, service, instance).into_iter();
+    match names.find(|(known, _)| known.eq_ignore_ascii_case(name)) {
+        Some((_, addresses)) => Some(addresses),
+        None => hosts::instances_named(table, service, name.to_ascii_lowercase().strip_prefix(TASKS_PREFIX)?),
+    }
+}
+
+/// Returns `None` for a message that is not one question. A reply has at most `bytes_max` bytes.
+fn answer(table: &ServiceTable, client: IpAddr, message: &[u8], bytes_max: usize) -> Option<Answer> {
     let query = Packet::parse(message).ok().filter(|it| !it.has_flags(PacketFlag::RESPONSE))?;
     let [question] = &query.questions[..] else { return None };
     let mut reply = Packet::new_reply(query.id());
@@ -125,8 +147,7 @@ fn answer(table: &ServiceTable, client: IpAddr, message: &[u8]) -> Option<Answer
         *reply.rcode_mut() = RCODE::Refused;
         return reply.build_bytes_vec().ok().map(Answer::Reply);
     };
-    let (names, asked) = (hosts::names(table, service, instance), question.qname.to_string());
-    let Some((_, addresses)) = names.iter().find(|(name, _)| name.eq_ignore_ascii_case(&asked)) else {
+    let Some(addresses) = addresses_of(table, service, instance, &question.qname.to_string()) else {
         // Queries would be a way out of an internal network.
         *reply.rcode_mut() = if instance.is_internal { RCODE::NameError } else { RCODE::ServerFailure };
         return reply.build_bytes_vec().ok().map(if instance.is_internal {
@@ -135,12 +156,18 @@ fn answer(table: &ServiceTable, client: IpAddr, message: &[u8]) -> Option<Answer
             Answer::Forward
         });
     };
-    for address in addresses.iter().take(RECORDS_MAX) {
-        let data = match (*address, question.qtype) {
-            (IpAddr::V4(ip), QTYPE::TYPE(TYPE::A) | QTYPE::ANY) => RData::A(ip.into()),
-            (IpAddr::V6(ip), QTYPE::TYPE(TYPE::AAAA) | QTYPE::ANY) => RData::AAAA(ip.into()),
+    let mut n_bytes = reply.build_bytes_vec().ok()?.len();
+    for address in addresses {
+        let (data, size) = match (address, question.qtype) {
+            (IpAddr::V4(ip), QTYPE::TYPE(TYPE::A) | QTYPE::ANY) => (RData::A(ip.into()), A_BYTES),
+            (IpAddr::V6(ip), QTYPE::TYPE(TYPE::AAAA) | QTYPE::ANY) => (RData::AAAA(ip.into()), AAAA_BYTES),
             _ => continue,
         };
+        n_bytes += size;
+        if n_bytes > bytes_max {
+            reply.set_flags(PacketFlag::TRUNCATION);
+            break;
+        }
         reply.answers.push(ResourceRecord::new(question.qname.clone(), CLASS::IN, TTL_SECS, data));
     }
     reply.build_bytes_vec_compressed().ok().map(Answer::Reply)
@@ -181,12 +208,15 @@ impl Shared {
                 continue;
             };
             let Ok(client) = SocketAddr::try_from(client) else { continue };
-            match answer(&self.table(), client.ip(), &buffer[..length]) {
+            match answer(&self.table(), client.ip(), &buffer[..length], UDP_REPLY_BYTES_MAX) {
                 Some(Answer::Reply(reply)) => _ = socket.send_to(&reply, client),
                 Some(Answer::Forward(failure)) => {
                     let (socket, query) = (socket.clone(), buffer[..length].to_vec());
                     self.spawn(client.ip(), move |shared| {
-                        _ = socket.send_to(&shared.forward(&query, ask_over_udp).unwrap_or(failure), client);
+                        _ = socket.send_to(
+                            &shared.forward(client.ip(), &query, ask_over_udp).unwrap_or(failure),
+                            client,
+                        );
                     });
                 }
                 None => {}
@@ -214,9 +244,11 @@ impl Shared {
     fn serve_tcp(&self, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
         loop {
             let query = read_message(&mut stream)?;
-            let reply = match answer(&self.table(), client, &query).ok_or(io::ErrorKind::InvalidData)? {
+            let reply = match answer(&self.table(), client, &query, u16::MAX.into())
+                .ok_or(io::ErrorKind::InvalidData)?
+            {
                 Answer::Reply(reply) => reply,
-                Answer::Forward(failure) => self.forward(&query, ask_over_tcp).unwrap_or(failure),
+                Answer::Forward(failure) => self.forward(client, &query, ask_over_tcp).unwrap_or(failure),
             };
             write_message(&mut stream, &reply)?;
         }
@@ -245,13 +277,34 @@ impl Shared {
     }
 
     /// Returns the reply of the first upstream server that has one.
-    fn forward(&self, query: &[u8], ask: fn(SocketAddr, &[u8]) -> io::Result<Vec<u8>>) -> Option<Vec<u8>> {
-        let mut servers = self.upstreams.clone();
-        if servers.is_empty() {
-            servers.extend(std::fs::read_to_string("/etc/resolv.conf").ok()?.lines().filter_map(name_server));
-        }
-        servers.into_iter().take(3).find_map(|server| ask((server, 53).into(), query).ok())
+    fn forward(
+        &self,
+        client: IpAddr,
+        query: &[u8],
+        ask: fn(SocketAddr, &[u8]) -> io::Result<Vec<u8>>,
+    ) -> Option<Vec<u8>> {
+        let servers = self.upstreams_of(client)?;
+        servers.into_iter().take(NAME_SERVERS_MAX).find_map(|server| ask((server, 53).into(), query).ok())
     }
+
+    fn upstreams_of(&self, client: IpAddr) -> Option<Vec<IpAddr>> {
+        let table = self.table();
+        let (service, _) = client_at(&table, client)?;
+        if !service.name_servers.is_empty() {
+            let allowed = service.name_servers.iter().filter(|server| may_be_chosen(&table, **server));
+            return Some(allowed.map(|server| IpAddr::V4(*server)).collect());
+        }
+        if !self.upstreams.is_empty() {
+            return Some(self.upstreams.clone());
+        }
+        Some(std::fs::read_to_string("/etc/resolv.conf").ok()?.lines().filter_map(name_server).collect())
+    }
+}
+
+/// Returns whether a tenant may send queries to `server`. They come from the machine, which no rule keeps from its own loopback
+/// address, or from the containers of other teams.
+fn may_be_chosen(table: &ServiceTable, server: Ipv4Addr) -> bool {
+    is_remote_address(server) && !table.subnet.hosts().contains(&server) && !is_on_bridge(server.into())
 }
 
 fn ask_over_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
@@ -301,10 +354,44 @@ mod tests {
     fn ask(table: &ServiceTable, client: u8, name: &str, kind: TYPE) -> (bool, RCODE, usize) {
         let mut query = Packet::new_query(7);
         query.questions.push(Question::new(Name::new(name).unwrap(), kind.into(), CLASS::IN.into(), false));
-        let answer = answer(table, [198, 19, 0, client].into(), &query.build_bytes_vec().unwrap()).unwrap();
+        let answer = answer(
+            table,
+            [198, 19, 0, client].into(),
+            &query.build_bytes_vec().unwrap(),
+            UDP_REPLY_BYTES_MAX,
+        )
+        .unwrap();
         let (Answer::Reply(bytes) | Answer::Forward(bytes)) = &answer;
         let reply = Packet::parse(bytes).unwrap();
         (matches!(answer, Answer::Forward(_)), reply.rcode(), reply.answers.len())
+    }
+
+    #[test]
+    fn the_tasks_of_a_service_are_its_published_instances_on_a_common_network() {
+        let mut table = table();
+        let web = table.services.get_mut("/shop/web").unwrap();
+        let instance = Instance { is_published: true, ..web.instances["a"].clone() };
+        web.instances.values_mut().for_each(|instance| instance.is_published = true);
+        assert_eq!(ask(&table, 21, "Tasks.web", TYPE::A), (false, RCODE::NoError, 2));
+        assert_eq!(ask(&table, 31, "tasks.web", TYPE::A), (true, RCODE::ServerFailure, 0));
+
+        let web = table.services.get_mut("/shop/web").unwrap();
+        for n in 100..200 {
+            web.instances.insert(
+                n.to_string(),
+                Instance { overlay_ip: Some([198, 19, 0, n].into()), ..instance.clone() },
+            );
+        }
+        assert_eq!(ask(&table, 21, "tasks.web", TYPE::A), (false, RCODE::NoError, 30));
+    }
+
+    #[test]
+    fn a_tenant_cannot_choose_the_machine_or_a_container_as_its_name_server() {
+        for (server, is_allowed) in
+            [("10.1.2.3", true), ("127.0.0.53", false), ("169.254.169.254", false), ("198.19.0.31", false)]
+        {
+            assert_eq!(may_be_chosen(&table(), server.parse().unwrap()), is_allowed, "{server}");
+        }
     }
 
     #[test]
