@@ -30,6 +30,9 @@ pub struct ServiceDetail {
     pub instances: Vec<InstanceRow>,
     /// Stays after the service has recovered.
     pub last_failure: Option<LastFailure>,
+    /// The last few crashes, oldest first. They outlive a failover.
+    #[serde(default)]
+    pub crashes: Vec<LastFailure>,
     /// When the backoff after a failure ends.
     pub next_launch_at: Option<Timestamp>,
 }
@@ -55,7 +58,7 @@ pub struct InstanceRow {
     pub is_current: bool,
 }
 
-/// The last instance of a service that has failed.
+/// The failure of an instance.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LastFailure {
     /// When it failed.
@@ -106,6 +109,9 @@ pub struct ServiceRow {
     /// The names of the secrets that it uses.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub secrets: BTreeSet<String>,
+    /// The paths of the named volumes that it mounts, such as `/shop/data`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
     /// Whether it is a one-off service.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_once: bool,

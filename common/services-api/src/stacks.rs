@@ -54,6 +54,10 @@ pub enum Change {
         /// The text of the file that the specs were made from, for the history.
         #[serde(default)]
         source: Option<String>,
+        /// With `source`, the project's name if it is not the stack's last segment, as for `my_app` in `/eng/my-app`. A stack
+        /// refuses any other project than its first.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        project: Option<String>,
     },
     /// Adds a service that does not exist yet. It is a stack of its own, unless its parent is a stack.
     Create {
@@ -78,11 +82,11 @@ pub enum Change {
     Restart(Vec<String>),
     /// Removes services, or all services of a stack or group. Named volumes are kept.
     Remove(Vec<String>),
-    /// Makes the content of a kept revision the next revision.
+    /// Makes the templates of a kept revision the next revision. Each service keeps its number of instances.
     Rollback {
         /// The stack, or one of its services.
         stack: String,
-        /// Defaults to the last good revision, or the one before if that is the current revision and no rollback.
+        /// Defaults to the previous release. Directly after an automatic rollback, that is the current release.
         #[serde(default)]
         revision: Option<u64>,
     },
@@ -93,6 +97,9 @@ pub enum Change {
         service: String,
         /// Replaces its command, unless empty.
         command: Vec<String>,
+        /// Leaves the command to an exec session with the program `mesos-own-command`, which passes stdin to it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        with_input: bool,
     },
     /// Adds a one-off service that mounts a named volume read-only, for an exec session that copies it. See
     /// [`mesos_api::built_in::volume`]. It has the image of a service that mounts the volume, and stays until it is removed.
@@ -230,12 +237,18 @@ pub enum Outcome {
     Degraded(BTreeSet<String>),
     /// Its canaries are stable, and nothing else can happen until they are promoted.
     AwaitingPromotion,
-    /// It has failed, and the stack is as in the good revision `to` again.
+    /// It has failed, and the stack has the templates of the good revision `to` again.
     RolledBack {
         /// The first failure.
         failure: Failure,
         /// The revision whose content was restored.
         to: u64,
+        /// The services that keep their new templates, because they may have changed the data in their volumes.
+        #[serde(default)]
+        kept: BTreeSet<String>,
+        /// The one-off services that have run since `to`. What they have changed stays.
+        #[serde(default)]
+        applied: BTreeSet<String>,
     },
     /// It has failed, and the stack stays as it is.
     Failed {
@@ -373,6 +386,8 @@ pub enum FailureReason {
     Unplaced,
     #[error("it waited for {0} until the deadline")]
     Dependency(String),
+    #[error("it needs {0} to complete, which was stopped")]
+    DependencyStopped(String),
     #[error("its deployment was cancelled")]
     Cancelled,
 }
@@ -399,6 +414,9 @@ pub struct Fault {
 pub struct ServiceStatus {
     /// Where it is in the latest revision.
     pub phase: Phase,
+    /// The number of that revision.
+    #[serde(default)]
+    pub revision: u64,
     /// The number of instances that should be up to date. Before promotion, the number of canaries.
     pub wanted: usize,
     /// The number of instances that run on connected agents, whatever their spec.
@@ -425,6 +443,9 @@ pub struct ServiceStatus {
     pub urls: Vec<String>,
     /// The IDs of the services that it depends on.
     pub needs: Vec<String>,
+    /// The names of the volumes that only its image asks for, by path in the container.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub image_volumes: BTreeMap<String, String>,
     /// Its published ports, and its names within the stack.
     pub addresses: Option<ServiceAddresses>,
 }
@@ -435,7 +456,7 @@ pub struct ServiceStatus {
 pub enum Phase {
     /// An image of the revision is not resolved yet. Nothing starts or stops until all are.
     Pulling,
-    /// It keeps its previous spec until this dependency is ready.
+    /// It keeps its previous spec until this dependency is ready, or this one-off service of an earlier revision has ended.
     Waiting(String),
     /// It keeps the instances that it has, because this service has failed.
     Blocked(String),

@@ -65,7 +65,7 @@ impl ServiceScheduler {
         let instances = self.directory.table.take_withdrawals();
         if !instances.is_empty() {
             let now = self.now(calls);
-            self.services.withdrawals_confirmed(instances.iter().map(String::as_str), now);
+            self.services.withdrawals_confirmed(instances.iter().map(|id| id.as_str()), now);
             self.after_change(calls);
         }
     }

@@ -13,6 +13,8 @@ const ATTACHED_BYTES_MAX: usize = 2 * SHIPPED_BYTES_MAX;
 const SPECS_MAX: usize = 10_000;
 /// The maximum total size of a request's specs.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
+/// The maximum number of services in a stack. It bounds the stack's store entry, and the work for each event.
+pub const SERVICES_MAX: usize = 1_000;
 /// The maximum number of instances per service.
 pub const INSTANCES_MAX: usize = 100_000;
 /// The maximum number of constraints, health checks, networks or mounts per spec.

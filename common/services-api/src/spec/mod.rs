@@ -5,6 +5,7 @@
 //! | `template` | what each instance runs, and its resources |
 //! | `image`, `process`, `network`, `mounts`, `checks` | the parts of a template |
 //! | `lifecycle` | modes, restarts and dependencies |
+//! | `placeholders` | the values in a template that differ between instances |
 //! | `update` | how instances are replaced |
 //! | `validate`, `limits`, `invalid` | the rules of a valid spec, and the error that names what breaks them |
 //! | `id` | the IDs of services and stacks |
@@ -19,6 +20,7 @@ mod lifecycle;
 mod limits;
 mod mounts;
 mod network;
+pub mod placeholders;
 mod process;
 mod template;
 pub mod traefik;
@@ -33,20 +35,23 @@ pub use image::{DockerOptions, HealthTiming, Image, ImageMode, PullPolicy};
 pub use invalid::{Invalid, Problem};
 pub use lifecycle::{Backoff, Condition, Mode, Restart, RestartPolicy, ScaleDown, Schedule, Unreachable};
 pub use limits::LONG_LIST_MAX;
-pub use limits::{Budget, CHECK_TIMEOUT_MAX, INSTANCES_MAX, length_of};
+pub use limits::{Budget, CHECK_TIMEOUT_MAX, INSTANCES_MAX, SERVICES_MAX, length_of};
 pub(crate) use limits::{SHORT_LIST_MAX, check_count, check_length};
+pub use mesos_api::process_options::FileAccess;
 pub use mesos_constraints::Constraint;
 pub use mounts::{
     DEFAULT_VOLUME_SIZE, DiskKind, ExternalVolume, Mount, MountSource, PersistentVolume, SHIPPED_BYTES_MAX,
     SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount, VolumeMount, anonymous_name, cannot_resize, name_label,
     parse_persistence_id,
 };
-pub use mounts::{HOLDER_PREFIX, INCOMING, ROLE_OF_VOLUMES, is_copy, persistence_id, sandbox_path};
+pub use mounts::{
+    HOLDER_PREFIX, INCOMING, ROLE_OF_VOLUMES, is_copy, persistence_id, sandbox_path, split_volume_path,
+};
 pub use network::{Attachment, HostPort, Membership, Network, NetworkMode, Port, Protocols, Published};
 pub use process::{Command, EnvValue, Executor, Ipc, Process, Seccomp, Security, Ulimit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-pub use template::{Download, Limit, Limits, Resources, TaskTemplate};
+pub use template::{Download, Limit, Limits, PRIVATE_TMP_LABEL, Resources, TaskTemplate};
 pub use update::{Capacity, FailureAction, RolloutPolicy, UpdatePolicy};
 
 /// Free-form metadata as key-value pairs.
@@ -220,6 +225,12 @@ impl ServiceSpec {
     pub fn written_volumes(&self) -> BTreeSet<&str> {
         let mounts = self.template.volumes.values().filter(|it| !it.read_only && self.instances > 0);
         mounts.map(|it| it.name.as_str()).collect()
+    }
+
+    /// Like [`written_volumes`](Self::written_volumes), but returns their paths. `id` is the service's.
+    pub fn written_volume_paths(&self, id: &PathId) -> BTreeSet<String> {
+        let written = self.template.volumes.values().filter(|mount| !mount.read_only && self.instances > 0);
+        written.map(|mount| mount.path(id)).collect()
     }
 
     /// Returns a host path to which the only instance can write. Sockets hold no data, and do not count.

@@ -94,11 +94,12 @@ pub struct ExternalVolume {
     pub options: Labels,
 }
 
-/// A mount of a named volume of the service's parent, which the other services there can share.
+/// A mount of a named volume, which other services can share.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct VolumeMount {
-    /// The volume's name within that parent.
+    /// The volume's name in the service's stack. Or the path of an existing volume of another stack of the team, such as
+    /// `/eng/shop/data`.
     pub name: String,
     /// The disk space to reserve when the volume is created, in MB.
     pub size: Option<u64>,
@@ -146,6 +147,25 @@ impl ShippedMount {
         }
         Ok(tree)
     }
+}
+
+impl VolumeMount {
+    /// Returns whether the volume belongs to another stack. Such a mount never creates it.
+    pub fn is_external(&self) -> bool {
+        self.name.starts_with('/')
+    }
+
+    /// Returns the volume's stack and name, such as `/shop/data`, if the service `id` has this mount.
+    pub fn path(&self, id: &PathId) -> String {
+        if self.is_external() { self.name.clone() } else { format!("{}/{}", id.parent(), self.name) }
+    }
+}
+
+/// Splits the path of a named volume into its stack and its name. Returns `None` unless the stack is an absolute ID.
+pub fn split_volume_path(path: &str) -> Option<(PathId, &str)> {
+    let (stack, name) = path.rsplit_once('/')?;
+    let id = PathId::resolve(stack, &PathId::root()).ok()?;
+    (id.as_str() == stack).then_some((id, name))
 }
 
 impl Mount {
@@ -196,7 +216,7 @@ impl TaskTemplate {
 
 /// Returns the `container_path` of a named volume's resource, by which a task's mounts refer to it.
 pub fn sandbox_path(name: &str) -> String {
-    format!(".volumes/{name}")
+    format!(".volumes/{}", name.replace('/', "#"))
 }
 
 /// Returns why the named volume `path` on `host` keeps its size, and how to get its data into a volume of another size.

@@ -1,7 +1,7 @@
 //! The networks, ports and names of a service.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use mesos_discovery::{Protocol, PublishedPort};
 use schemars::JsonSchema;
@@ -38,7 +38,10 @@ pub struct Network {
     /// Additional entries for `/etc/hosts`.
     #[serde(skip_serializing_if = "is_default")]
     pub extra_hosts: BTreeMap<String, IpAddr>,
-    /// The container's hostname.
+    /// With `stack`, the DNS servers for names other than those of services. By default, they are the machine's.
+    #[serde(skip_serializing_if = "is_default")]
+    pub name_servers: Vec<Ipv4Addr>,
+    /// The container's hostname. It can have [placeholders](super::placeholders).
     #[serde(skip_serializing_if = "is_default")]
     pub hostname: Option<String>,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_api::process_options::FileAccess;
 use mesos_api::v1::r_limit_info::r_limit;
 use nix::sys::signal::Signal;
 use schemars::JsonSchema;
@@ -22,6 +23,15 @@ pub struct Process {
     /// Environment variables by name.
     #[serde(skip_serializing_if = "is_default")]
     pub env: BTreeMap<String, EnvValue>,
+    /// The names in `env` whose values have [placeholders](super::placeholders), such as `{{.Task.Slot}}`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub expanded_env: BTreeSet<String>,
+    /// The variables of the image that the program does not get.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unset_env: BTreeSet<String>,
+    /// The owner and the mode of mounted secrets and single files, by path in the container.
+    #[serde(skip_serializing_if = "is_default")]
+    pub file_access: BTreeMap<String, FileAccess>,
     /// The user: with an image its `USER[:GROUP]`, and otherwise a Unix user of the agents.
     #[serde(skip_serializing_if = "is_default")]
     pub user: Option<String>,
@@ -37,6 +47,9 @@ pub struct Process {
     /// Whether an init is process 1 in the image, instead of the command.
     #[serde(skip_serializing_if = "is_default")]
     pub init: bool,
+    /// Whether the container only waits for an exec session that runs its command, with a client's stdin.
+    #[serde(skip_serializing_if = "is_default")]
+    pub awaits_session: bool,
     /// Whether to allocate a TTY.
     #[serde(skip_serializing_if = "is_default")]
     pub tty: bool,

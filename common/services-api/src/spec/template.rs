@@ -11,6 +11,10 @@ use super::{
     ShippedMount, VolumeMount, is_default,
 };
 
+/// The label that is `true` if a service without an image has a `/tmp` and a `/var/tmp` of its own. The stacks API adds it to
+/// each new template of a team, unless the client has set it.
+pub const PRIVATE_TMP_LABEL: &str = "mesos.private-tmp";
+
 /// Everything that determines an instance's task. Specs with equal templates share instances.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -69,6 +73,19 @@ pub struct TaskTemplate {
     /// Metadata for load balancers and other tools. Copied to the tasks.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: Labels,
+}
+
+impl TaskTemplate {
+    /// See [`PRIVATE_TMP_LABEL`].
+    pub fn has_private_tmp(&self) -> bool {
+        self.image.is_none() && self.labels.get(PRIVATE_TMP_LABEL).is_some_and(|value| value == "true")
+    }
+
+    /// Returns whether a variable or the hostname has [placeholders](super::placeholders).
+    pub fn has_placeholders(&self) -> bool {
+        let hostname = self.network.hostname.as_deref().unwrap_or_default();
+        !self.process.expanded_env.is_empty() || super::placeholders::are_in(hostname) == Ok(true)
+    }
 }
 
 /// Amounts of resources.

@@ -15,6 +15,7 @@ use mesos_api::v1::Offer;
 use uuid::Uuid;
 
 use super::host_ports::HostPorts;
+use super::ids::AgentId;
 use super::{Mismatch, Services, Timestamp};
 
 /// The length of one round of a [`Search`].
@@ -27,7 +28,7 @@ const SMALL_OFFERS_MAX: usize = 5;
 /// The agents that have made an offer.
 #[derive(Default)]
 pub(super) struct KnownAgents {
-    pub(super) by_id: BTreeMap<String, KnownAgent>,
+    pub(super) by_id: BTreeMap<AgentId, KnownAgent>,
     /// The number of search rounds so far.
     round: u64,
     /// The round of the first offer.
@@ -54,9 +55,9 @@ pub(super) struct Search {
     /// Whether the next round revives offers.
     pub(super) needs_offers: bool,
     /// The IDs of the agents whose offers did not fit.
-    pub(super) unfit: BTreeSet<String>,
+    pub(super) unfit: BTreeSet<AgentId>,
     /// How many offers of each agent have been too small under a quota, since the latest launch.
-    n_small_offers: BTreeMap<String, usize>,
+    n_small_offers: BTreeMap<AgentId, usize>,
 }
 
 impl Search {
@@ -70,14 +71,14 @@ impl Search {
         let gets_another_turn = match quotas {
             Quotas::Unreported if may_be_cut => true,
             Quotas::Present if may_be_cut => {
-                let n = self.n_small_offers.entry(agent.to_owned()).or_default();
+                let n = self.n_small_offers.entry(agent.into()).or_default();
                 *n += 1;
                 *n < SMALL_OFFERS_MAX
             }
             _ => false,
         };
         if !gets_another_turn {
-            self.unfit.insert(agent.to_owned());
+            self.unfit.insert(agent.into());
         }
         gets_another_turn
     }
@@ -108,7 +109,7 @@ impl KnownAgents {
     pub(super) fn observe(&mut self, offer: &Offer, uuid: impl FnOnce() -> Uuid) {
         let new =
             || KnownAgent { ports: HostPorts::new(uuid().as_u64_pair().0 >> 32), ..KnownAgent::default() };
-        let agent = self.by_id.entry(offer.agent_id.to_string()).or_insert_with(new);
+        let agent = self.by_id.entry(AgentId::from(&offer.agent_id)).or_insert_with(new);
         agent.host.clone_from(&offer.hostname);
         agent.has_gpus |= has_gpus(offer);
         agent.offered_in = Some(self.round);
@@ -136,7 +137,7 @@ impl KnownAgents {
     }
 
     /// The IDs of the agents that are worth waiting for.
-    pub(super) fn responsive(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn responsive(&self) -> impl Iterator<Item = &AgentId> {
         self.by_id.iter().filter(|(_, it)| it.offered_in.is_some()).map(|(id, _)| id)
     }
 }

@@ -3,6 +3,7 @@
 
 use mesos_api::vacate::VacateReason;
 
+use super::ids::InstanceId;
 use super::managed::OfferStats;
 use super::replace::{self, Counts, Limits};
 use super::rollout::{Halt, Hold};
@@ -32,7 +33,7 @@ enum Class {
 #[derive(Default)]
 struct Actions {
     /// Instance IDs.
-    stop: Vec<String>,
+    stop: Vec<InstanceId>,
     /// The number of instances to launch with the target version.
     launch: usize,
     /// The number of instances to launch with the last healthy version.
@@ -137,7 +138,7 @@ impl ManagedService {
     }
 
     /// Selects `n` instances that satisfy `may`. The instances that contribute least to the capacity come first.
-    fn select_weakest(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<String> {
+    fn select_weakest(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<InstanceId> {
         let rank = |it: &Instance| {
             let weaknesses = [!self.is_published(it), it.is_absent(), !it.is_stable(), it.is_evicted];
             weaknesses.iter().take_while(|is_weak| !**is_weak).count()
@@ -266,7 +267,7 @@ impl ManagedService {
     }
 
     /// Selects the instances whose stop needs no replacement first: they cannot run on another agent.
-    fn immovable_evictions(&self) -> Vec<String> {
+    fn immovable_evictions(&self) -> Vec<InstanceId> {
         let is_global = self.is_global();
         self.select(usize::MAX, |it| it.is_evicted && it.is_active() && (is_global || self.has_volumes(it)))
     }
@@ -285,7 +286,7 @@ impl ManagedService {
 
     /// Selects one outdated instance whose fixed host port is all that the new version lacks. The capacity drops by
     /// at most this one instance.
-    fn port_blocker(&self) -> Option<String> {
+    fn port_blocker(&self) -> Option<InstanceId> {
         if self.hold().is_some()
             || self.to_restore > 0
             || self.n_staying() < self.limits(self.status.wanted).keep
@@ -391,7 +392,7 @@ impl Services {
     }
 
     /// Selects the instances that stop before they are replaced, because no agent has room for a replacement.
-    fn give_way(&mut self, id: &PathId, now: Timestamp) -> Vec<String> {
+    fn give_way(&mut self, id: &PathId, now: Timestamp) -> Vec<InstanceId> {
         let Some(managed) = self.all.get_mut(id) else { return Vec::new() };
         let waited = managed.secs_without_room(now);
         if waited >= PORT_WAIT_SECS

@@ -2,6 +2,7 @@
 
 use mesos_api::v1::TaskState;
 
+use super::ids::InstanceId;
 use super::{Effect, Instance, Services, Timestamp};
 use crate::spec::{HealthCheck, PathId};
 
@@ -23,7 +24,7 @@ pub(crate) enum EventKind {
     /// The last instance of a deleted service has terminated.
     Removed,
     OrphanTerminated {
-        instance_id: String,
+        instance_id: InstanceId,
         state: TaskState,
     },
 }
@@ -50,7 +51,7 @@ impl Services {
         self.effects.push(Effect::Event(Event { service: id.clone(), at, kind }, self.audience(id)));
     }
 
-    pub(super) fn instance_event(&mut self, instance_id: &str, event: InstanceEvent, at: Timestamp) {
+    pub(super) fn instance_event(&mut self, instance_id: &InstanceId, event: InstanceEvent, at: Timestamp) {
         let Some((id, instance)) = self.instance(instance_id) else { return };
         self.event(&id.clone(), EventKind::Instance(Box::new(instance.clone()), event), at);
     }

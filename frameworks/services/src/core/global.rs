@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::v1::Offer;
 
+use super::ids::AgentId;
 use super::offers::is_for_role;
 use super::{Instance, Life, ManagedService, Services, Timestamp, constraints, is_in_maintenance};
 
@@ -14,7 +15,7 @@ const SILENT_TICKS_MAX: u8 = 20;
 
 /// The agents that a global service knows, by ID.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Coverage(BTreeMap<String, Sighting>);
+pub(super) struct Coverage(BTreeMap<AgentId, Sighting>);
 
 #[derive(Debug, Clone, Default)]
 struct Sighting {
@@ -39,7 +40,7 @@ impl ManagedService {
     }
 
     /// Returns the IDs of the agents that should have an instance.
-    pub(super) fn update_coverage(&mut self, is_vacating: impl Fn(&str) -> bool) -> BTreeSet<String> {
+    pub(super) fn update_coverage(&mut self, is_vacating: impl Fn(&str) -> bool) -> BTreeSet<AgentId> {
         // A full agent makes no offers, and must not lose its place while its instance restarts.
         for instance in self.instances.values().filter(|it| it.is_active() && !it.is_evicted) {
             self.coverage.0.entry(instance.agent_id.clone()).or_default().n_silent_ticks = 0;
@@ -84,7 +85,7 @@ impl Services {
                 managed
                     .coverage
                     .0
-                    .insert(offer.agent_id.to_string(), Sighting { is_excluded, n_silent_ticks: 0 });
+                    .insert(AgentId::from(&offer.agent_id), Sighting { is_excluded, n_silent_ticks: 0 });
             }
             if self.update_wanted(&id) {
                 self.drive(&id, now);

@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
+use super::crash_history::Ending;
 use super::crashes::CrashKind;
+use super::ids::InstanceId;
 use super::instance::{CheckFailure, instance_of};
 use super::{EventKind, InstanceEvent, Services, Timestamp};
 use crate::spec::{PathId, ServiceSpec};
@@ -23,7 +25,7 @@ impl Services {
 
     /// Records the result of health check `n`. `failure` is the reason, or `None` on success.
     pub(crate) fn record_health(&mut self, task_id: &str, n: usize, failure: Option<String>, now: Timestamp) {
-        let instance_id = instance_of(task_id);
+        let instance_id = &InstanceId::from(instance_of(task_id));
         let Some(id) = self.owners.get(instance_id).cloned() else { return };
         let Some(managed) = self.all.get_mut(&id) else { return };
         let Some(service) = managed.instances.get(instance_id).map(|it| managed.spec_of(it).clone()) else {
@@ -73,6 +75,7 @@ impl Services {
             if let Some(managed) = self.all.get_mut(&id).filter(|_| !is_absent) {
                 managed.record_failure(instance_id, now);
                 managed.record_crash(task_id, CrashKind::Unhealthy, None, now);
+                self.remember_crash(&id, task_id, Ending::Unhealthy, now);
             }
             // It has never had a request, and has no data to flush.
             self.kill_within(instance_id, is_rejected.then_some(0), now);

@@ -1,5 +1,6 @@
 //! Indexes over the services, so that a change to one service does not visit all the others.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ManagedService;
@@ -38,6 +39,14 @@ pub(super) struct Index {
     service_ports: BTreeMap<u16, usize>,
     /// A superset of the services that have a virtual IP or publish a port.
     addressed: BTreeSet<PathId>,
+    /// The services that are one-off services in any of their versions.
+    one_offs: BTreeSet<PathId>,
+    /// The services that mount a named volume in any of their versions, by its path.
+    volume_users: BTreeMap<String, BTreeSet<PathId>>,
+}
+
+fn volume_paths<'a>(id: &'a PathId, managed: &'a ManagedService) -> impl Iterator<Item = String> + 'a {
+    managed.versions.values().flat_map(|spec| spec.template.volumes.values()).map(|mount| mount.path(id))
 }
 
 impl Index {
@@ -51,6 +60,12 @@ impl Index {
         if managed.status.virtual_ip.is_some() || managed.versions.values().any(|it| has_address(it)) {
             self.addressed.insert(id.clone());
         }
+        if managed.versions.values().any(|spec| spec.mode.is_once()) {
+            self.one_offs.insert(id.clone());
+        }
+        for path in volume_paths(id, managed) {
+            self.volume_users.entry(path).or_default().insert(id.clone());
+        }
     }
 
     /// Undoes [`insert`](Self::insert), before a service is removed or gets a new spec.
@@ -62,6 +77,15 @@ impl Index {
             }
         }
         self.addressed.remove(id);
+        self.one_offs.remove(id);
+        for path in volume_paths(id, managed) {
+            if let Entry::Occupied(mut users) = self.volume_users.entry(path) {
+                users.get_mut().remove(id);
+                if users.get().is_empty() {
+                    users.remove();
+                }
+            }
+        }
     }
 
     /// Records the current roles of a service. `None` means that it was removed.
@@ -78,6 +102,16 @@ impl Index {
 
     pub(super) fn n_uses(&self, service_port: u16) -> usize {
         self.service_ports.get(&service_port).copied().unwrap_or(0)
+    }
+
+    /// Returns a superset of the one-off services of `stack`.
+    pub(super) fn one_offs_within<'a>(&'a self, stack: &'a PathId) -> impl Iterator<Item = &'a PathId> {
+        self.one_offs.range::<PathId, _>(stack..).take_while(|id| id.as_str().starts_with(stack.as_str()))
+    }
+
+    /// Returns a superset of the services that mount the volume `path`.
+    pub(super) fn volume_users(&self, path: &str) -> impl Iterator<Item = &PathId> + use<'_> {
+        self.volume_users.get(path).into_iter().flatten()
     }
 
     pub(super) fn addressed(&self) -> impl Iterator<Item = &PathId> {

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::agents::Search;
+use super::crash_history::CrashHistory;
 use super::crashes::Crashes;
 use super::global::Coverage;
+use super::ids::{AgentId, InstanceId};
 use super::residency::DataLoss;
 use super::restart::Exits;
 use super::rollout::Rollout;
+use super::schedule::Timetable;
 use super::spec::Spec;
 use super::{Instance, Timestamp};
-use crate::responses::ScheduleStatus;
 use crate::spec::{PathId, ServiceSpec};
 
 /// A service: the versions that it runs, and its instances.
@@ -41,10 +43,10 @@ pub(crate) struct ManagedService {
     pub(super) search: Option<Search>,
     /// The IDs of the agents whose drains stop an instance with volumes, until the service has all its instances again.
     #[serde(skip)]
-    pub(super) drained_agents: BTreeSet<String>,
+    pub(super) drained_agents: BTreeSet<AgentId>,
     /// Instances by ID. Each is persisted as a separate entry.
     #[serde(skip)]
-    pub(crate) instances: BTreeMap<String, Instance>,
+    pub(crate) instances: BTreeMap<InstanceId, Instance>,
     #[serde(skip)]
     pub(crate) delay: LaunchBackoff,
     #[serde(skip)]
@@ -93,7 +95,9 @@ pub(crate) struct Status {
     #[serde(default, skip_serializing_if = "Exits::is_empty")]
     pub(super) exits: Exits,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) schedule: Option<ScheduleStatus>,
+    pub(crate) schedule: Option<Timetable>,
+    #[serde(default, skip_serializing_if = "CrashHistory::is_empty")]
+    pub(crate) crash_history: CrashHistory,
 }
 
 /// The launch backoff after failures.
@@ -115,7 +119,7 @@ pub(crate) struct TaskFailure {
     pub(crate) task_id: String,
     pub(crate) timestamp: Timestamp,
     pub(crate) version: Timestamp,
-    pub(crate) agent_id: String,
+    pub(crate) agent_id: AgentId,
 }
 
 /// Offer statistics for a service that is in the launch queue.
@@ -129,7 +133,7 @@ pub(crate) struct OfferStats {
     pub(crate) last_unused_at: Option<Timestamp>,
     pub(crate) last_used_at: Option<Timestamp>,
     /// The last rejected offer from each agent, with the reason and the time.
-    pub(crate) rejected: BTreeMap<String, (Arc<mesos_api::v1::Offer>, super::Mismatch, Timestamp)>,
+    pub(crate) rejected: BTreeMap<AgentId, (Arc<mesos_api::v1::Offer>, super::Mismatch, Timestamp)>,
 }
 
 impl ManagedService {
@@ -211,7 +215,7 @@ impl ManagedService {
 
     /// Increases the launch backoff after an instance has failed or finished. Outdated instances have a backoff of their
     /// own, so that neither version of an upgrade delays the other.
-    pub(crate) fn record_failure(&mut self, instance_id: &str, now: Timestamp) {
+    pub(crate) fn record_failure(&mut self, instance_id: &InstanceId, now: Timestamp) {
         let backoff = self.target_spec().template.restart.backoff;
         let [initial_ms, max_ms] =
             [backoff.initial_seconds, backoff.max_seconds].map(|it| it.saturating_mul(1000));

@@ -4,6 +4,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `stacks` | revisions: planning and applying them, dependencies, image digests, rollbacks |
+//! | `ids` | the IDs of agents and instances |
 //! | `spec` | one version of a service |
 //! | `admission`, `dependencies`, `lookup` | the checks of a request that need the other services |
 //! | `managed`, `instance` | a service, and one running copy of it |
@@ -19,7 +20,7 @@
 //! | `releases` | the volumes that await destruction |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `addresses` | virtual IPs, overlay IPs and published ports |
-//! | `problems`, `crashes` | what `mesos status` reports |
+//! | `problems`, `crashes`, `crash_history` | what `mesos status` reports |
 //! | `restore`, `receipt` | comparing restored state with what runs, and taking back unchanged tasks |
 //! | `wakeups`, `clock` | timers, and steps of the wall clock |
 //! | `index` | services by role, and the service ports and addresses in use |
@@ -32,6 +33,7 @@ mod agents;
 mod clock;
 mod constraints;
 mod converge;
+mod crash_history;
 mod crashes;
 mod dependencies;
 mod event;
@@ -40,6 +42,7 @@ mod gauges;
 mod global;
 mod health;
 mod host_ports;
+mod ids;
 mod index;
 mod instance;
 mod launch;
@@ -80,6 +83,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 pub(super) use self::spec::Spec;
 pub(super) use agents::SEARCH_ROUND;
 pub(super) use event::{Event, EventKind, InstanceEvent};
+pub(super) use ids::{AgentId, InstanceId};
 pub(super) use instance::{Address, CheckFailure, Instance, Life, Task};
 pub(super) use launch::{ExtraVariables, needs_of, variable_name};
 pub(super) use managed::ManagedService;
@@ -89,7 +93,7 @@ pub(super) use pool::Mismatch;
 pub(super) use ports::{AssignedPort, assigned_ports, check_address};
 pub(super) use shares::check_shares;
 pub(super) use stacks::{
-    ChangeError, Edit, Edits, OneOff, Refresh, Request, Revision, SERVICES_MAX, Stack, Turnover,
+    ChangeError, Edit, Edits, OneOff, Promotion, Refresh, Request, Revision, SERVICES_MAX, Stack, Turnover,
 };
 pub(super) use transition::{Deletion, Transition};
 pub(super) use unreachable::Leftover;
@@ -112,12 +116,12 @@ pub(super) struct Services {
     /// The version of the latest request. Not stored.
     last_version: Timestamp,
     /// The agents that the master has no contact with. A lost connection is no reason to replace an instance.
-    pub(super) absent_agents: BTreeSet<String>,
+    pub(super) absent_agents: BTreeSet<AgentId>,
     /// The agents that are draining or due for maintenance.
-    vacating_agents: BTreeMap<String, mesos_api::vacate::VacateReason>,
+    vacating_agents: BTreeMap<AgentId, mesos_api::vacate::VacateReason>,
     wakeups: wakeups::Wakeups,
     /// Maps each instance ID to its service.
-    owners: HashMap<String, PathId>,
+    owners: HashMap<InstanceId, PathId>,
     /// A superset of the services that have instances to launch.
     queued: BTreeSet<PathId>,
     /// The services with volumes on an unreachable agent. They need offers, because the volumes may reappear
@@ -132,7 +136,7 @@ pub(super) struct Services {
     named_volumes: named_volumes::NamedVolumes,
     pub(super) releases: releases::Releases,
     /// Since when an agent's offers have lacked the reservation of a lost first launch, by instance ID.
-    unreserved_since: BTreeMap<String, Timestamp>,
+    unreserved_since: BTreeMap<InstanceId, Timestamp>,
     address_cursor: addresses::AddressCursor,
     /// See `template_hash`.
     salt: String,
@@ -177,7 +181,7 @@ impl Default for Settings {
 pub(super) enum Effect {
     Kill {
         task_id: String,
-        agent_id: String,
+        agent_id: AgentId,
         /// The kill grace period in seconds.
         grace: Option<f64>,
     },
@@ -262,12 +266,12 @@ impl Services {
     }
 
     /// Kills an instance's tasks.
-    pub(super) fn kill(&mut self, id: &str, now: Timestamp) {
+    pub(super) fn kill(&mut self, id: &InstanceId, now: Timestamp) {
         self.kill_within(id, None, now);
     }
 
     /// Like `kill`. `grace_secs` replaces the service's grace period.
-    fn kill_within(&mut self, id: &str, grace_secs: Option<u32>, now: Timestamp) {
+    fn kill_within(&mut self, id: &InstanceId, grace_secs: Option<u32>, now: Timestamp) {
         let Some(owner) = self.owners.get(id).cloned() else { return };
         let Some(managed) = self.all.get_mut(&owner) else { return };
         let Some(service) = managed.instances.get(id).map(|it| managed.spec_of(it).clone()) else { return };

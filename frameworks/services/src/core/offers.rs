@@ -235,7 +235,7 @@ fn take(
             .collect();
     }
     instance.task = Some(Task::new(ports, !service.template.health_checks.is_empty(), now));
-    Ok(InstanceResources { task: resources, executor, volumes: made })
+    Ok(InstanceResources { task: resources, executor, volumes: made, ..InstanceResources::default() })
 }
 
 impl InstanceResources {

@@ -12,9 +12,10 @@ use prost::Message as _;
 use uuid::Uuid;
 
 use super::agents::{Quotas, Search};
+use super::ids::AgentId;
 use super::launch::{ExtraVariables, InstanceResources};
 use super::managed::OfferStats;
-use super::named_volumes::Site;
+use super::named_volumes::{Sharing, Site};
 use super::offers::{Launch, fit, is_for_role};
 use super::pool::{Mismatch, remainder_of};
 use super::spread::Rank;
@@ -91,7 +92,7 @@ impl<'a> OfferPlan<'a> {
         };
         if is_recorded {
             let offer = self.shared.get_or_insert_with(|| Arc::new(self.offer.clone()));
-            queue.rejected.insert(agent.to_owned(), (offer.clone(), why, now));
+            queue.rejected.insert(agent.into(), (offer.clone(), why, now));
         }
     }
 
@@ -105,6 +106,13 @@ impl<'a> OfferPlan<'a> {
         }
         self.operations
     }
+}
+
+/// What the services that are placed on one batch of offers have in common.
+struct Round {
+    /// How many more instances may be launched.
+    room: usize,
+    sharing: Sharing,
 }
 
 impl ManagedService {
@@ -145,11 +153,11 @@ impl Services {
         let mut waiting: Vec<_> =
             self.waiting(now).map(|(id, it)| (!it.is_global(), it.queue.since, id.clone())).collect();
         waiting.sort();
-        let mut room = BATCH_INSTANCES_MAX;
+        let mut round = Round { room: BATCH_INSTANCES_MAX, sharing: Sharing::default() };
         for (.., id) in waiting {
             let Some(managed) = self.all.get(&id) else { continue };
             for version in managed.launchable_versions(now) {
-                self.place(&id, version, &mut plans, &mut room, now, &mut uuid);
+                self.place(&id, version, &mut plans, &mut round, now, &mut uuid);
             }
             self.touch(&id);
         }
@@ -171,7 +179,7 @@ impl Services {
     }
 
     /// Returns the IDs of the agents that may still make an offer that fits.
-    fn awaited_agents<'a>(&'a self, search: &'a Search) -> impl Iterator<Item = &'a String> {
+    fn awaited_agents<'a>(&'a self, search: &'a Search) -> impl Iterator<Item = &'a AgentId> {
         self.agents.responsive().filter(move |agent| {
             !search.unfit.contains(*agent)
                 && !self.absent_agents.contains(*agent)
@@ -248,7 +256,7 @@ impl Services {
         id: &PathId,
         version: Timestamp,
         plans: &mut [OfferPlan<'_>],
-        room: &mut usize,
+        Round { room, sharing }: &mut Round,
         now: Timestamp,
         uuid: &mut impl FnMut() -> Uuid,
     ) {
@@ -256,7 +264,7 @@ impl Services {
             return;
         };
         let mut busy = self.busy_machines(id, version);
-        let mut demand = self.volume_demand(id, version, &mut *uuid);
+        let mut demand = self.volume_demand(id, version, sharing, &mut *uuid);
         let Some(managed) = self.all.get_mut(id) else { return };
         let expects_unknown_agents = self.agents.is_incomplete() && managed.may_wait();
         // Quotas matter only to a service that has a choice of agents.
@@ -311,6 +319,7 @@ impl Services {
                     }
                 };
                 instance.sequence = sequence;
+                managed.assign_slot(&mut instance);
                 plan.launch(id, managed.spec_of(&instance), &instance, taken);
                 self.owners.insert(instance.id.clone(), id.clone());
                 self.dirty.instances.insert(instance.id.clone());

@@ -20,6 +20,8 @@ const RECONNECT_GRACE_SECS: u64 = 3;
 /// Seconds that a deployment may make no progress without a known cause, as while an image is pulled.
 const DEPLOYMENT_GRACE_SECS: u64 = 120;
 const FAILED_RUN: &str = "failed in its last run";
+/// Seconds for which a crash is listed after the service has recovered. `mesos why` has it for longer.
+const RECENT_CRASH_SECS: u64 = 60 * 60;
 /// Seconds for which lost data is listed.
 const DATA_LOSS_SECS: u64 = 24 * 60 * 60;
 
@@ -75,7 +77,10 @@ impl Services {
                 });
             }
             problems.extend(
-                causes.into_iter().flatten().chain([it.data_loss(), it.skipped_runs()].into_iter().flatten()),
+                causes
+                    .into_iter()
+                    .flatten()
+                    .chain([it.data_loss(), it.skipped_runs(), it.recent_crash()].into_iter().flatten()),
             );
         }
         problems
@@ -116,7 +121,13 @@ impl Diagnosis<'_> {
     }
 
     fn skipped_runs(&self) -> Option<WorkloadProblem> {
-        let n = self.managed.status.schedule.as_ref().map(|it| it.n_skipped).filter(|n| *n > 0)?;
+        let n = self
+            .managed
+            .status
+            .schedule
+            .as_ref()
+            .map(|timetable| timetable.status().n_skipped)
+            .filter(|n| *n > 0)?;
         Some(self.problem(Condition::Degraded, "overruns its schedule", &format!("runs skipped so far: {n}")))
     }
 
@@ -124,7 +135,7 @@ impl Diagnosis<'_> {
     fn failed_run(&self) -> Option<WorkloadProblem> {
         let schedule =
             self.managed.status.schedule.as_ref().filter(|_| self.managed.target_spec().instances > 0)?;
-        let run = schedule.runs.last().filter(|it| it.has_failed)?;
+        let run = schedule.status().runs.last().filter(|it| it.has_failed)?;
         let problem = self.problem(Condition::Crashing, FAILED_RUN, "no run has succeeded since");
         Some(WorkloadProblem { task_id: run.task_id.clone(), ..problem })
     }
@@ -143,11 +154,14 @@ impl Diagnosis<'_> {
             });
         }
         let crashes = self.managed.ongoing_crashes()?;
-        let cause = format!("on {}: {}", crashes.host, crashes.cause);
+        let remembered =
+            self.managed.status.crash_history.all().iter().rfind(|crash| crash.task_id == crashes.task_id);
+        let cause =
+            format!("on {}: {}", crashes.host, remembered.map_or(&crashes.cause, |crash| &crash.cause));
         let problem = if crashes.kind == CrashKind::Rejected {
             self.problem(Condition::Crashing, "has its tasks rejected", &cause)
         } else if crashes.kind == CrashKind::Unhealthy {
-            self.problem(Condition::CheckFailing, "fails its health check", &format!("killed {cause}"))
+            self.problem(Condition::CheckFailing, "fails its health check", &cause)
         } else if crashes.is_loop() {
             self.problem(
                 Condition::Crashing,
@@ -158,6 +172,27 @@ impl Diagnosis<'_> {
             self.problem(Condition::Crashing, "has crashed", &cause)
         };
         Some(WorkloadProblem { task_id: Some(crashes.task_id.clone()), ..problem })
+    }
+
+    /// Reports the last crash of the current template, once the service has recovered from it.
+    fn recent_crash(&self) -> Option<WorkloadProblem> {
+        let status = &self.managed.status;
+        let recent = Vec::from_iter(status.crash_history.all().iter().filter(|crash| {
+            crash.was_deployed
+                && crash.template_id == status.template_id
+                && self.now.secs_since(crash.at) < RECENT_CRASH_SECS
+        }));
+        let last = recent.last()?;
+        if status.wanted == 0 || self.crashes().is_some() {
+            return None;
+        }
+        let summary = if recent.len() > 1 { "has crashed repeatedly" } else { "has crashed" };
+        let cause = format!("on {}: {}", last.host, last.cause);
+        Some(WorkloadProblem {
+            happened_at: Some(last.at.0 as f64 / 1000.0),
+            task_id: Some(last.task_id.clone()),
+            ..self.problem(Condition::CrashedLately, summary, &cause)
+        })
     }
 
     fn failing_check(&self) -> Option<WorkloadProblem> {

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use mesos_api::problems::ProblemRequest;
 use mesos_api::vacate::VacateReason;
 
+use super::ids::{AgentId, InstanceId};
 use super::instance::Trial;
 use super::{Instance, Life, ManagedService, Services, Timestamp};
 use crate::spec::PathId;
@@ -130,7 +131,7 @@ impl Services {
     }
 
     /// Withdraws an instance and kills it after the shutdown delay. An instance without traffic is killed at once.
-    pub(crate) fn stop(&mut self, instance_id: &str, now: Timestamp) {
+    pub(crate) fn stop(&mut self, instance_id: &InstanceId, now: Timestamp) {
         let Some(managed) = self.owners.get(instance_id).and_then(|id| self.all.get_mut(id)) else { return };
         let kill_at = managed.latest_stop_time(now);
         let Some(instance) = managed.instances.get_mut(instance_id).filter(|it| !it.is_being_killed()) else {
@@ -166,8 +167,9 @@ impl Services {
     /// Applies the master's report of the agents that are absent or must be vacated. It arrives every second.
     pub(crate) fn observe_agents(&mut self, report: ProblemRequest, now: Timestamp) {
         self.agents.observe_report(&report);
-        self.absent_agents = report.absent_agents;
-        self.vacating_agents = report.vacating_agents;
+        self.absent_agents = report.absent_agents.into_iter().map(AgentId::from).collect();
+        self.vacating_agents =
+            report.vacating_agents.into_iter().map(|(agent, reason)| (agent.into(), reason)).collect();
         let is_drained =
             |it: &&Instance| self.vacating_agents.get(&it.agent_id) == Some(&VacateReason::Drain);
         // The draining agents that still run instances which can move, or will complete.

@@ -4,6 +4,7 @@
 use mesos_api::v1::{Offer, TaskState};
 use serde::{Deserialize, Serialize};
 
+use super::ids::{AgentId, InstanceId};
 use super::instance::Data;
 use super::pool::owner_of;
 use super::{Instance, Life, Services, Timestamp, constraints, volumes};
@@ -26,7 +27,7 @@ impl Instance {
     /// Copies the agent's ID, name, address and attributes from its offer. All can change between launches.
     pub(super) fn set_agent(&mut self, offer: &Offer, service: &ServiceSpec) {
         let domain = offer.domain.as_ref().and_then(|it| it.fault_domain.as_ref());
-        self.agent_id = offer.agent_id.to_string();
+        self.agent_id = AgentId::from(&offer.agent_id);
         self.host.clone_from(&offer.hostname);
         self.agent_address = offer.url.as_ref().and_then(|url| url.address.ip.as_ref()?.parse().ok());
         self.region = domain.map(|it| it.region.name.clone());
@@ -50,7 +51,7 @@ impl Services {
             let service = managed.target_spec().clone();
             let Some(instance) = managed.instances.get_mut(instance_id) else { continue };
             let may_move = instance.is_waiting() || instance.is_stranded();
-            if !may_move || instance.agent_id == offer.agent_id.as_str() {
+            if !may_move || instance.agent_id == offer.agent_id {
                 continue;
             }
             instance.set_agent(offer, &service);
@@ -64,7 +65,7 @@ impl Services {
                 managed.status.data_loss = None;
                 self.dirty.services.insert(id.clone());
             }
-            self.dirty.instances.insert(instance_id.to_owned());
+            self.dirty.instances.insert(instance_id.into());
             self.drive(&id, now);
         }
     }
@@ -75,7 +76,7 @@ impl Services {
         self.unreserved_since.retain(|instance, _| self.owners.contains_key(instance));
         let role = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
         let is_here =
-            |it: &Instance| it.agent_id == offer.agent_id.as_str() && role.is_none_or(|role| role == it.role);
+            |it: &Instance| it.agent_id == offer.agent_id && role.is_none_or(|role| role == it.role);
         let queued = self.queued.iter().filter_map(|id| self.all.get_key_value(id));
         let mut unreserved = Vec::new();
         for (id, managed) in queued.filter(|(_, it)| it.target_spec().template.has_persistent_volumes()) {
@@ -113,7 +114,7 @@ impl Services {
     }
 
     /// Records that an operator has marked the agent of a stopped instance gone.
-    pub(super) fn lose_volumes(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
+    pub(super) fn lose_volumes(&mut self, id: &PathId, instance_id: &InstanceId, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         if instance.data != Data::Kept {
@@ -133,7 +134,7 @@ impl Services {
 
     /// Removes a lost instance, so that a new one replaces it. The volumes are not destroyed: if the machine does return, the operator
     /// can still recover the data.
-    pub(super) fn abandon_instance(&mut self, instance_id: &str, now: Timestamp) {
+    pub(super) fn abandon_instance(&mut self, instance_id: &InstanceId, now: Timestamp) {
         let Some(id) = self.owners.remove(instance_id) else { return };
         self.all.get_mut(&id).and_then(|it| it.instances.remove(instance_id));
         self.dirty.instances.insert(instance_id.to_owned());

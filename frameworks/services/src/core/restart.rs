@@ -3,6 +3,7 @@
 use mesos_api::v1::{TaskState, TaskStatus, task_status};
 use serde::{Deserialize, Serialize};
 
+use super::ids::{AgentId, InstanceId};
 use super::tasks::is_lost_with_agent;
 use super::{ManagedService, Services};
 use crate::spec::PathId;
@@ -14,9 +15,9 @@ use crate::stacks::Fault;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Exits {
     /// The agent ID of each instance that exited with status 0.
-    completed: Vec<String>,
+    completed: Vec<AgentId>,
     /// The agent ID of each instance that failed for good.
-    failed: Vec<String>,
+    failed: Vec<AgentId>,
     /// The latest of these failures.
     pub(super) fault: Option<Fault>,
     /// The restarts that count toward `max_restarts`.
@@ -28,11 +29,11 @@ impl Exits {
         *self == Exits::default()
     }
 
-    pub(super) fn completed_on(agents: Vec<String>) -> Exits {
+    pub(super) fn completed_on(agents: Vec<AgentId>) -> Exits {
         Exits { completed: agents, ..Exits::default() }
     }
 
-    pub(super) fn completed_agents(&self) -> &[String] {
+    pub(super) fn completed_agents(&self) -> &[AgentId] {
         &self.completed
     }
 
@@ -42,7 +43,7 @@ impl Exits {
     }
 
     pub(super) fn includes(&self, agent: &str) -> bool {
-        self.completed.iter().chain(&self.failed).any(|it| it == agent)
+        self.completed.iter().chain(&self.failed).any(|other| *other == agent)
     }
 }
 
@@ -111,7 +112,7 @@ impl Services {
     ///
     /// An instance that was killed, lost or never started is replaced, unless it may have used its
     /// [only attempt](crate::spec::ServiceSpec::has_one_attempt).
-    pub(super) fn record_exit(&mut self, id: &PathId, instance_id: &str, status: &TaskStatus) -> bool {
+    pub(super) fn record_exit(&mut self, id: &PathId, instance_id: &InstanceId, status: &TaskStatus) -> bool {
         let Some(managed) = self.all.get_mut(id) else { return false };
         let Some(instance) = managed.instances.get(instance_id) else { return false };
         let service = managed.target_spec().clone();
@@ -149,9 +150,12 @@ impl Services {
         }
         if let Some(schedule) = &mut managed.status.schedule {
             let failed = exits.fault.as_ref().map(|it| it.task_id.clone());
-            schedule.task_id = failed.or_else(|| Some(status.task_id.to_string()));
+            schedule.note_task(failed.unwrap_or_else(|| status.task_id.to_string()));
         }
         self.dirty.services.insert(id.clone());
+        if has_completed {
+            self.record_result(id);
+        }
         has_completed
     }
 }

@@ -6,6 +6,7 @@ use mesos_api::clock::ClockStep;
 use serde::{Deserialize, Serialize};
 
 use super::crashes::{CrashKind, LOOP_MIN};
+use super::ids::AgentId;
 use super::managed::LaunchBackoff;
 use super::restart::Exits;
 use super::{Deletion, Instance, ManagedService, Services, Timestamp, Transition};
@@ -105,6 +106,11 @@ impl ManagedService {
         self.status.rollout.healthy
     }
 
+    /// Returns whether the last healthy version has this template.
+    pub(super) fn has_been_ready_with(&self, template_id: Timestamp) -> bool {
+        self.last_healthy().is_some_and(|version| self.template_ids.get(&version) == Some(&template_id))
+    }
+
     /// Returns the last healthy version, unless the instances already converge to its template.
     pub(super) fn fallback_version(&self) -> Option<Timestamp> {
         self.last_healthy().filter(|version| self.template_ids.get(version) != Some(&self.status.template_id))
@@ -137,7 +143,7 @@ impl ManagedService {
     }
 
     /// Returns the number of canaries, until they are promoted.
-    pub(super) fn n_canaries(&self) -> Option<usize> {
+    pub(crate) fn n_canaries(&self) -> Option<usize> {
         self.fallback_version().filter(|_| self.status.rollout.awaits_promotion)?;
         Some(self.target_spec().update.rollout?.canaries.min(self.status.wanted)).filter(|n| *n > 0)
     }
@@ -297,7 +303,7 @@ impl Services {
         &mut self,
         id: &PathId,
         is_rollback: bool,
-        result: Vec<String>,
+        result: Vec<AgentId>,
         now: Timestamp,
     ) {
         let Some(managed) = self.all.get_mut(id) else { return };

@@ -1,10 +1,12 @@
 //! One version of a service, as a revision of its stack holds it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesos_api::process_options::ResolvedImage;
 use serde::{Deserialize, Serialize};
 
+use super::ids::AgentId;
 use crate::core::Timestamp;
 use crate::spec::{PathId, ServiceSpec};
 
@@ -16,9 +18,9 @@ pub(crate) struct Spec {
     /// Identifies the template by the version that introduced it. Specs with the same template share instances.
     pub(crate) template_id: Timestamp,
     pub(crate) image: Option<ResolvedImage>,
-    /// For a one-off service, the agent ID of each instance that has completed with it. See `stacks::results`.
+    /// For a one-off service, the agent ID of each instance that has completed with it. See `stacks::one_offs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) result: Vec<String>,
+    pub(crate) result: Vec<AgentId>,
     /// The version that last changed the template. Unlike `template_id`, it ignores restarts and does not return to an earlier time.
     pub(crate) changed_at: Timestamp,
 }
@@ -33,6 +35,19 @@ impl Spec {
         self.image
             .as_ref()
             .map_or_else(|| self.written.clone(), |image| Arc::new(self.written.with_image(id, image)))
+    }
+
+    /// Returns the names of the volumes that only the image asks for, by path in the container.
+    pub(crate) fn image_volumes(&self, id: &PathId) -> BTreeMap<String, String> {
+        let mut volumes = BTreeMap::new();
+        if self.image.as_ref().is_some_and(|image| !image.volumes.is_empty()) {
+            for (target, mount) in &self.effective(id).template.volumes {
+                if !self.written.template.volumes.contains_key(target) {
+                    volumes.insert(target.clone(), mount.name.clone());
+                }
+            }
+        }
+        volumes
     }
 
     /// Returns a `VOLUME` of this spec's image that the image of `next` lacks, unless either spec has a mount of its own for it.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BinaryHeap};
 
+use super::ids::InstanceId;
 use super::{Instance, ManagedService, Timestamp};
 use crate::spec::ScaleDown;
 
@@ -91,7 +92,7 @@ impl ManagedService {
 
     /// Selects up to `n` instances that satisfy `may`, in kill order: unhealthy first, then from the most crowded
     /// `GROUP_BY` group and agent, then by `killSelection`.
-    pub(crate) fn select(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<String> {
+    pub(crate) fn select(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<InstanceId> {
         if n == 0 {
             return Vec::new();
         }

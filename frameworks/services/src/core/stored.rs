@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::ids::InstanceId;
 use super::instance::Checks;
 use super::{Instance, ManagedService, Services, Timestamp};
 use crate::spec::PathId;
@@ -35,7 +36,7 @@ fn parse_spec_key(key: &str) -> Option<(PathId, PathId, Timestamp)> {
 #[derive(Default)]
 pub(super) struct DirtyKeys {
     pub(super) services: BTreeSet<PathId>,
-    pub(super) instances: BTreeSet<String>,
+    pub(super) instances: BTreeSet<InstanceId>,
     pub(super) unreachable: BTreeSet<String>,
     pub(super) stacks: BTreeSet<PathId>,
     /// The stack, the service and the version.
@@ -125,7 +126,7 @@ impl Services {
                 let instance = self.all.get(service)?.instances.get(&id)?;
                 serde_json::to_string(&StoredInstance { service: service.clone(), instance }).ok()
             });
-            entries.push((id, stored));
+            entries.push((id.to_string(), stored));
         }
         for task_id in dirty.unreachable {
             let stored = self.unreachable.get(&task_id).and_then(|it| serde_json::to_string(it).ok());

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use mesos_api::pull_progress;
 use mesos_api::v1::{TaskState, TaskStatus, task_status};
 
+use super::crash_history::Ending;
 use super::crashes::CrashKind;
+use super::ids::InstanceId;
 use super::instance::{Address, Condition, Data, has_terminated, instance_of};
 use super::managed::TaskFailure;
 use super::{CheckFailure, Effect, EventKind, InstanceEvent, Life, Services, Timestamp};
@@ -33,7 +35,7 @@ impl Services {
         if status.state() == TaskState::TaskGoneByOperator
             && let Some((id, instance)) = self.instance(status.task_id.as_str())
             && instance.is_waiting()
-            && status.agent_id.as_ref().is_some_and(|agent| agent.as_str() == instance.agent_id)
+            && status.agent_id.as_ref().is_some_and(|agent| instance.agent_id == *agent)
         {
             let (id, instance_id) = (id.clone(), instance.id.clone());
             self.lose_volumes(&id, &instance_id, now);
@@ -42,13 +44,13 @@ impl Services {
 
     fn update_task(&mut self, status: &TaskStatus, now: Timestamp) {
         let task_id = status.task_id.as_str();
-        let instance_id = instance_of(task_id).to_owned();
+        let instance_id = InstanceId::from(instance_of(task_id));
         let Some(id) = self.owners.get(&instance_id).cloned() else { return self.handle_orphan(status, now) };
         let Some(managed) = self.all.get_mut(&id) else { return };
         let Some(instance) = managed.instances.get_mut(&instance_id) else { return };
         // After a failover, the master forwards any agent's update for a task that it does not know yet.
         if !instance.is_waiting()
-            && status.agent_id.as_ref().is_some_and(|it| it.as_str() != instance.agent_id)
+            && status.agent_id.as_ref().is_some_and(|agent| instance.agent_id != *agent)
             && instance.task_mut(task_id).is_some()
         {
             return;
@@ -106,6 +108,10 @@ impl Services {
         task.addresses = addresses.collect();
         task.check = status.check_status;
         let known_cause = task.failing_checks.get(&Some(0)).map(|it| it.cause.clone());
+        if matches!(state, TaskState::TaskRunning | TaskState::TaskFinished) {
+            self.dirty.volumes |=
+                self.named_volumes.note_start(&id, managed.spec_of(&managed.instances[&instance_id]));
+        }
         if is_new {
             self.instance_event(&instance_id, InstanceEvent::TaskChanged, now);
         }
@@ -134,7 +140,7 @@ impl Services {
     fn advance(
         &mut self,
         id: &PathId,
-        instance_id: &str,
+        instance_id: &InstanceId,
         state: TaskState,
         status: &TaskStatus,
         now: Timestamp,
@@ -171,19 +177,19 @@ impl Services {
         let task_id = status.task_id.to_string();
         let state = status.state();
         if has_terminated(state) {
-            let kind = EventKind::OrphanTerminated { instance_id: instance_of(&task_id).to_owned(), state };
+            let kind = EventKind::OrphanTerminated { instance_id: instance_of(&task_id).into(), state };
             self.event(&PathId::root(), kind, now);
         } else if state != TaskState::TaskUnreachable
             && let Some(agent) = &status.agent_id
         {
-            self.effects.push(Effect::Kill { task_id, agent_id: agent.to_string(), grace: None });
+            self.effects.push(Effect::Kill { task_id, agent_id: agent.into(), grace: None });
         }
     }
 
     /// Emits events for changes in an instance's condition or health.
     pub(super) fn emit_instance_events(
         &mut self,
-        instance_id: &str,
+        instance_id: &InstanceId,
         before: Condition,
         was_healthy: bool,
         now: Timestamp,
@@ -210,7 +216,7 @@ impl Services {
             .chain(self.unreachable_orphans())
     }
 
-    fn unreachable(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
+    fn unreachable(&mut self, id: &PathId, instance_id: &InstanceId, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let strategy = managed.target_spec().on_unreachable();
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
@@ -234,7 +240,7 @@ impl Services {
     fn record_failure(
         &mut self,
         id: &PathId,
-        instance_id: &str,
+        instance_id: &InstanceId,
         state: TaskState,
         status: &TaskStatus,
         now: Timestamp,
@@ -257,7 +263,8 @@ impl Services {
             let task_id = status.task_id.as_str();
             match state {
                 TaskState::TaskKilled if status.healthy == Some(false) => {
-                    managed.record_crash(task_id, CrashKind::Unhealthy, None, now)
+                    managed.record_crash(task_id, CrashKind::Unhealthy, None, now);
+                    self.remember_crash(id, task_id, Ending::Unhealthy, now);
                 }
                 TaskState::TaskFailed
                 | TaskState::TaskError
@@ -268,6 +275,7 @@ impl Services {
                     let kind =
                         if state == TaskState::TaskError { CrashKind::Rejected } else { CrashKind::Exited };
                     managed.record_crash(task_id, kind, Some(message), now);
+                    self.remember_crash(id, task_id, Ending::Reported(status), now);
                 }
                 // The task was lost with its agent, or killed on purpose.
                 _ => {}
@@ -279,7 +287,7 @@ impl Services {
     fn instance_terminated(
         &mut self,
         id: &PathId,
-        instance_id: &str,
+        instance_id: &InstanceId,
         state: TaskState,
         status: &TaskStatus,
         now: Timestamp,
@@ -301,7 +309,7 @@ impl Services {
     }
 
     /// Removes a terminated instance. An instance with volumes is kept for its next launch.
-    pub(super) fn retire(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
+    pub(super) fn retire(&mut self, id: &PathId, instance_id: &InstanceId, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let is_being_deleted = managed.is_being_deleted;
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };

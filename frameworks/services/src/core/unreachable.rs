@@ -11,6 +11,7 @@ use mesos_discovery::PublishedPort;
 use serde::{Deserialize, Serialize};
 
 use super::Services;
+use super::ids::AgentId;
 use super::instance::has_terminated;
 use crate::spec::{PathId, ServiceSpec};
 
@@ -20,7 +21,7 @@ type Ports = BTreeSet<(PublishedPort, u16)>;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct UnreachableTask {
     service: PathId,
-    agent_id: String,
+    agent_id: AgentId,
     machine: String,
     ports: Ports,
     /// Whether it has returned as an orphan.
@@ -56,7 +57,7 @@ impl Services {
         }
         let Some(task) = self.unreachable.get_mut(task_id) else { return };
         // After a failover, the master forwards any agent's update for a task that it does not know yet.
-        if status.agent_id.as_ref().is_none_or(|it| it.as_str() != task.agent_id) {
+        if status.agent_id.as_ref().is_none_or(|agent| task.agent_id != *agent) {
             return;
         }
         let is_back = state != TaskState::TaskUnreachable;

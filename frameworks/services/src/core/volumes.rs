@@ -10,6 +10,7 @@ use mesos_api::v1::resource::{DiskInfo, ReservationInfo, reservation_info};
 use mesos_api::v1::{Label, Labels, Resource, Volume, volume};
 use mesos_driver::OfferRemainder;
 
+use super::ids::InstanceId;
 use super::instance::{Data, LocalVolume};
 use super::pool::{Access, OWNER};
 use super::{Instance, Life, Services, Timestamp};
@@ -159,11 +160,11 @@ impl Services {
     /// Schedules an instance's volumes for destruction.
     pub(super) fn free(&mut self, instance: &Instance, now: Timestamp) {
         let Instance { id, agent_id, role, .. } = instance.clone();
-        self.releases.add(id, Reservation { agent_id, role }, now);
+        self.releases.add(id.to_string(), Reservation { agent_id: agent_id.to_string(), role }, now);
     }
 
     /// Kills an instance and destroys its volumes.
-    pub(crate) fn wipe(&mut self, id: &str, now: Timestamp) {
+    pub(crate) fn wipe(&mut self, id: &InstanceId, now: Timestamp) {
         let Some(owner) = self.owners.get(id).cloned() else { return };
         let Some(instance) = self.all.get_mut(&owner).and_then(|it| it.instances.get_mut(id)) else { return };
         instance.data = Data::Discarded;

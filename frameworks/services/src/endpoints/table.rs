@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_discovery as table;
 use mesos_discovery::{Protocol, PublishedPort, Revision, StackMember, TableStatus, Target, VersionedTable};
 
-use crate::core::{Instance, ManagedService, Services, Stack, assigned_ports};
+use crate::core::{Instance, InstanceId, ManagedService, Services, Stack, assigned_ports};
 use crate::responses::ServiceAddresses;
 use crate::spec::PathId;
 
@@ -25,7 +25,7 @@ pub(crate) struct Publication {
     port_owners: BTreeMap<(u16, Protocol), PathId>,
     waiting_for_ports: BTreeSet<PathId>,
     /// Withdrawn instances, each with the revision that agents must have, if agents route to it.
-    withdrawals: BTreeMap<String, Option<Revision>>,
+    withdrawals: BTreeMap<InstanceId, Option<Revision>>,
 }
 
 /// Whether a change of HTTP routes has reached the ingress, and the closing of a port has reached the agents.
@@ -124,7 +124,7 @@ impl Publication {
     }
 
     /// Returns the withdrawn instances to which no agent routes any more.
-    pub(crate) fn take_withdrawals(&mut self) -> Vec<String> {
+    pub(crate) fn take_withdrawals(&mut self) -> Vec<InstanceId> {
         let all = std::mem::take(&mut self.withdrawals).into_iter();
         let (done, waiting): (BTreeMap<_, _>, _) =
             all.partition(|(_, it)| it.is_none() || self.is_settled(*it));
@@ -191,12 +191,13 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
             }
         }),
         extra_hosts: networks.iter().rev().flat_map(|it| it.extra_hosts.clone()).collect(),
+        name_servers: managed.target_spec().template.network.name_servers.clone(),
         ports: ports
             .map(|it| table::Port { name: it.name.clone(), protocols: it.protocol.iter().collect() })
             .collect(),
         published,
         images: BTreeSet::new(),
-        instances: instances.map(|it| (it.id.clone(), instance_entry(id, it, managed))).collect(),
+        instances: instances.map(|it| (it.id.to_string(), instance_entry(id, it, managed))).collect(),
     }
 }
 
@@ -223,7 +224,7 @@ fn instance_entry(id: &PathId, instance: &Instance, managed: &ManagedService) ->
         upstreams: routes.into_iter().flat_map(|it| it.upstreams).filter_map(upstream).collect(),
         is_internal: service.template.network.is_internal(),
         task_id: endpoints.task_id,
-        agent_id: instance.agent_id.clone(),
+        agent_id: instance.agent_id.to_string(),
         agent_ip: endpoints.agent,
         overlay_ip,
         address: endpoints.address,

@@ -73,6 +73,7 @@ kinds! {
     }
     workloads {
         Crashing: "a-service-crashes";
+        CrashedLately: "a-service-crashes";
         CheckFailing: "a-service-fails-a-check";
         Waiting: "a-service-cannot-be-placed";
         AgentAbsent: "a-service-is-on-an-absent-agent";

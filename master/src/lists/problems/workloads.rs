@@ -72,6 +72,8 @@ fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> 
             | Condition::AddressFailing
             | Condition::DataLost => "failed",
             Condition::AgentAbsent => "unreachable",
+            // The service runs again, so the cluster counts as healthy.
+            Condition::CrashedLately => mesos_api::views::ProblemRow::PAST,
             Condition::Waiting
             | Condition::Degraded
             | Condition::DeploymentStuck

@@ -66,10 +66,11 @@ function count(text) {
 
 const specField = spec => ({ name: 'spec', label: 'Spec', type: 'area', value: JSON.stringify(spec, null, 2) })
 
-const post = (action, id, message) => () => request(pathOf(action, id), 'POST').then(() => message)
+const post = (action, id, message, query = '') => () => request(pathOf(action, id) + query, 'POST').then(() => message)
 
 export const Promote = ({ id, status, plain, isNamed }) => useCanDeploy() && html`<${Change} plain=${plain} button=${isNamed ? `Promote ${id.split('/').at(-1)}` : 'Promote'} does="Promote"
-  title="Promote ${id}?" run=${post('promote', id, `Promoted ${id}.`)} command=${() => `mesos promote ${quoted(id)}`}
+  title="Promote ${id}?" run=${post('promote', id, `Promoted ${id}.`, `?revision=${status.revision}`)}
+  command=${() => `mesos promote ${quoted(id)} --revision=${status.revision}`}
   describe=${() => `${plural(status.outdated, 'old instance')} will be replaced in a rolling update.`} />`
 
 /** Makes an earlier revision of a stack its next revision. */

@@ -1,8 +1,9 @@
 //! The field `extensions`, which has the settings of a spec that Marathon lacks. [`crate::spec`] describes them.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 
+use mesos_api::process_options::FileAccess;
 use serde::{Deserialize, Serialize};
 
 use crate::spec::{self, Condition, FailureAction, PathId, Restart, ShippedFile, Ulimit, is_default};
@@ -114,6 +115,8 @@ pub(super) struct Addresses {
     pub(super) ingress: bool,
     pub(super) aliases: Vec<String>,
     pub(super) extra_hosts: BTreeMap<String, IpAddr>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) name_servers: Vec<Ipv4Addr>,
     pub(super) ports: Vec<PublishedPort>,
     /// For each of `portDefinitions`, an unmanaged host port, or 0 for a dynamic port.
     #[serde(skip_serializing_if = "is_default")]
@@ -147,6 +150,14 @@ pub(super) struct Process {
     pub(super) ulimits: BTreeMap<String, Ulimit>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) security: spec::Security,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) awaits_session: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) expanded_env: BTreeSet<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) unset_env: BTreeSet<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) file_access: BTreeMap<String, FileAccess>,
 }
 
 /// Converts the values of a map.

@@ -324,6 +324,10 @@ fn extensions(spec: &ServiceSpec) -> Extensions {
             }),
             ulimits: process.ulimits.clone(),
             security: process.security.clone(),
+            awaits_session: process.awaits_session,
+            expanded_env: process.expanded_env.clone(),
+            unset_env: process.unset_env.clone(),
+            file_access: process.file_access.clone(),
         },
         volumes: converted(&spec.template.volumes),
     }
@@ -346,6 +350,7 @@ fn addresses(network: &Network) -> extensions::Addresses {
         ingress: network.ingress,
         aliases: network.aliases.clone(),
         extra_hosts: network.extra_hosts.clone(),
+        name_servers: network.name_servers.clone(),
         ports: published.collect(),
         fixed_ports: if network.unmanaged_ports().is_empty() { Vec::new() } else { fixed.collect() },
     }

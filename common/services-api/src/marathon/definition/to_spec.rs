@@ -219,6 +219,10 @@ impl App {
             command: self.cmd.clone().map(Command::Shell).or(arguments.map(Command::Argv)),
             entrypoint: settings.entrypoint,
             env,
+            awaits_session: settings.awaits_session,
+            expanded_env: settings.expanded_env,
+            unset_env: settings.unset_env,
+            file_access: settings.file_access,
             user: self.user.clone(),
             working_dir: settings.working_dir,
             stop_signal: settings.stop_signal,
@@ -282,6 +286,7 @@ impl App {
             ingress: addresses.ingress,
             aliases: addresses.aliases,
             extra_hosts: addresses.extra_hosts,
+            name_servers: addresses.name_servers,
             hostname: self.extensions.process.hostname.clone(),
         })
     }

@@ -9,7 +9,7 @@ use mesos_api::process_options::is_plain_path;
 use super::{NAME_RULE, Validator, is_name};
 use crate::spec::{
     DiskKind, HOLDER_PREFIX, INCOMING, MountSource, PathId, PersistentVolume, SHIPPED_BYTES_MAX,
-    SHIPPED_ENTRIES_MAX, SHORT_LIST_MAX, TaskTemplate,
+    SHIPPED_ENTRIES_MAX, SHORT_LIST_MAX, TaskTemplate, split_volume_path,
 };
 
 const FILES: &str = "/template/files";
@@ -49,6 +49,7 @@ impl Validator<'_> {
         }
         self.mount_points(template);
         self.shipped_files(template);
+        self.file_access(template);
         self.named_volumes(template);
     }
 
@@ -147,6 +148,40 @@ impl Validator<'_> {
         }
     }
 
+    fn file_access(&mut self, template: &TaskTemplate) {
+        const PATH: &str = "/template/process/file_access";
+        for (target, access) in &template.process.file_access {
+            let shown = quoted(target);
+            let is_secret =
+                template.mounts.iter().any(|mount| mount.target == *target && mount.secret().is_some());
+            let is_file = template.files.get(target).is_some_and(|files| files.entries.len() == 1);
+            self.reject_if(
+                !is_secret && !is_file,
+                PATH,
+                format_args!("`{shown}` is no secret, and no single file"),
+            );
+            self.reject_if(
+                access.mode.is_some_and(|mode| mode > 0o777 || !is_secret),
+                PATH,
+                format_args!("the mode of `{shown}` must be at most 0777, and is only for a secret"),
+            );
+            self.reject_if(
+                template.image.is_none() && access.uid.or(access.gid).is_some(),
+                PATH,
+                format_args!("the owner of `{shown}` needs an image"),
+            );
+        }
+    }
+
+    fn external_volume(&mut self, path: &str) {
+        let is_of_other_stack = split_volume_path(path).is_some_and(|(stack, name)| {
+            is_name(name) && stack != self.id.parent() && stack != PathId::root()
+        });
+        let why =
+            format!("`{}` must be the path of another stack's volume, such as /eng/shop/data", quoted(path));
+        self.reject_if(!is_of_other_stack, VOLUMES, why);
+    }
+
     fn named_volumes(&mut self, template: &TaskTemplate) {
         let volumes = &template.volumes;
         self.reject_if(
@@ -179,7 +214,11 @@ impl Validator<'_> {
         );
         for mount in volumes.values() {
             let name = quoted(&mount.name);
-            self.reject_if(!is_name(&mount.name), VOLUMES, format_args!("the name `{name}` {NAME_RULE}"));
+            if mount.is_external() {
+                self.external_volume(&mount.name);
+            } else {
+                self.reject_if(!is_name(&mount.name), VOLUMES, format_args!("the name `{name}` {NAME_RULE}"));
+            }
             self.reject_if(
                 mount.name.ends_with(INCOMING) && !self.spec.is_volume_holder(),
                 VOLUMES,

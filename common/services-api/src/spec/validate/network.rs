@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use libprocess::quoted;
+use mesos_discovery::{NAME_SERVERS_MAX, is_remote_address};
 
 use super::{NAME_RULE, Validator, is_name};
-use crate::spec::{HostPort, LONG_LIST_MAX, Network, NetworkMode, PathId, Port};
+use crate::spec::{HostPort, LONG_LIST_MAX, Network, NetworkMode, PathId, Port, placeholders};
 
 const PATH: &str = "/template/network";
 /// SSH, the overlay's VXLAN port, and the default ports of masters and agents.
@@ -148,7 +149,30 @@ impl Validator<'_> {
         self.reject_if(is_open, &path, "are all internal, so the service can have no `ports`");
     }
 
+    fn name_servers(&mut self, network: &Network) {
+        let path = format!("{PATH}/name_servers");
+        let is_on_stack = network.stack && network.mode == NetworkMode::Bridge;
+        self.reject_if(
+            !is_on_stack && !network.name_servers.is_empty(),
+            &path,
+            "need the network of a stack",
+        );
+        self.reject_if(
+            network.name_servers.len() > NAME_SERVERS_MAX,
+            &path,
+            format_args!("must not have more than {NAME_SERVERS_MAX} elements"),
+        );
+        for server in &network.name_servers {
+            self.reject_if(
+                !is_remote_address(*server),
+                &path,
+                format_args!("{server} is not the address of another machine"),
+            );
+        }
+    }
+
     fn names(&mut self, network: &Network) {
+        self.name_servers(network);
         let Network { stack, aliases, extra_hosts, hostname, .. } = network;
         self.reject_if(
             *stack && self.id.parent() == PathId::root(),
@@ -174,7 +198,10 @@ impl Validator<'_> {
             );
         }
         if let Some(hostname) = hostname {
-            self.reject_if(!is_name(hostname), format_args!("{PATH}/hostname"), NAME_RULE);
+            match placeholders::expand(hostname, |_| "1".to_owned()) {
+                Ok(sample) => self.reject_if(!is_name(&sample), format_args!("{PATH}/hostname"), NAME_RULE),
+                Err(unknown) => self.reject_if(true, format_args!("{PATH}/hostname"), unknown),
+            }
             self.reject_if(
                 network.is_host(),
                 format_args!("{PATH}/hostname"),

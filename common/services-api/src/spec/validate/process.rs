@@ -5,7 +5,10 @@ use mesos_api::process_options::{self, SysctlNamespace};
 use mesos_api::v1::capability_info::Capability;
 
 use super::Validator;
-use crate::spec::{Command, LONG_LIST_MAX, NetworkMode, Probe, Resources, TaskTemplate, Ulimit, is_default};
+use crate::spec::{
+    Command, EnvValue, LONG_LIST_MAX, NetworkMode, Probe, Resources, TaskTemplate, Ulimit, is_default,
+    placeholders,
+};
 
 const PROCESS: &str = "/template/process";
 
@@ -15,6 +18,7 @@ impl Validator<'_> {
         self.resources();
         self.image();
         self.settings();
+        self.expanded_variables();
         self.security();
         if self.spec.runs_in_docker() || self.spec.template.process.executor.is_some() {
             self.refuse_agent_features();
@@ -44,6 +48,20 @@ impl Validator<'_> {
             &path,
             "names no program, and the image's command does not apply",
         );
+    }
+
+    fn expanded_variables(&mut self) {
+        let process = &self.spec.template.process;
+        let path = format!("{PROCESS}/expanded_env");
+        for name in &process.expanded_env {
+            let Some(EnvValue::Text(text)) = process.env.get(name) else {
+                self.reject_if(true, &path, format_args!("`{}` is not a text in `env`", quoted(name)));
+                continue;
+            };
+            if let Err(unknown) = placeholders::are_in(text) {
+                self.reject_if(true, &path, unknown);
+            }
+        }
     }
 
     fn security(&mut self) {
@@ -213,6 +231,9 @@ impl Validator<'_> {
             ("process/working_dir", process.working_dir.is_some()),
             ("process/stop_signal", process.stop_signal.is_some()),
             ("process/init", process.init),
+            ("process/awaits_session", process.awaits_session),
+            ("process/unset_env", !process.unset_env.is_empty()),
+            ("process/file_access", !process.file_access.is_empty()),
             ("process/ulimits", !process.ulimits.is_empty()),
             ("limits/rates", !template.limits.rates.is_empty()),
             ("network/hostname", template.network.hostname.is_some()),

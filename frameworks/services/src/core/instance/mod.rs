@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::checks::Checks;
 pub(crate) use self::life::{Data, Life, Trial};
 pub(crate) use self::task::{Address, CheckFailure, Task, has_terminated};
+use crate::core::ids::{AgentId, InstanceId};
 use crate::spec::PathId;
 
 /// An instance and its task. It is persisted before launch, so that no task
@@ -21,11 +22,10 @@ use crate::spec::PathId;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Instance {
-    /// `shop_web.instance-<uuid>`. Stable across relaunches.
-    pub(crate) id: String,
+    pub(crate) id: InstanceId,
     /// The number of times the instance has been launched.
     pub(crate) launches: u32,
-    pub(crate) agent_id: String,
+    pub(crate) agent_id: AgentId,
     pub(crate) host: String,
     /// The agent's IP address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,6 +45,9 @@ pub(crate) struct Instance {
     pub(crate) staged_at: Timestamp,
     /// Orders a service's instances by launch, even if the clock was set in between.
     pub(crate) sequence: u64,
+    /// Its `{{.Task.Slot}}`, if its template has placeholders.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) slot: Option<usize>,
     /// The agent's values for the fields that the service's constraints refer to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fields: BTreeMap<String, String>,
@@ -196,8 +199,8 @@ impl Instance {
 }
 
 /// Generates an instance ID: `shop_web.instance-<uuid>`.
-pub(crate) fn new_id(service: &PathId, uuid: uuid::Uuid) -> String {
-    format!("{}.instance-{uuid}", service.joined("_"))
+pub(crate) fn new_id(service: &PathId, uuid: uuid::Uuid) -> InstanceId {
+    format!("{}.instance-{uuid}", service.joined("_")).into()
 }
 
 /// Returns the instance ID within a task ID, by stripping `._app` and the launch number.

@@ -4,8 +4,11 @@ mod checks;
 mod container;
 mod environment;
 mod needs;
+mod placeholders;
 mod process;
 mod task;
+
+use std::collections::BTreeSet;
 
 pub(crate) use environment::{ExtraVariables, variable_name};
 use mesos_api::v1::{Label, Labels, Resource, Secret};
@@ -20,6 +23,8 @@ pub(super) struct InstanceResources {
     pub(super) task: Vec<Resource>,
     pub(super) executor: Vec<Resource>,
     pub(super) volumes: Vec<Resource>,
+    /// The names of the named volumes that shipped files have filled before.
+    pub(super) filled_volumes: BTreeSet<String>,
 }
 
 fn labels(labels: &crate::spec::Labels) -> Labels {

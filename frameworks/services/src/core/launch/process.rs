@@ -1,5 +1,7 @@
 //! Adds what needs the agent to start the process itself: the entrypoint, options, limits, files and named volumes.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use mesos_api::process_options::ProcessOptions;
 use mesos_api::v1::r_limit_info::RLimit;
 use mesos_api::v1::{ContainerInfo, RLimitInfo, Secret, TaskInfo, Volume, container_info, secret, volume};
@@ -7,8 +9,19 @@ use prost::Message as _;
 
 use crate::spec::{ShippedMount, TaskTemplate, Ulimit, VolumeMount, sandbox_path};
 
-pub(super) fn apply(template: &TaskTemplate, mut task: TaskInfo) -> TaskInfo {
-    let TaskTemplate { process, volumes, files, network, .. } = template;
+/// `filled_volumes` has the names of the volumes that shipped files have filled before.
+pub(super) fn apply(
+    template: &TaskTemplate,
+    filled_volumes: &BTreeSet<String>,
+    mut task: TaskInfo,
+) -> TaskInfo {
+    let TaskTemplate { process, volumes, network, .. } = template;
+    let has_filled = |target: &String| {
+        template.files.contains_key(target)
+            && volumes.get(target).is_some_and(|mount| filled_volumes.contains(&mount.name))
+    };
+    let files = BTreeMap::from_iter(template.files.iter().filter(|(target, _)| !has_filled(target)));
+    let seeded = volumes.iter().filter(|(target, mount)| !mount.no_copy && !has_filled(target));
     let command = task.command.get_or_insert_default();
     if let Some(entrypoint) = &process.entrypoint {
         command.arguments.splice(..0, entrypoint.iter().cloned());
@@ -18,8 +31,12 @@ pub(super) fn apply(template: &TaskTemplate, mut task: TaskInfo) -> TaskInfo {
         working_dir: process.working_dir.clone(),
         stop_signal: process.stop_signal_number(),
         init: process.init,
-        file_trees: files.keys().cloned().collect(),
-        seeded_volumes: volumes.iter().filter(|(_, it)| !it.no_copy).map(|(path, _)| path.clone()).collect(),
+        file_trees: files.keys().copied().cloned().collect(),
+        seeded_volumes: seeded.map(|(target, _)| target.clone()).collect(),
+        awaits_session: process.awaits_session,
+        unset_variables: process.unset_env.clone(),
+        file_access: process.file_access.clone(),
+        private_tmp: template.has_private_tmp(),
         has_named_volumes: !volumes.is_empty(),
         security: process.security.clone().into(),
         ..ProcessOptions::default()
@@ -27,7 +44,7 @@ pub(super) fn apply(template: &TaskTemplate, mut task: TaskInfo) -> TaskInfo {
     if options != ProcessOptions::default() {
         options.store_in(command);
     }
-    let mounts: Vec<_> = files.iter().map(shipped).chain(volumes.iter().map(named)).collect();
+    let mounts: Vec<_> = files.into_iter().map(shipped).chain(volumes.iter().map(named)).collect();
     let rlimits: Vec<_> = process.ulimits.iter().map(rlimit).collect();
     if !mounts.is_empty() || !rlimits.is_empty() || network.hostname.is_some() {
         let plain = ContainerInfo { r#type: container_info::Type::Mesos as i32, ..ContainerInfo::default() };

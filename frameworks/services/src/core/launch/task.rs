@@ -24,6 +24,7 @@ pub(in crate::core) fn task(
     extra: ExtraVariables,
 ) -> TaskInfo {
     let Some(task) = instance.task.as_ref() else { return TaskInfo::default() };
+    let spec = &*super::placeholders::expanded(id, spec, instance);
     let template @ TaskTemplate { process, network, limits, .. } = &spec.template;
     let ports = assigned_ports(network, &task.ports);
     let mut variables = Variables::of(instance, task);
@@ -50,7 +51,7 @@ pub(in crate::core) fn task(
         ..TaskInfo::default()
     };
     let Some(Executor { command, .. }) = &process.executor else {
-        return super::process::apply(template, info);
+        return super::process::apply(template, &taken.filled_volumes, info);
     };
     let executor = ExecutorInfo {
         r#type: Some(executor_info::Type::Custom as i32),

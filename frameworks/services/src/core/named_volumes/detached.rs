@@ -12,6 +12,7 @@ use mesos_api::v1::{Offer, Resource};
 
 use super::mount::MISSING_AFTER_SECS;
 use super::{NamedVolume, NamedVolumes, VolumeError, mounted, path_in, path_of};
+use crate::core::ids::AgentId;
 use crate::core::pool::owner_of;
 use crate::core::residency::DataLoss;
 use crate::core::volumes::persistence_id;
@@ -104,7 +105,7 @@ impl Services {
         offer: &Offer,
     ) {
         let (id, path) = (persistence_id(resource).unwrap_or_default(), path_of(group, name));
-        let (agent_id, host) = (offer.agent_id.to_string(), offer.hostname.clone());
+        let (agent_id, host) = (AgentId::from(&offer.agent_id), offer.hostname.clone());
         if let Some(known) = self.named_volumes.detached.get_mut(id).filter(|it| it.is(resource)) {
             if known.agent_id != agent_id {
                 known.orphans.clear();
@@ -139,8 +140,7 @@ impl Services {
     pub(super) fn forget_missing(&mut self, offer: &Offer, now: Timestamp) {
         let role = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
         self.named_volumes.detached.retain(|_, it| {
-            let is_expected =
-                it.agent_id == offer.agent_id.as_str() && role.is_none_or(|role| role == it.role);
+            let is_expected = it.agent_id == offer.agent_id && role.is_none_or(|role| role == it.role);
             if !is_expected || offer.resources.iter().any(|resource| it.is(resource)) {
                 return true;
             }

@@ -2,7 +2,7 @@
 //!
 //! 1. The name of a lost volume gets no empty one. Its services wait until it returns, is imported, or is abandoned. An instance with
 //!    volumes of its own is not replaced until then.
-//! 2. Only its owner abandons it. Outside teams that is the admin, who has done so by marking the agent gone.
+//! 2. Only its owner abandons it, through a service of its own stack. Outside teams that is the admin, who has done so by marking the agent gone.
 //! 3. The one-off services that mount it, or need a service that does, then run again, because their results were in it.
 
 use std::collections::BTreeSet;
@@ -26,6 +26,11 @@ impl NamedVolumes {
     }
 }
 
+/// Returns whether `service` mounts the volume `path` as an external one.
+fn is_borrowed(service: &ServiceSpec, path: &str) -> bool {
+    service.template.volumes.values().any(|mount| mount.is_external() && mount.name == path)
+}
+
 impl Services {
     fn lost_instances(&self, id: &PathId) -> impl Iterator<Item = &Instance> {
         self.all
@@ -43,9 +48,12 @@ impl Services {
             return Some(format!("the volume of an instance was lost with {host}. Replace it by {abandon}"));
         };
         let host = &self.named_volumes.awaited_at(&path)?.host;
-        Some(format!(
-            "the volume {path} was lost with {host}. Restore it with `mesos volumes import {path}`, or start on {abandon}"
-        ))
+        let restore =
+            format!("the volume {path} was lost with {host}. Restore it with `mesos volumes import {path}`");
+        if is_borrowed(service, &path) {
+            return Some(format!("{restore}, or abandon it in its own stack"));
+        }
+        Some(format!("{restore}, or start on {abandon}"))
     }
 
     /// Refuses a change that could only wait for a lost volume. A new service waits, because only a service can abandon one.
@@ -72,9 +80,10 @@ impl Services {
         let (managed, stack, spec) = (self.all.get(id)?, self.stack_of(id)?, self.spec(id)?);
         let mut request = Request { cause: Cause::Restart, ..Request::default() };
         for service in [managed.target_spec(), &spec.effective(id)] {
-            request.abandoned.extend(self.named_volumes.awaited_by(id, service));
+            let awaited = self.named_volumes.awaited_by(id, service);
+            request.abandoned.extend(awaited.into_iter().filter(|path| !is_borrowed(service, path)));
         }
-        request.abandoned.extend(self.lost_instances(id).map(|it| it.id.clone()));
+        request.abandoned.extend(self.lost_instances(id).map(|instance| instance.id.to_string()));
         if request.abandoned.is_empty() {
             return None;
         }
@@ -96,7 +105,7 @@ impl Services {
             let n_before = users.len();
             for (id, spec) in stack.specs_of(stack.latest()) {
                 let mounts = self.all.get(id).is_some_and(|it| {
-                    paths.iter().any(|path| it.mounts(id, path) || it.instances.contains_key(path))
+                    paths.iter().any(|path| it.mounts(id, path) || it.instances.contains_key(path.as_str()))
                 });
                 if mounts || spec.written.needs.keys().any(|need| users.contains(need)) {
                     users.insert(id);

@@ -1,30 +1,41 @@
 //! Named volumes. Each is a shared persistent volume that belongs to a group, and outlives the services that mount it.
 //!
-//! Only a request that names a volume destroys it. `mount` places the instances that mount volumes, `moves` copies them,
-//! `detached` decides which of several volumes has a name, and `lost` what follows the loss of a machine.
+//! Other stacks of its team can mount it by its path.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `admission` | the specs that could never mount their volumes |
+//! | `mount` | placing the instances that mount volumes, and creating a volume with its first instance |
+//! | `sharing` | which services a volume ties together, and which of them still write to it |
+//! | `deletion` | when a volume is deleted |
+//! | `moves` | imports and moves |
+//! | `detached` | which of several volumes has a name |
+//! | `lost` | what follows the loss of a machine |
 
+mod admission;
+mod deletion;
 mod detached;
 mod lost;
 mod mount;
 mod moves;
+mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesos_api::release::Reservation;
 use mesos_api::v1::{Offer, Resource, TaskState, TaskStatus};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 pub(super) use self::mount::Site;
 pub(crate) use self::moves::VolumeError;
+pub(super) use self::sharing::Sharing;
 use super::instance::has_terminated;
 use super::volumes::persistence_id;
-use super::{Instance, ManagedService, Services, Timestamp, constraints};
+use super::{Instance, ManagedService, Services, Timestamp};
+use crate::core::ids::AgentId;
 use crate::spec::parse_persistence_id;
-use crate::spec::{Invalid, PathId, ServiceSpec, ShippedMount};
+use crate::spec::{PathId, ServiceSpec, ShippedMount};
 
-/// The maximum number of named volumes below a top-level group. All volumes are in one store entry.
-const VOLUMES_MAX: usize = 1_000;
 /// Seconds in which offers can show a volume under a new agent ID, before the master is asked about the old ID.
 const PROBE_AFTER_SECS: u64 = 10;
 
@@ -45,7 +56,7 @@ pub(super) struct NamedVolumes {
 pub(crate) struct NamedVolume {
     /// The persistence ID, which also labels the reservation.
     pub(crate) id: String,
-    pub(super) agent_id: String,
+    pub(super) agent_id: AgentId,
     pub(crate) host: String,
     pub(crate) role: String,
     /// The user of the service that mounted the volume first.
@@ -54,6 +65,9 @@ pub(crate) struct NamedVolume {
     pub(super) size: u64,
     /// The digest of the shipped files that have filled it. `None` for a volume that was found after a restore.
     pub(super) seed: Option<String>,
+    /// Whether a task has run with shipped files at the volume's mount point. They do not return if it deletes them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_filled: bool,
     /// The IDs of tasks that have no instance any more, but may still be writing.
     pub(super) orphans: BTreeSet<String>,
     /// For a lost volume, whether a client has agreed that its name gets an empty one.
@@ -63,11 +77,6 @@ pub(crate) struct NamedVolume {
     #[serde(skip)]
     pub(super) missing_since: Option<Timestamp>,
 }
-
-/// A volume cannot be destroyed.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0} mounts the volume; remove that service, or deploy it without the volume")]
-pub(crate) struct VolumeInUse(PathId);
 
 fn path_of(group: &PathId, name: &str) -> String {
     format!("{group}/{name}")
@@ -80,7 +89,7 @@ fn path_in(id: &str) -> Option<String> {
 
 /// Returns the paths of the volumes that the service `id` mounts.
 fn mounted(id: &PathId, service: &ServiceSpec) -> BTreeSet<String> {
-    service.template.volumes.values().map(|it| path_of(&id.parent(), &it.name)).collect()
+    service.template.volumes.values().map(|mount| mount.path(id)).collect()
 }
 
 /// Returns the digest of the files with which the first of `services` that has any fills the volume `name`.
@@ -123,6 +132,20 @@ impl NamedVolumes {
         mounted(id, service).iter().filter_map(|path| self.attached.get(path)).collect()
     }
 
+    /// Notes that a task of the service `id` has started with `service`. Returns whether that has filled a volume.
+    pub(super) fn note_start(&mut self, id: &PathId, service: &ServiceSpec) -> bool {
+        let mut has_filled = false;
+        for (target, mount) in &service.template.volumes {
+            if service.template.files.contains_key(target)
+                && let Some(volume) = self.attached.get_mut(&mount.path(id))
+            {
+                has_filled |= !volume.is_filled;
+                volume.is_filled = true;
+            }
+        }
+        has_filled
+    }
+
     /// Records the task of a removed instance, if its termination was never confirmed. Returns whether it did.
     pub(super) fn add_orphans(&mut self, id: &PathId, service: &ServiceSpec, instance: &Instance) -> bool {
         let mut is_changed = false;
@@ -145,7 +168,7 @@ impl ManagedService {
         instance.is_unreachable() && self.spec_of(instance).template.has_named_volumes()
     }
 
-    fn has_live_task(&self) -> bool {
+    pub(super) fn has_live_task(&self) -> bool {
         self.instances.values().any(|it| it.task.as_ref().is_some_and(|task| !task.has_terminated()))
     }
 
@@ -167,92 +190,9 @@ impl ManagedService {
 }
 
 impl Services {
-    /// Rejects specs that could never mount their volumes.
-    pub(super) fn check_named_volumes(
-        &self,
-        services: &BTreeMap<PathId, Option<ServiceSpec>>,
-    ) -> Result<(), Invalid> {
-        let refuse = |why: String| Err(Invalid::value("/template/volumes", why));
-        let mut new: BTreeMap<PathId, BTreeSet<String>> = BTreeMap::new();
-        for (id, service) in services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
-            let mut first = None;
-            for (target, mount) in &service.template.volumes {
-                let is_alone = service.instances <= 1 && !service.mode.is_global();
-                if mount.anonymous && (!is_alone || service.template.has_persistent_volumes()) {
-                    return refuse(format!(
-                        "{id} has an anonymous volume at {target}, which only a single instance without other persistent volumes can have; mount a volume or a tmpfs there"
-                    ));
-                }
-                let group = id.parent();
-                let starts = service.instances > 0 && !service.is_volume_holder();
-                if let Some((holder, _)) = self.replacing(&group, &mount.name).filter(|_| starts) {
-                    return refuse(VolumeError::InProgress(holder.clone()).to_string());
-                }
-                let path = path_of(&group, &mount.name);
-                let Some(volume) = self.named_volumes.attached.get(&path) else {
-                    new.entry(id.first(1).unwrap_or_else(PathId::root)).or_default().insert(path);
-                    continue;
-                };
-                let (other_path, other) = first.get_or_insert((path.clone(), volume));
-                if service.role() != Some(volume.role.as_str()) {
-                    return refuse(format!(
-                        "{path} is reserved for the role {}, which {id} does not have",
-                        volume.role
-                    ));
-                } else if mount.size.is_some_and(|it| it > volume.size) {
-                    let why = crate::spec::cannot_resize(&path, &volume.host);
-                    return refuse(format!("the volume has {} MB, and {why}", volume.size));
-                } else if self.has_new_seed(id, service, target, volume) {
-                    return refuse(format!(
-                        "the local files for {target} have changed since they filled {path}, where {id} writes. To deploy the local files, mount them with `:ro`, or destroy that volume; to keep the volume's, empty the local directory"
-                    ));
-                } else if self.newly_excludes(id, service, &volume.host) {
-                    return refuse(format!(
-                        "the constraints of {id} exclude {}, and {path} cannot move from there; allow that agent, or mount another volume",
-                        volume.host
-                    ));
-                } else if other.agent_id != volume.agent_id {
-                    return refuse(format!(
-                        "{id} cannot mount volumes of two agents: {other_path} is on {0}, and {path} on {1}. `mesos volumes move {other_path} {1}` brings them together",
-                        other.host, volume.host
-                    ));
-                }
-            }
-        }
-        for (group, added) in new {
-            let prefix = path_of(&group, "");
-            let existing = self
-                .named_volumes
-                .attached
-                .range(prefix.clone()..)
-                .take_while(|(it, _)| it.starts_with(&prefix));
-            if existing.count() + added.len() > VOLUMES_MAX {
-                return refuse(format!("{group} can have {VOLUMES_MAX} named volumes; destroy some"));
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns whether `service` ships other files to `target` than have filled `volume`. Its earlier files pass, so no rollback is
-    /// refused.
-    fn has_new_seed(&self, id: &PathId, service: &ServiceSpec, target: &str, volume: &NamedVolume) -> bool {
-        let Some(files) = service.template.files.get(target) else { return false };
-        let mut versions = self.all.get(id).into_iter().flat_map(|it| it.versions.values());
-        volume.seed.as_ref().is_some_and(|it| *it != digest(Some(files)))
-            && !versions.any(|it| it.template.files.get(target) == Some(files))
-    }
-
-    /// Returns whether `service` adds a constraint against `host`. Earlier constraints pass, so no rollback is refused.
-    fn newly_excludes(&self, id: &PathId, service: &ServiceSpec, host: &str) -> bool {
-        let versions = || self.all.get(id).into_iter().flat_map(|it| it.versions.values());
-        let mut excluding =
-            service.template.constraints.iter().filter(|it| constraints::excludes_host(it, host));
-        excluding.any(|constraint| !versions().any(|it| it.template.constraints.contains(constraint)))
-    }
-
     /// Notes which volumes `offer` has, and follows them to a new agent ID.
     pub(super) fn observe_named_volumes(&mut self, offer: &Offer, now: Timestamp) {
-        let mut groups = BTreeSet::new();
+        let mut offered = BTreeSet::new();
         for resource in offer.resources.iter().filter(|it| it.shared.is_some()) {
             let Some((group, name)) = persistence_id(resource).and_then(parse_persistence_id) else {
                 continue;
@@ -263,27 +203,25 @@ impl Services {
                 continue;
             };
             volume.missing_since = None;
-            if volume.agent_id != offer.agent_id.as_str() {
+            if volume.agent_id != offer.agent_id {
                 // An agent kills all its tasks before it takes a new ID.
                 volume.orphans.clear();
                 volume.host.clone_from(&offer.hostname);
-                volume.agent_id = offer.agent_id.to_string();
+                volume.agent_id = AgentId::from(&offer.agent_id);
                 self.dirty.volumes = true;
             }
-            groups.insert(group);
+            offered.insert(path);
         }
         self.forget_missing(offer, now);
-        let mut gone = Vec::new();
-        for (id, managed) in groups.iter().flat_map(|group| self.within(group)) {
-            for instance in managed.instances.values().filter(|it| managed.is_stranded_with_named_volume(it))
-            {
-                if self
-                    .named_volumes
-                    .of(id, managed.spec_of(instance))
-                    .iter()
-                    .any(|it| it.agent_id != instance.agent_id)
-                {
-                    gone.push((id.clone(), instance.id.clone()));
+        let mut gone = BTreeSet::new();
+        for (id, managed) in offered.iter().flat_map(|path| self.users_of_volume(path)) {
+            for instance in managed.instances.values() {
+                if !managed.is_stranded_with_named_volume(instance) {
+                    continue;
+                }
+                let volumes = self.named_volumes.of(id, managed.spec_of(instance));
+                if volumes.iter().any(|volume| volume.agent_id != instance.agent_id) {
+                    gone.insert((id.clone(), instance.id.clone()));
                 }
             }
         }
@@ -298,6 +236,7 @@ impl Services {
     pub(crate) fn named_volume_probes(&self, now: Timestamp) -> BTreeSet<(String, &str)> {
         let detached = self.named_volumes.detached.values();
         let mut probes: BTreeSet<_> = detached.map(|it| (it.id.clone(), it.agent_id.as_str())).collect();
+        let mut sharing = Sharing::default();
         for (id, managed) in self.queued.iter().filter_map(|id| self.all.get_key_value(id)) {
             let is_due = managed
                 .queue
@@ -306,12 +245,13 @@ impl Services {
             for volume in self.named_volumes.of(id, managed.target_spec()) {
                 probes.extend(volume.orphans.iter().map(|task| (task.clone(), volume.agent_id.as_str())));
             }
-            let own = mounted(id, managed.target_spec());
-            if is_due && !own.is_empty() {
+            if is_due {
                 // The volumes of its peers pin it to their agent too.
-                let (connected, _) = self.connected(&id.parent(), Some(id), &own);
-                let volumes = connected.iter().filter_map(|path| self.named_volumes.attached.get(path));
-                probes.extend(volumes.map(|it| (it.id.clone(), it.agent_id.as_str())));
+                for path in mounted(id, managed.target_spec()) {
+                    let group = sharing.group_of(self, &path);
+                    let volumes = group.paths.iter().filter_map(|path| self.named_volumes.attached.get(path));
+                    probes.extend(volumes.map(|volume| (volume.id.clone(), volume.agent_id.as_str())));
+                }
             }
         }
         probes
@@ -326,8 +266,7 @@ impl Services {
             }
             return false;
         }
-        let is_here =
-            |it: &NamedVolume| status.agent_id.as_ref().is_some_and(|agent| agent.as_str() == it.agent_id);
+        let is_here = |it: &NamedVolume| status.agent_id.as_ref().is_some_and(|agent| it.agent_id == *agent);
         if status.state() == TaskState::TaskGoneByOperator && self.named_volume(task).is_some_and(is_here) {
             self.lose_named_volume(task, now);
         }
@@ -335,13 +274,22 @@ impl Services {
     }
 
     /// Returns the services that mount the volume `name` of `group`.
-    pub(crate) fn mounting<'a>(
-        &'a self,
-        group: &'a PathId,
+    pub(crate) fn mounting(
+        &self,
+        group: &PathId,
         name: &str,
-    ) -> impl Iterator<Item = (&'a PathId, &'a ManagedService)> {
-        let path = path_of(group, name);
-        self.within(group).filter(move |(id, it)| it.mounts(id, &path))
+    ) -> impl Iterator<Item = (&PathId, &ManagedService)> + use<'_> {
+        self.users_of_volume(&path_of(group, name))
+    }
+
+    /// Returns the services that mount the volume `path`, except those that are being deleted.
+    pub(crate) fn users_of_volume(
+        &self,
+        path: &str,
+    ) -> impl Iterator<Item = (&PathId, &ManagedService)> + use<'_> {
+        let candidates = self.index.volume_users(path).filter_map(|id| self.all.get_key_value(id));
+        let path = path.to_owned();
+        candidates.filter(move |(id, managed)| !managed.is_being_deleted && managed.mounts(id, &path))
     }
 
     pub(crate) fn attached_volume(&self, group: &PathId, name: &str) -> Option<&NamedVolume> {
@@ -351,38 +299,5 @@ impl Services {
     /// Looks up an attached or detached volume by its persistence ID.
     pub(crate) fn named_volume(&self, id: &str) -> Option<&NamedVolume> {
         self.named_volumes.get(id)
-    }
-
-    /// Schedules the volume with this persistence ID for destruction.
-    pub(crate) fn destroy_named_volume(&mut self, id: &str, now: Timestamp) -> Result<(), VolumeInUse> {
-        self.check_unused(id)?;
-        if let Some(path) =
-            path_in(id).filter(|it| self.named_volumes.attached.get(it).is_some_and(|it| it.id == id))
-        {
-            // It may have replaced a lost volume.
-            self.abandon_named_volume(&path);
-        }
-        if let Some(volume) = self.named_volumes.remove(id) {
-            self.named_volumes.lost.retain(|_, it| it.id != id);
-            self.release_named_volume(volume, now);
-        }
-        Ok(())
-    }
-
-    /// Fails if a service mounts the volume, even one that is stopped.
-    pub(crate) fn check_unused(&self, id: &str) -> Result<(), VolumeInUse> {
-        if self.named_volumes.detached.contains_key(id) {
-            return Ok(());
-        }
-        let Some((group, name)) = parse_persistence_id(id) else { return Ok(()) };
-        match self.mounting(&group, name).next() {
-            Some((service, _)) => Err(VolumeInUse(service.clone())),
-            None => Ok(()),
-        }
-    }
-
-    fn release_named_volume(&mut self, NamedVolume { id, agent_id, role, .. }: NamedVolume, now: Timestamp) {
-        self.releases.add(id, Reservation { agent_id, role }, now);
-        self.dirty.volumes = true;
     }
 }

@@ -7,10 +7,10 @@
 //! 4. A destination without a holder is released, and a holder that has exited or failed is removed.
 //! 5. The volumes that services connect move one after another. All are checked before the first.
 
-use super::{NamedVolume, path_of};
+use super::path_of;
 use crate::core::stacks::Request;
 use crate::core::{ManagedService, Services, Timestamp, constraints};
-use crate::spec::{INCOMING, PathId, parse_persistence_id};
+use crate::spec::{INCOMING, PathId, split_volume_path};
 use crate::stacks::{Cause, RevisionState};
 
 /// Why a volume is not copied or attached.
@@ -36,13 +36,8 @@ pub(crate) enum VolumeError {
 
 impl Services {
     /// Returns the holder of the volume's destination.
-    pub(super) fn replacing<'a>(
-        &'a self,
-        group: &'a PathId,
-        name: &str,
-    ) -> Option<(&'a PathId, &'a ManagedService)> {
-        let path = path_of(group, &format!("{name}{INCOMING}"));
-        self.within(group).find(|(id, it)| it.mounts(id, &path))
+    pub(super) fn replacing(&self, group: &PathId, name: &str) -> Option<(&PathId, &ManagedService)> {
+        self.mounting(group, &format!("{name}{INCOMING}")).next()
     }
 
     /// Checks an import, or a move to `host`. Returns the volume's size in MB, if it exists.
@@ -78,12 +73,13 @@ impl Services {
         host: &str,
     ) -> Result<Vec<String>, VolumeError> {
         let own = path_of(group, name);
-        let (connected, _) = self.connected(group, None, &[own.clone()].into());
         let mut followers = Vec::new();
-        for path in connected {
-            let is_elsewhere = self.named_volumes.attached.get(&path).is_some_and(|it| it.host != host);
-            if is_elsewhere && path != own && !path.ends_with(INCOMING) {
-                self.check_move(group, path.rsplit('/').next().unwrap_or_default(), Some(host))?;
+        for path in self.volume_group(&own).paths {
+            let is_elsewhere =
+                self.named_volumes.attached.get(&path).is_some_and(|volume| volume.host != host);
+            let follows = is_elsewhere && path != own && !path.ends_with(INCOMING);
+            if follows && let Some((group, name)) = split_volume_path(&path) {
+                self.check_move(&group, name, Some(host))?;
                 followers.push(path);
             }
         }
@@ -101,14 +97,8 @@ impl Services {
         let (path, incoming) = (path_of(group, name), path_of(group, &format!("{name}{INCOMING}")));
         let mut holders = self.replacing(group, name).into_iter().flat_map(|(_, it)| it.instances.values());
         holders.find(|it| it.is_running() && it.task_id() == task_id).ok_or(VolumeError::Interrupted)?;
-        let mut new = self.named_volumes.attached.remove(&incoming).ok_or(VolumeError::Interrupted)?;
-        new.seed = None;
-        if let Some(old) = self.named_volumes.attached.remove(&path) {
-            (new.user, new.seed) = (old.user.clone(), old.seed.clone());
-            self.release_named_volume(old, now);
-        }
-        self.named_volumes.attached.insert(path, new);
-        self.dirty.volumes = true;
+        let copy = self.named_volumes.attached.remove(&incoming).ok_or(VolumeError::Interrupted)?;
+        self.replace_with_copy(path, copy, now);
         Ok(())
     }
 
@@ -128,18 +118,6 @@ impl Services {
                 tracing::warn!(service = %id, %error, "cannot remove the holder of a volume");
             }
         }
-        let has_holder = |it: &NamedVolume| {
-            parse_persistence_id(&it.id).is_some_and(|(group, name)| self.replacing(&group, name).is_some())
-        };
-        let abandoned = self
-            .named_volumes
-            .attached
-            .iter()
-            .filter(|(path, it)| path.ends_with(INCOMING) && !has_holder(it));
-        for path in Vec::from_iter(abandoned.map(|(path, _)| path.clone())) {
-            if let Some(volume) = self.named_volumes.attached.remove(&path) {
-                self.release_named_volume(volume, now);
-            }
-        }
+        self.delete_unfinished_copies(now);
     }
 }

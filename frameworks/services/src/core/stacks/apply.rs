@@ -31,7 +31,7 @@ impl Services {
         request.beside.iter().for_each(|it| self.lend_template(it));
         for name in &request.abandoned {
             self.abandon_named_volume(name);
-            self.abandon_instance(name, now);
+            self.abandon_instance(&name.as_str().into(), now);
         }
         let version = self.store(request, edits, id, now);
         self.reconcile(now);
@@ -106,6 +106,9 @@ impl Services {
         if request.beside.is_some() {
             (stack.command_of, stack.account_version) = (request.author.clone(), request.account_version);
         }
+        if stack.project.is_none() {
+            stack.project.clone_from(&request.project);
+        }
         let (previous, specs_before) = (stack.revisions.last(), stack.spec_keys());
         let mut revision = Revision {
             number: previous.map_or(0, |it| it.number) + 1,
@@ -121,13 +124,14 @@ impl Services {
             state: RevisionState::Deploying,
         };
         let was_good = previous.is_some_and(|it| it.state == RevisionState::Good);
-        revision.removals.retain(|id, removal| {
+        for (id, removal) in std::mem::take(&mut revision.removals) {
             // Pruning was conditional on its own revision. The service stays unless this request removes it too.
-            let stays = removal.is_pruned && !was_good && self.has_service(id);
-            revision.services.extend(stays.then(|| (id.clone(), removal.version)));
-            removal.is_pruned = false;
-            !stays && self.all.contains_key(id)
-        });
+            if removal.is_pruned && !was_good && self.has_service(&id) {
+                revision.services.insert(id, removal.version);
+            } else if self.all.contains_key(&id) {
+                revision.removals.insert(id, Removal { is_pruned: false, ..removal });
+            }
+        }
         for (id, Edit { action, old, new, .. }) in
             edits.into_iter().filter(|(_, it)| it.action != Action::Unchanged)
         {
@@ -151,7 +155,7 @@ impl Services {
         if !request.abandoned.is_empty()
             && let Some(id) = request.services.keys().next()
         {
-            stack.note_changed_data(id);
+            stack.forbid_rollback(id);
         }
         let specs = stack.spec_keys();
         let changed = specs.symmetric_difference(&specs_before);

@@ -4,9 +4,9 @@
 //!    the wanted state. Nothing is queued, locked or inherited.
 //! 2. Nothing starts or stops for a revision until all its images are resolved to digests.
 //! 3. A service moves to its new spec when its own dependencies hold for their new specs. `converge` does the rest.
-//! 4. A one-off service runs whenever its template changes, unless a rollback restores a spec that it has completed with.
+//! 4. A one-off service runs whenever a deploy changes it, and runs to its end. A later deploy waits for that. A rollback runs none.
 //! 5. A revision is good once every service has been ready. Only then are the services that it prunes removed.
-//! 6. If a service fails, the last good revision is applied again if that is safe. Otherwise no further instance is replaced.
+//! 6. If a service fails, the last good release is applied again. Where that is not safe, no further instance is replaced.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -14,18 +14,20 @@
 //! | `apply` | stores a plan as new revisions |
 //! | `pulls` | rule 2 |
 //! | `needs`, `reconcile` | rule 3 |
-//! | `results` | rule 4 |
+//! | `one_offs` | rule 4 |
 //! | `supervise`, `removals` | rule 5 |
 //! | `rollback` | rule 6 |
+//! | `previous` | what going back to an earlier release means |
 //! | `status` | what clients see |
 
 mod apply;
 mod needs;
+mod one_offs;
 mod plan;
+mod previous;
 mod pulls;
 mod reconcile;
 mod removals;
-mod results;
 mod rollback;
 mod status;
 mod supervise;
@@ -34,22 +36,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::one_offs::OneOff;
 pub(crate) use self::plan::{ChangeError, Edit, Edits, Refresh, Request, Turnover};
 pub(super) use self::pulls::Pull;
-pub(crate) use self::results::OneOff;
 #[cfg(test)]
 pub(super) use self::supervise::PromoteError;
+pub(crate) use self::supervise::Promotion;
 use super::Timestamp;
 use super::spec::Spec;
+pub(crate) use crate::spec::SERVICES_MAX;
 use crate::spec::{PathId, length_of};
 use crate::stacks::{Action, Cause, RevisionState};
 
-/// The number of revisions that are kept, besides the last good revision.
+/// The number of revisions that are kept, besides the last good revision and the previous release.
 const REVISIONS_MAX: usize = 25;
 /// Older revisions are dropped once they and their specs exceed this size.
 const HISTORY_BYTES_MAX: usize = 2 << 20;
-/// The maximum number of services in a stack. It bounds the stack's store entry, and the work for each event.
-pub(crate) const SERVICES_MAX: usize = 1_000;
 
 /// The kept revisions of a stack. It has at least one, and exists until its last service is gone.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -59,8 +61,12 @@ pub(crate) struct Stack {
     #[serde(skip)]
     specs: BTreeMap<PathId, BTreeMap<Timestamp, Spec>>,
     last_good: Option<u64>,
-    /// A service that may have changed data since the last good revision.
-    changed_data: Option<PathId>,
+    /// What stands in the way of an automatic rollback.
+    #[serde(flatten)]
+    data: rollback::DataChanges,
+    /// The name of the Compose project that it was first deployed from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    project: Option<String>,
     /// The account whose one-off command this stack is. Any other stack belongs to its team.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     command_of: Option<String>,
@@ -140,6 +146,10 @@ impl Stack {
         self.revision(self.last_good?)
     }
 
+    pub(crate) fn project(&self) -> Option<&str> {
+        self.project.as_deref()
+    }
+
     /// Returns the kept specs of a service by version.
     pub(crate) fn versions(
         &self,
@@ -209,10 +219,12 @@ impl Stack {
             previous.state = RevisionState::Superseded;
         }
         self.revisions.push(revision);
+        // However often the stack is scaled, it can still go back.
+        let previous_release = self.previous_release().map(|revision| revision.number);
         let (mut n_kept, mut n_bytes, mut used) = (0, 0, BTreeSet::new());
         for revision in std::mem::take(&mut self.revisions).into_iter().rev() {
             // A client may still be waiting for the latest revision's predecessor.
-            let is_needed = n_kept < 2 || self.last_good == Some(revision.number);
+            let is_needed = n_kept < 2 || [self.last_good, previous_release].contains(&Some(revision.number));
             let removed = revision.removals.iter().map(|(id, it)| (id, &it.version));
             let specs = revision.services.iter().chain(removed).map(|(id, version)| (id.clone(), *version));
             let specs: Vec<_> = specs.filter(|it| !used.contains(it)).collect();

@@ -7,7 +7,7 @@ use crate::core::dependencies::{OrderError, levels};
 use crate::core::{ManagedService, Services};
 use crate::spec::Condition;
 use crate::spec::{Invalid, PathId, ServiceSpec};
-use crate::stacks::Action;
+use crate::stacks::{Action, Cause};
 
 impl Services {
     /// Returns the first service that `id` has to wait for. Unless `must_be_up`, it is enough that a dependency has been ready.
@@ -30,15 +30,16 @@ impl Services {
         } else if managed.status.schedule.is_some() {
             return true;
         }
+        if condition == Condition::Completed {
+            return managed.has_completed();
+        }
         let up = managed
             .placed_instances()
             .filter(|it| it.template_id == managed.status.template_id && self.is_up(it));
-        let n = match condition {
-            Condition::Started => up.count(),
-            Condition::Healthy | Condition::HealthyIfPresent => {
-                up.filter(|it| managed.is_ready(it) == Some(true)).count()
-            }
-            Condition::Completed => 0,
+        let n = if condition == Condition::Started {
+            up.count()
+        } else {
+            up.filter(|instance| managed.is_ready(instance) == Some(true)).count()
         };
         // One instance is enough for a service that is past its upgrade.
         let needed = if managed.is_done() { managed.status.wanted.min(1) } else { managed.status.wanted };
@@ -50,7 +51,10 @@ impl Services {
         &self,
         edits: &Edits,
         changed: &BTreeMap<PathId, Option<ServiceSpec>>,
+        cause: Cause,
     ) -> Result<(), ChangeError> {
+        // A run can always be stopped. The services that wait for it then fail.
+        let is_release = matches!(cause, Cause::Deploy | Cause::Update);
         let after = |id: &PathId| match changed.get(id) {
             Some(new) => new.as_ref(),
             None => self.spec(id).map(|it| &*it.written),
@@ -67,8 +71,8 @@ impl Services {
                         Some(it) if *condition == Condition::Completed && !it.mode.is_once() => {
                             "which never completes; make it a one-off service"
                         }
-                        Some(it) if *condition == Condition::Completed && it.instances == 0 => {
-                            "which cannot complete without instances; to stop it, roll the stack back"
+                        Some(it) if *condition == Condition::Completed && it.instances == 0 && is_release => {
+                            "which cannot complete without instances"
                         }
                         Some(_) => continue,
                     };

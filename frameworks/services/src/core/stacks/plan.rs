@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::one_offs::check_rollback_runs_none;
 use super::{OneOff, SERVICES_MAX, Stack};
 use crate::core::dependencies::OrderError;
+use crate::core::ids::InstanceId;
 use crate::core::rollout::Hold;
 use crate::core::spec::Spec;
 use crate::core::{Instance, ManagedService, Services, Timestamp};
@@ -33,6 +35,8 @@ pub(crate) struct Request {
     /// The version of the author's account.
     pub(crate) account_version: Option<u64>,
     pub(crate) source: Option<String>,
+    /// The name of the Compose project that `source` is from.
+    pub(crate) project: Option<String>,
 }
 
 /// Which tags are resolved again although a service's image reference has not changed.
@@ -81,9 +85,9 @@ pub(crate) struct Turnover {
     /// The number of tasks that are up to date. It exceeds `wanted` if the service is scaled down.
     pub(crate) current: usize,
     /// The instance IDs of the outdated tasks that get a replacement.
-    pub(crate) replaced: Vec<String>,
+    pub(crate) replaced: Vec<InstanceId>,
     /// The instance IDs of the other outdated tasks.
-    pub(crate) stopped: Vec<String>,
+    pub(crate) stopped: Vec<InstanceId>,
 }
 
 impl Turnover {
@@ -139,7 +143,8 @@ impl Services {
         self.check_effective(&changed)?;
         self.check_routes(&changed)?;
         self.check_stacks(&edits, request)?;
-        self.check_needs(&edits, &changed)?;
+        self.check_needs(&edits, &changed, request.cause)?;
+        check_rollback_runs_none(request, &edits)?;
         Ok(edits)
     }
 
@@ -338,7 +343,7 @@ impl ManagedService {
             _ => instances,
         };
         let wanted = wanted + if let Some(Hold::Canaries(n)) = hold { n } else { 0 };
-        let mut replaced: Vec<_> = outdated.into_iter().map(|(id, _)| id.to_owned()).collect();
+        let mut replaced: Vec<_> = outdated.into_iter().map(|(id, _)| id.into()).collect();
         let stopped = replaced.split_off(wanted.saturating_sub(current.len()).min(replaced.len()));
         Turnover { wanted, current: current.len(), replaced, stopped }
     }

@@ -11,6 +11,7 @@ use mesos_api::v1::{Offer, TaskInfo, TaskState, TaskStatus};
 use mesos_driver::OfferRemainder;
 use uuid::Uuid;
 
+use crate::core::ids::AgentId;
 use crate::core::offers::is_for_role;
 use crate::core::pool::Access;
 use crate::core::spec::Spec;
@@ -35,12 +36,12 @@ pub(in crate::core) struct Pull {
     /// When the pull last made progress.
     pub(in crate::core) since: Timestamp,
     /// The task's ID and its agent's ID.
-    task: Option<(String, String)>,
+    task: Option<(String, AgentId)>,
     progress: Option<String>,
     /// Whether no agent has suited for longer than an offer takes.
     is_unplaced: bool,
     /// The agents that could not pull the image, and the last reason.
-    failed_agents: BTreeSet<String>,
+    failed_agents: BTreeSet<AgentId>,
     error: Option<String>,
 }
 
@@ -160,7 +161,7 @@ impl Services {
         for (id, task) in &tasks {
             self.pulls
                 .entry(id.clone())
-                .and_modify(|it| it.task = Some((task.task_id.to_string(), agent.to_owned())));
+                .and_modify(|it| it.task = Some((task.task_id.to_string(), agent.into())));
         }
         tasks.into_iter().map(|(_, task)| task).collect()
     }
@@ -173,7 +174,8 @@ impl Services {
         }
         self.drop_obsolete_pulls();
         let agent = status.agent_id.as_ref().map(|it| it.as_str());
-        let is_it = |(task, on): &(String, String)| task == task_id && agent.is_none_or(|it| it == on);
+        let is_it =
+            |(task, on): &(String, AgentId)| task == task_id && agent.is_none_or(|agent| *on == agent);
         let Some((id, pull)) = self.pulls.iter_mut().find(|(_, it)| it.task.as_ref().is_some_and(is_it))
         else {
             return true;

@@ -91,21 +91,21 @@ impl Services {
 
     /// Returns whether a failure keeps a service from moving to a new template. A new service has nothing to lose.
     pub(super) fn is_blocked(&self, stack: &Stack, managed: &ManagedService) -> bool {
-        self.halt_of(stack).is_some()
+        self.halts_upgrades(stack)
             && managed.status.is_started
             && managed.status.template_id != managed.latest_template_id()
     }
 
-    /// Returns the dependency that keeps a service from moving to a new template.
+    /// Returns the one-off service or the dependency that keeps a service from moving to a new template.
     pub(super) fn waits_for(&self, stack: &Stack, id: &PathId) -> Option<&PathId> {
-        let managed = self
-            .all
-            .get(id)
-            .filter(|it| !it.status.is_started || it.status.template_id != it.latest_template_id())?;
+        let managed = self.all.get(id)?;
+        if managed.status.is_started && managed.status.template_id == managed.latest_template_id() {
+            return None;
+        }
         // A rollback must not wait for a dependency that is down, or the failed spec would keep running.
         let must_be_up =
             managed.latest_spec().update.rollout.is_some() && !stack.latest().cause.is_rollback();
-        self.unmet_need(id, must_be_up)
+        self.awaited_run(stack, id).or_else(|| self.unmet_need(id, must_be_up))
     }
 
     /// Returns the spec for a one-off command beside the service `id`: the one that it runs, or else waits with. `None` until

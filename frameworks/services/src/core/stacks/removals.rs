@@ -1,4 +1,5 @@
-//! Deletes the services that have left their stacks. A pruned service waits until the revision is good, and each waits for its dependents.
+//! Deletes the services that have left their stacks. A pruned service waits until the revision is good, and until its run has
+//! ended if it is a one-off service. Each service waits for its dependents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +13,11 @@ impl Services {
         let Some(stack) = self.stacks.get(id) else { return Vec::new() };
         let revision = stack.latest();
         let is_good = revision.state == RevisionState::Good;
-        let is_due =
-            |service: &&PathId| (is_good || !revision.is_pruning(service)) && self.has_service(service);
+        let is_due = |service: &&PathId| {
+            let Some(managed) = self.all.get(*service) else { return false };
+            let is_held = revision.is_pruning(service) && (!is_good || managed.is_in_run());
+            !managed.is_being_deleted && !is_held
+        };
         revision.removals.keys().filter(is_due).collect()
     }
 

@@ -1,12 +1,25 @@
 //! Derives what clients see of a stack. Nothing here is stored.
 
+use std::collections::BTreeSet;
+
 use super::Stack;
 use crate::core::{ManagedService, Services};
 use crate::spec::PathId;
-use crate::stacks::{Cause, FailureReason, Outcome, Phase, RevisionState, ServiceStatus};
+use crate::stacks::{Cause, Failure, FailureReason, Outcome, Phase, RevisionState, ServiceStatus};
 
 /// The number of instances whose endpoints a status lists.
 const ENDPOINTS_MAX: usize = 4;
+
+/// Describes the revision `number`, which has gone back to the revision `to` after `failure`.
+fn rolled_back(stack: &Stack, failure: Failure, number: u64, to: u64) -> Outcome {
+    let mut kept = BTreeSet::new();
+    let mut applied = BTreeSet::new();
+    if let (Some(rollback), Some(good)) = (stack.revision(number), stack.revision(to)) {
+        applied.extend(stack.one_offs_since(good).into_iter().map(ToString::to_string));
+        kept.extend(stack.changed_between(good, rollback).map(ToString::to_string));
+    }
+    Outcome::RolledBack { failure, to, kept, applied }
+}
 
 impl Services {
     /// Returns where a service is in the latest revision of its stack.
@@ -36,7 +49,7 @@ impl Services {
         let n_staying =
             managed.instances.values().filter(|it| self.is_up(it) && !it.is_being_killed()).count();
         match &managed.status.schedule {
-            Some(schedule) => Phase::Scheduled(schedule.clone()),
+            Some(schedule) => Phase::Scheduled(schedule.status().clone()),
             None if managed.has_given_up() => Phase::Failed(FailureReason::Exited),
             None if managed.has_completed() => Phase::Completed,
             None if n_staying < managed.status.wanted || self.has_only_unhealthy(managed) => Phase::Degraded,
@@ -76,6 +89,7 @@ impl Services {
             serving.filter_map(|it| Some(format!("{}:{}", it.host, it.task.as_ref()?.ports.first()?)));
         Some(ServiceStatus {
             phase: self.phase(id),
+            revision: self.stack_of(id).map_or(0, |stack| stack.latest().number),
             wanted: managed.rollout_target(),
             running: self.n_up(managed),
             healthy: current().filter(|it| it.is_healthy()).count(),
@@ -89,6 +103,7 @@ impl Services {
             endpoints: endpoints.take(ENDPOINTS_MAX).collect(),
             urls: Vec::new(),
             needs: managed.latest_spec().needs.keys().map(ToString::to_string).collect(),
+            image_volumes: self.current_spec(id).map(|spec| spec.image_volumes(id)).unwrap_or_default(),
             addresses: None,
         })
     }
@@ -112,7 +127,7 @@ impl Services {
                     return Some(Outcome::Superseded);
                 };
                 Some(match self.outcome(stack, number + 1)? {
-                    Outcome::Good => Outcome::RolledBack { failure, to },
+                    Outcome::Good => rolled_back(stack, failure, number + 1, to),
                     Outcome::Failed { failure: then, .. } => Outcome::RollbackFailed { failure, then },
                     other => other,
                 })

@@ -1,6 +1,7 @@
 //! Watches the services of the latest revision, and decides whether it is good or has failed.
 
 use super::Stack;
+use super::rollback::DataChanges;
 use crate::core::rollout::Halt;
 use crate::core::{ManagedService, Services, Timestamp, Transition};
 use crate::spec::{FailureAction, PathId};
@@ -17,17 +18,28 @@ pub(crate) enum PromoteError {
     NoCanaries,
     #[error("has canaries that are not stable yet; wait for them, or force the promotion")]
     Unstable,
+    #[error("has another version in revision {latest} than in revision {seen}, so nothing was promoted")]
+    OtherRevision { seen: u64, latest: u64 },
+}
+
+/// A request to continue an upgrade past its canaries.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Promotion {
+    /// The revision whose canaries the client has seen.
+    pub(crate) revision: Option<u64>,
+    /// Whether the canaries need not be stable.
+    pub(crate) is_forced: bool,
 }
 
 impl Services {
     /// Records which services are ready or have failed, and ends the revision accordingly.
     pub(super) fn supervise(&mut self, id: &PathId, members: &[PathId], now: Timestamp) {
-        self.note_changed_data(id);
+        self.note_new_writers(id);
         let observed = self.unready(members);
         for service in &observed {
             self.observe(id, service, now);
         }
-        if self.stacks.get(id).is_some_and(Stack::can_roll_back) {
+        if self.stacks.get(id).is_some_and(Stack::can_roll_back_wholly) {
             self.excuse_crashes(&observed);
         }
         let unready = self.unready(&observed);
@@ -36,8 +48,8 @@ impl Services {
         }
         self.conclude(id, &unready, now);
 
-        let halt = self.stacks.get(id).and_then(|stack| self.halt_of(stack));
         for service in &unready {
+            let halt = self.stacks.get(id).and_then(|stack| self.halt_of(stack, service));
             let Some(managed) = self.all.get_mut(service) else { continue };
             if managed.set_halt(halt) {
                 self.dirty.services.insert(service.clone());
@@ -55,10 +67,12 @@ impl Services {
     /// Updates the progress of a service that has not been ready yet.
     fn observe(&mut self, stack_id: &PathId, id: &PathId, now: Timestamp) {
         let Some(stack) = self.stacks.get(stack_id) else { return };
-        // A dependency in the same revision has a deadline of its own, and so has a pull.
+        // A dependency in the same revision has a deadline of its own, and so has a pull. A run takes as long as it takes.
         let is_supervised = |need: &PathId| {
-            stack.latest().services.contains_key(need)
-                && self.all.get(need).is_some_and(|needed| !needed.is_done())
+            let is_in_revision = stack.latest().services.contains_key(need);
+            self.all
+                .get(need)
+                .is_some_and(|needed| needed.is_in_run() || (is_in_revision && !needed.is_done()))
         };
         let is_excused = self.all.get(id).is_some_and(|managed| !managed.has_moved())
             && self.waits_for(stack, id).is_none_or(is_supervised);
@@ -95,13 +109,17 @@ impl Services {
         let counts_crashes = self.counts_crashes(stack, unready, now);
         let mut failures = Vec::new();
         for service in unready {
-            if let Some(managed) = self.all.get(service)
-                && managed.status.rollout.failure().is_none()
-                && let Some(reason) =
-                    managed.failure_reason(self.waits_for(stack, service), counts_crashes, now)
-            {
-                failures.push((service.clone(), reason));
+            let Some(managed) = self.all.get(service) else { continue };
+            if managed.status.rollout.failure().is_some() {
+                continue;
             }
+            let reason = match self.waits_for(stack, service) {
+                Some(need) if self.all.get(need).is_some_and(ManagedService::is_stopped_early) => {
+                    Some(FailureReason::DependencyStopped(need.to_string()))
+                }
+                need => managed.failure_reason(need, counts_crashes, now),
+            };
+            failures.extend(reason.map(|reason| (service.clone(), reason)));
         }
         failures
     }
@@ -109,7 +127,7 @@ impl Services {
     /// Returns whether crashes fail the revision by now. See [`PEER_GRACE_SECS`].
     fn counts_crashes(&self, stack: &Stack, unready: &[PathId], now: Timestamp) -> bool {
         let n_changed = stack.latest().changes.values().filter(|action| **action != Action::Remove).count();
-        if stack.can_roll_back() || n_changed <= 1 {
+        if stack.can_roll_back_wholly() || n_changed <= 1 {
             return true;
         }
         let is_rolling = |managed: &&ManagedService| {
@@ -148,7 +166,7 @@ impl Services {
             self.transitions.push(Transition::Ended { stack: id.clone(), is_good: false });
         } else if !stack.hides_failure() {
             stack.last_good = Some(stack.latest().number);
-            stack.changed_data = None;
+            stack.data = DataChanges::default();
         }
         stack.latest_mut().state = state;
         self.stack_changed(id);
@@ -164,28 +182,49 @@ impl Services {
         policy.map_or(FailureAction::Continue, |policy| policy.on_failure)
     }
 
-    /// Returns how a failure limits the replacement of the stack's instances.
-    pub(super) fn halt_of(&self, stack: &Stack) -> Option<Halt> {
+    /// Returns whether a failure keeps the stack's instances from being replaced.
+    pub(super) fn halts_upgrades(&self, stack: &Stack) -> bool {
+        let RevisionState::Failed(failure, _) = &stack.latest().state else { return false };
+        self.action_on(failure) != FailureAction::Continue
+    }
+
+    /// Returns how a failure limits the replacement of a service's instances.
+    fn halt_of(&self, stack: &Stack, service: &PathId) -> Option<Halt> {
         let RevisionState::Failed(failure, _) = &stack.latest().state else { return None };
         match self.action_on(failure) {
             FailureAction::Continue => None,
-            FailureAction::Pause if stack.changed_data.is_none() => Some(Halt::Paused),
+            FailureAction::Pause if stack.data.fit_old_version_of(service) => Some(Halt::Paused),
             _ if failure.reason == FailureReason::Cancelled => Some(Halt::Paused),
             _ => Some(Halt::Frozen),
         }
     }
 
-    /// Lets an upgrade continue past its canaries. `force` does not wait for them to be stable.
-    pub(crate) fn promote(&mut self, id: &PathId, force: bool, now: Timestamp) -> Result<(), PromoteError> {
-        let managed = self
-            .all
-            .get_mut(id)
-            .filter(|managed| managed.n_canaries().is_some())
-            .ok_or(PromoteError::NoCanaries)?;
-        if !force && !managed.has_stable_canaries() {
+    /// Lets an upgrade continue past its canaries.
+    pub(crate) fn promote(
+        &mut self,
+        id: &PathId,
+        promotion: Promotion,
+        now: Timestamp,
+    ) -> Result<(), PromoteError> {
+        let (Some(managed), Some(stack)) = (self.all.get(id), self.stack_of(id)) else {
+            return Err(PromoteError::NoCanaries);
+        };
+        if managed.n_canaries().is_none() {
+            return Err(PromoteError::NoCanaries);
+        }
+        if let Some(number) = promotion.revision {
+            let seen = stack.revision(number).and_then(|revision| stack.spec_in(revision, id));
+            let seen = seen.map(|spec| spec.template_id);
+            if seen != Some(managed.status.template_id) || seen != Some(managed.latest_template_id()) {
+                return Err(PromoteError::OtherRevision { seen: number, latest: stack.latest().number });
+            }
+        }
+        if !promotion.is_forced && !managed.has_stable_canaries() {
             return Err(PromoteError::Unstable);
         }
-        managed.promote();
+        if let Some(managed) = self.all.get_mut(id) {
+            managed.promote();
+        }
         self.dirty.services.insert(id.clone());
         self.drive(id, now);
         Ok(())

@@ -9,6 +9,7 @@ mod named_volumes;
 mod placement;
 mod problems;
 mod process;
+mod releases;
 mod replacement;
 mod restore;
 mod rollout;
@@ -48,9 +49,9 @@ pub(crate) fn offer(host: &str, attributes: &str, resources: &str) -> Offer {
 
 pub(crate) fn instance(id: &str) -> Instance {
     Instance {
-        id: id.to_owned(),
+        id: id.into(),
         launches: 1,
-        agent_id: "agent".to_owned(),
+        agent_id: "agent".into(),
         host: "h".to_owned(),
         role: "*".to_owned(),
         task: Some(Task::new(Vec::new(), false, Timestamp(0))),
@@ -178,7 +179,7 @@ impl ServicesFixture {
     }
 
     /// Runs the agent `a` second by second. The first word of a command says what its task does: `crash` and `finish` exit
-    /// after a second, `hang` never starts, and anything else keeps running.
+    /// after a second, `slow` finishes at the next full 20 s, `hang` never starts, and anything else keeps running.
     fn run(&mut self, secs: u64) {
         for _ in 0..secs {
             self.now = self.now.after_secs(1);
@@ -193,6 +194,7 @@ impl ServicesFixture {
                 _ if task.is_killed => Some(TaskState::TaskKilled),
                 ("hang", _) => None,
                 (_, TaskState::TaskStaging) => Some(TaskState::TaskRunning),
+                ("slow", _) if self.now.0 / 1000 % 20 == 0 => Some(TaskState::TaskFinished),
                 ("finish", _) => Some(TaskState::TaskFinished),
                 (word, _) => (word == "crash").then_some(TaskState::TaskFailed),
             };

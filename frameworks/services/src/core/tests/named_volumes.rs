@@ -326,3 +326,30 @@ fn an_upgrade_that_began_while_the_machine_was_unreachable_continues_when_it_ret
         assert_eq!(world.commands(), ["new"]);
     }
 }
+
+#[test]
+fn another_stack_mounts_an_existing_volume_and_neither_creates_nor_abandons_it() {
+    let backup = |path: &str| {
+        let mount = json!({"name": path, "readOnly": true});
+        json!([{"id": "/backup/save", "cmd": "save", "extensions": {"volumes": {"/data": mount}}}])
+    };
+    let (mut world, _) = with_database();
+    assert!(matches!(world.update(backup("/shop/missing")), Err(ChangeError::Invalid(_))));
+    deploy(&mut world, backup("/shop/x"));
+    assert_eq!((hosts(&world), volume_ids(&world).len()), (vec!["a"; 2], 1));
+
+    let volume = volume_ids(&world).remove(0);
+    world.agents.remove("a");
+    for task in world.task_ids() {
+        world.send_status(&task, TaskState::TaskGone);
+    }
+    let status = TaskStatus {
+        task_id: volume.as_str().into(),
+        agent_id: Some("a".into()),
+        state: TaskState::TaskGoneByOperator as i32,
+        ..TaskStatus::default()
+    };
+    world.services.status(&status, world.now);
+    assert!(world.services.abandon_request(&id("/backup/save")).is_none());
+    assert!(world.services.abandon_request(&id("/shop/db")).is_some());
+}

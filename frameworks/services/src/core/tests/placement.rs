@@ -206,7 +206,7 @@ fn a_drain_waits_for_a_migration() {
     world.settle();
     let task = world.tasks.keys().next().unwrap().clone();
     let agent = world.services.instance(&task).unwrap().1.agent_id.clone();
-    let vacating_agents = [(agent, mesos_api::vacate::VacateReason::Drain)].into();
+    let vacating_agents = [(agent.to_string(), mesos_api::vacate::VacateReason::Drain)].into();
     let report = ProblemRequest { vacating_agents, ..Default::default() };
     world.services.observe_agents(report, world.now);
     world.settle();

@@ -76,7 +76,7 @@ fn a_starting_task_may_refuse_connections_for_longer_than_it_may_answer_with_err
 fn an_instance_on_an_absent_agent_is_neither_up_nor_replaced() {
     let mut world = deploy(json!({"id": "web", "cmd": "x"}));
     start(&mut world);
-    world.services.absent_agents.insert("a".to_owned());
+    world.services.absent_agents.insert("a".into());
     assert_eq!(problem_after(&mut world, 1).unwrap().detail, "0 of 1 up; no contact with a");
     assert!(world.offer().is_empty());
 }

@@ -51,7 +51,7 @@ fn published(world: &ServicesFixture) -> Vec<String> {
 
 fn confirm(world: &mut ServicesFixture) {
     let ids: Vec<_> = world.services.owners.keys().cloned().collect();
-    world.services.withdrawals_confirmed(ids.iter().map(String::as_str), world.now);
+    world.services.withdrawals_confirmed(ids.iter().map(InstanceId::as_str), world.now);
 }
 
 fn vacate(world: &mut ServicesFixture, agent: &str, reason: VacateReason) {

@@ -1,7 +1,7 @@
 //! Deadlines, canaries and cancellation of one service's upgrade.
 
 use super::*;
-use crate::core::stacks::PromoteError;
+use crate::core::stacks::{PromoteError, Promotion};
 use crate::stacks::{Failure, FailureReason, NoRollback, Outcome, Phase};
 
 fn web(cmd: &str, policy: Value) -> Value {
@@ -90,14 +90,17 @@ fn canaries_wait_for_promotion_through_deadlines_failovers_and_repeated_requests
     let mut world = running(&[web("v1", json!({}))]);
     let v2 = json!([web("v2", json!({"canaries": 1, "deadlineSeconds": 20}))]);
     world.update(v2.clone()).unwrap();
-    assert_eq!(world.services.promote(&id("/web"), false, world.now), Err(PromoteError::Unstable));
+    assert_eq!(
+        world.services.promote(&id("/web"), Promotion::default(), world.now),
+        Err(PromoteError::Unstable)
+    );
     world.run(60);
     world.restart();
     world.update(v2).unwrap();
     world.run(60);
     assert_eq!(world.commands(), ["v1", "v1", "v2"]);
     assert_eq!(outcome(&world), Some(Outcome::AwaitingPromotion));
-    world.services.promote(&id("/web"), false, world.now).unwrap();
+    world.services.promote(&id("/web"), Promotion::default(), world.now).unwrap();
     world.run(60);
     assert_eq!(world.commands(), ["v2", "v2"]);
 

@@ -39,7 +39,7 @@ fn a_scheduled_app_runs_once_when_due_across_failovers_and_failures() {
         assert!(world.tasks.is_empty());
         assert_eq!(world.services.problems(world.now).len(), n_problems);
     }
-    let status = world.services.all[&id("/backup")].status.schedule.as_ref().unwrap();
+    let status = world.services.all[&id("/backup")].status.schedule.as_ref().unwrap().status();
     assert_eq!((status.n_successes, status.n_failures), (1, 1));
 }
 
@@ -55,7 +55,7 @@ fn stack(job: &str, server: Option<&str>, depends: bool) -> Value {
 }
 
 fn results(world: &ServicesFixture) -> (u64, u64) {
-    let status = world.services.all[&id("/s/job")].status.schedule.as_ref().unwrap();
+    let status = world.services.all[&id("/s/job")].status.schedule.as_ref().unwrap().status();
     (status.n_successes, status.n_failures)
 }
 
@@ -147,7 +147,7 @@ fn a_schedule_keeps_its_interval_or_its_time_of_day_when_the_clock_goes_back() {
 
         world.now.0 -= step_secs * 1000;
         world.services.tick(world.now);
-        let status = world.services.all[&id("/s/job")].status.schedule.as_ref().unwrap();
+        let status = world.services.all[&id("/s/job")].status.schedule.as_ref().unwrap().status();
         assert_eq!(status.next_run_at, Some(Timestamp(next_run_secs * 1000)), "{cron}, {step_secs} s back");
     }
 }
@@ -166,7 +166,7 @@ fn a_failed_run_names_the_task_that_failed() {
         step(&mut world, 1);
 
         let has_failed = first == TaskState::TaskFailed;
-        let status = world.services.all[&id("/s/job")].status.schedule.as_ref().unwrap();
+        let status = world.services.all[&id("/s/job")].status.schedule.as_ref().unwrap().status();
         let run = status.runs.last().unwrap();
         assert_eq!(run.has_failed, has_failed);
         assert_eq!(run.task_id.as_ref(), Some(&tasks[usize::from(!has_failed)]));

@@ -31,12 +31,12 @@ pub(super) fn service(name: &str, cmd: &str, needs: &[&str]) -> Value {
 }
 
 impl ServicesFixture {
-    fn stack(&self) -> &Stack {
+    pub(super) fn stack(&self) -> &Stack {
         &self.services.stacks[&id("/s")]
     }
 
     /// Deploys with pruning, fails over, and returns how the revision ends.
-    fn outcome_of(&mut self, services: &[Value]) -> Outcome {
+    pub(super) fn outcome_of(&mut self, services: &[Value]) -> Outcome {
         self.deploy(json!(services), true).unwrap();
         let number = self.stack().latest().number;
         self.run(2);
@@ -45,11 +45,11 @@ impl ServicesFixture {
         self.services.outcome(self.stack(), number).expect("every revision ends")
     }
 
-    fn n_launches(&self, cmd: &str) -> usize {
+    pub(super) fn n_launches(&self, cmd: &str) -> usize {
         self.launched.iter().filter(|it| command_of(it) == cmd).count()
     }
 
-    fn roll_back_to(&mut self, number: u64) {
+    pub(super) fn roll_back_to(&mut self, number: u64) {
         self.request(self.services.rollback_request(&id("/s"), number).unwrap()).unwrap();
         self.run(60);
         assert_eq!(self.services.outcome(self.stack(), self.stack().latest().number), Some(Outcome::Good));
@@ -62,13 +62,13 @@ impl ServicesFixture {
     }
 }
 
-fn running(services: &[Value]) -> ServicesFixture {
+pub(super) fn running(services: &[Value]) -> ServicesFixture {
     let mut world = ServicesFixture::new(&["a"]);
     assert_eq!(world.outcome_of(services), Outcome::Good);
     world
 }
 
-fn kept_because(outcome: Outcome) -> NoRollback {
+pub(super) fn kept_because(outcome: Outcome) -> NoRollback {
     match outcome {
         Outcome::Failed { kept, .. } => kept,
         other => panic!("{other:?}"),
@@ -88,21 +88,6 @@ fn a_failed_revision_returns_the_whole_stack_and_has_pruned_nothing() {
 
     assert_eq!(world.outcome_of(&[service("web", "web", &[])]), Outcome::Good);
     assert_eq!((world.commands(), named_volumes::volume_ids(&world).len()), (vec!["web"], 1));
-}
-
-#[test]
-fn a_revision_that_may_have_changed_data_is_only_rolled_back_by_hand() {
-    for (name, old, new) in [("init", "finish 1", "finish 2"), ("db", "db 1", "db 2")] {
-        let mut world = running(&[service(name, old, &[]), service("web", "web 1", &[name])]);
-        let outcome = world.outcome_of(&[service(name, new, &[]), service("web", "crash", &[name])]);
-        assert_eq!(kept_because(outcome), NoRollback::ChangedData(format!("/s/{name}")));
-        assert!(world.commands().contains(&"web 1"));
-        // The data stays changed for later revisions.
-        let outcome = world.outcome_of(&[service(name, new, &[]), service("web", "crash 2", &[name])]);
-        assert!(matches!(kept_because(outcome), NoRollback::ChangedData(_)));
-        world.roll_back_to(1);
-        assert_eq!((world.n_launches(old), world.n_launches(new)), (if name == "db" { 2 } else { 1 }, 1));
-    }
 }
 
 #[test]
@@ -292,16 +277,6 @@ fn the_plan_says_whether_an_earlier_migration_runs() {
 }
 
 #[test]
-fn a_rollback_runs_a_migration_that_has_never_completed() {
-    let mut world = running(&[service("init", "finish", &[])]);
-    assert!(matches!(world.outcome_of(&[service("init", "crash", &[])]), Outcome::Failed { .. }));
-    world.roll_back_to(1);
-    world.request(world.services.rollback_request(&id("/s"), 2).unwrap()).unwrap();
-    world.run(30);
-    assert_eq!(world.n_launches("crash"), 2);
-}
-
-#[test]
 fn the_plan_of_a_failed_one_off_says_whether_more_instances_run() {
     for (instances, expected) in [(1, OneOff::Failed), (2, OneOff::Runs)] {
         let mut world = ServicesFixture::new(&["a"]);
@@ -435,12 +410,6 @@ fn an_interrupted_one_off_fails_and_does_not_run_again() {
         let outcome = world.services.outcome(world.stack(), 2).unwrap();
         assert_eq!(kept_because(outcome), NoRollback::ChangedData("/s/init".to_owned()));
     }
-}
-
-#[test]
-fn an_awaited_one_off_cannot_be_scaled_to_zero() {
-    let mut world = running(&[service("init", "finish", &[]), service("web", "web", &["init"])]);
-    assert_eq!(world.change("/s/init", Cause::Scale, |it| it.instances = 0), None);
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn volumes_of_a_running_app_cannot_change() {
     );
 }
 
-fn running_instances(world: &ServicesFixture) -> Vec<String> {
+fn running_instances(world: &ServicesFixture) -> Vec<InstanceId> {
     let instances = world.services.all[&id("/db")].instances.values();
     instances.filter(|it| it.is_running()).map(|it| it.id.clone()).collect()
 }

@@ -24,6 +24,7 @@ impl Call<'_, '_> {
             let Some(service) = service else { continue };
             self.admit(id, service)?;
             self.check_users(service)?;
+            self.check_external_volumes(id, service)?;
         }
         self.check_isolation(request)?;
         self.scheduler.adapter.apply_rules(&self.scheduler.services, request, groups)?;

@@ -165,7 +165,7 @@ fn task_of(id: &PathId, app: &ServiceSpec, instance: &Instance) -> Option<Task> 
     let results = task.health.values().map(|health| {
         let mut other = fields(json!(health));
         other.remove("alive");
-        HealthCheckResult { instance_id: instance.id.clone(), alive: health.alive, other }
+        HealthCheckResult { instance_id: instance.id.to_string(), alive: health.alive, other }
     });
     // The instance has only its volumes, and no task.
     let is_waiting = instance.is_waiting();
@@ -174,7 +174,7 @@ fn task_of(id: &PathId, app: &ServiceSpec, instance: &Instance) -> Option<Task> 
         id: instance.task_id(),
         app_id: id.as_str().to_owned(),
         host: instance.host.clone(),
-        slave_id: instance.agent_id.clone(),
+        slave_id: instance.agent_id.to_string(),
         region: instance.region.clone(),
         zone: instance.zone.clone(),
         role: instance.role.clone(),

@@ -106,7 +106,7 @@ impl Call<'_, '_> {
                 &json!({"tasks": instances.iter().map(|it| render::task(id, app, it)).collect::<Vec<_>>()}),
             ),
             Method::DELETE => {
-                let ids: Vec<_> = instances.iter().map(|it| it.id.clone()).collect();
+                let ids: Vec<_> = instances.iter().map(|instance| instance.id.to_string()).collect();
                 self.kill(&ids, task.is_some())
             }
             _ => self.method_not_allowed(),

@@ -3,18 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::no_revision;
+use crate::access;
 use crate::core::named_volumes::VolumeError;
-use crate::core::{Refresh, Request};
+use crate::core::{Refresh, Request, Stack};
 use crate::scheduler::api::marathon::GroupEdits;
 use crate::scheduler::api::{ApiError, Call};
 use crate::spec::{
-    Budget, Capacity, Constraint, HOLDER_PREFIX, INCOMING, Invalid, PathId, RolloutPolicy, ServiceSpec,
-    VolumeMount, length_of,
+    Budget, Capacity, Constraint, HOLDER_PREFIX, INCOMING, Invalid, PRIVATE_TMP_LABEL, PathId, RolloutPolicy,
+    ServiceSpec, VolumeMount, length_of,
 };
 use crate::stacks::{Cause, Change};
 
 /// The maximum size of a revision's source file, as a JSON string.
 const SOURCE_BYTES_MAX: usize = 256 << 10;
+/// As for the name of a directory.
+const PROJECT_BYTES_MAX: usize = 255;
 
 type Specs = BTreeMap<PathId, Option<ServiceSpec>>;
 
@@ -37,7 +40,7 @@ impl Call<'_, '_> {
     pub(super) fn proposal_for(&mut self, change: Change) -> Result<Proposal, ApiError> {
         let of = |services, cause| Request { services, cause, ..Request::default() };
         let request = match change {
-            Change::Deploy { stack, services, prune, keep, pull, source } => {
+            Change::Deploy { stack, services, prune, keep, pull, source, project } => {
                 if source.as_ref().is_some_and(|it| length_of(it) > SOURCE_BYTES_MAX) {
                     return Err(Invalid::value(
                         "/source",
@@ -46,9 +49,14 @@ impl Call<'_, '_> {
                     .into());
                 }
                 let refresh = if pull { Refresh::All } else { Refresh::ByPolicy };
-                let request =
-                    Request { refresh, source, prunes: prune, ..of(self.accept(services)?, Cause::Deploy) };
-                return self.deploy(&parse_id(&stack)?, request, &keep);
+                let stack = parse_id(&stack)?;
+                let mut request =
+                    Request { refresh, prunes: prune, ..of(self.accept(services)?, Cause::Deploy) };
+                if source.is_some() {
+                    request.project = Some(self.check_project(&stack, project)?);
+                    request.source = source;
+                }
+                return self.deploy(&stack, request, &keep);
             }
             Change::Create { service: id, spec } => {
                 let services = self.accept([(id.clone(), *spec)])?;
@@ -78,8 +86,10 @@ impl Call<'_, '_> {
                 of(names.iter().map(|it| self.restarted(it)).collect::<Result<_, _>>()?, Cause::Restart)
             }
             Change::Remove(names) => of(self.removed(&names)?, Cause::Remove),
-            Change::Rollback { stack, revision } => self.rollback(&parse_id(&stack)?, revision)?,
-            Change::RunOnce { service, command } => self.run_once(&service, command)?,
+            Change::Rollback { stack, revision } => return self.rollback(&parse_id(&stack)?, revision),
+            Change::RunOnce { service, command, with_input } => {
+                self.run_once(&service, command, with_input)?
+            }
             Change::OpenVolume { volume } => self.open_volume(&volume)?,
             Change::OpenDestination { volume, host } => {
                 let request = self.open_destination(&volume, host.clone())?;
@@ -91,10 +101,12 @@ impl Call<'_, '_> {
             Change::Import { apps, groups, prune } => {
                 let (mut request, groups) =
                     self.import(apps, &groups, prune.as_deref().map(parse_id).transpose()?)?;
-                request
-                    .services
-                    .iter_mut()
-                    .for_each(|(id, it)| it.iter_mut().for_each(|spec| self.complete(id, spec)));
+                for (id, spec) in &mut request.services {
+                    if let Some(spec) = spec {
+                        self.complete(id, spec);
+                        self.make_tmp_private(id, spec);
+                    }
+                }
                 return Ok(Proposal { request, groups, ..Proposal::default() });
             }
         };
@@ -116,6 +128,7 @@ impl Call<'_, '_> {
             }
             spec.annotations = stored;
             self.complete(&id, &mut spec);
+            self.make_tmp_private(&id, &mut spec);
             spec.validate_within(&id, &mut budget).map_err(|invalid| invalid.within(&format!("{id}: ")))?;
             accepted.insert(id, Some(spec));
         }
@@ -132,6 +145,62 @@ impl Call<'_, '_> {
             spec.update.rollout = Some(default_policy(spec));
         }
         protect_sole_writer(spec);
+    }
+
+    /// Gives each new template of a team's command its own temporary files. A template that runs keeps what it has.
+    fn make_tmp_private(&self, id: &PathId, spec: &mut ServiceSpec) {
+        let is_of_team = id.parts().next().is_some_and(|name| access::is_team(&self.permissions, name));
+        let is_plain_command = spec.template.image.is_none() && spec.template.process.executor.is_none();
+        if !is_of_team
+            || !is_plain_command
+            || self.service(id).is_ok_and(|(_, old)| keeps_template(old, spec))
+        {
+            return;
+        }
+        spec.template.labels.entry(PRIVATE_TMP_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
+    }
+
+    /// Checks that the volumes of other stacks that a service mounts are its team's, and the client's to change.
+    pub(in crate::scheduler::api) fn check_external_volumes(
+        &self,
+        id: &PathId,
+        spec: &ServiceSpec,
+    ) -> Result<(), ApiError> {
+        let team_of = |id: &PathId| {
+            id.parts().next().filter(|name| access::is_team(&self.permissions, name)).map(str::to_owned)
+        };
+        for mount in spec.template.volumes.values().filter(|mount| mount.is_external()) {
+            let (stack, name) = self.volume_at(&mount.name)?;
+            if team_of(&stack) != team_of(id) {
+                return Err(ApiError::new(403, format!("{} belongs to another team than {id}", mount.name)));
+            }
+            if let Some(volume) = self.scheduler.services.attached_volume(&stack, name) {
+                self.check_volume(volume)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a second project whose name maps to `stack`, such as `my-app` after `my_app`. Returns the project's name.
+    fn check_project(&self, stack: &PathId, project: Option<String>) -> Result<String, ApiError> {
+        self.check_change(stack)?;
+        let project = project.unwrap_or_else(|| stack.parts().next_back().unwrap_or_default().to_owned());
+        if project.len() > PROJECT_BYTES_MAX {
+            return Err(
+                Invalid::value("/project", format!("must not exceed {PROJECT_BYTES_MAX} bytes")).into()
+            );
+        }
+        match self.scheduler.services.stacks.get(stack).and_then(Stack::project) {
+            Some(first) if first != project => {
+                let why = format!(
+                    "{stack} is the project `{0}`, and `{1}` would replace its services and get its volumes. Choose another name, or `{0}` if it is that project",
+                    libprocess::quoted(first),
+                    libprocess::quoted(&project)
+                );
+                Err(ApiError::new(409, why))
+            }
+            _ => Ok(project),
+        }
     }
 
     fn current(&self, name: &str) -> Result<(PathId, ServiceSpec), ApiError> {
@@ -227,6 +296,12 @@ impl Call<'_, '_> {
             );
             return Err(ApiError::new(409, why));
         }
+        if self.scheduler.services.all.get(&id).is_some_and(|managed| managed.n_canaries().is_some()) {
+            let why = format!(
+                "{id} has canaries, so a restart would leave its other instances running. First run `mesos promote {id}` or `mesos rollback {id}`"
+            );
+            return Err(ApiError::new(409, why));
+        }
         if self.scheduler.services.spec(&id).is_some_and(|it| !it.is_resolved()) {
             return Err(not_pulled(&id));
         }
@@ -259,11 +334,14 @@ impl Call<'_, '_> {
         Ok(removed)
     }
 
-    fn rollback(&self, id: &PathId, number: Option<u64>) -> Result<Request, ApiError> {
+    fn rollback(&self, id: &PathId, number: Option<u64>) -> Result<Proposal, ApiError> {
         self.check_change(id)?;
         let (id, stack) = self.stack(id)?;
         let no_target = || {
-            ApiError::new(409, format!("{id} has no earlier good revision; name one from `mesos show {id}`"))
+            ApiError::new(
+                409,
+                format!("{id} has no earlier good release; name a revision from `mesos show {id}`"),
+            )
         };
         let number = number.or(stack.rollback_target().map(|it| it.number)).ok_or_else(no_target)?;
         let services = &self.scheduler.services;
@@ -272,12 +350,15 @@ impl Call<'_, '_> {
         for id in request.services.iter().filter(|(_, it)| it.is_none()).map(|(id, _)| id) {
             services.spec(id).map_or(Ok(()), |it| self.check_rename(id, &it.written, &request))?;
         }
-        Ok(request)
+        let applied = stack.revision(number).into_iter().flat_map(|revision| stack.one_offs_since(revision));
+        let warnings =
+            applied.map(|id| format!("{id} has run since revision {number}, and what it has changed stays"));
+        Ok(Proposal { request, warnings: warnings.collect(), ..Proposal::default() })
     }
 
     /// Adds a one-off service beside `name`, with the spec that its instances run. It is a stack of its own, so that it neither
     /// supersedes nor fails a revision.
-    fn run_once(&mut self, name: &str, command: Vec<String>) -> Result<Request, ApiError> {
+    fn run_once(&mut self, name: &str, command: Vec<String>, with_input: bool) -> Result<Request, ApiError> {
         let (id, _) = self.current(name)?;
         let service = self.scheduler.services.spec_to_lend(&id).ok_or_else(|| not_pulled(&id))?;
         if service.template.has_persistent_volumes() {
@@ -288,7 +369,15 @@ impl Call<'_, '_> {
         }
         let beside = Some(id.clone());
         let id = parse_id(&format!("{id}-run-{:08x}", self.calls.uuid().as_u128() as u32))?;
-        let (new_stacks, services) = ([id.clone()].into(), self.accept([(id, service.as_one_off(command))])?);
+        let mut spec = service.as_one_off(command);
+        if with_input {
+            let process = &mut spec.template.process;
+            process.awaits_session = true;
+            // The container's own program only waits, and has nothing to save.
+            process.tty = false;
+            process.stop_grace_seconds = Some(0);
+        }
+        let (new_stacks, services) = ([id.clone()].into(), self.accept([(id, spec)])?);
         Ok(Request { services, new_stacks, beside, cause: Cause::Deploy, ..Request::default() })
     }
 
@@ -337,8 +426,9 @@ impl Call<'_, '_> {
     /// Returns the spec of a holder, with the image of a service that mounts the volume.
     fn holder(&self, group: &PathId, name: &str) -> Result<ServiceSpec, ApiError> {
         let services = &self.scheduler.services;
-        let Some((id, _)) =
-            services.mounting(group, name).min_by_key(|(_, it)| it.latest_spec().mode.is_once())
+        let Some((id, _)) = services
+            .mounting(group, name)
+            .min_by_key(|(id, managed)| (id.parent() != *group, managed.latest_spec().mode.is_once()))
         else {
             let name = libprocess::quoted(name);
             let why = format!(

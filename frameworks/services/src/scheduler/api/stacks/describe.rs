@@ -8,7 +8,7 @@ use serde_json::json;
 use super::diff;
 use crate::core::{Edit, Edits, OneOff, Request, Services, Spec, Turnover};
 use crate::spec::{Limit, PathId, RolloutPolicy, ServiceSpec, TaskTemplate, name_label};
-use crate::stacks::{Action, Cause, Plan, ServicePlan, StackPlan};
+use crate::stacks::{Action, Plan, ServicePlan, StackPlan};
 
 /// Compares with what runs, which is not the latest revision if that has failed or has not ended.
 pub(super) fn plan(
@@ -47,18 +47,11 @@ pub(super) fn plan(
                 risks_to_data(&old.effective(id), &Spec { image, ..new.clone() }.effective(id))
             });
             let mut risks = risks.unwrap_or_default();
-            if let Some(new) = new.filter(|_| edit.old.as_ref().is_some_and(|it| it.written.instances == 0)) {
-                risks.extend(other_writer(services, request, id, new));
+            if let Some(new) = new {
+                risks.extend(other_writer(services, request, id, new, edit.old.as_ref()));
             }
             plan.needs_confirmation |= edit.action == Action::Remove || !risks.is_empty();
             plan.risks.extend(risks.iter().map(|it| format!("{id}: {it}")));
-            // `stop` makes a revision too, so a rollback can stop a service although nobody has asked for that.
-            let has_instances = edit.base.as_ref().is_some_and(|it| it.written.instances > 0);
-            if request.cause == Cause::Rollback && has_instances && new.is_some_and(|it| it.instances == 0) {
-                plan.needs_confirmation = true;
-                plan.warnings
-                    .push(format!("{id}: the rollback stops it, because it was stopped in that revision"));
-            }
             let is_new =
                 edit.old.as_ref().zip(new).is_none_or(|(old, new)| !old.written.has_same_template(new));
             let advice = new.filter(|_| is_new).into_iter().flat_map(advice);
@@ -76,7 +69,7 @@ pub(super) fn plan(
 
 fn service(id: &PathId, Edit { effect: action, base, new, turnover, one_off, .. }: &Edit) -> ServicePlan {
     let old = base.as_ref();
-    let (mut summary, details) = match (old, new.as_ref()) {
+    let (mut summary, mut details) = match (old, new.as_ref()) {
         (None, Some(new)) => (created(&new.written), provisions(&new.written)),
         (Some(old), Some(new)) => {
             let mut details = diff::between(&old.written, &new.written);
@@ -97,8 +90,21 @@ fn service(id: &PathId, Edit { effect: action, base, new, turnover, one_off, .. 
         }
         (None, None) => ("is being removed".to_owned(), Vec::new()),
     };
-    if old.zip(new.as_ref()).is_some_and(|(old, new)| kills_run(&old.written, &new.written, turnover)) {
-        summary += "; kills its current run";
+    if let Some(new) = new {
+        let known = old.map(|old| old.image_volumes(id)).unwrap_or_default();
+        for (target, name) in
+            new.image_volumes(id).into_iter().filter(|(target, _)| !known.contains_key(target))
+        {
+            details.push(format!(
+                "its image asks for the volume {name} at {target}, which ties it to one machine"
+            ));
+        }
+    }
+    if let Some((old, new)) = old.zip(new.as_ref())
+        && interrupts_run(&old.written, &new.written, turnover)
+    {
+        let waits = old.written.mode.is_once() && new.written.instances > 0;
+        summary += if waits { "; waits for the end of its current run" } else { "; kills its current run" };
     }
     let stays =
         |why| format!("; does not run, because it has {why} with this spec (`mesos restart {id}` runs it)");
@@ -144,8 +150,8 @@ fn changed(action: Action, old: &ServiceSpec, new: &ServiceSpec, turnover: &Turn
     }
 }
 
-/// Returns whether a one-off or scheduled service loses a task that is running.
-fn kills_run(old: &ServiceSpec, new: &ServiceSpec, turnover: &Turnover) -> bool {
+/// Returns whether a one-off or scheduled service has a running task that does not fit the new spec.
+fn interrupts_run(old: &ServiceSpec, new: &ServiceSpec, turnover: &Turnover) -> bool {
     let continues = old.mode.schedule().is_some() && new.mode.schedule().is_some() && new.instances > 0;
     let n_kept = if new.instances == 0 { 0 } else { turnover.current };
     !old.mode.is_continuous() && !continues && turnover.running() > n_kept
@@ -197,7 +203,10 @@ fn provisions(spec: &ServiceSpec) -> Vec<String> {
         ("schedule", spec.mode.schedule().iter().map(|it| it.to_string()).collect()),
         ("ports", network.ports.iter().flat_map(|it| &it.published).map(|it| it.port.to_string()).collect()),
         ("host ports", network.unmanaged_ports().iter().map(u16::to_string).collect()),
-        ("volumes", volumes.iter().map(|(path, it)| format!("{} at {path}", it.name)).collect()),
+        (
+            "volumes, which tie it to one machine",
+            volumes.iter().map(|(path, it)| format!("{} at {path}", it.name)).collect(),
+        ),
         ("volumes on each agent, deleted with the service", per_agent.into_iter().collect()),
         ("files", files.keys().cloned().collect()),
     ];
@@ -271,18 +280,34 @@ fn risks_to_data(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
     lost.chain(shared).chain(overlapped).collect()
 }
 
-/// Finds a service that writes to the same volume as `spec`, such as the one that has taken over under another name.
-fn other_writer(services: &Services, request: &Request, id: &PathId, spec: &ServiceSpec) -> Option<String> {
-    let (own, parent) = (spec.written_volumes(), id.parent());
-    let others = services.within(&parent).take_while(|_| !own.is_empty());
-    let mut others =
-        others.filter(|(other, _)| other.parent() == parent && !request.services.contains_key(*other));
-    others.find_map(|(other, it)| {
-        let name = own.intersection(&it.latest_spec().written_volumes()).next().copied()?;
-        Some(format!(
-            "{other} also writes to the volume `{name}`; two databases on the same files corrupt them"
-        ))
-    })
+/// Finds a service that writes to a volume which the service `id` joins: after a stop, during which the other may have taken over
+/// under another name, or from another stack.
+fn other_writer(
+    services: &Services,
+    request: &Request,
+    id: &PathId,
+    new: &ServiceSpec,
+    old: Option<&Spec>,
+) -> Option<String> {
+    let was_stopped = old.is_some_and(|old| old.written.instances == 0);
+    let written_before = old.map(|old| old.written.written_volume_paths(id)).unwrap_or_default();
+    for mount in new.template.volumes.values().filter(|mount| !mount.read_only && new.instances > 0) {
+        let path = mount.path(id);
+        if written_before.contains(&path) || !(was_stopped || mount.is_external()) {
+            continue;
+        }
+        for (other, managed) in services.users_of_volume(&path) {
+            if !request.services.contains_key(other)
+                && managed.latest_spec().written_volume_paths(other).contains(&path)
+            {
+                let name = &mount.name;
+                return Some(format!(
+                    "{other} also writes to the volume `{name}`; two databases on the same files corrupt them"
+                ));
+            }
+        }
+    }
+    None
 }
 
 /// Returns what a spec is likely to get wrong.
@@ -374,7 +399,7 @@ mod tests {
         let mut new = old.clone();
         new.update.capacity = Some(crate::spec::Capacity::START_FIRST);
         assert_eq!([risks_to_data(&old, &new).len(), risks_to_data(&new, &new).len()], [1, 0]);
-        let turnover = Turnover { wanted: 1, replaced: vec![String::new()], ..Turnover::default() };
+        let turnover = Turnover { wanted: 1, replaced: vec![Default::default()], ..Turnover::default() };
         assert_eq!(changed(Action::Replace, &old, &new, &turnover), "replaces 1 instance");
     }
 
@@ -413,7 +438,7 @@ mod tests {
             (stops_first(3, 0), true),
             (ServiceSpec::default(), false),
         ] {
-            let replaced = vec![String::new(); spec.instances];
+            let replaced = vec![Default::default(); spec.instances];
             let turnover = Turnover { wanted: spec.instances, replaced, ..Turnover::default() };
             assert_eq!(
                 changed(Action::Replace, &spec, &spec, &turnover).contains("downtime"),
@@ -427,12 +452,13 @@ mod tests {
     fn the_plan_says_what_becomes_of_a_one_off_service() {
         let [once, scheduled] = [json!("once"), json!({"scheduled": {"cron": "@yearly"}})]
             .map(|mode| spec(json!({"instances": 1, "mode": mode})));
-        let running = Turnover { stopped: vec![String::new()], ..Turnover::default() };
+        let running = Turnover { stopped: vec![Default::default()], ..Turnover::default() };
         let suspended = scheduled.with_instances(0);
         let changes = [(&once, &once), (&once, &scheduled), (&scheduled, &once), (&scheduled, &suspended)];
-        assert!(changes.iter().all(|(old, new)| kills_run(old, new, &running)));
+        assert!(changes.iter().all(|(old, new)| interrupts_run(old, new, &running)));
         assert!(
-            !kills_run(&scheduled, &scheduled, &running) && !kills_run(&once, &once, &Turnover::default())
+            !interrupts_run(&scheduled, &scheduled, &running)
+                && !interrupts_run(&once, &once, &Turnover::default())
         );
         assert!(changed(Action::Replace, &once, &scheduled, &Turnover::default()).contains("schedule"));
     }
@@ -452,7 +478,7 @@ mod tests {
             (3, 0, "keeps 3 instances, already with this spec"),
             (0, 0, "starts 3 instances"),
         ] {
-            let replaced = vec![String::new(); n_replaced];
+            let replaced = vec![Default::default(); n_replaced];
             let turnover = Turnover { wanted: 3, current, replaced, stopped: Vec::new() };
             assert_eq!(changed(Action::Replace, &spec, &spec, &turnover), summary);
             assert_eq!(

@@ -15,7 +15,7 @@ use mesos_host::Parameter::{self, Flag, Number, Text};
 use self::changes::Proposal;
 use super::marathon::Group;
 use super::{ApiError, ApiResult, Call, ok, path_id};
-use crate::core::{Leftover, Revision, Stack};
+use crate::core::{Leftover, Promotion, Revision, Stack};
 use crate::endpoints::RouteState;
 use crate::spec::{Invalid, PathId, ServiceSpec};
 use crate::stacks::{
@@ -26,7 +26,7 @@ use crate::stacks::{
 fn parameters(path: &[&str]) -> &'static [Parameter] {
     match path {
         ["stacks" | "specs", ..] => &[Number("revision")],
-        ["promote", ..] => &[Flag("force")],
+        ["promote", ..] => &[Flag("force"), Number("revision")],
         ["services"] => &[Text("filter"), Text("sort"), Number("from"), Number("rows")],
         ["names"] => &[Text("name"), Text("directory")],
         ["volumes"] => &[
@@ -55,8 +55,10 @@ impl Call<'_, '_> {
             (["stacks", id @ ..], &Method::GET) => self.stack_status(&path_id(id)?),
             (["specs", id @ ..], &Method::GET) => self.specs(&path_id(id)?),
             (["promote", id @ ..], &Method::POST) => {
-                let (id, force) = (self.changeable(id)?, self.has("force"));
-                accepted(&id, self.scheduler.services.promote(&id, force, self.now))
+                let id = self.changeable(id)?;
+                let promotion =
+                    Promotion { revision: self.requested_revision(), is_forced: self.has("force") };
+                accepted(&id, self.scheduler.services.promote(&id, promotion, self.now))
             }
             (["run", id @ ..], &Method::POST) => {
                 let id = self.changeable(id)?;
@@ -150,9 +152,13 @@ impl Call<'_, '_> {
         found.filter(|(_, it)| is_visible(it)).ok_or_else(missing)
     }
 
+    fn requested_revision(&self) -> Option<u64> {
+        self.request.query.get("revision")?.parse().ok()
+    }
+
     /// The parameter `revision`, or else the latest revision.
     fn revision_number(&self, stack: &Stack) -> u64 {
-        self.request.query.get("revision").and_then(|it| it.parse().ok()).unwrap_or(stack.latest().number)
+        self.requested_revision().unwrap_or(stack.latest().number)
     }
 
     fn stack_status(&mut self, asked: &PathId) -> ApiResult {

@@ -42,6 +42,7 @@ pub fn describe(api: &mut Document) {
         "Lets a service's upgrade continue past its canaries.",
     )
     .id(SERVICE)
+    .query::<u64>("revision", "Fails with 409 unless the service has the same version as in this revision.")
     .query::<bool>("force", "Does not wait for the canaries to be stable.")
     .responds(202, "It continues.");
     api.add("stacks.run_now", "POST /services/v1/run/{id}", "Starts a run of a scheduled service.")

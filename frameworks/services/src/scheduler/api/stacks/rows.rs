@@ -23,6 +23,12 @@ const COLUMNS: &[&str] =
 impl Call<'_, '_> {
     pub(super) fn service_detail(&self, id: &PathId) -> ApiResult {
         let (managed, _) = self.service(id)?;
+        let crashes = Vec::from_iter(managed.status.crash_history.all().iter().map(|crash| LastFailure {
+            at: crash.at,
+            task_id: crash.task_id.clone(),
+            host: crash.host.clone(),
+            message: crash.cause.clone(),
+        }));
         ok(&ServiceDetail {
             service: row(self.scheduler, id, managed, self.now),
             instances: managed
@@ -30,12 +36,8 @@ impl Call<'_, '_> {
                 .values()
                 .filter_map(|it| instance_row(self.scheduler, id, managed, it))
                 .collect(),
-            last_failure: managed.last_failure.as_ref().map(|it| LastFailure {
-                at: it.timestamp,
-                task_id: it.task_id.clone(),
-                host: it.host.clone(),
-                message: it.message.clone(),
-            }),
+            last_failure: last_failure(managed, &crashes),
+            crashes,
             next_launch_at: Some(managed.delay.until).filter(|at| managed.to_launch > 0 && *at > self.now),
         })
     }
@@ -88,11 +90,30 @@ impl Call<'_, '_> {
     }
 }
 
+/// Returns the last of `crashes`, unless an instance was lost after it.
+fn last_failure(managed: &ManagedService, crashes: &[LastFailure]) -> Option<LastFailure> {
+    let crash = crashes.last();
+    match &managed.last_failure {
+        Some(failure)
+            if crash
+                .is_none_or(|crash| crash.task_id != failure.task_id && crash.at <= failure.timestamp) =>
+        {
+            Some(LastFailure {
+                at: failure.timestamp,
+                task_id: failure.task_id.clone(),
+                host: failure.host.clone(),
+                message: failure.message.clone(),
+            })
+        }
+        _ => crash.cloned(),
+    }
+}
+
 fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now: Timestamp) -> ServiceRow {
     let (services, is_held) = (&scheduler.services, scheduler.is_held());
     let running = || managed.instances.values().filter(|it| !is_held && services.is_up(it));
     let disconnected = managed.instances.values().filter(|it| services.is_disconnected(it));
-    let disconnected_agents: BTreeSet<_> = disconnected.map(|it| it.agent_id.clone()).collect();
+    let disconnected_agents: BTreeSet<_> = disconnected.map(|it| it.agent_id.to_string()).collect();
     let is_alive =
         |alive: bool| running().filter(|it| it.task.as_ref().and_then(Task::is_alive) == Some(alive)).count();
     let (service, phase) = (managed.latest_spec(), services.phase(id));
@@ -107,7 +128,7 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
     } else if blocked_by.is_some() {
         "blocked"
     } else if managed.status.wanted == 0
-        && managed.status.schedule.as_ref().is_some_and(|it| it.next_run_at.is_some())
+        && managed.status.schedule.as_ref().is_some_and(|timetable| timetable.status().next_run_at.is_some())
     {
         "scheduled"
     } else if managed.has_completed() {
@@ -147,8 +168,9 @@ fn row(scheduler: &ServiceScheduler, id: &PathId, managed: &ManagedService, now:
         runs: runs(managed.target_spec()),
         blocked_by,
         secrets: service.secrets().map(str::to_owned).collect(),
+        volumes: managed.target_spec().template.volumes.values().map(|mount| mount.path(id)).collect(),
         runs_once: service.mode.is_once(),
-        schedule: managed.status.schedule.clone(),
+        schedule: managed.status.schedule.as_ref().map(|timetable| timetable.status().clone()),
         since: managed.changed_at.0 as f64 / 1000.0,
     }
 }
@@ -172,7 +194,7 @@ fn instance_row(
         task_id: instance.task_id(),
         state,
         host: instance.host.clone(),
-        agent_id: instance.agent_id.clone(),
+        agent_id: instance.agent_id.to_string(),
         ports: if is_stopped { Vec::new() } else { task.ports.clone() },
         since: (!is_stopped).then(|| task.started_at.unwrap_or(instance.staged_at)),
         is_current: instance.template_id == managed.status.template_id,

@@ -43,7 +43,7 @@ impl Call<'_, '_> {
     }
 
     /// Checks that the client may change the data of a volume.
-    fn check_volume(&self, volume: &NamedVolume) -> Result<(), ApiError> {
+    pub(super) fn check_volume(&self, volume: &NamedVolume) -> Result<(), ApiError> {
         let user = volume.user.as_deref().filter(|_| !access::is_team(&self.permissions, &volume.role));
         Ok(access::check_run(&self.permissions, Some(&volume.role), user)?)
     }

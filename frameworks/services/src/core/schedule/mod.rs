@@ -3,17 +3,11 @@
 //! Runs and revisions are independent. A revision changes the spec of later launches: it neither stops, skips nor
 //! awaits a run, and no run can fail it. Only a suspension or the removal of the schedule stops a run.
 
+mod timetable;
+
+pub(crate) use self::timetable::Timetable;
 use super::{ManagedService, Services, Timestamp};
-use crate::responses::{Run, ScheduleStatus};
-use crate::spec::PathId;
-
-/// The number of ended runs that are kept.
-const RUNS_MAX: usize = 10;
-
-/// The clocks of two masters may differ by this many seconds, and a failover repeats no run.
-const SKEW_SECS: u64 = 60;
-/// The clock may go back by this many seconds, and no run at a fixed time of day is repeated.
-const STEP_BACK_SECS: u64 = 3600;
+use crate::spec::{PathId, Schedule};
 
 /// Why a run cannot start.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -56,52 +50,59 @@ impl ManagedService {
 
     /// Follows the target version. A run that is already due stays due.
     fn change_schedule(&mut self, now: Timestamp) {
-        let due = self.status.schedule.as_ref().and_then(|it| it.next_run_at).filter(|at| *at <= now);
-        self.plan_next_run(now);
-        self.status
-            .schedule
-            .iter_mut()
-            .flat_map(|it| &mut it.next_run_at)
-            .for_each(|at| *at = due.unwrap_or(*at));
+        self.update_timetable(|timetable, schedule| timetable.change(schedule, now));
     }
 
-    fn plan_next_run(&mut self, now: Timestamp) {
-        let (service, old) = (self.target_spec().clone(), self.status.schedule.take());
-        let schedule = service.mode.schedule().filter(|_| !self.is_being_deleted);
-        self.status.schedule = schedule.map(|schedule| ScheduleStatus {
-            cron: schedule.cron.clone(),
-            time_zone: schedule.time_zone.clone(),
-            next_run_at: schedule
-                .recurrence()
-                .ok()
-                .and_then(|it| it.next_after(now))
-                .filter(|_| service.instances > 0),
-            planned_at: now,
-            ..old.unwrap_or_default()
-        });
-    }
-
-    /// Returns whether the clock has gone back so far since `planned_at` that the schedule must follow it.
-    fn follows_step_back(&self, planned_at: Timestamp, now: Timestamp) -> bool {
-        let keeps_interval = || {
-            let recurrence = self.target_spec().mode.schedule().and_then(|it| it.recurrence().ok());
-            recurrence.is_some_and(|it| it.keeps_interval())
-        };
-        planned_at > now.after_secs(STEP_BACK_SECS)
-            || (planned_at > now.after_secs(SKEW_SECS) && keeps_interval())
+    fn update_timetable(&mut self, update: impl FnOnce(&mut Timetable, &Schedule)) {
+        let target = self.target_spec().clone();
+        match target.mode.schedule() {
+            Some(schedule) if !self.is_being_deleted => {
+                let timetable = self.status.schedule.get_or_insert_default();
+                update(timetable, schedule);
+                if target.instances == 0 {
+                    timetable.suspend();
+                }
+            }
+            _ => self.status.schedule = None,
+        }
     }
 
     /// Records the result of the latest run, unless it is recorded. A run that is still active counts as failed.
     pub(super) fn finish_run(&mut self, now: Timestamp) -> bool {
         let has_failed = self.has_given_up() || self.has_active_run();
-        let Some(status) = self.status.schedule.as_mut().filter(|it| it.is_active) else { return false };
-        status.n_skipped = 0;
-        *if has_failed { &mut status.n_failures } else { &mut status.n_successes } += 1;
-        status.is_active = false;
-        status.runs.push(Run { ended_at: now, has_failed, task_id: status.task_id.take() });
-        status.runs.drain(..status.runs.len().saturating_sub(RUNS_MAX));
-        true
+        self.status.schedule.as_mut().is_some_and(|timetable| timetable.end_run(has_failed, now))
     }
+
+    /// Brings the timetable up to `now`.
+    fn advance_timetable(&mut self, now: Timestamp) -> Advance {
+        let Some(timetable) = &self.status.schedule else { return Advance::Unchanged };
+        let is_due = timetable.due_at(now).is_some();
+        let schedule = self.target_spec().mode.schedule();
+        let needs_plan =
+            is_due || schedule.is_some_and(|schedule| timetable.follows_step_back(schedule, now));
+        if needs_plan {
+            self.update_timetable(|timetable, schedule| timetable.plan(schedule, now));
+        }
+        let has_ended_run = !self.has_active_run() && self.finish_run(now);
+        if !is_due {
+            return if needs_plan || has_ended_run { Advance::Changed } else { Advance::Unchanged };
+        }
+        if self.has_active_run()
+            && let Some(timetable) = &mut self.status.schedule
+        {
+            timetable.skip_run();
+        }
+        Advance::Due
+    }
+}
+
+/// What the passing of time has done to a timetable.
+#[derive(PartialEq)]
+enum Advance {
+    Unchanged,
+    Changed,
+    /// It has changed, and a run is due.
+    Due,
 }
 
 impl Services {
@@ -109,18 +110,13 @@ impl Services {
     pub(super) fn run_schedules(&mut self, now: Timestamp) {
         let mut due = Vec::new();
         for (id, managed) in &mut self.all {
-            let Some(status) = &managed.status.schedule else { continue };
-            let is_due = status.next_run_at.is_some_and(|at| at <= now);
-            let needs_plan = is_due || managed.follows_step_back(status.planned_at, now);
-            if needs_plan {
-                managed.plan_next_run(now);
-            }
-            let is_skipped = is_due && managed.has_active_run();
-            managed.status.schedule.iter_mut().for_each(|it| it.n_skipped += u64::from(is_skipped));
-            if (!managed.has_active_run() && managed.finish_run(now)) || needs_plan {
+            let advance = managed.advance_timetable(now);
+            if advance != Advance::Unchanged {
                 self.dirty.services.insert(id.clone());
             }
-            due.extend(is_due.then(|| id.clone()));
+            if advance == Advance::Due {
+                due.push(id.clone());
+            }
         }
         for id in due {
             if let Err(reason) = self.start_run(&id, now) {
@@ -144,7 +140,9 @@ impl Services {
             return Err(RunError::Active);
         }
         managed.finish_run(now);
-        managed.status.schedule.iter_mut().for_each(|it| it.is_active = true);
+        if let Some(timetable) = &mut managed.status.schedule {
+            timetable.begin_run();
+        }
         managed.status.wanted = managed.target_spec().instances;
         managed.crashes = None;
         managed.begin_lifecycle(true);
