@@ -6,9 +6,10 @@
 //! | `load` | YAML, variables, the specification's keys, and merging. The result is one tree |
 //! | `node` | that tree, which records the keys that were read |
 //! | `translate` | turns each service into a spec |
+//! | `budget` | the limit on what a project expands to |
 //! | `diagnostic` | errors and warnings, with their files and lines |
 //!
-//! Every key that the translation did not read becomes a warning, so no key is ignored silently.
+//! Every key that the translation did not read is refused or becomes a warning, unless it is known to have no effect.
 //!
 //! ```
 //! use mesos_compose::{File, Options, Project, Target};
@@ -22,6 +23,7 @@
 //! # Ok::<(), mesos_compose::Error>(())
 //! ```
 
+mod budget;
 mod diagnostic;
 mod id;
 mod load;
@@ -31,5 +33,5 @@ mod tests;
 mod translate;
 
 pub use diagnostic::{Diagnostic, Error};
-pub use load::{File, Options, Project, files_in};
+pub use load::{File, Options, Project};
 pub use translate::{Build, SecretStore, Stack, StackNetwork, Target};

@@ -153,6 +153,24 @@ impl Node {
         }
     }
 
+    pub(crate) fn children(&self) -> Vec<&Node> {
+        match &self.value {
+            Value::Null | Value::Text(_) => Vec::new(),
+            Value::List(items) => items.iter().collect(),
+            Value::Map(map) => map.values().collect(),
+        }
+    }
+
+    /// Returns whether it is an empty string, list or mapping.
+    pub(crate) fn is_empty(&self) -> bool {
+        match &self.value {
+            Value::Null => true,
+            Value::Text(text) => text.is_empty(),
+            Value::List(items) => items.is_empty(),
+            Value::Map(map) => map.is_empty(),
+        }
+    }
+
     pub(crate) fn children_mut(&mut self) -> Vec<&mut Node> {
         match &mut self.value {
             Value::Null | Value::Text(_) => Vec::new(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::File;
 use super::interpolate::Interpolator;
+use crate::budget::Budget;
 use crate::diagnostic::{Diagnostic, Result, Warnings};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -20,6 +21,7 @@ pub(crate) fn parse(
     outer: &BTreeMap<String, String>,
     variables: &mut BTreeMap<String, String>,
     warnings: &Warnings,
+    budget: &Budget,
 ) -> Result<()> {
     let mut lines = file.text.trim_start_matches('\u{feff}').lines().zip(1..);
     while let Some((line, number)) = lines.next() {
@@ -28,6 +30,7 @@ pub(crate) fn parse(
             continue;
         }
         let locate = |message: &str| Diagnostic::at(&file.path, number, message);
+        budget.charge(2 * size_of::<String>(), locate)?;
         let line = line.strip_prefix("export ").unwrap_or(line);
         let (name, value) =
             line.split_once(['=', ':']).map_or((line, None), |(name, value)| (name, Some(value)));
@@ -43,7 +46,7 @@ pub(crate) fn parse(
                 let template = template(value.trim_start(), lines.by_ref().map(|(line, _)| line));
                 let template =
                     template.ok_or_else(|| locate("expected a closing quote at the end of the value"))?;
-                Some(Interpolator { lookup: &lookup, locate: &locate, warnings }.expand(&template)?)
+                Some(Interpolator { lookup: &lookup, locate: &locate, warnings, budget }.expand(&template)?)
             }
         };
         variables.extend(value.map(|value| (name.to_owned(), value)));

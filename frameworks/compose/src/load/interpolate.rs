@@ -1,5 +1,6 @@
 //! Substitutes `$NAME` and `${NAME…}`. See "Interpolation" in the specification.
 
+use crate::budget::Budget;
 use crate::diagnostic::{Diagnostic, Result, Warnings};
 use crate::node::{Node, Value};
 
@@ -8,14 +9,15 @@ const DEPTH_MAX: usize = 32;
 const VALUE_BYTES_MAX: usize = 1 << 20;
 
 /// Interpolates all values below `node`. Keys are left as they are.
-pub(super) fn tree(node: &mut Node, warnings: &Warnings) -> Result<()> {
+pub(super) fn tree(node: &mut Node, warnings: &Warnings, budget: &Budget) -> Result<()> {
     if let Value::Text(text) = &node.value {
         let lookup = |name: &str| node.source.variables.get(name).cloned();
-        let text = Interpolator { lookup: &lookup, locate: &|message| node.diagnostic(message), warnings }
-            .expand(text)?;
+        let text =
+            Interpolator { lookup: &lookup, locate: &|message| node.diagnostic(message), warnings, budget }
+                .expand(text)?;
         node.value = Value::Text(text);
     }
-    node.children_mut().into_iter().try_for_each(|child| tree(child, warnings))
+    node.children_mut().into_iter().try_for_each(|child| tree(child, warnings, budget))
 }
 
 pub(super) struct Interpolator<'a> {
@@ -23,6 +25,7 @@ pub(super) struct Interpolator<'a> {
     /// Adds the place of the text to a message.
     pub(super) locate: &'a dyn Fn(&str) -> Diagnostic,
     pub(super) warnings: &'a Warnings,
+    pub(super) budget: &'a Budget,
 }
 
 impl Interpolator<'_> {
@@ -60,6 +63,7 @@ impl Interpolator<'_> {
             return Err(self.invalid());
         }
         let value = (self.lookup)(name);
+        self.budget.charge(value.as_ref().map_or(0, String::len), self.locate)?;
         if rest.is_empty() {
             if value.is_none() {
                 let warning =

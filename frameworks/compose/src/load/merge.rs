@@ -9,11 +9,12 @@ use crate::node::{Node, Tag, Value};
 pub(super) fn canonicalize(service: &mut Node) -> Result<()> {
     for (name, node) in service.map_mut().into_iter().flatten() {
         node.value = match (name.as_str(), &node.value) {
-            ("environment" | "labels" | "depends_on" | "networks" | "args", Value::List(items)) => {
-                pairs(items, &['='])?
-            }
+            (
+                "environment" | "labels" | "depends_on" | "networks" | "args" | "sysctls",
+                Value::List(items),
+            ) => pairs(items, &['='])?,
             ("extra_hosts", Value::List(items)) => pairs(items, &['=', ':'])?,
-            ("env_file" | "label_file" | "tmpfs", Value::Text(_)) => Value::List(vec![node.clone()]),
+            ("env_file" | "label_file" | "tmpfs" | "dns", Value::Text(_)) => Value::List(vec![node.clone()]),
             ("extends", Value::Text(_)) => Value::Map([("service".to_owned(), node.clone())].into()),
             ("deploy" | "build", _) => {
                 canonicalize(node)?;

@@ -3,6 +3,7 @@
 
 pub(crate) mod dotenv;
 mod interpolate;
+mod locate;
 mod merge;
 pub(crate) mod schema;
 mod yaml;
@@ -12,11 +13,14 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use crate::budget::Budget;
 use crate::diagnostic::{Diagnostic, Error, Result, Warnings, suggestion};
 use crate::id::id_segment;
 use crate::node::{Node, Source, Value, normalize};
 
 const FILE_BYTES_MAX: usize = 4 << 20;
+/// The least that opening a file is charged.
+const FILE_BYTES_MIN: usize = 4 << 10;
 /// The longest chain of `extends` or `include`. It also ends cycles.
 const DEPTH_MAX: usize = 16;
 const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
@@ -37,9 +41,11 @@ impl File {
         Ok(File { path: path.to_owned(), text })
     }
 
-    pub(crate) fn named_by(node: &Node) -> Result<File> {
+    pub(crate) fn named_by(node: &Node, budget: &Budget) -> Result<File> {
         let path = node.path()?;
-        File::read(&path).map_err(|error| unreadable(node, &path, &error))
+        let file = File::read(&path).map_err(|error| unreadable(node, &path, &error))?;
+        budget.charge(FILE_BYTES_MIN.max(file.text.len()), |message| node.diagnostic(message))?;
+        Ok(file)
     }
 }
 
@@ -58,19 +64,6 @@ pub(crate) fn unreadable(node: &Node, path: &Path, error: &io::Error) -> Diagnos
     node.diagnostic(format!("could not read `{}`: {error}", path.display()))
 }
 
-/// Returns the files that `docker compose` would use in `directory`: none, or the Compose file and its override, if any.
-pub fn files_in(directory: &Path) -> Vec<PathBuf> {
-    let find = |suffix: &str| {
-        let names =
-            [("compose", "yaml"), ("compose", "yml"), ("docker-compose", "yml"), ("docker-compose", "yaml")];
-        names
-            .iter()
-            .map(|(stem, end)| directory.join(format!("{stem}{suffix}.{end}")))
-            .find(|it| it.is_file())
-    };
-    ["", ".override"].into_iter().map_while(find).collect()
-}
-
 /// The settings of a project that come from outside its files.
 #[derive(Default)]
 pub struct Options {
@@ -82,11 +75,16 @@ pub struct Options {
     pub env_files: Vec<PathBuf>,
     /// The active profiles. If empty, `COMPOSE_PROFILES` applies.
     pub profiles: Vec<String>,
+    /// If not empty, only these services and those that they depend on are translated. Their profiles become active.
+    pub services: Vec<String>,
 }
 
 /// The merged contents of Compose files.
 pub struct Project {
+    written_name: String,
     name: String,
+    pub(crate) selected: Vec<String>,
+    pub(crate) budget: Budget,
     pub(crate) root: Node,
     pub(crate) profiles: Vec<String>,
     pub(crate) warnings: Warnings,
@@ -102,27 +100,40 @@ impl Project {
         let path = files.first().map_or(Path::new("compose.yaml"), |it| &it.path);
         let directory = parent(&std::path::absolute(path).map_err(|error| Diagnostic::at(path, 0, error))?);
         let warnings = Warnings::default();
-        let mut loader = Loader::new(directory, &options.environment, &options.env_files, &warnings)?;
-        let name =
+        let budget = Budget::default();
+        let mut loader =
+            Loader::new(directory, &options.environment, &options.env_files, &warnings, &budget)?;
+        let written_name =
             match options.name.as_ref().or(loader.variables.get(NAME_VARIABLE)).filter(|it| !it.is_empty()) {
                 Some(name) => name.clone(),
                 None => loader.name(files)?,
             };
-        Rc::make_mut(&mut loader.variables).insert(NAME_VARIABLE.to_owned(), name.clone());
-        let name = id_segment(&name);
+        Rc::make_mut(&mut loader.variables).insert(NAME_VARIABLE.to_owned(), written_name.clone());
+        let name = id_segment(&written_name);
         if name.is_empty() {
             return Err(
                 Diagnostic::at(path, 0, "the stack needs a name with a letter or digit; set `name`").into()
             );
         }
         let root = loader.load(files, 0)?;
-        let profiles = match loader.variables.get("COMPOSE_PROFILES") {
+        let mut profiles: Vec<_> = match loader.variables.get("COMPOSE_PROFILES") {
             Some(list) if options.profiles.is_empty() => {
                 list.split(',').map(|it| it.trim().to_owned()).collect()
             }
             _ => options.profiles.clone(),
         };
-        Ok(Project { name, root, profiles, warnings })
+        for service in &options.services {
+            for profile in declaration(&root, "services", service, &root)?.list("profiles") {
+                profiles.push(profile.string()?);
+            }
+        }
+        let (written_name, selected) = (written_name.to_lowercase(), options.services.clone());
+        Ok(Project { written_name, name, selected, budget, root, profiles, warnings })
+    }
+
+    /// Returns the name by which Compose tells projects apart, such as `my_shop`.
+    pub fn written_name(&self) -> &str {
+        &self.written_name
     }
 
     /// Returns the project's name as a segment of a service ID: `My_Shop` becomes `my-shop`.
@@ -141,7 +152,11 @@ struct Loader<'a> {
     directory: PathBuf,
     variables: Rc<Variables>,
     warnings: &'a Warnings,
+    budget: &'a Budget,
 }
+
+/// The first document of each file that services extend, by path.
+type Extended = BTreeMap<PathBuf, Rc<Node>>;
 
 impl<'a> Loader<'a> {
     fn new(
@@ -149,15 +164,19 @@ impl<'a> Loader<'a> {
         outer: &Variables,
         env_files: &[PathBuf],
         warnings: &'a Warnings,
+        budget: &'a Budget,
     ) -> Result<Loader<'a>> {
         let default = Some(directory.join(".env")).filter(|it| env_files.is_empty() && it.is_file());
         let mut variables = Variables::new();
         for path in env_files.iter().chain(&default) {
             let file = File::read(path).map_err(|error| Diagnostic::at(path, 0, error))?;
-            dotenv::parse(&file, dotenv::Format::Compose, outer, &mut variables, warnings)?;
+            budget.charge(file.text.len(), |message| Diagnostic::at(path, 0, message))?;
+            dotenv::parse(&file, dotenv::Format::Compose, outer, &mut variables, warnings, budget)?;
         }
+        let inherited = outer.iter().map(|(name, value)| 2 * size_of::<String>() + name.len() + value.len());
+        budget.charge(inherited.sum(), |message| Diagnostic::at(&directory, 0, message))?;
         variables.extend(outer.clone());
-        Ok(Loader { directory, variables: Rc::new(variables), warnings })
+        Ok(Loader { directory, variables: Rc::new(variables), warnings, budget })
     }
 
     fn source(&self, path: &Path) -> Rc<Source> {
@@ -171,9 +190,9 @@ impl<'a> Loader<'a> {
     /// Finds the name ahead of the other keys, which may refer to it.
     fn name(&self, files: &[File]) -> Result<String> {
         for file in files.iter().rev() {
-            let mut documents = yaml::parse(&file.text, &self.source(&file.path))?;
+            let mut documents = yaml::parse(&file.text, &self.source(&file.path), self.budget)?;
             if let Some(name) = documents.iter_mut().rev().find_map(|it| it.child_mut("name")) {
-                interpolate::tree(name, self.warnings)?;
+                interpolate::tree(name, self.warnings, self.budget)?;
                 if !name.text()?.is_empty() {
                     return name.string();
                 }
@@ -183,9 +202,9 @@ impl<'a> Loader<'a> {
     }
 
     fn documents(&self, file: &File) -> Result<Vec<Node>, Error> {
-        let mut documents = yaml::parse(&file.text, &self.source(&file.path))?;
+        let mut documents = yaml::parse(&file.text, &self.source(&file.path), self.budget)?;
         for document in &mut documents {
-            interpolate::tree(document, self.warnings)?;
+            interpolate::tree(document, self.warnings, self.budget)?;
             services_mut(document).into_iter().try_for_each(merge::canonicalize)?;
             schema::check(document)?;
         }
@@ -195,11 +214,12 @@ impl<'a> Loader<'a> {
     fn load(&self, files: &[File], depth: usize) -> Result<Node, Error> {
         let mut root =
             Node::null(self.source(files.first().map_or(&self.directory, |it| &it.path)), 0, "".into());
+        let mut extended = Extended::new();
         for file in files {
             for mut document in self.documents(file)? {
                 let original = document.clone();
                 for service in services_mut(&mut document) {
-                    self.extend(service, &original, 0)?;
+                    self.extend(service, &original, &mut extended, 0)?;
                 }
                 for include in original.list("include") {
                     merge::merge(&mut root, self.include(include, depth)?);
@@ -212,35 +232,49 @@ impl<'a> Loader<'a> {
     }
 
     /// Merges `service`, which is defined in `document`, over the service that it extends.
-    fn extend(&self, service: &mut Node, document: &Node, depth: usize) -> Result<(), Error> {
-        let Some(extends) = service.map_mut().and_then(|it| it.remove("extends")) else { return Ok(()) };
+    fn extend(
+        &self,
+        service: &mut Node,
+        document: &Node,
+        extended: &mut Extended,
+        depth: usize,
+    ) -> Result<(), Error> {
+        let Some(extends) = service.map_mut().and_then(|keys| keys.remove("extends")) else { return Ok(()) };
         check_depth(&extends, depth)?;
-        let other = match extends.optional("file", File::named_by)? {
-            Some(file) => {
-                let documents = Loader { directory: parent(&file.path), ..self.clone() }.documents(&file)?;
-                Some(documents.into_iter().next().unwrap_or_else(|| extends.with(Value::Null)))
-            }
-            None => None,
-        };
-        let document = other.as_ref().unwrap_or(document);
-        let mut base =
-            declaration(document, "services", extends.required("service")?.text()?, &extends)?.clone();
-        self.extend(&mut base, document, depth + 1)?;
+        let other = extends.get("file").map(|file| self.extended_document(file, extended)).transpose()?;
+        let document = other.as_deref().unwrap_or(document);
+        let base = declaration(document, "services", extends.required("service")?.text()?, &extends)?;
+        self.budget.charge_tree(base)?;
+        let mut base = base.clone();
+        self.extend(&mut base, document, extended, depth + 1)?;
         merge::remove_reset(&mut base);
         merge::merge(&mut base, service.clone());
         service.value = base.value;
         Ok(())
     }
 
+    /// Returns the first document of the file that `node` names.
+    fn extended_document(&self, node: &Node, extended: &mut Extended) -> Result<Rc<Node>, Error> {
+        if let Some(document) = extended.get(&node.path()?) {
+            return Ok(document.clone());
+        }
+        let file = File::named_by(node, self.budget)?;
+        let documents = Loader { directory: parent(&file.path), ..self.clone() }.documents(&file)?;
+        let document = Rc::new(documents.into_iter().next().unwrap_or_else(|| node.with(Value::Null)));
+        extended.insert(file.path, document.clone());
+        Ok(document)
+    }
+
     fn include(&self, include: &Node, depth: usize) -> Result<Node, Error> {
         check_depth(include, depth)?;
         let paths = if include.is_map() { include.list("path") } else { std::slice::from_ref(include) };
-        let files = paths.iter().map(File::named_by).collect::<Result<Vec<_>>>()?;
+        let files = paths.iter().map(|path| File::named_by(path, self.budget)).collect::<Result<Vec<_>>>()?;
         let first = files.first().ok_or_else(|| include.diagnostic("`path` is missing"))?;
         let directory =
             include.optional("project_directory", Node::path)?.unwrap_or_else(|| parent(&first.path));
         let env_files = include.list("env_file").iter().map(Node::path).collect::<Result<Vec<_>>>()?;
-        Loader::new(directory, &self.variables, &env_files, self.warnings)?.load(&files, depth + 1)
+        Loader::new(directory, &self.variables, &env_files, self.warnings, self.budget)?
+            .load(&files, depth + 1)
     }
 }
 
@@ -263,9 +297,9 @@ pub(crate) fn declaration<'a>(
     name: &str,
     reference: &Node,
 ) -> Result<&'a Node> {
-    let entries = root.entries(section)?;
-    entries.iter().find(|(it, _)| *it == name).map(|(_, node)| *node).ok_or_else(|| {
-        let hint = suggestion(name, entries.iter().map(|(name, _)| *name));
-        reference.diagnostic(format!("`{name}` is not defined in the top-level `{section}`{hint}"))
-    })
+    if let Some(node) = root.get(section).and_then(|entries| entries.peek(name)) {
+        return Ok(node);
+    }
+    let hint = suggestion(name, root.entries(section)?.into_iter().map(|(name, _)| name));
+    Err(reference.diagnostic(format!("`{name}` is not defined in the top-level `{section}`{hint}")))
 }

@@ -6,15 +6,14 @@ use std::rc::Rc;
 
 use libyaml_safer::{EventData, Parser, ScalarStyle, Scanner, TokenData};
 
+use crate::budget::{Budget, DOCUMENT_BYTES};
 use crate::diagnostic::{Diagnostic, Result};
 use crate::node::{Node, Source, Tag, Value};
 
 const DEPTH_MAX: usize = 64;
-/// The memory that anchors and aliases may take, in bytes. Nested aliases grow exponentially.
-const COPIED_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the documents in `text` that are not empty.
-pub(super) fn parse(text: &str, source: &Rc<Source>) -> Result<Vec<Node>> {
+pub(super) fn parse(text: &str, source: &Rc<Source>, budget: &Budget) -> Result<Vec<Node>> {
     // The parser panics on a block scalar that has no final line break.
     let text = format!("{}\n", text.strip_suffix('\n').unwrap_or(text));
     if let Some(line) = tag_before_comma(&text) {
@@ -22,9 +21,10 @@ pub(super) fn parse(text: &str, source: &Rc<Source>) -> Result<Vec<Node>> {
     }
     let mut parser = Parser::new();
     parser.set_input(text.as_bytes());
-    let mut builder = Builder { parser, source, anchors: BTreeMap::new(), copied_bytes: 0 };
+    let mut builder = Builder { parser, source, anchors: BTreeMap::new(), budget };
     let mut documents = Vec::new();
     while let Some(document) = builder.node("".into(), 0)? {
+        budget.charge(DOCUMENT_BYTES, |message| document.diagnostic(message))?;
         documents.extend((!document.is_null()).then_some(document));
     }
     Ok(documents)
@@ -56,7 +56,7 @@ struct Builder<'a> {
     parser: Parser<&'a [u8]>,
     source: &'a Rc<Source>,
     anchors: BTreeMap<String, Node>,
-    copied_bytes: usize,
+    budget: &'a Budget,
 }
 
 impl Builder<'_> {
@@ -91,7 +91,7 @@ impl Builder<'_> {
                 let unknown = || node.diagnostic(format!("the anchor `&{anchor}` is not defined above"));
                 let anchored = self.anchors.get(&anchor).ok_or_else(unknown)?;
                 (node.value, node.tag) = (anchored.value.clone(), anchored.tag);
-                self.charge(&mut node, depth)?;
+                self.charge_copy(&node, depth)?;
                 return Ok(Some(node));
             }
             EventData::Scalar { anchor, tag, value, style, .. } => {
@@ -122,8 +122,9 @@ impl Builder<'_> {
             }
             _ => None,
         };
+        self.budget.charge_node(&node)?;
         if let Some(anchor) = anchor {
-            self.charge(&mut node, depth)?;
+            self.charge_copy(&node, depth)?;
             self.anchors.insert(anchor, node.clone());
         }
         Ok(Some(node))
@@ -153,20 +154,10 @@ impl Builder<'_> {
     }
 
     /// Charges a copy of `node` at `depth` against the limits.
-    fn charge(&mut self, node: &mut Node, depth: usize) -> Result<()> {
+    fn charge_copy(&self, node: &Node, depth: usize) -> Result<()> {
         check_depth(node, depth)?;
-        self.copied_bytes += size_of::<Node>()
-            + match &node.value {
-                Value::Text(text) => text.len(),
-                Value::Map(map) => map.keys().map(String::len).sum(),
-                Value::Null | Value::List(_) => 0,
-            };
-        if self.copied_bytes > COPIED_BYTES_MAX {
-            return Err(
-                node.diagnostic(format!("the aliases expand to more than {} MiB", COPIED_BYTES_MAX >> 20))
-            );
-        }
-        node.children_mut().into_iter().try_for_each(|child| self.charge(child, depth + 1))
+        self.budget.charge_node(node)?;
+        node.children().into_iter().try_for_each(|child| self.charge_copy(child, depth + 1))
     }
 }
 

@@ -1,13 +1,13 @@
 //! Reads the local files that are shipped with a service.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mesos_batch_shipping::{Input, Omission, Selection, ShipError, is_credential};
+use mesos_batch_shipping::{Input, MESOSIGNORE, Omission, Selection, ShipError, is_credential};
 use mesos_services_api::spec::{SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount};
 
 use crate::diagnostic::Result;
@@ -17,14 +17,16 @@ use crate::node::Node;
 /// Bounds the listing of a directory. Each entry takes up to 1 KiB of an archive besides its contents.
 const ARCHIVE_BYTES_MAX: u64 = (SHIPPED_BYTES_MAX + (SHIPPED_ENTRIES_MAX << 10)) as u64;
 
+const NAMES_SHOWN_MAX: usize = 20;
+
 /// Returns a read-only file, or without `data` an empty, writable directory.
 pub(super) fn single(data: Option<&[u8]>, mode: u32) -> ShippedMount {
     let entry = ShippedFile { data: data.map(|it| STANDARD.encode(it)), mode };
     ShippedMount { entries: [(String::new(), entry)].into(), read_only: data.is_some() }
 }
 
-/// Reads the file or directory at `path`, which `node` names. A directory passes the filter of `mesos submit`: no ignored files,
-/// and no credentials. The files in `secrets` are left out too.
+/// Reads the file or directory at `path`, which `node` names. A directory has all its files except those that a `.mesosignore`
+/// lists, or else it is refused. The files in `secrets` are never shipped.
 pub(super) fn read(
     node: &Node,
     path: &Path,
@@ -60,18 +62,7 @@ pub(super) fn read(
             return Err(unreadable(node, &root.join(path), &io::ErrorKind::PermissionDenied.into()));
         }
         paths.extend(tree.paths().map(|it| root.join(it)).filter(|it| !secrets.contains(it)));
-        let left_out =
-            fs::read_dir(&root).into_iter().flatten().flatten().filter(|it| !paths.contains(&it.path()));
-        let names: BTreeSet<_> = left_out
-            .map(|it| it.file_name().to_string_lossy().into_owned())
-            .filter(|it| it != ".git")
-            .collect();
-        if !names.is_empty() {
-            warn(format!(
-                "not shipped, because they are ignored or hold secrets: {}",
-                Vec::from_iter(names).join(", ")
-            ));
-        }
+        check_complete(node, &root, &paths, &tree.omitted, warn)?;
     }
     if paths.len() > SHIPPED_ENTRIES_MAX {
         return Err(too_large());
@@ -107,6 +98,53 @@ pub(super) fn read(
         })?;
     }
     Ok(mount)
+}
+
+/// Checks that nothing in the directory `root` is left out without the user's word. `omitted` has the reasons by relative path.
+fn check_complete(
+    node: &Node,
+    root: &Path,
+    shipped: &[PathBuf],
+    omitted: &[(PathBuf, Omission)],
+    warn: impl Fn(String),
+) -> Result<()> {
+    let shipped = BTreeSet::from_iter(shipped);
+    let omitted = BTreeMap::from_iter(omitted.iter().map(|(path, reason)| (root.join(path), *reason)));
+    let mut missing = BTreeSet::new();
+    for directory in shipped.iter().filter(|path| path.is_dir() && !path.is_symlink()) {
+        let entries = fs::read_dir(directory).map_err(|error| unreadable(node, directory, &error))?;
+        missing.extend(entries.flatten().map(|entry| entry.path()).filter(|path| !shipped.contains(path)));
+    }
+    let mut undecided = Vec::new();
+    for path in missing {
+        let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
+        match omitted.get(&path) {
+            Some(Omission::Listed) => {}
+            Some(_) => undecided.push(name),
+            None if path.ends_with(".git") => {}
+            None if is_credential(&path) => {
+                return Err(node.diagnostic(format!(
+                    "`{name}` in it holds credentials, which are not shipped; use `secrets`"
+                )));
+            }
+            None if path.is_dir() => warn(format!("`{name}` in it is a cache, and is not shipped")),
+            None => {
+                return Err(node.diagnostic(format!(
+                    "`{name}` in it is a secret or a special file, which is not shipped; list it in {MESOSIGNORE}, or move it"
+                )));
+            }
+        }
+    }
+    if undecided.is_empty() {
+        return Ok(());
+    }
+    let more = if undecided.len() > NAMES_SHOWN_MAX { " and more" } else { "" };
+    undecided.truncate(NAMES_SHOWN_MAX);
+    Err(node.diagnostic(format!(
+        "Git ignores {}{more} in it. In `{}`, write `!PATH` for each that the service needs, and `PATH` for each that it must not get",
+        undecided.join(", "),
+        root.join(MESOSIGNORE).display()
+    )))
 }
 
 /// Returns whether `path` is missing, or is a directory that holds only placeholders for Git.

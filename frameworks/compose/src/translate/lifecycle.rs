@@ -10,12 +10,7 @@ use crate::node::Node;
 
 impl Service<'_> {
     pub(super) fn dependencies(&mut self) -> Result<()> {
-        let mut dependencies = Vec::new();
-        for link in self.node.list("links") {
-            dependencies.push((network::split_link(link)?.0, link));
-        }
-        dependencies.extend(self.node.entries("depends_on")?);
-        for (name, node) in dependencies {
+        for (name, node) in dependencies_of(self.node)? {
             let (condition, is_required) =
                 (condition(node)?, node.optional("required", Node::boolean)? != Some(false));
             node.accept("restart", &["false"]);
@@ -51,10 +46,8 @@ impl Service<'_> {
         let is_awaited = self.is_awaited();
         let is_job =
             self.node.get("deploy.mode").is_some_and(|it| it.text().is_ok_and(|it| it.ends_with("-job")));
-        // Docker's default is `no`, and Swarm's is `any`. This default suits both setup scripts and servers.
         let is_one_off = is_awaited || is_job || self.node.get("x-mesos.schedule").is_some();
-        let has_policy = self.node.get("deploy.restart_policy").is_some();
-        let default = if is_one_off && !has_policy { Restart::No } else { Restart::OnFailure };
+        let default = default_restart(self.node, is_one_off);
         let (mut restart, mut attempts) =
             self.node.optional("restart", parse_restart)?.unwrap_or((default, None));
         if let Some(policy) = self.node.get("deploy.restart_policy") {
@@ -161,6 +154,33 @@ impl Service<'_> {
             ..policy
         });
         Ok(())
+    }
+}
+
+/// Returns the names in a service's `links` and `depends_on`, each with its node.
+pub(super) fn dependencies_of(service: &Node) -> Result<Vec<(&str, &Node)>> {
+    let mut dependencies = Vec::new();
+    for link in service.list("links") {
+        dependencies.push((network::split_link(link)?.0, link));
+    }
+    dependencies.extend(service.entries("depends_on")?);
+    Ok(dependencies)
+}
+
+/// Returns the restart policy of a service that names no condition.
+fn default_restart(service: &Node, is_one_off: bool) -> Restart {
+    let deploy = |key| service.peek("deploy").and_then(|deploy| deploy.peek(key));
+    let policy = deploy("restart_policy");
+    let limits_attempts = policy.is_some_and(|policy| policy.peek("max_attempts").is_some());
+    let is_for_swarm = policy.or(deploy("replicas")).or(deploy("mode")).is_some();
+    if is_one_off && policy.is_none() {
+        Restart::No
+    } else if is_for_swarm && !is_one_off && !limits_attempts {
+        // Swarm's default. A worker may exit with 0 after so many jobs.
+        Restart::Always
+    } else {
+        // Docker's default is `no`. This suits both setup scripts and servers.
+        Restart::OnFailure
     }
 }
 

@@ -1,6 +1,7 @@
 //! Turns each service of a project into a spec. `docs/compose-reference.md` describes every key.
 
 mod build;
+mod external;
 mod features;
 mod files;
 mod health;
@@ -13,14 +14,16 @@ mod process;
 mod resources;
 mod secrets;
 mod units;
+mod unread;
 mod volumes;
+mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::PathBuf;
 
 use mesos_discovery::ClusterFeatures;
-use mesos_services_api::spec::{PathId, ServiceSpec};
+use mesos_services_api::spec::{PathId, SERVICES_MAX, ServiceSpec, length_of};
 
 pub use self::build::Build;
 pub use self::host_network::StackNetwork;
@@ -42,6 +45,8 @@ pub struct Target {
     pub features: ClusterFeatures,
     /// The network of the stack, if it is already deployed.
     pub network: Option<StackNetwork>,
+    /// The paths of the team's named volumes, such as `/eng/shop/data`. An `external` volume is one of them.
+    pub volumes: BTreeSet<String>,
     /// If images are built, where they are pushed to, such as `registry.example.com/eng`.
     pub registry: Option<String>,
 }
@@ -53,7 +58,7 @@ pub struct Stack {
     pub services: BTreeMap<PathId, ServiceSpec>,
     /// The images to build. The spec of such a service names the repository, and still needs the digest.
     pub builds: BTreeMap<PathId, Build>,
-    /// The IDs of the services whose profiles are not active.
+    /// The IDs of the services whose profiles are not active, or that were not selected.
     pub inactive: BTreeSet<String>,
     /// The values to store before the services are deployed, by their names in the secret store.
     pub secrets: BTreeMap<String, Vec<u8>>,
@@ -67,6 +72,12 @@ impl Project {
     /// Returns whether the translation can use a [`SecretStore`].
     pub fn has_secrets(&self) -> bool {
         self.root.get("secrets").is_some()
+    }
+
+    /// Returns whether the translation needs [`Target::volumes`].
+    pub fn names_volumes(&self) -> bool {
+        let volumes = self.root.peek("volumes").map(Node::children).unwrap_or_default();
+        volumes.iter().any(|volume| volume.peek("external").or(volume.peek("name")).is_some())
     }
 
     /// Translates the services of the active profiles, and reads the files that they mount.
@@ -86,11 +97,20 @@ impl Project {
             };
             return Err(self.root.diagnostic(why).into());
         }
+        if active.len() > SERVICES_MAX {
+            let why = format!("has {} services, and a stack can have at most {SERVICES_MAX}", active.len());
+            return Err(self.root.diagnostic(why).into());
+        }
+        let selected = self.selected_services(&active)?;
         stack.inactive.extend(inactive.iter().map(|(name, _)| target.id(name)));
         let (mut listeners, mut local_mounts, mut volumes) =
             (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
         for &(name, node) in &active {
             let id = target.path(name, node)?;
+            if !selected.contains(name) {
+                stack.inactive.insert(id.to_string());
+                continue;
+            }
             if stack.services.contains_key(&id) {
                 errors.insert(
                     node.diagnostic(format!("another service also gets the ID {id}; rename one of them")),
@@ -114,16 +134,32 @@ impl Project {
                     stack.builds.extend(build.map(|it| (id.clone(), it)));
                     stack.services.insert(id, spec);
                 }
+                Err(error) if self.budget.is_exhausted() => return Err(error.into()),
                 Err(error) => _ = errors.insert(error),
             }
         }
         if !errors.is_empty() {
             return Err(Error(errors));
         }
-        if let Some(models) = self.root.get("models") {
-            self.warnings.add(models.diagnostic(ignored("models")));
-        }
         Ok(Stack { warnings: self.warnings.into_vec(), ..stack })
+    }
+
+    /// Returns the names of the services to translate: all that are `active`, or the selected ones with their dependencies.
+    fn selected_services<'a>(&'a self, active: &[(&'a str, &'a Node)]) -> Result<BTreeSet<&'a str>> {
+        let active = BTreeMap::from_iter(active.iter().copied());
+        if self.selected.is_empty() {
+            return Ok(active.into_keys().collect());
+        }
+        let mut selected = BTreeSet::new();
+        let mut unvisited = Vec::from_iter(self.selected.iter().map(String::as_str));
+        while let Some(name) = unvisited.pop() {
+            if let Some(service) = active.get(name)
+                && selected.insert(name)
+            {
+                unvisited.extend(lifecycle::dependencies_of(service)?.into_iter().map(|(name, _)| name));
+            }
+        }
+        Ok(selected)
     }
 
     fn is_active(&self, service: &Node) -> bool {
@@ -190,7 +226,8 @@ impl<'a> Service<'a> {
         let timing = self.health_check()?;
         self.update_policy(timing)?;
         self.check_writers();
-        self.warn_of_unread(self.node);
+        self.check_unread(self.node)?;
+        self.project.budget.charge(length_of(&self.spec), |message| self.node.diagnostic(message))?;
         self.spec
             .validate(id)
             .map_err(|invalid| self.node.diagnostic(invalid.with_field_names().describe()))?;
@@ -208,24 +245,4 @@ impl<'a> Service<'a> {
     fn warn(&self, node: &Node, message: impl Display) {
         self.project.warnings.add(node.diagnostic(message));
     }
-
-    fn warn_of_unread(&self, node: &Node) {
-        node.unread().into_iter().for_each(|(key, node)| self.warn(node, ignored(key)));
-    }
-}
-
-/// Returns the warning for a key that the translation did not read.
-fn ignored(key: &str) -> String {
-    let reason = match key {
-        "build" => "agents pull `image`; pass --build to build it",
-        "dns" | "dns_opt" | "dns_search" => "the container uses the agent's resolver",
-        "ipam" | "ipv4_address" | "ipv6_address" => {
-            "the cluster assigns addresses; use the names of services"
-        }
-        "logging" => "`mesos logs` shows the output",
-        "platform" => "each agent pulls the image for its own architecture",
-        "rollback_config" => "a rollback uses `update_config`",
-        _ => return "ignored: not supported".to_owned(),
-    };
-    format!("ignored: {reason}")
 }

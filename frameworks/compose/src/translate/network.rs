@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesos_services_api::spec::{HostPort, Membership, NetworkMode, Port, Published};
+use mesos_services_api::spec::{HostPort, Membership, NetworkMode, Port, Published, placeholders};
 
 use super::{Service, ports};
 use crate::diagnostic::Result;
@@ -37,6 +37,9 @@ impl Service<'_> {
         if self.spec.template.network.stack {
             self.aliases()?;
         }
+        if self.spec.template.network.stack && !is_host {
+            self.name_servers()?;
+        }
         if !is_fallback {
             self.extra_hosts()?;
         }
@@ -48,7 +51,8 @@ impl Service<'_> {
     fn aliases(&mut self) -> Result<()> {
         let mut names = BTreeSet::from([self.name]);
         names.extend(self.node.optional("container_name", Node::text)?);
-        names.extend(self.spec.template.network.hostname.as_deref());
+        let hostname = self.spec.template.network.hostname.as_deref();
+        names.extend(hostname.filter(|name| placeholders::are_in(name) == Ok(false)));
         for link in self.active.iter().flat_map(|(_, it)| it.list("links")) {
             let (service, alias) = split_link(link)?;
             names.extend((service == self.name).then_some(alias));
@@ -59,14 +63,25 @@ impl Service<'_> {
         Ok(())
     }
 
+    fn name_servers(&mut self) -> Result<()> {
+        for node in self.node.list("dns") {
+            let server = node.parse("an IPv4 address", |text| text.parse().ok())?;
+            if !self.spec.template.network.name_servers.contains(&server) {
+                self.spec.template.network.name_servers.push(server);
+            }
+        }
+        Ok(())
+    }
+
     fn extra_hosts(&mut self) -> Result<()> {
         for (name, node) in self.node.entries("extra_hosts")? {
+            let addresses = node.children();
+            let node = if let [only] = addresses[..] { only } else { node };
             if node.text() == Ok("host-gateway") {
-                self.warn(node, "ignored: `host-gateway` is not supported; use the address of a machine");
-            } else {
-                let ip = node.parse("NAME=IP", |text| text.trim_matches(['[', ']', ' ']).parse().ok())?;
-                self.spec.template.network.extra_hosts.insert(name.to_owned(), ip);
+                return Err(node.diagnostic("`host-gateway` is not supported; use the address of a machine"));
             }
+            let ip = node.parse("one IP address", |text| text.trim_matches(['[', ']', ' ']).parse().ok())?;
+            self.spec.template.network.extra_hosts.insert(name.to_owned(), ip);
         }
         Ok(())
     }
@@ -110,7 +125,7 @@ impl Service<'_> {
         let shared = network.optional("external", |it| Ok(it.is_map() || it.boolean()?))? == Some(true)
             || name.is_some();
         let membership = Membership { shared, internal: network.flag("internal")?, ..Membership::default() };
-        self.warn_of_unread(network);
+        self.check_unread(network)?;
         Ok((name.unwrap_or(key), membership))
     }
 

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use mesos_services_api::spec::{Command, EnvValue, Image, ImageMode, Ipc, PathId, Security, Ulimit};
+use mesos_services_api::spec::{
+    Command, EnvValue, Image, ImageMode, Ipc, PathId, Seccomp, Security, Ulimit, placeholders,
+};
 
+use super::words::split_words;
 use super::{Service, units};
-use crate::File;
 use crate::diagnostic::Result;
 use crate::load::dotenv::{self, Format};
 use crate::node::{Node, Value};
+use crate::{File, Project};
 
 impl Service<'_> {
     pub(super) fn image(&mut self, id: &PathId) -> Result<()> {
@@ -82,15 +85,27 @@ impl Service<'_> {
 
     pub(super) fn environment(&mut self) -> Result<()> {
         let mut variables = self.read_env_files("env_file")?;
-        for (name, value) in self.node.entries("environment")? {
-            let inherited = || value.source.variables.get(name).cloned();
-            match if value.is_null() { inherited() } else { Some(value.string()?) } {
-                Some(value) => variables.insert(name.to_owned(), value),
-                None => variables.remove(name),
-            };
+        let has_image = self.has_image();
+        let process = &mut self.spec.template.process;
+        for (name, node) in self.node.entries("environment")? {
+            let value =
+                if node.is_null() { node.source.variables.get(name).cloned() } else { Some(node.string()?) };
+            if let Some(value) = value {
+                variables.insert(name.to_owned(), value);
+                continue;
+            }
+            variables.remove(name);
+            if has_image {
+                process.unset_env.insert(name.to_owned());
+            }
         }
-        self.spec.template.process.env =
-            variables.into_iter().map(|(name, value)| (name, EnvValue::Text(value))).collect();
+        for (name, value) in variables {
+            let node = self.node.peek("environment").and_then(|nodes| nodes.peek(&name)).unwrap_or(self.node);
+            if placeholders::are_in(&value).map_err(|error| node.diagnostic(error))? {
+                process.expanded_env.insert(name.clone());
+            }
+            process.env.insert(name, EnvValue::Text(value));
+        }
         let mut labels = self.read_env_files("label_file")?;
         for (name, value) in [self.node.entries("labels")?, self.node.entries("deploy.labels")?].concat() {
             labels.insert(name.to_owned(), if value.is_null() { String::new() } else { value.string()? });
@@ -106,8 +121,9 @@ impl Service<'_> {
             let format =
                 item.optional("format", |it| it.one_of(&[("raw", Format::Raw)]))?.unwrap_or(Format::Compose);
             if item.optional("required", Node::boolean)? != Some(false) || path.path()?.exists() {
-                let file = File::named_by(path)?;
-                dotenv::parse(&file, format, &item.source.variables, &mut variables, &self.project.warnings)?;
+                let Project { warnings, budget, .. } = self.project;
+                let file = File::named_by(path, budget)?;
+                dotenv::parse(&file, format, &item.source.variables, &mut variables, warnings, budget)?;
             }
         }
         Ok(variables)
@@ -163,34 +179,16 @@ impl Service<'_> {
         for option in node.list("security_opt") {
             match &*option.text()?.replace('=', ":") {
                 "no-new-privileges" | "no-new-privileges:true" => security.no_new_privileges = true,
-                "no-new-privileges:false" => {}
-                other => self.warn(option, format!("ignored: `{other}` is not supported")),
+                "seccomp:unconfined" => self.spec.template.process.seccomp = Some(Seccomp::Unconfined),
+                // Containers have no AppArmor profile and no SELinux label.
+                "no-new-privileges:false" | "apparmor:unconfined" | "label:disable" => {}
+                other => {
+                    return Err(option
+                        .diagnostic(format!("`{other}` is not supported; remove it to deploy without it")));
+                }
             }
         }
         self.spec.template.process.security = security;
         Ok(())
     }
-}
-
-/// Splits a command at unquoted whitespace, up to the first shell operator, which is also returned.
-fn split_words(line: &str) -> Option<(Vec<String>, Option<char>)> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut chars = line.chars();
-    let operator = loop {
-        match (chars.next(), quote) {
-            (None, Some(_)) => return None,
-            (end @ (None | Some(';' | '&' | '|' | '<' | '>')), None) => break end,
-            (Some('\\'), None | Some('"')) => word.get_or_insert_default().push(chars.next()?),
-            (Some(c @ ('"' | '\'')), None) => {
-                word.get_or_insert_default();
-                quote = Some(c);
-            }
-            (Some(c), Some(open)) if c == open => quote = None,
-            (Some(c), None) if c.is_ascii_whitespace() => words.extend(word.take()),
-            (Some(c), _) => word.get_or_insert_default().push(c),
-        }
-    };
-    // The `2` of `2>&1` belongs to the operator.
-    words.extend(word.filter(|it| operator != Some('>') || it.parse::<u8>().is_err()));
-    Some((words, operator))
 }

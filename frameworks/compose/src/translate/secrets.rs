@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use mesos_auth::directory::secrets::fingerprinted;
 use mesos_discovery::Feature;
-use mesos_services_api::spec::{EnvValue, Mount, MountSource, SHIPPED_BYTES_MAX};
+use mesos_services_api::spec::{EnvValue, FileAccess, Mount, MountSource, SHIPPED_BYTES_MAX};
 
 use super::{Service, files, units};
 use crate::diagnostic::Result;
@@ -41,7 +41,7 @@ impl Service<'_> {
             for target in targets {
                 self.ship_value(grant, config, target, &contents(config)?)?;
             }
-            self.warn_of_unread(config);
+            self.check_unread(config)?;
         }
         for grant in self.node.list("secrets") {
             let (name, targets) = self.source_and_targets(grant, "/run/secrets")?;
@@ -49,6 +49,10 @@ impl Service<'_> {
                 match self.secret(name, grant)? {
                     Secret::Stored(source) => {
                         self.unmount(&target);
+                        self.set_access(
+                            &target,
+                            FileAccess { mode: grant.optional("mode", mode)?, ..owner(grant)? },
+                        );
                         self.spec.template.mounts.push(Mount {
                             target,
                             source: MountSource::Secret(source),
@@ -118,10 +122,17 @@ impl Service<'_> {
         // Docker bind-mounts a file, so a script stays executable.
         let is_executable =
             declared.optional("file", Node::path)?.is_some_and(|it| files::is_executable(&it));
-        let mode = grant.optional("mode", units::mode)?.unwrap_or(if is_executable { 0o555 } else { 0o444 });
+        let mode = grant.optional("mode", mode)?.unwrap_or(if is_executable { 0o555 } else { 0o444 });
         self.unmount(&target);
+        self.set_access(&target, owner(grant)?);
         self.spec.template.files.insert(target, files::single(Some(value), mode));
         Ok(())
+    }
+
+    fn set_access(&mut self, target: &str, access: FileAccess) {
+        if access != FileAccess::default() {
+            self.spec.template.process.file_access.insert(target.to_owned(), access);
+        }
     }
 
     fn secret(&mut self, name: &str, reference: &Node) -> Result<Secret> {
@@ -156,9 +167,23 @@ impl Service<'_> {
             }
             self.warn(declared, "is empty");
         }
-        self.warn_of_unread(declared);
+        self.check_unread(declared)?;
         Ok(secret)
     }
+}
+
+/// Reads the `uid` and the `gid` of a service's secret or config.
+fn owner(grant: &Node) -> Result<FileAccess> {
+    let id = |key| grant.optional(key, |node| node.parse("a number up to 65535", |text| text.parse().ok()));
+    Ok(FileAccess { uid: id("uid")?, gid: id("gid")?, mode: None })
+}
+
+/// Compose takes `440` for decimal, and `"440"` for octal. A leading zero leaves no doubt.
+fn mode(node: &Node) -> Result<u32> {
+    if !node.text()?.starts_with('0') {
+        return Err(node.expected("octal permissions with a leading zero, such as 0440"));
+    }
+    units::mode(node)
 }
 
 /// Returns the name of a top-level config, secret or volume outside the project, or `None` if it is not external.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use mesos_services_api::spec::{
     self, DEFAULT_VOLUME_SIZE, MountSource, PersistentVolume, VolumeMount, anonymous_name, name_label,
+    placeholders,
 };
 
 use super::secrets::external_name;
@@ -43,6 +44,9 @@ impl Service<'_> {
             by_target.insert(mount.target.clone(), mount);
         }
         for mount in by_target.into_values() {
+            if placeholders::are_in(&format!("{}{}", mount.source, mount.target)) != Ok(false) {
+                return Err(mount.node.diagnostic("cannot have `{{…}}`; only variables and `hostname` can"));
+            }
             match mount.kind {
                 Kind::Volume if mount.source.is_empty() => {
                     // Docker gives each replica its own, so the program does not expect a second writer.
@@ -78,6 +82,7 @@ impl Service<'_> {
     /// Removes a config or secret that a later file overrides.
     pub(super) fn unmount(&mut self, target: &str) {
         self.spec.template.files.remove(target);
+        self.spec.template.process.file_access.remove(target);
         self.spec.template.mounts.retain(|it| it.target != target || it.secret().is_none());
     }
 
@@ -148,21 +153,21 @@ impl Service<'_> {
             let read_only = mount.read_only || options.split(',').any(|it| it == "ro");
             self.bind(Mount { source: device.text()?, read_only, ..mount })?;
         } else {
-            if external.is_some() {
-                self.warn(
-                    declared,
-                    "`external` is ignored: the volume belongs to this stack, and starts empty",
-                );
-            } else if declared.get("name").is_some() {
-                self.warn(
-                    declared,
-                    format!("the volume `{name}` belongs to this stack, and no other stack sees its data"),
-                );
+            let mut name = name.to_owned();
+            if external.is_some() && self.spec.mode.is_global() {
+                return Err(mount.node.diagnostic(
+                    "an external volume is on one machine, so a global service cannot mount it",
+                ));
+            } else if external.is_some() {
+                name = self.external_volume(&name, declared)?;
+            }
+            if external.is_none() && declared.get("name").is_some() {
+                self.check_name_is_free(&name, declared);
             }
             let size = declared.optional("x-mesos.size", units::megabytes)?;
-            self.add_volume(mount, name.to_owned(), size.map(|it| it as u64))?;
+            self.add_volume(mount, name, size.map(|it| it as u64))?;
         }
-        self.warn_of_unread(declared);
+        self.check_unread(declared)?;
         Ok(())
     }
 
@@ -258,7 +263,7 @@ impl Service<'_> {
                     "what the service writes to `{source}` would be lost; add `:ro`, or use a named volume"
                 )));
             } else if is_kept {
-                self.warn(node, format!("`{source}` is writable, so it is copied into the volume `{name}` on an agent, only while that is empty; add `:ro` if each deploy should ship it"));
+                self.warn(node, format!("`{source}` is writable, so it is copied into the volume `{name}` on an agent, only once; add `:ro` if each deploy should ship it"));
                 self.add_volume(mount, name, None)?;
             } else if !read_only {
                 self.warn(node, format!("`{source}` is mounted read-only, because changes to it would be lost; add `:ro`, or use a volume"));
