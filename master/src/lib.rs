@@ -68,7 +68,7 @@ pub use leadership::{Contender, GetNodeVersion, LeaderRequest, ListFaults, Local
 pub use mesos_registry::{
     Backup, ImportError, InitialGroup, MachineKey, MemoryDisk, PendingRestore, Registrar, Registry,
     RegistryOperation, RestoreError, RestoreOptions, Storage, disk_shortage, import_answer, import_log,
-    read_directory, restore,
+    masters_in, read_directory, restore,
 };
 pub use redirect::NotLeading;
 pub use snapshot::{Fault, Faults, Report, Snapshot};

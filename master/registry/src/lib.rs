@@ -17,7 +17,7 @@ mod state;
 
 pub use disk::{
     Backup, BackupError, ImportError, LogError, MemoryDisk, RestoreError, RestoreOptions, disk_shortage,
-    import_answer, import_log, read_directory, reserve_bytes, restore, scrub, write_private,
+    import_answer, import_log, masters_in, read_directory, reserve_bytes, restore, scrub, write_private,
 };
 pub use raft::Lease;
 pub use registrar::{

@@ -2,6 +2,7 @@
 
 mod backup;
 mod check;
+mod live_leader;
 mod review;
 
 use std::path::{Path, PathBuf};
@@ -107,7 +108,7 @@ For scheduled backups, start the masters with --backup_dir, which they must be a
         #[arg(long = "newer-than", value_name = "GENERATION")]
         newer_than: Option<u64>,
         /// Start a separate cluster to test the backup. Without this, the restored master fences the masters in
-        /// the backup, even if they are healthy.
+        /// the backup, and the restore is refused while they have a leader.
         #[arg(long = "rehearsal", conflicts_with = "newer_than")]
         rehearsal: bool,
         /// The first master's --work_dir. Must not contain a registry.
@@ -191,6 +192,9 @@ fn restore(
     own: &HostPort,
     options: RestoreOptions,
 ) -> anyhow::Result<ExitCode> {
+    if !options.is_rehearsal {
+        live_leader::refuse_if_any(from)?;
+    }
     create(work_dir)?;
     backup::warn_of_other_clusters(from);
     print_next_steps(

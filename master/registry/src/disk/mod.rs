@@ -34,7 +34,7 @@ pub(super) use log::Log;
 pub use log::{LogError, scrub};
 pub use memory::MemoryDisk;
 pub use reserve::{disk_shortage, reserve_bytes};
-pub use restore::{RestoreError, RestoreOptions, read_directory, restore};
+pub use restore::{RestoreError, RestoreOptions, masters_in, read_directory, restore};
 use system::System;
 
 use crate::raft::{Members, Stored, Write};

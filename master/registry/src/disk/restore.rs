@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use mesos_auth::directory::Directory;
+use mesos_detector::Lineage;
 
 use super::files::{FENCED, disk_error, read_lineage, write_lineage};
 use super::log::{Log, LogError, sync_directory};
@@ -46,6 +47,44 @@ pub struct RestoreOptions {
     pub is_rehearsal: bool,
 }
 
+/// A backup file, or a registry's directory.
+struct RegistryCopy {
+    state: StateMachine,
+    term: u64,
+    taken_at_ms: Option<u64>,
+    fenced_by: Option<Lineage>,
+}
+
+impl RegistryCopy {
+    fn read(path: &Path) -> Result<RegistryCopy, RestoreError> {
+        if path.is_file() {
+            let bytes = fs::read(path).map_err(|source| disk_error("read", path, source))?;
+            let backup = Backup::decode(&bytes).map_err(|what| unusable(path, what))?;
+            let state = Arc::unwrap_or_clone(backup.state);
+            return Ok(RegistryCopy {
+                state,
+                term: backup.term,
+                taken_at_ms: Some(backup.taken_at_ms),
+                fenced_by: None,
+            });
+        }
+        let stored = Log::read(path)?.filter(|stored| !stored.is_unused());
+        let stored = stored.ok_or_else(|| RestoreError::Empty(path.into()))?;
+        let (state, term) = stored.replay().map_err(|what| unusable(path, what))?;
+        Ok(RegistryCopy { state, term, taken_at_ms: None, fenced_by: read_lineage(&path.join(FENCED))? })
+    }
+}
+
+/// Returns the lineage of `copy`, a backup file or a registry's directory, and the `host:port` of each of its masters. Blocks.
+///
+/// # Errors
+///
+/// Fails if the copy is missing, corrupt or unusable.
+pub fn masters_in(copy: &Path) -> Result<(Lineage, Vec<String>), RestoreError> {
+    let state = RegistryCopy::read(copy)?.state;
+    Ok((state.lineage(), state.members.by_id.into_values().collect()))
+}
+
 /// Restores `copy`, a backup file or a registry's directory, into the new directory `registry`, for a new Raft group
 /// whose only member is the master at `own`. The restore is then [pending](Registry::pending_restore). Does not
 /// modify the copy. Blocks.
@@ -70,15 +109,7 @@ pub(super) fn restore_as(
     options: RestoreOptions,
     (group, id): (u64, u64),
 ) -> Result<Registry, RestoreError> {
-    let ((mut state, term), taken_at_ms, fenced_by) = if copy.is_file() {
-        let bytes = fs::read(copy).map_err(|source| disk_error("read", copy, source))?;
-        let backup = Backup::decode(&bytes).map_err(|what| unusable(copy, what))?;
-        ((Arc::unwrap_or_clone(backup.state), backup.term), Some(backup.taken_at_ms), None)
-    } else {
-        let stored = Log::read(copy)?.filter(|stored| !stored.is_unused());
-        let stored = stored.ok_or_else(|| RestoreError::Empty(copy.into()))?;
-        (stored.replay().map_err(|what| unusable(copy, what))?, None, read_lineage(&copy.join(FENCED))?)
-    };
+    let RegistryCopy { mut state, term, taken_at_ms, fenced_by } = RegistryCopy::read(copy)?;
     state.registry.begin_restore(taken_at_ms, group.max(1)).map_err(|what| unusable(copy, what))?;
     if options.is_rehearsal {
         state.ancestry = Ancestry::default();

@@ -69,6 +69,9 @@ impl Master {
         if let Some(leadership) = &self.leadership {
             object.serialize("term", &leadership.term);
             object.serialize("masters", &leadership.masters);
+            if let Some(lineage) = leadership.lineage {
+                object.serialize("lineage", &lineage.to_string());
+            }
         }
         if self.cluster.is_restore_pending() {
             object.serialize("restore_pending", &true);
