@@ -59,12 +59,12 @@ subcommands! {
     Restart(it: lifecycle::Selection) => lifecycle::restart(*it),
     /// Set the number of instances of a service.
     Scale(it: lifecycle::ScaleFlags) => lifecycle::scale(*it),
-    /// Apply an earlier revision of a stack again.
-    #[command(after_help = "One-off services that have completed do not run again.")]
+    /// Return a stack to an earlier release.
+    #[command(after_help = "Each service keeps its number of instances, and no one-off service runs.")]
     Rollback(it: lifecycle::RollbackFlags) => lifecycle::rollback(*it),
     /// Continue an upgrade past its canaries, or let a held job start.
     #[command(after_help = "--force promotes canaries that are not stable yet.")]
-    Promote(it: lifecycle::Selection) => lifecycle::promote(*it),
+    Promote(it: lifecycle::PromoteFlags) => lifecycle::promote(*it),
     /// Run the failed tasks of a job again.
     Retry(it: lifecycle::RetryFlags) => lifecycle::retry(*it),
     /// Remove a service or stack.
@@ -91,6 +91,8 @@ stands for all services below it. `mesos stop` cancels a job.")]
     Ui(it: ui::UiFlags) => ui::run(*it),
     /// Run a command or shell in the container of a service or job.
     Exec(it: exec::ExecFlags) => exec::run(*it),
+    /// Lead a port of this computer to a port of a service or job.
+    Forward(it: forward::ForwardFlags) => forward::run(*it),
     /// Attach to a task's terminal.
     Attach(it: attach::AttachFlags) => attach::run(*it),
     /// Show the output of a stack, a service or a job.
@@ -158,7 +160,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
 /// The commands that `--help` only names.
 const OTHERS: [(&str, &[&str]); 4] = [
     ("Mesos's objects", &["agents", "frameworks", "tasks", "offers", "roles", "reservations", "events"]),
-    ("Daemons, tasks", &["master", "agent", "execute", "attach", "files", "api", "actors", "debug"]),
+    (
+        "Daemons, tasks",
+        &["master", "agent", "execute", "attach", "forward", "files", "api", "actors", "debug"],
+    ),
     ("Slurm, demos", &["slurm", "pi", "particles", "simulate"]),
     ("This client", &["logout", "contexts", "completion", "help"]),
 ];

@@ -1,13 +1,15 @@
 //! Follows the instances of services as they leave agents, before a drain or maintenance. See [`mesos_api::vacate`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesos_api::v1::master::call;
 use mesos_api::v1::{Resource, Task};
 
-use crate::change::{Agent, counted, has_id, hosts};
+use crate::change::{Agent, counted, has_id, hosts, scalar, volume_id};
 use crate::client::Client;
+use crate::commands::volumes::evacuate::{Evacuation, with_sizes};
+use crate::commands::volumes::name_of;
 use crate::output::span;
 use crate::poll::poll;
 use crate::problems::{Problem, facts};
@@ -51,6 +53,8 @@ pub(crate) fn movable_tasks(client: &Client, agents: &[Agent]) -> anyhow::Result
 pub(crate) struct Impact {
     /// Their instances have volumes on the agents.
     resident: BTreeSet<String>,
+    /// The size of each of these volumes in MB, by its name.
+    volumes: BTreeMap<String, f64>,
     /// No other agent is active.
     stranded: BTreeSet<String>,
     moving: BTreeSet<String>,
@@ -60,6 +64,15 @@ pub(crate) struct Impact {
 
 impl Impact {
     pub(crate) fn of(client: &Client, agents: &[Agent]) -> anyhow::Result<Impact> {
+        Impact::after(None, client, agents)
+    }
+
+    /// Like `of`, once an `evacuation` has moved its volumes.
+    pub(crate) fn after(
+        evacuation: Option<&Evacuation>,
+        client: &Client,
+        agents: &[Agent],
+    ) -> anyhow::Result<Impact> {
         let recovering = agents.iter().filter(|it| it.is_recovering()).cloned().collect();
         let mut impact = Impact { recovering, ..Impact::default() };
         if agents.iter().all(|it| it.tasks == 0.0) {
@@ -67,6 +80,15 @@ impl Impact {
         }
         for (moves, task) in service_tasks(client, agents)? {
             let Some((path, _)) = task.task_id.as_str().split_once(".instance-") else { continue };
+            let volumes = task
+                .resources
+                .iter()
+                .filter_map(|resource| Some((name_of(volume_id(resource)?), scalar(resource))));
+            let volumes = BTreeMap::from_iter(volumes);
+            if evacuation.is_some_and(|evacuation| volumes.keys().any(|name| evacuation.moves(name))) {
+                continue;
+            }
+            impact.volumes.extend(volumes);
             let services = match (moves, is_resident(&task)) {
                 (true, _) => &mut impact.moving,
                 (false, true) => &mut impact.resident,
@@ -79,8 +101,11 @@ impl Impact {
 
     /// Describes the instances that are not replaced.
     fn outages(&self) -> impl Iterator<Item = String> {
-        let causes =
-            [(&self.resident, "their volumes cannot move"), (&self.stranded, "no other agent is active")];
+        let mut held_back = format!("their volumes cannot move by themselves: {}", with_sizes(&self.volumes));
+        if self.volumes.keys().any(|name| name.starts_with('/')) {
+            held_back += " (`mesos agents drain --move-volumes=AGENT` moves those of stacks)";
+        }
+        let causes = [(&self.resident, held_back), (&self.stranded, "no other agent is active".to_owned())];
         let known = causes.into_iter().filter_map(|(services, cause)| {
             Some(format!("instances of {} stay down, because {cause}", names(services)?))
         });

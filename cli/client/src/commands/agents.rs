@@ -12,6 +12,7 @@ use mesos_api::v1::AgentId;
 use mesos_api::v1::master::call;
 use mesos_client::IntoCall;
 
+use super::volumes::evacuate::Evacuation;
 use crate::change::{Agent, ChangeFlags, counted, has_id, hosts, task_count, volume_id};
 use crate::client::Client;
 use crate::error::CommandError;
@@ -45,7 +46,7 @@ pub(crate) struct AgentsFlags {
 #[derive(Subcommand, Debug, Clone)]
 enum AgentsCommand {
     /// Move services off the agents, kill their other tasks, and stop offering their resources. Waits until they are drained.
-    /// Instances with volumes cannot move, and stay down until their agent is reactivated.
+    /// Instances with volumes stay down until their agent is reactivated, unless you move the volumes.
     Drain {
         #[command(flatten)]
         agents: AgentSelection,
@@ -53,6 +54,9 @@ enum AgentsCommand {
         /// minutes, and each task its own kill grace period. An agent that does not respond delays the drain beyond it.
         #[arg(long = "grace", value_name = "DURATION", value_parser = flags::duration)]
         grace: Option<Duration>,
+        /// First move the named volumes that services mount to this agent. Their services stop while the data is copied.
+        #[arg(long = "move-volumes", value_name = "AGENT", conflicts_with = "gone")]
+        move_volumes: Option<String>,
         /// Mark the agents as gone once they are drained.
         #[arg(long = "gone")]
         gone: bool,
@@ -83,7 +87,7 @@ struct AgentSelection {
 pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
     let Some(change) = flags.change else { return lists::run(&lists::AGENTS, flags.list) };
     match change {
-        AgentsCommand::Drain { agents: named, grace, gone, wait } => {
+        AgentsCommand::Drain { agents: named, grace, move_volumes, gone, wait } => {
             let (client, agents) = named.flags.agents(&named.names)?;
             super::maintenance::check_drainable(&client, &agents)?;
             let n_tasks: f64 = agents.iter().map(|agent| agent.tasks).sum();
@@ -93,15 +97,22 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
                 format!("{get} {} to exit", span(it.as_secs_f64()))
             });
             let mut plan = format!("{}: {} {how}", hosts(&agents), describe_workload(&client, &agents)?);
+            let evacuation =
+                move_volumes.map(|target| Evacuation::plan(&client, &agents, &target)).transpose()?;
+            plan.extend(evacuation.iter().map(Evacuation::clause));
             let lost = if gone { volumes_lost(&client, &agents)? } else { Vec::new() };
             // Once the agents are gone, instances with volumes start elsewhere, which `lost` describes.
-            let impact = if gone { Impact::default() } else { Impact::of(&client, &agents)? };
+            let impact =
+                if gone { Impact::default() } else { Impact::after(evacuation.as_ref(), &client, &agents)? };
             plan += &impact.clauses();
             if gone {
                 plan += ", and the agents can never return";
                 plan.extend(lost.iter().map(|loss| format!("; {loss}")));
             }
             named.flags.confirm(&plan, has_tasks || gone || agents.len() > 1)?;
+            if let Some(evacuation) = &evacuation {
+                evacuation.run(&named.flags)?;
+            }
             let n_movable = if has_tasks && grace != Some(Duration::ZERO) {
                 vacate::movable_tasks(&client, &agents)?
             } else {

@@ -24,6 +24,7 @@ const SESSION_FAILED: u8 = 125;
   mesos exec web                       open a shell in an instance of web
   mesos exec web -- ls -l              one command
   mesos exec web -- tar c . > web.tar  output is binary-safe
+  mesos exec -u root web -- id         as another user of the image
   mesos exec -i=false web -- cat       without stdin
 
 On a terminal, the command gets a pseudo-TTY. Exits with the command's exit code: 127 if the program does not exist, and 126 if it
@@ -43,6 +44,9 @@ pub(crate) struct ExecFlags {
     /// Allocate a pseudo-TTY. Enabled by default if stdin and stdout are terminals.
     #[arg(short = 't', long = "tty", action = ArgAction::Set)]
     tty: Option<bool>,
+    /// Run as this user of the image, by name or number, instead of the task's user. Only for a team's image.
+    #[arg(short = 'u', long = "user", value_name = "USER[:GROUP]")]
+    user: Option<String>,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
@@ -72,7 +76,12 @@ fn exec(flags: ExecFlags) -> anyhow::Result<ExitCode> {
         &client,
         &task,
         &command,
-        SessionOptions { input: flags.interactive, is_terminal, ..SessionOptions::default() },
+        SessionOptions {
+            input: flags.interactive,
+            is_terminal,
+            user: flags.user,
+            ..SessionOptions::default()
+        },
     )
 }
 
@@ -83,9 +92,10 @@ pub(crate) fn run_in(
     command: &[String],
     options: SessionOptions,
 ) -> anyhow::Result<ExitCode> {
-    let run = json!({ "run": {
+    let kind = if options.user.is_some() { "run_as" } else { "run" };
+    let run = json!({ kind: {
         "framework_id": task.framework_id, "task_id": task.id, "command": command,
-        "terminal": options.is_terminal.then(size), "binary": true,
+        "terminal": options.is_terminal.then(size), "binary": true, "user": options.user,
     } });
     exec_session(&task.endpoints(client)?, &run, options)
 }

@@ -36,6 +36,15 @@ pub(crate) struct StopFlags {
 }
 
 #[derive(Args, Debug, Clone)]
+pub(crate) struct PromoteFlags {
+    /// Promote only the version that this revision of the stack has deployed. Defaults to the latest revision.
+    #[arg(long = "revision", value_name = "N")]
+    revision: Option<u64>,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+#[derive(Args, Debug, Clone)]
 pub(crate) struct ScaleFlags {
     #[arg(value_name = "SERVICE")]
     name: String,
@@ -50,8 +59,8 @@ pub(crate) struct RollbackFlags {
     /// A stack, or one of its services.
     #[arg(value_name = "STACK")]
     name: String,
-    /// A number from `mesos show STACK`. Defaults to the last good revision that is not the current one. Directly after an
-    /// automatic rollback, that changes nothing.
+    /// A number from `mesos show STACK`. Defaults to the previous release: the last good revision that differs in more than
+    /// its numbers of instances. Directly after an automatic rollback, that changes nothing.
     revision: Option<u64>,
     #[command(flatten)]
     go: DeploymentFlags,
@@ -156,8 +165,8 @@ pub(crate) fn rollback(RollbackFlags { name, revision, go }: RollbackFlags) -> a
     apply(&go, Change::Rollback { stack, revision })
 }
 
-pub(crate) fn promote(selection: Selection) -> anyhow::Result<ExitCode> {
-    let ids = match selection.resolve(Kind::ALL)? {
+pub(crate) fn promote(PromoteFlags { revision, selection }: PromoteFlags) -> anyhow::Result<ExitCode> {
+    let ids = match selection.resolve(if revision.is_some() { &[Stack, Service] } else { Kind::ALL })? {
         Selected::Jobs(jobs) => return selection.control(&jobs, Action::Release, "released"),
         Selected::Services(objects) => selection.services(&objects, "promote", |it| it.state == "canary")?,
     };
@@ -168,14 +177,22 @@ pub(crate) fn promote(selection: Selection) -> anyhow::Result<ExitCode> {
             CommandError::Conflict(format!("{id} has no canaries to promote"))
         );
     }
-    go.change.confirm(&format!("{}: the old instances will be replaced", ids.join(", ")), false)?;
-    let (services, mut plans) = (go.services()?, Vec::new());
+    // The revisions are fixed before the question, so a deploy during it is not promoted.
+    let services = go.services()?;
+    let mut promotions = Vec::new();
     for id in ids {
-        plans.push(follow::latest(&services, &id)?);
-        services.promote(&id, go.force)?;
-        outln!("{id}: promoted");
+        let plan = follow::latest(&services, &id)?;
+        let latest = plan.stacks.values().next().map_or(0, |stack| stack.revision);
+        promotions.push((id, revision.unwrap_or(latest), plan));
     }
-    plans.iter().try_fold(ExitCode::SUCCESS, |_, plan| go.wait(&services, plan))
+    let named =
+        Vec::from_iter(promotions.iter().map(|(id, revision, _)| format!("{id} (revision {revision})")));
+    go.change.confirm(&format!("{}: the old instances will be replaced", named.join(", ")), false)?;
+    for (id, revision, _) in &promotions {
+        services.promote(id, *revision, go.force)?;
+        outln!("{id}: promoted revision {revision}");
+    }
+    promotions.iter().try_fold(ExitCode::SUCCESS, |_, (_, _, plan)| go.wait(&services, plan))
 }
 
 pub(crate) fn retry(RetryFlags { names, change }: RetryFlags) -> anyhow::Result<ExitCode> {

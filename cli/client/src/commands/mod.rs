@@ -14,6 +14,7 @@ pub(crate) mod deploy;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod files;
+pub(crate) mod forward;
 pub(crate) mod frameworks;
 mod job_control;
 mod job_show;

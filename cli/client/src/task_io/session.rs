@@ -82,8 +82,12 @@ pub struct SessionOptions {
     pub is_terminal: bool,
     /// Whether Ctrl-P Ctrl-Q detaches.
     pub can_detach: bool,
-    /// Replaces stdin if there is `input`, and otherwise stdout.
-    pub pipe: Option<std::os::fd::OwnedFd>,
+    /// Replaces stdin.
+    pub source: Option<std::os::fd::OwnedFd>,
+    /// Replaces stdout.
+    pub sink: Option<std::os::fd::OwnedFd>,
+    /// A user of the task's image, instead of the task's user.
+    pub user: Option<String>,
     /// Counts the bytes of stdin and stdout.
     pub progress: Option<indicatif::ProgressBar>,
 }
@@ -128,7 +132,7 @@ pub fn exec_session(
     let (stop, stopped) = mpsc::channel();
     if options.input {
         // `Stdin` would report a descriptor that is not open for reading as EOF.
-        let stdin = options.pipe.take().map_or_else(|| std::io::stdin().as_fd().try_clone_to_owned(), Ok);
+        let stdin = options.source.take().map_or_else(|| std::io::stdin().as_fd().try_clone_to_owned(), Ok);
         let stdin = std::fs::File::from(stdin.context("could not read stdin; aborted the session")?);
         let (to, progress) = (to.clone(), options.progress.clone());
         let pass = move || {
@@ -142,8 +146,8 @@ pub fn exec_session(
     } else {
         send(&to, &ClientMessage::EndInput)?;
     }
-    let mut out: Box<dyn Write> = match options.pipe.take() {
-        Some(pipe) => Box::new(std::fs::File::from(pipe)),
+    let mut out: Box<dyn Write> = match options.sink.take() {
+        Some(sink) => Box::new(std::fs::File::from(sink)),
         None if crate::output::captured().is_some() => Box::new(std::io::stderr()),
         None => Box::new(std::io::stdout()),
     };
@@ -161,7 +165,7 @@ pub fn exec_session(
         let Some(message) = received else { bail!("the agent has closed the connection") };
         let message = match message {
             WebSocketMessage::Text(text) => serde_json::from_str(&text)?,
-            WebSocketMessage::Binary(data) => ServerMessage::Output(Data(data)),
+            WebSocketMessage::Binary(data) => ServerMessage::Output(Data::from(data)),
         };
         // A closed pipe, as in `| head`, stops the command.
         let written = match message {

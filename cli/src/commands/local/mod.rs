@@ -1,6 +1,7 @@
 //! `mesos local`.
 
 mod chaos;
+mod work_dir;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -14,6 +15,7 @@ use indicatif::ProgressBar;
 use libprocess::Promise;
 use mesos_auth::access::AccessFlags;
 
+use self::work_dir::DefaultWorkDir;
 use super::on_signals;
 use crate::client::Client;
 use crate::futures::{first, wait_for};
@@ -69,9 +71,9 @@ pub(crate) struct LocalFlags {
     /// masters use consecutive ports.
     #[arg(long = "dns-port", value_name = "PORT")]
     dns_port: Option<u16>,
-    /// Work directory, from which the cluster restarts with its agents, stacks and data. Defaults to a temporary
-    /// directory that is deleted on exit, including all persistent volumes. Without --secure, the results that your jobs
-    /// have returned are fetched before that.
+    /// Work directory, from which the cluster restarts with its agents, stacks and data. By default, it is a new directory in
+    /// /var/tmp. At the end, the results of your jobs are fetched. The directory is then deleted, unless it has volumes or other
+    /// results, or the cluster is --secure; the next `mesos local` continues with such a directory.
     #[arg(long = "work-dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
     /// Resources of each agent, e.g. cpus:2;mem:1024. Defaults to this host's resources. Ports and GPUs are divided
@@ -115,14 +117,13 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     if !flags.access.trusted_networks.is_empty() {
         flags.access.log(flags.secure);
     }
-    let is_temporary = flags.work_dir.is_none();
-    if is_temporary && flags.chaos.is_none() && !flags.quiet {
-        let whose = if flags.secure { "" } else { "other users' " };
-        eprintln!(
-            "sandboxes, persistent volumes and {whose}unfetched job results are deleted when this cluster stops; --work-dir keeps them"
-        );
+    // Declared before the cluster, so that it is dropped after it.
+    let mut default_dir = None;
+    if flags.work_dir.is_none() && flags.chaos.is_none() {
+        default_dir = Some(DefaultWorkDir::open(flags.secure)?);
     }
-    let (stored_masters, stored_agents) = flags.work_dir.as_deref().map(stored_size).unwrap_or_default();
+    let work_dir = flags.work_dir.or(default_dir.as_ref().map(|dir| dir.path().to_owned()));
+    let (stored_masters, stored_agents) = work_dir.as_deref().map(stored_size).unwrap_or_default();
     let masters = flags.masters.or(stored_masters).unwrap_or(1);
     let agents = flags.agents.or(stored_agents).unwrap_or(1);
     if let Some(stored) = stored_masters.filter(|stored| *stored != masters) {
@@ -140,7 +141,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
         port: flags.port,
         masters,
         agents,
-        work_dir: flags.work_dir,
+        work_dir,
         resources: flags.resources,
         attributes: flags.attributes,
         isolation: Some(flags.isolation),
@@ -154,6 +155,9 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
         is_secure: flags.secure,
     })?;
     cluster.force_stop_on(interrupted_again);
+    if let Some(dir) = &mut default_dir {
+        dir.set_may_have_results(true);
+    }
     if let Some(made) = cluster.keys() {
         keys::install_credentials(Some(made.dir()), None)?;
         made.write(
@@ -182,8 +186,12 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     if let Some(reason) = ended {
         return Err(anyhow::anyhow!(reason).context("the master failed"));
     }
-    if is_temporary && !flags.secure {
+    // The results of a secure cluster belong to its accounts.
+    if let Some(dir) = &mut default_dir
+        && !flags.secure
+    {
         submit::fetch_remaining(&Client::of(&cluster.masters()?)?)?;
+        dir.set_may_have_results(false);
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -36,6 +36,8 @@ pub fn program(path: &Path) -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.to_ascii_uppercase().starts_with("MESOS_")) {
         command.env_remove(name);
     }
+    // No file can be created there, so no `mesos local` continues with the directory that another test has left.
+    command.env("XDG_STATE_HOME", "/dev/null");
     super::defaults::apply(&mut command);
     command
 }

@@ -1,5 +1,6 @@
 //! Reads Compose files for `mesos deploy`, and decides which group and secret store their stack uses.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
@@ -26,6 +27,9 @@ pub(super) struct ComposeFlags {
     /// Also deploy the Compose services with this profile. Repeatable.
     #[arg(long = "profile", value_name = "NAME", action = ArgAction::Append)]
     profiles: Vec<String>,
+    /// Deploy only this service of the Compose files, and the services that it depends on. The others stay as they are. Repeatable.
+    #[arg(long = "service", value_name = "NAME", action = ArgAction::Append, conflicts_with = "prune")]
+    services: Vec<String>,
     /// Treat warnings about Compose files, and about the data in volumes, as errors.
     #[arg(long = "strict")]
     strict: bool,
@@ -41,7 +45,42 @@ pub(super) struct ComposeFlags {
     registry: Option<String>,
 }
 
+/// A project that is ready to be deployed.
+pub(super) struct Translated {
+    /// The stack's ID.
+    pub(super) id: String,
+    /// See [`Change::Deploy`](mesos_services_api::stacks::Change::Deploy).
+    pub(super) project: Option<String>,
+    pub(super) stack: Stack,
+}
+
+pub(super) fn invalid(error: mesos_compose::Error) -> CommandError {
+    CommandError::Usage(error.to_string())
+}
+
 impl ComposeFlags {
+    /// Splits `--stack` into the group before its last slash, and the name.
+    fn group_and_name(&self) -> (Option<&str>, Option<&str>) {
+        let stack = self.stack.as_deref().map(|stack| stack.trim_end_matches('/'));
+        match stack.and_then(|stack| stack.rsplit_once('/')) {
+            Some((group, name)) => (Some(group), Some(name)),
+            None => (None, stack),
+        }
+    }
+
+    /// Returns the settings of the project, with this process's environment.
+    pub(super) fn options(&self) -> Options {
+        let environment = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        Options {
+            name: self.group_and_name().1.map(str::to_owned),
+            environment: environment.collect(),
+            env_files: self.env_files.clone(),
+            profiles: self.profiles.clone(),
+            services: self.services.clone(),
+        }
+    }
+
     /// With `--strict`, refuses a plan that puts data at risk. Its other warnings are advice, which a correct file can get too.
     pub(super) fn check_plan(&self, plan: &Plan) -> anyhow::Result<()> {
         if self.strict && !plan.risks.is_empty() {
@@ -62,26 +101,16 @@ pub(super) fn is_compose(path: &Path, text: &str) -> bool {
     extension == "yaml" || extension == "yml" || by_contents()
 }
 
-/// Translates `files` and prints the warnings. Returns the stack's group and the stack.
+/// Translates `files` and prints the warnings.
 pub(super) fn translate(
     files: &[File],
+    options: &Options,
     flags: &ComposeFlags,
     go: &DeploymentFlags,
-) -> anyhow::Result<(String, Stack)> {
-    let invalid = |error: mesos_compose::Error| CommandError::Usage(error.to_string());
-    let (parent, name) =
-        flags.stack.as_deref().and_then(|it| it.trim_end_matches('/').rsplit_once('/')).unzip();
-    let environment =
-        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    let options = Options {
-        name: name.map(str::to_owned).or(flags.stack.clone()),
-        environment: environment.collect(),
-        env_files: flags.env_files.clone(),
-        profiles: flags.profiles.clone(),
-    };
-    let project = Project::load(files, &options).map_err(invalid)?;
+) -> anyhow::Result<Translated> {
+    let project = Project::load(files, options).map_err(invalid)?;
     let client = go.change.client()?;
-    let parent = match parent {
+    let parent = match flags.group_and_name().0 {
         Some(parent) => parent.to_owned(),
         None => match tenancy::default_team(&client)? {
             Some(team) => team,
@@ -102,7 +131,13 @@ pub(super) fn translate(
     let network = StackNetwork::of(deployed.values());
     let features = go.features()?;
     let registry = flags.build.then(|| registry(flags, go)).transpose()?;
-    let target = Target { group, secret_store, features, network, registry };
+    let mut volumes =
+        if project.names_volumes() { go.services()?.attached_volumes()? } else { BTreeSet::new() };
+    // An account can see the volumes of several teams.
+    let team = parent.trim_start_matches('/').split('/').next().unwrap_or_default();
+    volumes.retain(|path| team.is_empty() || path.starts_with(&format!("/{team}/")));
+    let target = Target { group, secret_store, features, network, volumes, registry };
+    let written_name = Some(project.written_name().to_owned()).filter(|name| name != project.name());
     let stack = project.translate(&target).map_err(invalid)?;
     for (name, value) in &stack.secrets {
         name.parse::<SecretName>().map_err(|error| CommandError::Usage(error.to_string()))?;
@@ -122,7 +157,7 @@ pub(super) fn translate(
         let warnings = counted(stack.warnings.len() as f64, "warning");
         bail!(CommandError::Usage(format!("nothing was changed, because of --strict and {warnings}")));
     }
-    Ok((target.group, stack))
+    Ok(Translated { id: target.group, project: written_name, stack })
 }
 
 fn registry(flags: &ComposeFlags, go: &DeploymentFlags) -> anyhow::Result<String> {

@@ -16,7 +16,7 @@ use mesos_services_api::marathon::{apps_in, groups_in, ignored_fields};
 use mesos_services_api::stacks::{Apply, Change};
 use serde_json::{Map, Value};
 
-use self::compose::ComposeFlags;
+use self::compose::{ComposeFlags, Translated};
 use self::stateful::Stateful;
 use crate::commands::services::{DeploymentFlags, Services, request};
 use crate::error::CommandError;
@@ -27,6 +27,7 @@ use crate::output::counted;
   mesos deploy                               the Compose file of this directory, as the services /STACK/SERVICE
   mesos deploy compose.yaml prod.yaml        the second file overrides the first
   mesos deploy --build                       first build and push the images of services with `build`
+  mesos deploy --service=web                 only web, and what it depends on
   mesos deploy --dry-run                     print the plan without applying it
   mesos deploy --prune                       also remove the stack's services that are not in the file
   mesos deploy web.json                      services in JSON, such as an export of another scheduler (docs/migration.md)
@@ -36,7 +37,8 @@ Applies the files as the next revision of their stack (docs/rollbacks.md), and w
 or its canaries await promotion, 1 if it has failed or a service is down, 2 if a spec is invalid, 6 if another revision takes its place, 7 if it takes longer than --timeout, and 8 if
 --dry-run would change something. The scheduler continues after a timeout.")]
 pub(crate) struct DeployFlags {
-    /// Compose or JSON files, or directories of them. Use `-` for stdin. Defaults to the Compose file of the current directory.
+    /// Compose or JSON files, or directories of them. Use `-` for stdin. Defaults to the files in COMPOSE_FILE, or the Compose file of the current
+    /// directory.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Remove the stack's services that are not in the files, once all others are ready. JSON files need a group, such as
@@ -68,13 +70,20 @@ struct Definitions {
 
 pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     let usage = |why: String| Err(CommandError::Usage(why).into());
-    let here = [PathBuf::from(".")];
-    if flags.files.is_empty() && mesos_compose::files_in(&here[0]).is_empty() {
-        return usage("this directory has no compose.yaml; name the files to deploy".to_owned());
+    let mut options = flags.compose.options();
+    if !flags.files.is_empty() {
+        // Files on the command line take precedence, as under Compose. A directory's `.env` can still set the variable.
+        options.environment.remove("COMPOSE_FILE");
     }
+    let here = [PathBuf::from(".")];
     let mut files = Definitions::default();
     for file in if flags.files.is_empty() { &here[..] } else { &flags.files } {
-        match &mesos_compose::files_in(file)[..] {
+        let project =
+            if file.is_dir() { options.locate_files(file).map_err(compose::invalid)? } else { Vec::new() };
+        match &project[..] {
+            [] if flags.files.is_empty() => {
+                return usage("this directory has no compose.yaml; name the files to deploy".to_owned());
+            }
             [] => read(file, &mut files)?,
             _ if !files.compose.is_empty() => {
                 return usage(format!(
@@ -86,19 +95,24 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
         }
     }
     match (files.compose.is_empty(), files.apps.is_empty()) {
-        (false, true) => deploy_project(&files.compose, &flags),
+        (false, true) => deploy_project(&files.compose, &options, &flags),
         (false, false) => usage("Compose files and JSON files are deployed separately".to_owned()),
         (true, true) => usage("the files define no services".to_owned()),
         (true, false) if flags.compose == ComposeFlags::default() => import(files, &flags),
         (true, false) => usage(
-            "--stack, --build, --env-file, --profile, --pull and --strict apply only to Compose files"
+            "--stack, --build, --env-file, --profile, --pull, --service and --strict apply only to Compose files"
                 .to_owned(),
         ),
     }
 }
 
-fn deploy_project(files: &[mesos_compose::File], flags: &DeployFlags) -> anyhow::Result<ExitCode> {
-    let (id, mut stack) = compose::translate(files, &flags.compose, &flags.go)?;
+fn deploy_project(
+    files: &[mesos_compose::File],
+    options: &mesos_compose::Options,
+    flags: &DeployFlags,
+) -> anyhow::Result<ExitCode> {
+    let Translated { id, project, mut stack } =
+        compose::translate(files, options, &flags.compose, &flags.go)?;
     if flags.prune.iter().flatten().any(|group| group.trim_matches('/') != id.trim_matches('/')) {
         bail!(CommandError::Usage(format!("these files are the stack {id}; pass --prune without a group")));
     }
@@ -123,6 +137,7 @@ fn deploy_project(files: &[mesos_compose::File], flags: &DeployFlags) -> anyhow:
         keep: stack.inactive.clone(),
         pull: flags.compose.pull,
         source: Some(source),
+        project,
     };
     let services = flags.go.services()?;
     let planned_secrets = stack.secrets.keys().cloned().collect();

@@ -1,12 +1,14 @@
 //! Client for the service scheduler's APIs.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::Context;
 use mesos_api::error::ErrorCode;
 use mesos_api::names::{Kind, Object};
 use mesos_api::views::Page;
 use mesos_services_api::responses::{ServiceDetail, ServiceRow};
-use mesos_services_api::spec::Invalid;
-use mesos_services_api::stacks::{Apply, Plan, StackSpecs, StackStatus};
+use mesos_services_api::spec::{Invalid, parse_persistence_id};
+use mesos_services_api::stacks::{Apply, Plan, StackSpecs, StackStatus, VolumeState};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -50,8 +52,20 @@ impl Services {
         self.ask("GET", &stack_path("specs", id, revision))
     }
 
-    pub(crate) fn promote(&self, id: &str, force: bool) -> anyhow::Result<()> {
-        self.send("POST", &format!("{}?force={force}", stack_path("promote", id, None)), None).map(drop)
+    /// Fails unless the service's canaries have the version that it has in `revision`.
+    pub(crate) fn promote(&self, id: &str, revision: u64, force: bool) -> anyhow::Result<()> {
+        self.send("POST", &format!("{}&force={force}", stack_path("promote", id, Some(revision))), None)
+            .map(drop)
+    }
+
+    /// Returns the paths of the named volumes that services can mount, such as `/eng/shop/data`.
+    pub(crate) fn attached_volumes(&self) -> anyhow::Result<BTreeSet<String>> {
+        let states: BTreeMap<String, VolumeState> = self.ask("GET", "/v1/volumes")?;
+        let attached = states.iter().filter(|(_, state)| **state == VolumeState::Attached);
+        Ok(attached
+            .filter_map(|(id, _)| parse_persistence_id(id))
+            .map(|(stack, name)| format!("{stack}/{name}"))
+            .collect())
     }
 
     /// Starts a run of a scheduled service now.

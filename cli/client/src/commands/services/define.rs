@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU16;
 
+use anyhow::bail;
 use clap::{ArgAction, Args};
 use mesos_services_api::spec::{
     self, Attachment, DockerOptions, HealthCheck, HostPort, HttpProbe, Image, ImageMode, Mode, Network,
@@ -33,8 +34,8 @@ pub(crate) struct SpecFlags {
     /// Remove the service's published ports.
     #[arg(long = "unpublish", conflicts_with = "publish")]
     unpublish: bool,
-    /// Network: host, bridge, or a network name. Defaults to bridge for an image with a port, and with --publish
-    /// if the cluster has a bridge. Otherwise it is host.
+    /// Network: host, bridge, or a network name. Defaults to bridge for an image, and with --publish
+    /// if the cluster has a bridge. Otherwise it is host, where every port that the program opens is open to the network.
     #[arg(long = "network", value_name = "NETWORK")]
     network: Option<String>,
     /// Number of instances.
@@ -130,9 +131,16 @@ impl SpecFlags {
         let mut spec = ServiceSpec::default();
         let network = &mut spec.template.network;
         let has_ports = !(self.ports.is_empty() && self.publish.is_empty());
-        if self.image.is_some() && has_ports
-            || self.network.is_none() && !self.publish.is_empty() && has_bridge()?
-        {
+        if self.image.is_some() && self.network.is_none() {
+            // Images such as Redis's ask for no password, because Docker keeps their ports private.
+            let is_in_docker = self.containerizer.as_deref() == Some("docker");
+            if !has_ports && !is_in_docker && !has_bridge()? {
+                let why = "the agents have no bridge, so every port of the image would be open to the network; \
+                           pass --network=host to accept that, or see `mesos status` for what the agents lack";
+                bail!(CommandError::Usage(why.to_owned()));
+            }
+            network.mode = NetworkMode::Bridge;
+        } else if self.network.is_none() && !self.publish.is_empty() && has_bridge()? {
             network.mode = NetworkMode::Bridge;
         }
         if self.publish.is_empty() {
@@ -285,6 +293,16 @@ mod tests {
                 "network": {"mode": "bridge", "ports": [{"name": "http", "target": 80, "service": 0}]},
             })
         );
+    }
+
+    #[test]
+    fn an_image_is_on_the_host_network_only_on_request() {
+        let mode = |words: &[&str], has_bridge| {
+            Some(flags(words).create(|| Ok(has_bridge)).ok()?.template.network.mode)
+        };
+        assert_eq!(mode(&["--image=redis"], true), Some(NetworkMode::Bridge));
+        assert_eq!(mode(&["--image=redis"], false), None);
+        assert_eq!(mode(&["--image=redis", "--network=host"], false), Some(NetworkMode::Host));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::bail;
 use mesos_services_api::responses::ServiceAddresses;
 use mesos_services_api::stacks::{
-    Failure, FailureReason, Fault, NoRollback, Outcome, Phase, ServiceStatus, StackPlan, StackStatus,
+    Action, Failure, FailureReason, Fault, NoRollback, Outcome, Phase, ServiceStatus, StackPlan, StackStatus,
 };
 
 use super::api::Services;
@@ -60,8 +60,18 @@ pub(super) fn outcome(services: &Services, plan: &StackPlan, status: &StackStatu
             let why = format!("{id}: revision {revision} was superseded by another; see `mesos show {id}`");
             bail!(CommandError::Conflict(why));
         }
-        Some(Outcome::RolledBack { failure, to }) => {
-            bail!("{}\nrevision {revision} of {id} was rolled back to revision {to}", report(failure));
+        Some(Outcome::RolledBack { failure, to, kept, applied }) => {
+            let mut lines = vec![
+                report(failure),
+                format!("revision {revision} of {id} was rolled back to revision {to}"),
+            ];
+            lines.extend(kept.iter().map(|service| {
+                format!("{service} keeps its new version, which may have changed the data in its volumes")
+            }));
+            lines.extend(
+                applied.iter().map(|service| format!("{service} has run, and what it has changed stays")),
+            );
+            bail!("{}", lines.join("\n"));
         }
         Some(Outcome::RollbackFailed { failure, then }) => {
             bail!("{}\nthe rollback of {id} failed too: {}", report(failure), report(then));
@@ -88,7 +98,7 @@ pub(super) fn way_out(status: &StackStatus, failure: &Failure, kept: &NoRollback
 
 /// Prints the services that `plan` names, except those that are `down`.
 fn print_services(plan: &StackPlan, status: &StackStatus, down: &BTreeSet<String>) {
-    for id in plan.services.keys() {
+    for (id, planned) in &plan.services {
         let Some(service) = status.services.get(id) else {
             outln!("{id}: removed");
             continue;
@@ -99,8 +109,15 @@ fn print_services(plan: &StackPlan, status: &StackStatus, down: &BTreeSet<String
         outln!(
             "{id}: {}{}",
             progress(service),
-            advice(id, &service.phase).map(|it| format!("; {it}")).unwrap_or_default()
+            advice(id, service).map(|it| format!("; {it}")).unwrap_or_default()
         );
+        if matches!(planned.action, Action::Create | Action::Replace | Action::Pull) {
+            for (target, name) in &service.image_volumes {
+                outln!(
+                    "{id}: its image asks for the volume {name} at {target}, which ties it to one machine"
+                );
+            }
+        }
         if let Some(ports) =
             service.addresses.as_ref().and_then(published_ports).filter(|_| service.wanted > 0)
         {
@@ -165,9 +182,10 @@ fn counts(status: &ServiceStatus) -> String {
 }
 
 /// Says what to do about canaries. `None` in other phases.
-pub(super) fn advice(id: &str, phase: &Phase) -> Option<String> {
-    (*phase == Phase::Canary)
-        .then(|| format!("`mesos promote {id}` continues the upgrade, `mesos rollback {id}` reverts it"))
+pub(super) fn advice(id: &str, status: &ServiceStatus) -> Option<String> {
+    let promote = format!("mesos promote {id} --revision={}", status.revision);
+    (status.phase == Phase::Canary)
+        .then(|| format!("`{promote}` continues the upgrade, `mesos rollback {id}` reverts it"))
 }
 
 /// Returns a text such as `80/tcp, 127.0.0.1:53/udp on every reachable agent`.

@@ -63,7 +63,7 @@ pub(crate) fn service(services: &Services, id: &str, is_json: bool) -> anyhow::R
         outln!("{}", serde_json::json!(detail));
         return Ok(());
     }
-    let (ServiceDetail { service: row, instances, last_failure, .. }, stack) =
+    let (ServiceDetail { service: row, instances, last_failure, crashes, .. }, stack) =
         (detail, services.stack(id, None)?);
     let instances: Vec<_> = instances.into_iter().map(instance).collect();
     let last_failure = last_failure.map(|it| format!("{}, on {}: {}", ago(it.at), it.host, it.message));
@@ -71,6 +71,13 @@ pub(crate) fn service(services: &Services, id: &str, is_json: bool) -> anyhow::R
     if !instances.is_empty() {
         let heads = ["STATE", "AGE", "ADDRESS", "SPEC", "ID"].map(|head| (head, false));
         print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&instances)));
+    }
+    if crashes.len() > 1 {
+        let heads = ["CRASHED", "ON", "CAUSE"].map(|head| (head, false));
+        let rows = Vec::from_iter(
+            crashes.into_iter().rev().map(|crash| vec![ago(crash.at), crash.host, crash.message]),
+        );
+        print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&rows)));
     }
     let runs: Vec<_> = row.schedule.iter().flat_map(|it| it.runs.iter().rev()).map(run_row).collect();
     if !runs.is_empty() {
@@ -119,7 +126,7 @@ fn facts(row: &ServiceRow, stack: &StackStatus, last_failure: Option<String>) ->
         status.filter(|it| !matches!(it.phase, Phase::Ready | Phase::Completed | Phase::Scheduled(_)))
     {
         facts.push(("deployment", report::progress(status)));
-        facts.extend(report::advice(&row.id, &status.phase).map(|it| ("next", it)));
+        facts.extend(report::advice(&row.id, status).map(|it| ("next", it)));
     }
     if let Some(Outcome::Failed { failure, kept }) = &stack.outcome {
         facts.push(("next", report::way_out(stack, failure, kept)));

@@ -1,6 +1,9 @@
 //! `mesos why web`: a sentence on the state of a service, and the problems that its scheduler has reported.
 
-use mesos_services_api::responses::ServiceDetail;
+use std::collections::BTreeMap;
+
+use mesos_api::names::Object;
+use mesos_services_api::responses::{ServiceDetail, ServiceRow};
 use mesos_services_api::stacks::{Cause, Outcome, Phase, RevisionState, StackStatus};
 use serde_json::json;
 
@@ -10,24 +13,53 @@ use crate::client::Client;
 use crate::output::{now, seconds, span, wrapped};
 use crate::problems::{Problem, conditions_of, describe, facts};
 
-/// Returns the full text and a one-line summary.
-pub(crate) fn explain(services: &Services, id: &str, is_json: bool) -> anyhow::Result<(String, String)> {
-    let (detail, stack) = (services.detail(id)?, services.stack(id, None)?);
-    let unreachable = report::unreachable(&stack).map(|it| format!(" Note that {it}.")).unwrap_or_default();
-    let (answer, mut problems) = (
-        answer(&detail, &stack) + &rollback(id, &stack).unwrap_or_default() + &unreachable,
-        conditions_of(&services.client, id)?,
-    );
-    // A stopped instance waits for the agent that has its volumes.
-    let stopped = Vec::from_iter(
-        detail.instances.iter().filter(|it| it.since.is_none()).map(|it| format!("#/agents/{}", it.agent_id)),
-    );
-    if !stopped.is_empty() {
-        let shortfalls = services.client.rows::<Problem>("problems", "kind:=reservation_shortfall")?;
-        problems
-            .extend(shortfalls.into_iter().filter(|problem| stopped.iter().any(|it| *it == problem.link)));
+/// Explains a service, or each service of a stack. Returns the full text, and a line for each service.
+pub(crate) fn explain(
+    services: &Services,
+    object: &Object,
+    is_json: bool,
+) -> anyhow::Result<(String, String)> {
+    let members = services.members(object)?;
+    let mut whole = String::new();
+    let mut short = String::new();
+    let Some(first) = members.first() else { return Ok((whole, short)) };
+    // Each of these grows with the stack, so they are fetched once.
+    let stack = services.stack(&first.id, None)?;
+    let mut conditions = conditions_by_service(&services.client)?;
+    let unreachable =
+        report::unreachable(&stack).map(|note| format!(" Note that {note}.")).unwrap_or_default();
+    for ServiceRow { id, .. } in &members {
+        let detail = services.detail(id)?;
+        let answer = answer(&detail, &stack) + &rollback(id, &stack).unwrap_or_default() + &unreachable;
+        let mut problems = conditions.remove(id).unwrap_or_default();
+        problems.extend(shortfalls(&services.client, &detail)?);
+        let (text, line) = format(&services.client, id, &answer, &problems, is_json);
+        whole += &text;
+        short += &line;
     }
-    Ok(format(&services.client, id, &answer, &problems, is_json))
+    Ok((whole, short))
+}
+
+fn conditions_by_service(client: &Client) -> anyhow::Result<BTreeMap<String, Vec<Problem>>> {
+    let mut conditions = BTreeMap::<_, Vec<_>>::new();
+    for problem in client.rows::<Problem>("conditions", "")? {
+        if let Some(service) = &problem.service {
+            conditions.entry(service.to_string()).or_default().push(problem);
+        }
+    }
+    Ok(conditions)
+}
+
+/// Returns the problems of the agents for whose volumes a stopped instance waits.
+fn shortfalls(client: &Client, detail: &ServiceDetail) -> anyhow::Result<Vec<Problem>> {
+    let stopped = detail.instances.iter().filter(|instance| instance.since.is_none());
+    let links = Vec::from_iter(stopped.map(|instance| format!("#/agents/{}", instance.agent_id)));
+    if links.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut problems = client.rows::<Problem>("problems", "kind:=reservation_shortfall")?;
+    problems.retain(|problem| links.iter().any(|link| *link == problem.link));
+    Ok(problems)
 }
 
 /// Mentions the latest revision if the service has made it fail.
@@ -92,7 +124,7 @@ fn answer(
             (Phase::Pulling | Phase::Waiting(_) | Phase::Canary, _) => {
                 return format!(
                     "{name}: {progress}{}.",
-                    report::advice(name, &status.phase).map(|it| format!("; {it}")).unwrap_or_default()
+                    report::advice(name, status).map(|it| format!("; {it}")).unwrap_or_default()
                 );
             }
             _ => {}
@@ -126,7 +158,7 @@ fn answer(
             format!("{name} has {counts}, but only {} pass their health checks.", row.healthy.unwrap_or(0))
         }
         "stopped" => format!("{name} is stopped. `mesos scale {name} 1` starts an instance."),
-        "running" => format!("{name} has {counts}."),
+        "running" => format!("{name} has {counts}.{failure}"),
         _ => format!("{name} is being deployed: {}.{failure}", status.map_or(counts, report::progress)),
     }
 }

@@ -53,7 +53,7 @@ fn send(queue: &Queue, requests: &[Request]) -> anyhow::Result<Vec<Reply>> {
                 IS_BATCH_REFUSED.store(true, Ordering::Relaxed)
             }
             response => {
-                return Ok(Batch::decode(&response?)
+                return Ok(Batch::decode_shared(&response?.into())
                     .context("the masters have sent an invalid reply")?
                     .items);
             }

@@ -33,9 +33,9 @@ const UNCHANGED: &str = "the volume is unchanged";
 pub(super) struct CopyFlags {
     /// The volume's stack and its name in the Compose file, such as shop/data.
     #[arg(value_name = "STACK/NAME")]
-    volume: String,
+    pub(super) volume: String,
     #[command(flatten)]
-    go: DeploymentFlags,
+    pub(super) go: DeploymentFlags,
 }
 
 fn usage(why: &str) -> anyhow::Error {
@@ -63,17 +63,18 @@ pub(super) fn import(flags: &CopyFlags) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<()> {
+/// Returns the paths of the volumes that have followed it.
+pub(super) fn move_to(flags: &CopyFlags, agent: &str) -> anyhow::Result<Vec<String>> {
     let Agent { host, .. } = find(&AGENTS, &flags.go.change.client()?, agent, "")?;
     let open = |volume| Change::OpenDestination { volume, host: Some(host.clone()) };
     let mut copy = VolumeCopy::start(flags, &format!("it will move to {host}"), &open)?;
     move_one(&copy, &host)?;
-    for volume in std::mem::take(&mut copy.followers) {
+    for volume in copy.followers.clone() {
         let rest = format!("{volume} has not followed; `mesos volumes move {volume} {host}` continues");
         copy.volume = volume;
         move_one(&copy, &host).context(rest)?;
     }
-    Ok(())
+    Ok(copy.followers.clone())
 }
 
 fn move_one(copy: &VolumeCopy<'_>, host: &str) -> anyhow::Result<()> {
@@ -222,9 +223,12 @@ impl Holder {
         progress: ProgressBar,
     ) -> anyhow::Result<HumanBytes> {
         let run = json!({"framework_id": self.framework_id, "task_id": self.task_id, "command": [program], "binary": true});
+        let input = program == IMPORT;
+        let (source, sink) = if input { (pipe, None) } else { (None, pipe) };
         let options = SessionOptions {
-            input: program == IMPORT,
-            pipe,
+            input,
+            source,
+            sink,
             progress: Some(progress.clone()),
             ..SessionOptions::default()
         };

@@ -1,6 +1,7 @@
 //! `mesos volumes`: manages persistent volumes.
 
 mod copy;
+pub(crate) mod evacuate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -183,7 +184,7 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
         }
         VolumesCommand::Export(flags) => copy::export(&flags)?,
         VolumesCommand::Import(flags) => copy::import(&flags)?,
-        VolumesCommand::Move { volume, agent } => copy::move_to(&volume, &agent)?,
+        VolumesCommand::Move { volume, agent } => _ = copy::move_to(&volume, &agent)?,
         VolumesCommand::Abandon { service, go } => {
             let services = go.services()?;
             let id = resolve(&services.client, &service, &[Kind::Service])?.id;
@@ -258,7 +259,7 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
 }
 
 /// Returns `/shop/data` for a stack's volume, and otherwise the ID.
-fn name_of(id: &str) -> String {
+pub(crate) fn name_of(id: &str) -> String {
     parse_persistence_id(id).map_or(id.to_owned(), |(stack, name)| format!("{stack}/{name}"))
 }
 

@@ -92,12 +92,7 @@ fn explain_work(client: &Client, object: &Object, is_json: bool) -> anyhow::Resu
         let text = super::job_show::explain(&QueueSession::of(client), &object.id.parse()?, is_json)?;
         return Ok((text.clone(), text));
     }
-    let (services, mut whole, mut short) = (Services::of(client), String::new(), String::new());
-    for row in services.members(object)? {
-        let (text, line) = super::services::why::explain(&services, &row.id, is_json)?;
-        (whole, short) = (whole + &text, short + &line);
-    }
-    Ok((whole, short))
+    super::services::why::explain(&Services::of(client), object, is_json)
 }
 
 pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {

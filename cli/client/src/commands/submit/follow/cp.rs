@@ -38,7 +38,7 @@ pub fn fetch_remaining(master: &Client) -> anyhow::Result<()> {
     }
     ensure!(
         n_lost == 0,
-        "the unfetched files of {} are deleted with the cluster",
+        "the files of {} could not be fetched, and stay in the cluster's directory",
         counted(n_lost.into(), "job")
     );
     Ok(())
