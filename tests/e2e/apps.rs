@@ -416,7 +416,11 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     let input = std::fs::File::open(directory.path().join("compose.yaml")).unwrap();
     let piped =
         capture(apps.cluster.command().args(["run", "--one-off", "/s/server", "--", "cat"]).stdin(input));
-    assert!(piped.code == Some(2) && piped.stderr.contains("would not get this input"), "{piped:?}");
+    assert!(
+        piped.code == Some(0)
+            && piped.stdout == std::fs::read_to_string(directory.path().join("compose.yaml")).unwrap(),
+        "{piped:?}"
+    );
     apps.check(&["run", "--one-off", "/s/server", "--", "sh", "-c", "exit 9"], 9, "");
     assert_eq!(apps.check(&["ps", "-o", "name"], 0, ""), "/s/migrate\n/s/server");
 

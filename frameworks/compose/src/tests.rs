@@ -483,3 +483,43 @@ fn a_build_names_its_repository_and_the_arguments_of_the_builder() {
     assert_eq!(Vec::from_iter(stack.builds.values()), [build, build]);
     assert!(stack.warnings.is_empty());
 }
+
+#[test]
+fn an_external_volume_is_found_by_a_name_that_says_its_stack() {
+    let mounted = |declaration: &str| {
+        let text =
+            service("volumes: ['v:/v']") + &format!("volumes: {{v: {{external: true, {declaration}}}}}");
+        let project = Project::load(&[File { path: "s/compose.yaml".into(), text }], &Options::default())?;
+        let volumes = ["/eng/shop/data", "/eng/blog/blog_files", "/eng/s/own"].map(str::to_owned).into();
+        project.translate(&Target { group: "/eng/s".to_owned(), volumes, ..Target::default() })
+    };
+    for (name, path) in [
+        ("shop_data", "/eng/shop/data"),
+        ("shop/data", "/eng/shop/data"),
+        ("blog_files", "/eng/blog/blog_files"),
+        ("own", "own"),
+    ] {
+        let stack = mounted(&format!("name: {name}")).unwrap();
+        assert!(stack.unmet.is_empty(), "{name}");
+        assert_eq!(stack.json()["/eng/s/a"]["template"]["volumes"]["/v"]["name"], path);
+    }
+    assert_refused(mounted("name: data"), "could be /eng/shop/data");
+    assert_eq!(mounted("name: missing").unwrap().unmet.len(), 1);
+}
+
+#[test]
+fn a_key_that_would_change_the_program_is_refused_and_a_harmless_one_is_silent() {
+    for keys in
+        ["post_start: [{command: x}]", "deploy: {endpoint_mode: dnsrr}", "pid: host", "dns_search: a.b"]
+    {
+        assert_refused(translate(&service(keys)), "is not supported");
+    }
+    assert!(translate(&service("logging: {driver: json-file}, ipc: private")).unwrap().warnings.is_empty());
+}
+
+#[test]
+fn variables_can_be_unset_or_differ_between_instances() {
+    let process = &app("environment: [UNSET, 'SLOT={{.Task.Slot}}', 'OWN={{.Name}}']")["template"]["process"];
+    assert_eq!((&process["unset_env"], &process["expanded_env"]), (&json!(["UNSET"]), &json!(["SLOT"])));
+    assert_refused(translate(&service("environment: ['A={{.Node.Platform.OS}}']")), "is not supported");
+}

@@ -2,6 +2,7 @@
 
 mod access;
 mod clients;
+mod everyday;
 mod launches;
 
 use std::process::Stdio;

@@ -367,3 +367,51 @@ fn closing_a_port_fails_while_a_silent_machine_serves_it() {
     until("the ports are closed", || [8000, 8001].map(page) == ["", ""]);
     until("the old task has ended", || member.run(&["scale", "moved", "1", "--yes"]).code == Some(0));
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn replicas_have_slots_names_and_secrets_as_in_swarm() {
+    let site = Site::start();
+    let member = site.cluster.member();
+    site.write("key", "hidden");
+    site.deploy(
+        &member,
+        "shop",
+        "
+        services:
+          web: {image: 'box:1', stop_grace_period: 0s, scale: 2, environment: {SLOT: '{{.Task.Slot}}'}}
+          app: {ON_M1, user: '1000:1000', secrets: [{source: key, uid: '1000', gid: '20', mode: 0440}]}
+        secrets: {key: {file: ./key}}",
+    );
+    let app = |script: &str| exec(&member, "shop/app", script);
+    assert_eq!(app("stat -c %u:%g:%a /run/secrets/key").as_deref(), Some("1000:20:440"));
+    until("the name has both replicas", || {
+        app("nslookup -type=a tasks.web. 127.0.0.11 | grep -c '^Name:'").as_deref() == Some("2")
+    });
+
+    let tasks = member.ok(&["tasks", &format!("service:/{TEAM}/shop/web"), "-o", "name"]);
+    let slot_of = |task| member.ok(&["exec", task, "--", "/bin/busybox", "sh", "-c", "printf $SLOT"]);
+    let mut slots = Vec::from_iter(tasks.lines().map(slot_of));
+    slots.sort();
+    assert_eq!(slots, ["1", "2"]);
+    assert_eq!(member.ok(&["exec", "--user=0", "shop/app", "--", "/bin/busybox", "id", "-u"]).trim(), "0");
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn a_drain_names_the_volumes_of_a_machine_and_moves_them_on_request() {
+    let site = Site::start();
+    let (member, admin) = (site.cluster.member(), site.cluster.admin());
+    let stack = "{services: {db: {image: 'box:1', stop_grace_period: 0s, volumes: ['data:/data']}}, volumes: {data: }}";
+    site.deploy(&member, "shop", stack);
+    assert!(exec(&member, "shop/db", "echo kept > /data/rows").is_some());
+    let machines = || Vec::from_iter(member.ok(&["volumes"]).lines().skip(1).map(|row| row[..2].to_owned()));
+    let from = machines().remove(0);
+    let to = if from == "m1" { "m2" } else { "m1" };
+
+    let plan = admin.run(&["agents", "drain", &from, "--dry-run"]).into_combined().1;
+    assert!(plan.contains("shop/data (1"), "{plan}");
+    admin.ok(&["agents", "drain", &from, "--move-volumes", to, "--yes"]);
+    until("only the other machine has the volume", || machines() == [to]);
+    assert_eq!(exec(&member, "shop/db", "cat /data/rows").as_deref(), Some("kept"));
+}
