@@ -234,11 +234,8 @@ fn deploy_applies_definition_files() {
     );
     world.check(&["restart", "pair"], 0, "/pair: 1 running");
     world.check(&["scale", "pair", "0"], 0, "/pair: ");
-    world.check(&["rollback", "pair"], 0, "instances: 0 → 1");
-    world.check(&["scale", "pair", "0"], 0, "instances: 1 → 0");
+    world.check(&["rollback", "pair"], 6, "has no earlier good release");
     world.check(&["scale", "pair", "1"], 0, "instances: 0 → 1");
-    let refused = world.check(&["rollback", "pair"], 2, "pass --yes to confirm");
-    assert!(refused.contains("/pair: the rollback stops it"), "{refused}");
     world.check(&["show", "pair"], 0, "pair.instance-");
     world.check(&["rm", "pair", "--yes"], 0, "/pair: removed");
 }
@@ -364,10 +361,10 @@ fn a_compose_project_is_deployed_run_and_pruned() {
     write("compose.yaml", &format!("name: My_Shop\nservices: {{job: {job}}}"));
     write(
         "compose.override.yaml",
-        "services: {old: {command: x, scale: 0, network_mode: host, dns: 10.0.0.1}}",
+        "services: {old: {command: x, scale: 0, network_mode: host, cpu_shares: 512}}",
     );
     write(".env", "WORD=set");
-    apps.check(&["deploy", path, "--strict"], 2, "services.old.dns: ignored");
+    apps.check(&["deploy", path, "--strict"], 2, "services.old.cpu_shares: ignored");
     apps.check(&["deploy", path, "--dry-run"], 8, "+ /dev/my-shop/job");
     apps.check(&["deploy", path], 0, "/dev/my-shop/job: scheduled");
     apps.check(&["run", "/dev/my-shop/job"], 0, "run started");
@@ -389,15 +386,15 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     let directory = tempfile::tempdir().unwrap();
     let deploy = |migration: &str, server: &str, code, said| {
         let needs = json!({"migrate": {"condition": "service_completed_successfully"}});
-        let services =
-            json!({"migrate": {"command": migration}, "server": {"command": server, "depends_on": needs}});
+        let migrate = json!({"command": migration, "deploy": {"update_config": {"failure_action": "pause"}}});
+        let services = json!({"migrate": migrate, "server": {"command": server, "depends_on": needs}});
         let file = json!({"name": "s", "services": services});
         std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
         apps.check(&["deploy", directory.path().to_str().unwrap(), "--yes"], code, said);
     };
     let tasks = || apps.check(&["tasks", "-o", "name"], 0, "server");
     deploy("true", "exec sleep 1001", 0, "/s/server: 1 running");
-    deploy("exit 1", "exec sleep 1002", 1, "may have changed data");
+    deploy("exit 1", "exec sleep 1002", 1, "is not rolled back");
     let before = tasks();
     apps.check(&["ps"], 0, "blocked");
     eventually(SOON, "status says how to go back", || apps.run(&["status"]).1.contains("mesos rollback /s"));
@@ -424,7 +421,7 @@ fn a_failed_migration_stops_its_revision_until_the_stack_is_rolled_back() {
     apps.check(&["run", "--one-off", "/s/server", "--", "sh", "-c", "exit 9"], 9, "");
     assert_eq!(apps.check(&["ps", "-o", "name"], 0, ""), "/s/migrate\n/s/server");
 
-    deploy("exit 2", "exec sleep 1003", 1, "may have changed data");
+    deploy("exit 2", "exec sleep 1003", 1, "is not rolled back");
     apps.check(&["stop", "/s", "--yes"], 1, "instances: 1 → 0");
     eventually(SOON, "the server stops", || !apps.run(&["tasks", "state:running"]).1.contains("server"));
 }

@@ -47,5 +47,6 @@ pub mod tenancy;
 pub mod terminal;
 pub mod trust;
 mod vacate;
+mod volume_names;
 
 pub use run::{Extension, main};

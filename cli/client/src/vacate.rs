@@ -8,11 +8,10 @@ use mesos_api::v1::{Resource, Task};
 
 use crate::change::{Agent, counted, has_id, hosts, scalar, volume_id};
 use crate::client::Client;
-use crate::commands::volumes::evacuate::{Evacuation, with_sizes};
-use crate::commands::volumes::name_of;
 use crate::output::span;
 use crate::poll::poll;
 use crate::problems::{Problem, facts};
+use crate::volume_names::{name_of, with_sizes};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SERVICES_SHOWN_MAX: usize = 20;
@@ -64,12 +63,12 @@ pub(crate) struct Impact {
 
 impl Impact {
     pub(crate) fn of(client: &Client, agents: &[Agent]) -> anyhow::Result<Impact> {
-        Impact::after(None, client, agents)
+        Impact::after(&BTreeSet::new(), client, agents)
     }
 
-    /// Like `of`, once an `evacuation` has moved its volumes.
+    /// Like `of`, once the volumes with the paths in `moved` have left.
     pub(crate) fn after(
-        evacuation: Option<&Evacuation>,
+        moved: &BTreeSet<String>,
         client: &Client,
         agents: &[Agent],
     ) -> anyhow::Result<Impact> {
@@ -85,7 +84,7 @@ impl Impact {
                 .iter()
                 .filter_map(|resource| Some((name_of(volume_id(resource)?), scalar(resource))));
             let volumes = BTreeMap::from_iter(volumes);
-            if evacuation.is_some_and(|evacuation| volumes.keys().any(|name| evacuation.moves(name))) {
+            if volumes.keys().any(|name| moved.contains(name)) {
                 continue;
             }
             impact.volumes.extend(volumes);

@@ -288,7 +288,10 @@ fn a_secret_from_an_empty_variable_is_refused() {
 #[test]
 fn hostile_projects_are_bounded() {
     let aliases: String = (0..40).map(|n| format!("x-{0}: &a{0} [*a{n}, *a{n}]\n", n + 1)).collect();
-    assert_refused(translate(&format!("x-0: &a0 {}\n{aliases}", "x".repeat(10_000))), "aliases expand");
+    assert_refused(
+        translate(&format!("x-0: &a0 {}\n{aliases}", "x".repeat(10_000))),
+        "expands to more than 64 MiB",
+    );
     assert_refused(translate(&"[".repeat(200)), "nested");
     let (doubling, include) = ("A=x$A$A\n".repeat(40), "include: [compose.yaml]");
     let directory = directory(&[
@@ -423,9 +426,13 @@ fn what_a_service_writes_to_a_local_mount_is_kept_or_the_write_fails() {
 #[test]
 fn credentials_are_not_shipped() {
     let directory = directory(&[("site/index.html", "x"), ("site/.netrc", "x"), ("site/.ssh/id_rsa", "x")]);
-    let apps = translate_in(&directory, &service("volumes: ['./site:/site:ro']")).unwrap().json();
+    let file = service("volumes: ['./site:/site:ro']");
+    assert_refused(translate_in(&directory, &file), "holds credentials");
+
+    fs::write(directory.path().join("site/.mesosignore"), ".netrc\n.ssh\n").unwrap();
+    let apps = translate_in(&directory, &file).unwrap().json();
     let entries = apps["/s/a"]["template"]["files"]["/site"]["entries"].as_object().unwrap();
-    assert_eq!(Vec::from_iter(entries.keys()), ["", "index.html"]);
+    assert_eq!(Vec::from_iter(entries.keys()), ["", ".mesosignore", "index.html"]);
 }
 
 #[test]

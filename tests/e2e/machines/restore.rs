@@ -67,6 +67,7 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
     run(port, &dir, &["submit", "--detach", "--chdir=/tmp", "--", &job], 0);
     eventually_is(SOON, "the newer tasks run", [0, 1, 1, 0, 1], running);
 
+    cluster.masters[0].kill();
     restore(port, &dir);
     // The second start is a failover, which must not end the hold.
     for _ in 0..2 {
@@ -166,12 +167,13 @@ fn an_old_master_is_refused_by_agents_and_fenced_when_it_is_reached() {
 fn a_failing_scheduled_backup_is_reported_until_it_succeeds() {
     let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
     let (dir, backups) = (temporary.path(), temporary.path().join("backups"));
-    let _daemons = (master(port, dir, &[&format!("--backup_dir={}", backups.display())]), agent(port, dir));
+    let daemons = (master(port, dir, &[&format!("--backup_dir={}", backups.display())]), agent(port, dir));
     wait_for_problem(&address_list(&[port]), "Scheduled backups are failing");
     fs::create_dir(&backups).expect("created");
     wait_for_no_problems(&address_list(&[port]));
     let written = fs::read_dir(&backups).expect("a directory").flatten().next().expect("a backup");
     fs::copy(written.path(), dir.join("backup")).expect("copied");
+    drop(daemons);
     restore(port, dir);
 }
 
@@ -199,14 +201,18 @@ fn only_an_administrator_downloads_a_backup_or_accepts_a_restore() {
 }
 
 #[test]
-fn a_backup_to_a_dash_goes_to_stdout() {
+fn a_backup_goes_to_stdout_and_is_restored_only_once_its_leader_has_stopped() {
     let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
     let dir = temporary.path();
-    let _master = master(port, dir, &[]);
+    let leader = master(port, dir, &[]);
     wait_for_master(port);
     let args = ["admin", "masters", "backup", "-", "--master", &address_list(&[port])];
     let output = mesos().args(args).current_dir(dir).output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
     fs::write(dir.join("backup"), output.stdout).expect("written");
+    let early =
+        ["admin", "masters", "restore", &address_list(&[port]), "--from=backup", "--work_dir=new/master"];
+    assert!(run(port, dir, &early, 6).contains("nothing was restored"));
+    drop(leader);
     restore(port, dir);
 }

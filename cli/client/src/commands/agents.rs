@@ -102,8 +102,8 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
             plan.extend(evacuation.iter().map(Evacuation::clause));
             let lost = if gone { volumes_lost(&client, &agents)? } else { Vec::new() };
             // Once the agents are gone, instances with volumes start elsewhere, which `lost` describes.
-            let impact =
-                if gone { Impact::default() } else { Impact::after(evacuation.as_ref(), &client, &agents)? };
+            let moved = evacuation.as_ref().map(Evacuation::paths).unwrap_or_default();
+            let impact = if gone { Impact::default() } else { Impact::after(&moved, &client, &agents)? };
             plan += &impact.clauses();
             if gone {
                 plan += ", and the agents can never return";

@@ -124,7 +124,7 @@ fn check_complete(
             None if path.ends_with(".git") => {}
             None if is_credential(&path) => {
                 return Err(node.diagnostic(format!(
-                    "`{name}` in it holds credentials, which are not shipped; use `secrets`"
+                    "`{name}` in it holds credentials, which are not shipped; list it in {MESOSIGNORE}, and use `secrets`"
                 )));
             }
             None if path.is_dir() => warn(format!("`{name}` in it is a cache, and is not shipped")),

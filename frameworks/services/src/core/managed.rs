@@ -13,8 +13,8 @@ use super::ids::{AgentId, InstanceId};
 use super::residency::DataLoss;
 use super::restart::Exits;
 use super::rollout::Rollout;
-use super::schedule::Timetable;
 use super::spec::Spec;
+use super::timetable::Timetable;
 use super::{Instance, Timestamp};
 use crate::spec::{PathId, ServiceSpec};
 

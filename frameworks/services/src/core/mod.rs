@@ -14,6 +14,8 @@
 //! | `tasks`, `health` | status updates, check results and timeouts |
 //! | `unreachable` | the unreachable tasks that may still run, and the changes that they hold up |
 //! | `global`, `restart`, `schedule` | how many instances a global, finished or scheduled service wants |
+//! | `timetable` | when a scheduled service runs next, and how its runs have ended |
+//! | `slots` | the numbers of instances, for `{{.Task.Slot}}` |
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
 //! | `named_volumes` | volumes that belong to a group, and that its services share |
@@ -65,6 +67,7 @@ mod restore;
 mod rollout;
 mod schedule;
 mod shares;
+mod slots;
 mod spec;
 mod spread;
 mod stacks;
@@ -72,6 +75,7 @@ mod stored;
 mod tasks;
 #[cfg(test)]
 pub(super) mod tests;
+mod timetable;
 mod transition;
 mod unreachable;
 mod volumes;

@@ -8,14 +8,13 @@ use mesos_services_api::spec::parse_persistence_id;
 use mesos_services_api::stacks::Change;
 
 use super::copy::{CopyFlags, move_to};
-use super::name_of;
 use crate::change::{Agent, ChangeFlags, resources_of, scalar, volume_id};
 use crate::client::Client;
 use crate::commands::services::follow::follow;
 use crate::commands::services::{DeploymentFlags, Services, request};
 use crate::error::CommandError;
 use crate::lists::{AGENTS, find};
-use crate::output::megabytes;
+use crate::volume_names::{name_of, with_sizes};
 
 /// How long the services may take to stop or to start, and a copy to be placed.
 const STEP_TIMEOUT: Duration = Duration::from_mins(10);
@@ -40,11 +39,6 @@ fn volumes_on(client: &Client, agents: &[Agent]) -> anyhow::Result<BTreeMap<Stri
         }
     }
     Ok(volumes)
-}
-
-/// Lists volumes, as in `/shop/data (1 GB), /blog/db (10 GB)`.
-pub(crate) fn with_sizes(volumes: &BTreeMap<String, f64>) -> String {
-    Vec::from_iter(volumes.iter().map(|(path, size)| format!("{path} ({})", megabytes(*size)))).join(", ")
 }
 
 impl Evacuation {
@@ -88,8 +82,8 @@ impl Evacuation {
         clause
     }
 
-    pub(crate) fn moves(&self, path: &str) -> bool {
-        self.volumes.contains_key(path)
+    pub(crate) fn paths(&self) -> BTreeSet<String> {
+        self.volumes.keys().cloned().collect()
     }
 
     /// Stops the services, moves the volumes, and starts the services again, also after a failure.

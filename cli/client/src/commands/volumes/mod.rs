@@ -29,6 +29,7 @@ use crate::error::CommandError;
 use crate::lists::{AGENTS, List, ListFlags, Object, amount, column, fields, find, float, text};
 use crate::names::resolve;
 use crate::output::{counted, megabytes, number, outln};
+use crate::volume_names::name_of;
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -256,11 +257,6 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Returns `/shop/data` for a stack's volume, and otherwise the ID.
-pub(crate) fn name_of(id: &str) -> String {
-    parse_persistence_id(id).map_or(id.to_owned(), |(stack, name)| format!("{stack}/{name}"))
 }
 
 fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {

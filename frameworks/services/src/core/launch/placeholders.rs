@@ -1,9 +1,8 @@
 //! Gives the [placeholders](crate::spec::placeholders) of a spec the values of one instance.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
-use crate::core::{Instance, ManagedService};
+use crate::core::Instance;
 use crate::spec::placeholders::{self, Placeholder};
 use crate::spec::{EnvValue, PathId, ServiceSpec};
 
@@ -11,26 +10,6 @@ use crate::spec::{EnvValue, PathId, ServiceSpec};
 const TASK_ID_LENGTH: usize = 25;
 /// See sethostname(2).
 const HOSTNAME_BYTES_MAX: usize = 64;
-
-impl ManagedService {
-    /// Gives a new instance the lowest slot that is free. If all are taken, it shares the slot of an instance that is to be replaced.
-    pub(in crate::core) fn assign_slot(&self, instance: &mut Instance) {
-        if instance.slot.is_some() || !self.spec_of(instance).template.has_placeholders() {
-            return;
-        }
-        let mut taken = BTreeSet::new();
-        let mut staying = BTreeSet::new();
-        for other in self.instances.values() {
-            taken.extend(other.slot);
-            let is_leaving = other.is_being_killed() || other.is_evicted || other.is_unreachable();
-            if other.template_id == instance.template_id && !is_leaving {
-                staying.extend(other.slot);
-            }
-        }
-        let free = (1..=self.status.wanted).find(|slot| !taken.contains(slot));
-        instance.slot = free.or_else(|| (1..).find(|slot| !staying.contains(slot)));
-    }
-}
 
 /// Returns the spec of the service `id` as `instance` sees it.
 pub(super) fn expanded<'a>(id: &PathId, spec: &'a ServiceSpec, instance: &Instance) -> Cow<'a, ServiceSpec> {

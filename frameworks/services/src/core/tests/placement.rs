@@ -253,6 +253,7 @@ fn a_changed_migration_starts_only_after_the_running_one_has_terminated() {
     world.update(json!([init])).unwrap();
     batch(&mut world, "abc");
     assert_eq!(Vec::from_iter(world.tasks.keys()), [&first]);
+    world.send_status(&first, TaskState::TaskFinished);
     world.settle();
     assert_eq!(world.commands(), ["v2"]);
 }

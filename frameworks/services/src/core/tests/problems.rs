@@ -49,7 +49,7 @@ fn a_crash_loop_lasts_until_an_instance_outlives_its_predecessor() {
     }
     start(&mut world);
     assert_eq!(problem_after(&mut world, 20).unwrap().condition, Condition::Crashing);
-    assert_eq!(problem_after(&mut world, 5), None);
+    assert_eq!(problem_after(&mut world, 5).unwrap().condition, Condition::CrashedLately);
 }
 
 #[test]

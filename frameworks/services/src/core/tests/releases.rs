@@ -127,7 +127,7 @@ fn a_rollback_to_a_migration_that_has_never_completed_is_refused() {
 }
 
 #[test]
-fn only_the_revision_that_was_seen_is_promoted_and_a_restart_does_not_pass_the_canaries() {
+fn only_the_revision_that_was_seen_is_promoted() {
     let web = |command| {
         let mut web = service("web", command, &[]);
         web["instances"] = 2.into();
@@ -138,7 +138,6 @@ fn only_the_revision_that_was_seen_is_promoted_and_a_restart_does_not_pass_the_c
     for command in ["web 2", "web 3"] {
         assert_eq!(world.outcome_of(&web(command)), Outcome::AwaitingPromotion);
     }
-    assert_eq!(world.change("/s/web", Cause::Restart, |_| {}), None);
 
     let mut promote = |revision| {
         let promotion = Promotion { revision: Some(revision), is_forced: false };

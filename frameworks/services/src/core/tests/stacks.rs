@@ -62,6 +62,12 @@ impl ServicesFixture {
     }
 }
 
+/// Returns a service whose failure is not rolled back.
+fn pausing(mut service: Value) -> Value {
+    service["extensions"]["update"]["onFailure"] = "pause".into();
+    service
+}
+
 pub(super) fn running(services: &[Value]) -> ServicesFixture {
     let mut world = ServicesFixture::new(&["a"]);
     assert_eq!(world.outcome_of(services), Outcome::Good);
@@ -92,7 +98,7 @@ fn a_failed_revision_returns_the_whole_stack_and_has_pruned_nothing() {
 
 #[test]
 fn a_failed_one_off_blocks_its_dependents_until_it_changes_or_is_restarted() {
-    let stack = |init, web| [service("init", init, &[]), service("web", web, &["init"])];
+    let stack = |init, web| [pausing(service("init", init, &[])), service("web", web, &["init"])];
     let mut world = running(&stack("finish 1", "web 1"));
     for web in ["web 2", "web 3"] {
         assert!(matches!(world.outcome_of(&stack("crash", web)), Outcome::Failed { .. }));
@@ -164,7 +170,7 @@ fn an_image_that_drops_a_volume_is_refused_before_anything_stops() {
 
 #[test]
 fn a_blocked_service_is_compared_with_the_spec_that_it_runs() {
-    let stack = |init, web| [service("init", init, &[]), service("web", web, &["init"])];
+    let stack = |init, web| [pausing(service("init", init, &[])), service("web", web, &["init"])];
     let mut world = running(&stack("finish", "web 1"));
     assert!(matches!(world.outcome_of(&stack("crash", "web 2")), Outcome::Failed { .. }));
     let (services, web) = (&world.services, id("/s/web"));
@@ -294,15 +300,14 @@ fn the_plan_of_a_failed_one_off_says_whether_more_instances_run() {
 fn a_failed_one_off_is_tried_again_after_a_rollback() {
     let mut world = running(&[service("init", "finish", &[])]);
     for n_launches in [1, 2] {
-        assert!(matches!(world.outcome_of(&[service("init", "crash", &[])]), Outcome::Failed { .. }));
-        world.roll_back_to(1);
+        assert!(matches!(world.outcome_of(&[service("init", "crash", &[])]), Outcome::RolledBack { .. }));
         assert_eq!((world.n_launches("finish"), world.n_launches("crash")), (1, n_launches));
     }
 }
 
 #[test]
 fn a_failed_rerun_stays_failed_until_a_rollback_which_runs_nothing() {
-    let stack = [service("init", "migrate", &[])];
+    let stack = [pausing(service("init", "migrate", &[]))];
     let mut world = ServicesFixture::new(&["a"]);
     let end_with = |world: &mut ServicesFixture, state| {
         world.run(5);
@@ -313,7 +318,7 @@ fn a_failed_rerun_stays_failed_until_a_rollback_which_runs_nothing() {
     end_with(&mut world, TaskState::TaskFinished);
     world.change("/s/init", Cause::Restart, |_| {}).unwrap();
     end_with(&mut world, TaskState::TaskFailed);
-    assert_eq!(kept_because(world.outcome_of(&stack)), NoRollback::ChangedData("/s/init".to_owned()));
+    assert_eq!(kept_because(world.outcome_of(&stack)), NoRollback::NotWanted);
     world.roll_back_to(1);
     assert_eq!((world.n_launches("migrate"), world.services.phase(&id("/s/init"))), (2, Phase::Completed));
 }
@@ -378,7 +383,7 @@ fn no_scaling_brings_back_the_old_version_on_changed_data() {
 }
 
 #[test]
-fn a_command_with_a_changed_template_and_its_volume_prevents_the_rollback() {
+fn a_command_with_a_changed_template_and_its_volume_keeps_that_template() {
     let job = |cmd: &str| {
         let mut job = service("job", cmd, &[]);
         job["extensions"]["volumes"] = json!({"/data": {"name": "data"}});
@@ -389,10 +394,8 @@ fn a_command_with_a_changed_template_and_its_volume_prevents_the_rollback() {
     world.deploy(json!([job("finish 2"), service("web", "crash", &[])]), false).unwrap();
     world.request(Request { beside: Some(id("/s/job")), ..Request::default() }).unwrap();
     world.run(60);
-    assert_eq!(
-        kept_because(world.services.outcome(world.stack(), 2).unwrap()),
-        NoRollback::ChangedData("/s/job".to_owned())
-    );
+    let outcome = world.services.outcome(world.stack(), 2).unwrap();
+    assert!(matches!(outcome, Outcome::RolledBack { kept, .. } if kept.contains("/s/job")));
 }
 
 #[test]
@@ -408,7 +411,7 @@ fn an_interrupted_one_off_fails_and_does_not_run_again() {
         world.run(60);
         assert_eq!((world.commands(), world.n_launches("migrate")), (vec!["web 1"], 1), "{state:?}");
         let outcome = world.services.outcome(world.stack(), 2).unwrap();
-        assert_eq!(kept_because(outcome), NoRollback::ChangedData("/s/init".to_owned()));
+        assert!(matches!(outcome, Outcome::RolledBack { applied, .. } if applied.contains("/s/init")));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::Timestamp;
+use super::Timestamp;
 use crate::responses::{Run, ScheduleStatus};
 use crate::spec::Schedule;
 
@@ -46,7 +46,7 @@ impl Timetable {
     }
 
     /// No run is due until the next plan.
-    pub(in crate::core) fn suspend(&mut self) {
+    pub(super) fn suspend(&mut self) {
         self.0.next_run_at = None;
     }
 
@@ -69,7 +69,7 @@ impl Timetable {
     }
 
     /// Sets the task that stands for the active run.
-    pub(in crate::core) fn note_task(&mut self, task_id: String) {
+    pub(super) fn note_task(&mut self, task_id: String) {
         self.0.task_id = Some(task_id);
     }
 

@@ -3,9 +3,7 @@
 //! Runs and revisions are independent. A revision changes the spec of later launches: it neither stops, skips nor
 //! awaits a run, and no run can fail it. Only a suspension or the removal of the schedule stops a run.
 
-mod timetable;
-
-pub(crate) use self::timetable::Timetable;
+use super::timetable::Timetable;
 use super::{ManagedService, Services, Timestamp};
 use crate::spec::{PathId, Schedule};
 
