@@ -158,7 +158,7 @@ pub(crate) fn start(
     let shipments = Some(node.spawn(store::ID, shipments)?);
     let allowed_roles = queue.roles.clone();
     let settings = mesos_batch::Settings {
-        shipments,
+        shipments: shipments.clone(),
         metrics: Some(mesos_batch::QueueMetrics::new(node.metrics())),
         permissions: master.anonymous.clone(),
         ..queue
@@ -183,7 +183,7 @@ pub(crate) fn start(
     }
     let services = node.spawn(
         services::ID,
-        services::Host::new(options(services::ID), names)
+        services::Host::new(options(services::ID), services::Companions { names, shipments })
             .with_webui_url(webui_url(services::ID))
             .with_role(role)
             .with_allowed_roles(allowed_roles)

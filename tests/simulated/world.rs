@@ -214,7 +214,9 @@ impl SimulatedCluster {
                 }),
             }
         };
-        self.sim.spawn(*node, services::ID, Host::new(options(services::ID, None), None)).expect("a process");
+        self.sim
+            .spawn(*node, services::ID, Host::new(options(services::ID, None), Default::default()))
+            .expect("a process");
         if self.has_queue {
             let settings = mesos_batch::Settings::default();
             // The client is root, who may submit for any user.

@@ -19,7 +19,8 @@ pub(super) fn download(agent: &mut Agent, request: Request, ctx: &mut Context<Ag
         return Response::new(StatusCode::NOT_FOUND);
     };
     let framework_id = executor.framework_id.clone();
-    let read = ReadProgramMessage { agent_id, framework_id, digest: digest.clone(), offset: 0 };
+    let executor_id = Some(executor.info.executor_id.clone());
+    let read = ReadProgramMessage { agent_id, framework_id, executor_id, digest: digest.clone(), offset: 0 };
     let (response, body) = Response::stream("application/octet-stream");
     Download { read, body, backoff: RETRY }.read_chunk(agent, ctx);
     response

@@ -323,7 +323,9 @@ impl Workload {
     ) -> CommandInfo {
         let is_reachable = self.framework(framework_id).is_some_and(|framework| framework.pid.is_some());
         for uri in &mut command.uris {
-            if !is_reachable && let Some(digest) = shipping::digest_of(&uri.value) {
+            if (!is_reachable || shipping::needs_relay(&uri.value))
+                && let Some(digest) = shipping::digest_of(&uri.value)
+            {
                 let server = format!("{}/shipped/{}", self.settings.endpoint, container_id.value);
                 uri.value = shipping::uri(&server, digest);
             }

@@ -1,7 +1,7 @@
 //! What drivers, masters and agents share to ship a scheduler's program to the agents.
 //!
 //! An agent downloads the program from the scheduler's machine if it can reach the driver. Otherwise the agent reads the
-//! program in chunks, which the master relays over its link to the driver.
+//! program in chunks, which the master relays over its link to the driver. The large mounts of services always take that way.
 
 use std::time::Duration;
 
@@ -14,6 +14,9 @@ pub const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The ID of the process on a master that relays the chunks.
 pub const RELAY_ID: &str = "program-relay";
+
+/// The server in the [`uri`] of a file that only the relay provides. No such host exists; see RFC 6761, section 6.4.
+pub const RELAY_SERVER: &str = "master.invalid";
 
 impl libprocess::Ask for ReadProgramMessage {
     type Reply = ProgramChunkMessage;
@@ -29,6 +32,11 @@ pub fn digest_of(uri: &str) -> Option<&str> {
     let (name, digest) = uri.strip_prefix("http://")?.rsplit_once("/program/")?.1.split_once("#sha256=")?;
     (name == digest && digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .then_some(digest)
+}
+
+/// Returns whether `uri` is on the [`RELAY_SERVER`].
+pub fn needs_relay(uri: &str) -> bool {
+    digest_of(uri).is_some_and(|digest| uri == self::uri(RELAY_SERVER, digest))
 }
 
 #[cfg(test)]

@@ -303,7 +303,9 @@ fn hostile_projects_are_bounded() {
     std::os::unix::fs::symlink("../env", directory.path().join("d/link")).unwrap();
     assert_refused(translate_in(&directory, include), "cycle");
     assert_refused(translate_in(&directory, &service("env_file: env")), "expands to more");
-    assert_refused(translate_in(&directory, &service("volumes: ['./big:/b']")), "too large to ship");
+    assert_refused(translate_in(&directory, &service("volumes: ['./big:/b']")), "too large to fill a volume");
+    fs::File::create(directory.path().join("big/f")).unwrap().set_len(3 << 30).unwrap();
+    assert_refused(translate_in(&directory, &service("volumes: ['./big:/b:ro']")), "too large to ship");
     assert_refused(translate_in(&directory, &service("volumes: ['./d:/d']")), "a file that is not shipped");
 }
 

@@ -6,6 +6,7 @@
 //! | `core` | the sans-I/O state machine for launches, kills, rolling upgrades and rollbacks |
 //! | `scheduler` | the actor that connects the state machine to the cluster |
 //! | `scheduler/health` | health and readiness checks that the scheduler runs itself |
+//! | `scheduler/archives` | the files of large mounts |
 //! | `endpoints` | service discovery for load balancers and DNS resolvers |
 //! | `table_sync` | sends the service table to the master |
 //! | `access` | who may see and run a service |
@@ -19,11 +20,12 @@ mod table_sync;
 
 use mesos_services_api::{FRAMEWORK, responses, spec, stacks};
 
+pub use self::scheduler::Companions;
 pub use self::scheduler::api::describe;
 pub use endpoints::{NameReplica, NameServer};
 
 /// The ID of the process that hosts the scheduler, and the path prefix of its API.
 pub const ID: &str = "services";
 
-/// The process that hosts the services scheduler. It publishes endpoints to an optional DNS server.
+/// The process that hosts the services scheduler.
 pub type Host = mesos_host::Host<scheduler::ServiceScheduler>;

@@ -49,6 +49,19 @@ fn one_service_is_deployed_with_its_dependencies_and_a_similar_project_is_refuse
     assert!(code == 6 && text.contains("is the project `my_app`"), "{code}: {text}");
 }
 
+#[test]
+fn a_mount_that_is_too_large_for_a_spec_arrives_whole() {
+    let cluster = Cluster::start();
+    let directory = shared_dir();
+    fs::create_dir(directory.path().join("data")).unwrap();
+    let numbers = String::from_iter((0..300_000).map(|n| format!("{n}\n")));
+    fs::write(directory.path().join("data/numbers"), numbers).unwrap();
+    let count = "{command: 'wc -l data/numbers', network_mode: host, volumes: ['./data:data:ro'], deploy: {mode: replicated-job}}";
+    fs::write(directory.path().join("compose.yaml"), format!("services: {{count: {count}}}")).unwrap();
+    cluster.ok(&["deploy", "--stack=large", directory.path().to_str().unwrap()]);
+    assert_eq!(cluster.ok(&["logs", "large/count", "--stdout"]).trim(), "300000 data/numbers");
+}
+
 /// Starts `mesos local` without a work directory, for a user whose files are in `home`.
 fn local_in(home: &Path, port: u16) -> Daemon {
     let mut local = mesos();

@@ -415,3 +415,36 @@ fn a_drain_names_the_volumes_of_a_machine_and_moves_them_on_request() {
     until("only the other machine has the volume", || machines() == [to]);
     assert_eq!(exec(&member, "shop/db", "cat /data/rows").as_deref(), Some("kept"));
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask machines"]
+fn a_large_mount_reaches_every_machine_and_returns_in_a_rollback() {
+    let site = Site::start();
+    let member = site.cluster.member();
+    fs::create_dir(site.dir.path().join("site")).expect("created");
+    let numbers = String::from_iter((0..1_000_000).map(|n| format!("{n}\n")));
+    site.write("single", &numbers);
+    site.write("site/numbers", &numbers);
+    let stack = "
+        services:
+          one: {ON_M1, volumes: ['./site:/site:ro', './single:/single:ro']}
+          two: {ON_M2, user: '1000', volumes: ['./site:/site:ro', './single:/single:ro']}";
+    let check = |version: &str| {
+        for service in ["shop/one", "shop/two"] {
+            let seen =
+                exec(&member, service, "cmp /single /site/numbers; wc -l < /single; cat /site/version");
+            assert_eq!(seen, Some(format!("1000000\n{version}")));
+            assert_eq!(exec(&member, service, "touch /site/new"), None);
+        }
+    };
+    for version in ["v1", "v2"] {
+        site.write("site/version", version);
+        site.deploy(&member, "shop", stack);
+        check(version);
+    }
+    // As after a fresh checkout.
+    site.write("site/version", "v2");
+    assert_eq!(site.try_deploy(&member, "shop", stack).stdout.matches("unchanged").count(), 2);
+    member.ok(&["rollback", "shop", "--yes"]);
+    check("v1");
+}

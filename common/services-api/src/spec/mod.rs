@@ -40,9 +40,9 @@ pub(crate) use limits::{SHORT_LIST_MAX, check_count, check_length};
 pub use mesos_api::process_options::FileAccess;
 pub use mesos_constraints::Constraint;
 pub use mounts::{
-    DEFAULT_VOLUME_SIZE, DiskKind, ExternalVolume, Mount, MountSource, PersistentVolume, SHIPPED_BYTES_MAX,
-    SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount, VolumeMount, anonymous_name, cannot_resize, name_label,
-    parse_persistence_id,
+    DEFAULT_VOLUME_SIZE, DiskKind, ExternalVolume, Mount, MountArchive, MountSource, PersistentVolume,
+    SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount, VolumeMount, anonymous_name,
+    cannot_resize, name_label, parse_persistence_id, unpacked_path,
 };
 pub use mounts::{
     HOLDER_PREFIX, INCOMING, ROLE_OF_VOLUMES, is_copy, persistence_id, sandbox_path, split_volume_path,

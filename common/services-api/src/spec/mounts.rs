@@ -15,9 +15,9 @@ use super::{Constraint, Labels, PathId, TaskTemplate, is_default};
 pub const DEFAULT_VOLUME_SIZE: u64 = 1024;
 /// The default role of services with volumes, which cannot be reserved for `*`.
 pub const ROLE_OF_VOLUMES: &str = crate::FRAMEWORK;
-/// The maximum size of the files that are shipped with one service, in bytes. Each version and each task has a copy.
+/// The maximum size of the files that are part of one service's spec, in bytes. Each version and each task has a copy.
 pub const SHIPPED_BYTES_MAX: usize = 512 << 10;
-/// The maximum number of files and directories that are shipped with one service.
+/// The maximum number of files and directories that are part of one service's spec.
 pub const SHIPPED_ENTRIES_MAX: usize = 1_000;
 
 /// A directory or file in the container.
@@ -122,6 +122,26 @@ pub struct ShippedMount {
     /// Whether the instance cannot change its copy. Writable files need a named volume at the same target, which they fill.
     /// A writable directory without files is a tmpfs.
     pub read_only: bool,
+    /// Replaces `entries` for read-only files that are too large for a spec. `mesos deploy` uploads it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<MountArchive>,
+}
+
+/// A tar archive on the masters, whose entries are at the [`unpacked_path`] of its mount.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MountArchive {
+    /// The SHA-256 of the list of its chunks, in hexadecimal.
+    pub index: String,
+    /// The SHA-256 of its contents, in hexadecimal.
+    pub sha256: String,
+}
+
+/// Returns where the files of the [`MountArchive`] at `target` are in the sandbox.
+pub fn unpacked_path(target: &str) -> String {
+    let digest = Sha256::digest(target);
+    let name = String::from_iter(digest[..8].iter().map(|byte| format!("{byte:02x}")));
+    format!(".files/{name}")
 }
 
 /// An entry of a [`ShippedMount`].

@@ -16,6 +16,8 @@
 //! - A worker reports an outcome only after the attempt's files are stored, and the submitter records it only
 //!   after they are fetched. A row counts the archives of its attempt, so a client notices a loss.
 //! - Only the job's user and the submitter unpack archives. No daemon does.
+//!
+//! The store also keeps the large [`mount`]s of services.
 
 pub mod batch;
 mod chunks;
@@ -25,6 +27,7 @@ mod hidden;
 mod input;
 pub mod journal;
 mod layer;
+pub mod mount;
 mod outputs;
 mod pack;
 pub mod protocol;

@@ -115,7 +115,15 @@ pub fn worker_id(unique: &str) -> u64 {
     hash(unique.as_bytes())[..6].iter().fold(0, |id, byte| id << 8 | u64::from(*byte))
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+/// Reads the 64 digits that [`hex`] returns for a hash.
+pub fn parse_hash(text: &str) -> Option<Hash> {
+    let (pairs, []) = text.as_bytes().as_chunks::<2>() else { return None };
+    let bytes = pairs.iter().map(|pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok());
+    bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()
+}
+
+/// Returns two hexadecimal digits for each byte.
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -7,108 +7,149 @@ use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use mesos_batch_shipping::mount::{self, MountFiles};
 use mesos_batch_shipping::{Input, MESOSIGNORE, Omission, Selection, ShipError, is_credential};
-use mesos_services_api::spec::{SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount};
+use mesos_services_api::spec::{
+    MountArchive, SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount, unpacked_path,
+};
 
 use crate::diagnostic::Result;
 use crate::load::{read_at_most, unreadable};
 use crate::node::Node;
-
-/// Bounds the listing of a directory. Each entry takes up to 1 KiB of an archive besides its contents.
-const ARCHIVE_BYTES_MAX: u64 = (SHIPPED_BYTES_MAX + (SHIPPED_ENTRIES_MAX << 10)) as u64;
 
 const NAMES_SHOWN_MAX: usize = 20;
 
 /// Returns a read-only file, or without `data` an empty, writable directory.
 pub(super) fn single(data: Option<&[u8]>, mode: u32) -> ShippedMount {
     let entry = ShippedFile { data: data.map(|it| STANDARD.encode(it)), mode };
-    ShippedMount { entries: [(String::new(), entry)].into(), read_only: data.is_some() }
+    ShippedMount { entries: [(String::new(), entry)].into(), read_only: data.is_some(), archive: None }
 }
 
-/// Reads the file or directory at `path`, which `node` names. A directory has all its files except those that a `.mesosignore`
-/// lists, or else it is refused. The files in `secrets` are never shipped.
-pub(super) fn read(
-    node: &Node,
-    path: &Path,
-    read_only: bool,
-    secrets: &[PathBuf],
-    warn: impl Fn(String),
-) -> Result<ShippedMount> {
-    let root = path.canonicalize().map_err(|error| unreadable(node, path, &error))?;
-    if root.ancestors().any(is_credential) || secrets.contains(&root) {
-        return Err(node.diagnostic(format!(
-            "`{}` holds credentials, which are not shipped; use `secrets`",
-            path.display()
-        )));
-    }
-    let too_large = || {
-        node.diagnostic(format!(
-            "`{}` is too large to ship: the limit is {} KiB in {SHIPPED_ENTRIES_MAX} files; put programs into the image, \
-             and data into a named volume",
-            root.display(),
-            SHIPPED_BYTES_MAX >> 10
-        ))
-    };
-    let mut paths = vec![root.clone()];
-    if root.is_dir() {
-        let tree =
-            Input::scan(&root, &Selection::default(), ARCHIVE_BYTES_MAX, usize::MAX).map_err(|error| {
-                match error {
-                    ShipError::TooLarge { .. } => too_large(),
-                    error => node.diagnostic(error),
-                }
-            })?;
-        if let Some((path, _)) = tree.omitted.iter().find(|(_, reason)| *reason == Omission::Unreadable) {
-            return Err(unreadable(node, &root.join(path), &io::ErrorKind::PermissionDenied.into()));
+/// The files of a mount, before they are read.
+pub(super) struct Listing {
+    /// A file or a directory.
+    root: PathBuf,
+    /// `root` and its entries.
+    paths: BTreeSet<PathBuf>,
+    n_bytes: u64,
+}
+
+impl Listing {
+    /// Lists the file or directory at `path`, which `node` names. A directory has all its files except those that a `.mesosignore`
+    /// lists, or else it is refused. The files in `secrets` are never shipped.
+    pub(super) fn of(
+        node: &Node,
+        path: &Path,
+        secrets: &[PathBuf],
+        warn: impl Fn(String),
+    ) -> Result<Listing> {
+        let root = path.canonicalize().map_err(|error| unreadable(node, path, &error))?;
+        if root.ancestors().any(is_credential) || secrets.contains(&root) {
+            return Err(node.diagnostic(format!(
+                "`{}` holds credentials, which are not shipped; use `secrets`",
+                path.display()
+            )));
         }
-        paths.extend(tree.paths().map(|it| root.join(it)).filter(|it| !secrets.contains(it)));
-        check_complete(node, &root, &paths, &tree.omitted, warn)?;
-    }
-    if paths.len() > SHIPPED_ENTRIES_MAX {
-        return Err(too_large());
-    }
-    let (mut mount, mut bytes_left) =
-        (ShippedMount { read_only, ..ShippedMount::default() }, SHIPPED_BYTES_MAX);
-    for path in &paths {
-        let mut add = || {
-            // A link in a cloned repository must not upload the user's other files.
-            if !paths.contains(&path.canonicalize()?) {
-                return Err(io::Error::other("it is a symlink to a file that is not shipped"));
-            }
-            let metadata = fs::metadata(path)?;
-            let mut entry = ShippedFile { data: None, mode: metadata.permissions().mode() & 0o777 };
-            if metadata.is_file() {
-                let data = read_at_most(path, bytes_left)?;
-                bytes_left -= data.len();
-                entry.data = Some(STANDARD.encode(data));
-            } else if !metadata.is_dir() || path.is_symlink() {
-                return Err(io::Error::other(
-                    "only regular files, links to them, and directories can be shipped",
-                ));
-            }
-            let name = path.strip_prefix(&root).ok().and_then(Path::to_str);
-            mount
-                .entries
-                .insert(name.ok_or_else(|| io::Error::other("its name is not UTF-8"))?.to_owned(), entry);
-            Ok(())
+        let too_large = || {
+            node.diagnostic(format!(
+                "`{}` is too large to ship: the limit is {} GiB; put programs into the image, and data into a named volume",
+                root.display(),
+                mount::BYTES_MAX >> 30
+            ))
         };
-        add().map_err(|error| match error.kind() {
-            io::ErrorKind::FileTooLarge => too_large(),
-            _ => unreadable(node, path, &error),
-        })?;
+        let mut paths = BTreeSet::from([root.clone()]);
+        if root.is_dir() {
+            let tree = match Input::scan(&root, &Selection::default(), mount::BYTES_MAX, usize::MAX) {
+                Err(ShipError::TooLarge { .. }) => return Err(too_large()),
+                scanned => scanned.map_err(|error| node.diagnostic(error))?,
+            };
+            if let Some((path, _)) = tree.omitted.iter().find(|(_, reason)| *reason == Omission::Unreadable) {
+                return Err(unreadable(node, &root.join(path), &io::ErrorKind::PermissionDenied.into()));
+            }
+            paths.extend(tree.paths().map(|path| root.join(path)).filter(|path| !secrets.contains(path)));
+            check_complete(node, &root, &paths, &tree.omitted, warn)?;
+        }
+        let mut n_bytes = 0;
+        for path in &paths {
+            n_bytes += size_of_entry(path, &paths).map_err(|error| unreadable(node, path, &error))?;
+        }
+        if n_bytes > mount::BYTES_MAX {
+            return Err(too_large());
+        }
+        Ok(Listing { root, paths, n_bytes })
     }
-    Ok(mount)
+
+    /// Returns about how much memory the listing takes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.paths.iter().map(|path| size_of::<PathBuf>() + path.as_os_str().len()).sum()
+    }
+
+    /// Returns whether the files fit into a spec beside its `other` ones.
+    pub(super) fn fits_beside<'a>(&self, other: impl Iterator<Item = &'a ShippedMount>) -> bool {
+        let mut n_entries = self.paths.len();
+        let mut n_bytes = self.n_bytes as usize;
+        for entry in other.flat_map(|mount| mount.entries.values()) {
+            n_entries += 1;
+            n_bytes += entry.data.as_ref().map_or(0, |data| data.trim_end_matches('=').len() * 3 / 4);
+        }
+        n_entries <= SHIPPED_ENTRIES_MAX && n_bytes <= SHIPPED_BYTES_MAX
+    }
+
+    /// Reads the files into a part of a spec.
+    pub(super) fn read(&self, node: &Node, read_only: bool) -> Result<ShippedMount> {
+        let mut mount = ShippedMount { read_only, ..ShippedMount::default() };
+        for path in &self.paths {
+            let mut add = || {
+                let metadata = fs::metadata(path)?;
+                let mut entry = ShippedFile { data: None, mode: metadata.permissions().mode() & 0o777 };
+                if metadata.is_file() {
+                    entry.data = Some(STANDARD.encode(read_at_most(path, SHIPPED_BYTES_MAX)?));
+                }
+                let name = path.strip_prefix(&self.root).ok().and_then(Path::to_str);
+                let name = name.ok_or_else(|| io::Error::other("its name is not UTF-8"))?;
+                mount.entries.insert(name.to_owned(), entry);
+                io::Result::Ok(())
+            };
+            add().map_err(|error| unreadable(node, path, &error))?;
+        }
+        Ok(mount)
+    }
+
+    /// Returns a mount for `target` whose archive still needs its digests, and the files of that archive.
+    pub(super) fn into_archive(self, target: &str) -> (ShippedMount, MountFiles) {
+        let unknown = || "0".repeat(64);
+        let archive = Some(MountArchive { index: unknown(), sha256: unknown() });
+        let files = MountFiles {
+            root: self.root,
+            paths: Vec::from_iter(self.paths),
+            name: unpacked_path(target).into(),
+        };
+        (ShippedMount { read_only: true, archive, ..ShippedMount::default() }, files)
+    }
+}
+
+/// Returns the size of a file, or 0 for a directory. Fails for anything else.
+fn size_of_entry(path: &Path, shipped: &BTreeSet<PathBuf>) -> io::Result<u64> {
+    let is_link = path.is_symlink();
+    // A link in a cloned repository must not upload the user's other files.
+    if is_link && !shipped.contains(&path.canonicalize()?) {
+        return Err(io::Error::other("it is a symlink to a file that is not shipped"));
+    }
+    match fs::metadata(path)? {
+        file if file.is_file() => Ok(file.len()),
+        directory if directory.is_dir() && !is_link => Ok(0),
+        _ => Err(io::Error::other("only regular files, links to them, and directories can be shipped")),
+    }
 }
 
 /// Checks that nothing in the directory `root` is left out without the user's word. `omitted` has the reasons by relative path.
 fn check_complete(
     node: &Node,
     root: &Path,
-    shipped: &[PathBuf],
+    shipped: &BTreeSet<PathBuf>,
     omitted: &[(PathBuf, Omission)],
     warn: impl Fn(String),
 ) -> Result<()> {
-    let shipped = BTreeSet::from_iter(shipped);
     let omitted = BTreeMap::from_iter(omitted.iter().map(|(path, reason)| (root.join(path), *reason)));
     let mut missing = BTreeSet::new();
     for directory in shipped.iter().filter(|path| path.is_dir() && !path.is_symlink()) {

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::PathBuf;
 
+use mesos_batch_shipping::mount::MountFiles;
 use mesos_discovery::ClusterFeatures;
 use mesos_services_api::spec::{PathId, SERVICES_MAX, ServiceSpec, length_of};
 
@@ -58,6 +59,9 @@ pub struct Stack {
     pub services: BTreeMap<PathId, ServiceSpec>,
     /// The images to build. The spec of such a service names the repository, and still needs the digest.
     pub builds: BTreeMap<PathId, Build>,
+    /// The files of the mounts that are too large for a spec, by service and target. Such a mount still needs the digests of its
+    /// archive.
+    pub archives: BTreeMap<(PathId, String), MountFiles>,
     /// The IDs of the services whose profiles are not active, or that were not selected.
     pub inactive: BTreeSet<String>,
     /// The values to store before the services are deployed, by their names in the secret store.
@@ -124,6 +128,7 @@ impl Project {
                 node,
                 spec: ServiceSpec::default(),
                 secrets: &mut stack.secrets,
+                archives: &mut stack.archives,
                 unmet: &mut stack.unmet,
                 listeners: &mut listeners,
                 local_mounts: &mut local_mounts,
@@ -196,6 +201,7 @@ struct Service<'a> {
     node: &'a Node,
     spec: ServiceSpec,
     secrets: &'a mut BTreeMap<String, Vec<u8>>,
+    archives: &'a mut BTreeMap<(PathId, String), MountFiles>,
     unmet: &'a mut Vec<Diagnostic>,
     /// The number of the stack's instances that listen on each fixed host port.
     listeners: &'a mut BTreeMap<u16, u64>,

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use mesos_services_api::spec::{
-    self, DEFAULT_VOLUME_SIZE, MountSource, PersistentVolume, VolumeMount, anonymous_name, name_label,
-    placeholders,
+    self, DEFAULT_VOLUME_SIZE, MountSource, PersistentVolume, SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX,
+    VolumeMount, anonymous_name, name_label, placeholders,
 };
 
+use super::files::Listing;
 use super::secrets::external_name;
 use super::{Service, files, units};
 use crate::diagnostic::Result;
@@ -255,9 +256,7 @@ impl Service<'_> {
             // What a service writes is kept, or the write fails.
             let is_kept = !read_only && path.is_dir();
             self.note_local_mount(node, &path, is_kept)?;
-            let shipped =
-                files::read(node, &path, !is_kept, &self.secret_files(), |why| self.warn(node, why))?;
-            self.spec.template.files.insert(mount.target.clone(), shipped);
+            self.ship(node, &path, &mount.target, is_kept)?;
             if is_kept && (!self.has_image() || self.spec.mode.is_global()) {
                 return Err(node.diagnostic(format!(
                     "what the service writes to `{source}` would be lost; add `:ro`, or use a named volume"
@@ -269,6 +268,28 @@ impl Service<'_> {
                 self.warn(node, format!("`{source}` is mounted read-only, because changes to it would be lost; add `:ro`, or use a volume"));
             }
         }
+        Ok(())
+    }
+
+    /// Makes the files at `path` part of the spec, or else of an archive. `is_kept` means that they fill a volume.
+    fn ship(&mut self, node: &Node, path: &Path, target: &str, is_kept: bool) -> Result<()> {
+        let listing = Listing::of(node, path, &self.secret_files(), |why| self.warn(node, why))?;
+        self.project.budget.charge(listing.memory_bytes(), |why| node.diagnostic(why))?;
+        let shipped = if listing.fits_beside(self.spec.template.files.values()) {
+            listing.read(node, !is_kept)?
+        } else if is_kept {
+            return Err(node.diagnostic(format!(
+                "`{}` is too large to fill a volume: the limit is {} KiB in {SHIPPED_ENTRIES_MAX} files. Add `:ro`, or use a named \
+                 volume and `mesos volumes import`",
+                path.display(),
+                SHIPPED_BYTES_MAX >> 10
+            )));
+        } else {
+            let (shipped, files) = listing.into_archive(target);
+            self.archives.insert((self.target.path(self.name, node)?, target.to_owned()), files);
+            shipped
+        };
+        self.spec.template.files.insert(target.to_owned(), shipped);
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ pub use auth_failure::AuthFailure;
 pub use calls::{InvalidFramework, SchedulerCalls, ids_of, refuse_for};
 pub use handle::SchedulerDriver;
 use mesos_api::inspection::{InspectTask, Inspection};
+use mesos_api::internal::{ProgramChunkMessage, ReadProgramMessage};
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus};
 use mesos_auth::Account;
@@ -141,6 +142,13 @@ pub trait Scheduler: Sized + Send + 'static {
     /// [`label`](mesos_api::inspection::label).
     fn inspect_task(&mut self, request: InspectTask) -> libprocess::Future<Inspection> {
         libprocess::Future::ready(Inspection::Failed(format!("the task {} runs no actors", request.task_id)))
+    }
+
+    /// Returns a part of a file that an agent fetches [through the master](mesos_api::shipping::RELAY_SERVER), or `None` if
+    /// this scheduler has no such file. The master has verified the request's agent.
+    fn read_file(&mut self, read: &ReadProgramMessage) -> Option<libprocess::Future<ProgramChunkMessage>> {
+        let _ = read;
+        None
     }
 
     /// Called when an agent is lost. Its tasks are reported through [status updates](Self::status_update).

@@ -10,6 +10,7 @@ use mesos_api::internal::{
     FrameworkRegisteredMessage, FrameworkReregisteredMessage, LostSlaveMessage, RescindResourceOfferMessage,
     ResourceOffersMessage, StatusUpdateMessage,
 };
+use mesos_api::internal::{ProgramChunkMessage, ReadProgramMessage};
 use mesos_api::problems::{ProblemReport, ProblemRequest};
 use mesos_api::v0::scheduler::call;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
@@ -76,8 +77,7 @@ impl<S: Scheduler> Process for SchedulerProcess<S> {
         ctx.install_from(Self::come_back);
         ctx.install_from(Self::report_problems);
         ctx.install_ask(Self::inspect_task);
-        #[cfg(feature = "ship")]
-        ctx.install_ask(|_, read: mesos_api::internal::ReadProgramMessage, _| crate::ship::read_chunk(&read));
+        ctx.install_ask(Self::read_file);
         if !self.options.manual_registration {
             self.register(ctx);
         }
@@ -468,11 +468,29 @@ impl<S: Scheduler> SchedulerProcess<S> {
         }
     }
 
-    fn inspect_task(&mut self, request: InspectTask, ctx: &mut Context<Self>) -> Future<Inspection> {
-        if !ctx
-            .sender()
+    fn is_asked_by_leader(&self, ctx: &Context<Self>) -> bool {
+        ctx.sender()
             .is_some_and(|asker| self.session.is_registered_with(&asker.with_id(mesos_api::MASTER_ID)))
+    }
+
+    fn read_file(
+        &mut self,
+        read: ReadProgramMessage,
+        ctx: &mut Context<Self>,
+    ) -> Future<ProgramChunkMessage> {
+        if self.is_asked_by_leader(ctx)
+            && let Some(chunk) = self.scheduler.read_file(&read)
         {
+            return chunk;
+        }
+        Future::ready(cfg_select! {
+            feature = "ship" => crate::ship::read_chunk(&read),
+            _ => ProgramChunkMessage { not_found: Some(true), data: None },
+        })
+    }
+
+    fn inspect_task(&mut self, request: InspectTask, ctx: &mut Context<Self>) -> Future<Inspection> {
+        if !self.is_asked_by_leader(ctx) {
             return Future::ready(Inspection::Failed("only the leading master may ask".to_owned()));
         }
         self.scheduler.inspect_task(request)

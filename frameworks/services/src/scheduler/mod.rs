@@ -4,6 +4,7 @@
 //! and a client gets a response only after its change is stored.
 
 pub(crate) mod api;
+mod archives;
 mod check_queue;
 mod exclusions;
 mod health;
@@ -12,7 +13,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use libprocess::metrics::GaugeSet;
+use libprocess::{Future, Pid};
 use mesos_api::clock::StepDetector;
+use mesos_api::internal::{ProgramChunkMessage, ReadProgramMessage};
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::release::ReleaseRequest;
 use mesos_api::v1::framework_info::capability::Type;
@@ -21,6 +24,7 @@ use mesos_api::v1::{
     AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus,
 };
 use mesos_auth::{Action, Permissions};
+use mesos_batch_shipping::store::ShipmentStore;
 use mesos_discovery::Subnet;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use serde_json::Value;
@@ -75,6 +79,16 @@ pub struct ServiceScheduler {
     pub(super) is_syncing: bool,
     checks: health::Checks,
     gauges: GaugeSet,
+    shipments: Option<Pid<ShipmentStore>>,
+}
+
+/// The other parts of a master that the scheduler works with.
+#[derive(Clone, Default)]
+pub struct Companions {
+    /// Gets the names of the services.
+    pub names: Option<NameServer>,
+    /// Has the files of large mounts.
+    pub shipments: Option<Pid<ShipmentStore>>,
 }
 
 /// What the scheduler does once its changes are stored.
@@ -107,7 +121,7 @@ impl Hosted for ServiceScheduler {
         ("/logging", "Shows and sets the log level."),
     ];
     const VACATES_AGENTS: bool = true;
-    type Listener = Option<NameServer>;
+    type Listener = Companions;
     type Effect = Effect;
 
     fn load(
@@ -133,6 +147,7 @@ impl Hosted for ServiceScheduler {
             constraints: OfferConstraints::default(),
             checks: health::Checks::default(),
             gauges: GaugeSet::default(),
+            shipments: None,
         })
     }
 
@@ -173,16 +188,17 @@ impl Hosted for ServiceScheduler {
         self.services.roles().into_iter().map(str::to_owned).collect()
     }
 
-    fn begin(&mut self, framework: &FrameworkInfo, names: &Option<NameServer>) {
+    fn begin(&mut self, framework: &FrameworkInfo, Companions { names, shipments }: &Companions) {
         self.framework = framework.clone();
+        self.shipments.clone_from(shipments);
         self.services.settings.principal.clone_from(&framework.principal);
         if let Some(server) = names {
             server.set_names(Some(self.directory.watch_names()));
         }
     }
 
-    fn on_stopped(names: &Option<NameServer>) {
-        if let Some(server) = names {
+    fn on_stopped(companions: &Companions) {
+        if let Some(server) = &companions.names {
             server.set_names(None);
         }
     }
@@ -264,6 +280,11 @@ impl Scheduler for ServiceScheduler {
         calls.after(TICK, Self::tick);
         calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
         self.publish_metrics(calls);
+        self.retain_archives(calls);
+    }
+
+    fn read_file(&mut self, read: &ReadProgramMessage) -> Option<Future<ProgramChunkMessage>> {
+        self.read_archive(read)
     }
 
     fn reregistered(&mut self, calls: &mut Calls<'_>, master: &MasterInfo) {

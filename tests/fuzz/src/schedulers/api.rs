@@ -100,7 +100,9 @@ impl Api {
                 }),
             }
         };
-        simulation.spawn(node, services::ID, services::Host::new(options(), None)).expect("the id is free");
+        simulation
+            .spawn(node, services::ID, services::Host::new(options(), Default::default()))
+            .expect("the id is free");
         let settings = mesos_batch::Settings::default();
         simulation
             .spawn(node, mesos_batch::ID, mesos_batch::Host::new(options(), settings))

@@ -51,10 +51,11 @@ pub(super) fn locate_file(sandbox: &Path, name: &Path) -> io::Result<PathBuf> {
 }
 
 /// Returns the path for a new file `name` in the sandbox. Creates its directory, and unlinks an earlier file of that name,
-/// which may be a link or read-only.
+/// which may be a link or read-only. An empty directory gives way too, as with tar(1).
 pub(super) fn prepare_file(sandbox: &Path, name: &Path) -> io::Result<PathBuf> {
     let path = locate_file(sandbox, name)?;
     match fs::remove_file(&path) {
+        Err(error) if error.kind() == io::ErrorKind::IsADirectory => fs::remove_dir(&path).map(|()| path),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(path),
     }

@@ -80,6 +80,8 @@ fn unpack(tar: impl Read, directory: &Path, spare: Spare<'_>) -> io::Result<()> 
     for entry in archive.entries()? {
         let mut entry = entry?;
         let (name, kind) = (entry.path()?.into_owned(), entry.header().entry_type());
+        // A reproducible archive has no times. With a constant time, a web server would take changed files for the same.
+        entry.set_preserve_mtime(entry.header().mtime().is_ok_and(|mtime| mtime != 0));
         // Before ustar, a trailing slash marked a directory.
         let is_old_directory =
             kind.is_file() && entry.header().as_ustar().is_none() && entry.path_bytes().ends_with(b"/");

@@ -1,5 +1,6 @@
 //! `mesos deploy`: creates or updates services from Compose files or Marathon's JSON.
 
+mod archives;
 mod build;
 mod compose;
 mod stateful;
@@ -16,6 +17,7 @@ use mesos_services_api::marathon::{apps_in, groups_in, ignored_fields};
 use mesos_services_api::stacks::{Apply, Change};
 use serde_json::{Map, Value};
 
+use self::archives::Archives;
 use self::compose::{ComposeFlags, Translated};
 use self::stateful::Stateful;
 use crate::commands::services::{DeploymentFlags, Services, request};
@@ -124,6 +126,7 @@ fn deploy_project(
     } else {
         build::build_and_push(&mut stack)?;
     }
+    let archives = Archives::pack(&mut stack)?;
     let source = match files {
         [file] => file.text.clone(),
         _ => {
@@ -131,7 +134,7 @@ fn deploy_project(
         }
     };
     let change = Change::Deploy {
-        stack: id,
+        stack: id.clone(),
         services: stack.services.clone(),
         prune: flags.prune.is_some(),
         keep: stack.inactive.clone(),
@@ -145,6 +148,7 @@ fn deploy_project(
     let confirmed =
         flags.go.confirm(&services, apply, |plan| flags.compose.check_plan(plan).map(|()| None))?;
     if !flags.go.change.dry_run {
+        archives.upload(&services.client, &id)?;
         compose::store_secrets(&stack, &services.client)?;
     }
     flags.go.execute(&services, confirmed)

@@ -32,16 +32,23 @@ static IS_BATCH_REFUSED: AtomicBool = AtomicBool::new(false);
 
 impl Transport for QueueSession {
     fn call(&self, requests: &[Request]) -> Result<Vec<Reply>, ShipError> {
-        let send = || self.retry(|| send(&self.api, requests)).map(Reply::until_unavailable);
-        match poll(OUTAGE_TIMEOUT, RETRY_INTERVAL, send, |replies| !replies.as_ref().is_ok_and(Vec::is_empty))
-        {
-            Ok(replies) if replies.is_empty() => Err(StoreError::Unavailable.into()),
-            replies => replies.map_err(|error| ShipError::Transport(error.into())),
-        }
+        call_until_available(self, || send(&self.api, requests))
     }
 
     fn n_lanes(&self) -> usize {
         LANES
+    }
+}
+
+/// Repeats a batch while the masters or their store are unavailable.
+pub(crate) fn call_until_available(
+    queue: &QueueSession,
+    send: impl Fn() -> anyhow::Result<Vec<Reply>>,
+) -> Result<Vec<Reply>, ShipError> {
+    let send = || queue.retry(&send).map(Reply::until_unavailable);
+    match poll(OUTAGE_TIMEOUT, RETRY_INTERVAL, send, |replies| !replies.as_ref().is_ok_and(Vec::is_empty)) {
+        Ok(replies) if replies.is_empty() => Err(StoreError::Unavailable.into()),
+        replies => replies.map_err(|error| ShipError::Transport(error.into())),
     }
 }
 
@@ -81,7 +88,7 @@ pub fn repair_shipments(queue: &QueueSession) -> anyhow::Result<BTreeSet<String>
 }
 
 /// Returns a [`Progress`](mesos_batch_shipping::Progress) that shows a long transfer on stderr.
-pub(super) fn progress(verb: &'static str) -> impl Fn(f64) + Sync {
+pub(crate) fn progress(verb: &'static str) -> impl Fn(f64) + Sync {
     let bar = crate::progress::bar("{msg} {wide_bar} {percent}%, {eta} left").with_message(verb);
     bar.set_length(1000);
     let started = now();

@@ -27,10 +27,10 @@ pub struct Extensions {
 
 /// Defines a struct that is one of `spec` with its keys in camel case, and the conversions between the two.
 macro_rules! in_camel_case {
-    ($name:ident = $of:path { $($field:ident: $type:ty),* $(,)? }) => {
+    ($name:ident = $of:path { $($(#[$attribute:meta])* $field:ident: $type:ty),* $(,)? }) => {
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
         #[serde(rename_all = "camelCase", default)]
-        pub(super) struct $name { $(pub(super) $field: $type),* }
+        pub(super) struct $name { $($(#[$attribute])* pub(super) $field: $type),* }
 
         impl Default for $name {
             fn default() -> Self {
@@ -66,7 +66,12 @@ in_camel_case!(
 in_camel_case!(
     HealthTiming = spec::HealthTiming { interval: u32, timeout: u32, start_period: u32, retries: u32 }
 );
-in_camel_case!(ShippedMount = spec::ShippedMount { entries: BTreeMap<String, ShippedFile>, read_only: bool });
+in_camel_case!(ShippedMount = spec::ShippedMount {
+    entries: BTreeMap<String, ShippedFile>,
+    read_only: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<spec::MountArchive>,
+});
 in_camel_case!(VolumeMount = spec::VolumeMount {
     name: String,
     size: Option<u64>,

@@ -8,8 +8,8 @@ use mesos_api::process_options::is_plain_path;
 
 use super::{NAME_RULE, Validator, is_name};
 use crate::spec::{
-    DiskKind, HOLDER_PREFIX, INCOMING, MountSource, PathId, PersistentVolume, SHIPPED_BYTES_MAX,
-    SHIPPED_ENTRIES_MAX, SHORT_LIST_MAX, TaskTemplate, split_volume_path,
+    DiskKind, HOLDER_PREFIX, INCOMING, MountArchive, MountSource, PathId, PersistentVolume,
+    SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, SHORT_LIST_MAX, TaskTemplate, split_volume_path,
 };
 
 const FILES: &str = "/template/files";
@@ -116,7 +116,20 @@ impl Validator<'_> {
             // A directory without files is a tmpfs.
             let has_files = mount.entries.values().any(|it| it.data.is_some());
             let loses_writes = has_files && !mount.read_only && !volumes.contains_key(target);
+            let is_valid_archive = |archive: &MountArchive| {
+                let is_digest =
+                    |text: &str| text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+                let stands_alone =
+                    mount.read_only && mount.entries.is_empty() && !volumes.contains_key(target);
+                stands_alone && is_digest(&archive.index) && is_digest(&archive.sha256)
+            };
+            let has_invalid_archive = !mount.archive.iter().all(is_valid_archive);
             let target = quoted(target);
+            self.reject_if(
+                has_invalid_archive,
+                FILES,
+                format_args!("the archive at `{target}` needs two SHA-256 digests, and must be read-only and the only content"),
+            );
             self.reject_if(
                 loses_writes,
                 FILES,

@@ -8,6 +8,7 @@
 
 mod batches;
 pub(crate) mod disk;
+mod mounts;
 mod quorum;
 pub(crate) mod repair;
 mod writes;
@@ -24,6 +25,8 @@ use serde::{Deserialize, Serialize};
 use self::batches::{Batches, Ticket};
 pub use self::disk::Shortage;
 use self::disk::{Disk, ShipmentKey, Summary, owner_key};
+use self::mounts::Mounts;
+pub use self::mounts::{MountId, read_mount, retain_mounts};
 use self::quorum::Tally;
 use self::repair::Replica;
 use crate::protocol::{Operation, RepairPass, Reply, Request, StoreError};
@@ -121,8 +124,9 @@ pub fn perform(
 
 /// Deletes discarded and expired shipments on all masters, and repairs the others. `active` has the owners and IDs of the
 /// shipments that jobs need. Call it regularly with the leading master's store. A later [`perform`] finds the room free.
-pub fn sweep(store: &Pid<ShipmentStore>, active: Vec<(String, u64)>) {
+pub fn sweep(store: &Pid<ShipmentStore>, mut active: Vec<(String, u64)>) {
     store.call(move |store, ctx| {
+        active.extend(store.mounts.needed.iter().cloned());
         let addresses = store.masters.values().filter_map(|peer| peer.address).chain([ctx.address()]);
         for address in BTreeSet::from_iter(addresses) {
             ctx.send(Upid::new(ID, address), Sweep { active: active.clone() });
@@ -146,6 +150,7 @@ pub struct ShipmentStore {
     /// By `host:port`. Empty if this is the only master.
     masters: BTreeMap<String, Peer>,
     batches: Batches,
+    mounts: Mounts,
     /// Of the requests that have started.
     tallies: BTreeMap<Ticket, Tally>,
     /// The current term, and the number of the latest pass that has started.
@@ -210,6 +215,7 @@ impl ShipmentStore {
             leader: None,
             masters: BTreeMap::new(),
             batches: Batches::default(),
+            mounts: Mounts::default(),
             tallies: BTreeMap::new(),
             pass: RepairPass::default(),
             is_repairing: false,

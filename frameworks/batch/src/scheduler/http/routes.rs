@@ -13,6 +13,7 @@ use mesos_batch_api::{
     Watch,
 };
 use mesos_batch_shipping::batch::{BATCH_MEDIA_TYPE, Batch};
+use mesos_batch_shipping::mount;
 use mesos_batch_shipping::protocol;
 use mesos_host::{Hosted, response};
 use serde::Serialize;
@@ -80,6 +81,7 @@ impl JobScheduler {
             ("POST", "await") => self.await_start(call, &caller, now),
             ("POST", "attach") => self.attach(call, &caller, now),
             ("POST", "files") => self.files(call, calls),
+            ("POST", "mounts") => self.mounts(call, calls),
             _ => Err(ApiError::Route),
         }
     }
@@ -119,6 +121,31 @@ impl JobScheduler {
                     .body(Batch::encode(0, &replies)),
                 false => response(StatusCode::OK, &replies.first()),
             }
+        })))
+    }
+
+    /// Takes a batch that uploads the archive of a service's mount. The queue has the teams' limits for files.
+    fn mounts(&mut self, Call { identity, request, .. }: &Call, calls: &mut Calls<'_>) -> Handled {
+        use protocol::Operation::{LinkChunk, PutChunk, PutRecord};
+        identity.check_may_submit()?;
+        let requests: Vec<protocol::Request> =
+            Batch::decode_shared(&request.body).ok_or(ApiError::Batch)?.items;
+        let role = requests.first().ok_or(ApiError::Batch)?.role.clone();
+        let group = identity.role_for(&JobSpec { role, ..JobSpec::default() })?;
+        let is_upload = |request: &protocol::Request| match &request.operation {
+            LinkChunk(_) | PutChunk(_) => true,
+            PutRecord(name, _) => name == protocol::INPUT,
+            _ => false,
+        };
+        if !requests.iter().all(|request| request.role == group && is_upload(request)) {
+            return Err(ApiError::Batch);
+        }
+        let requester = if identity.job_token().is_some() { Requester::Job } else { Requester::Submitter };
+        let replies = self.access_shipments(&mount::namespace(&group), requester, requests, calls);
+        Ok(Reply::Later(replies.map(|replies| {
+            Response::new(StatusCode::OK)
+                .header("Content-Type", BATCH_MEDIA_TYPE)
+                .body(Batch::encode(0, &replies))
         })))
     }
 

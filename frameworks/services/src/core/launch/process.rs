@@ -3,11 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::process_options::ProcessOptions;
+use mesos_api::shipping;
+use mesos_api::v1::command_info::Uri;
 use mesos_api::v1::r_limit_info::RLimit;
 use mesos_api::v1::{ContainerInfo, RLimitInfo, Secret, TaskInfo, Volume, container_info, secret, volume};
 use prost::Message as _;
 
-use crate::spec::{ShippedMount, TaskTemplate, Ulimit, VolumeMount, sandbox_path};
+use crate::spec::{
+    MountArchive, ShippedMount, TaskTemplate, Ulimit, VolumeMount, sandbox_path, unpacked_path,
+};
 
 /// `filled_volumes` has the names of the volumes that shipped files have filled before.
 pub(super) fn apply(
@@ -23,6 +27,10 @@ pub(super) fn apply(
     let files = BTreeMap::from_iter(template.files.iter().filter(|(target, _)| !has_filled(target)));
     let seeded = volumes.iter().filter(|(target, mount)| !mount.no_copy && !has_filled(target));
     let command = task.command.get_or_insert_default();
+    command
+        .uris
+        .extend(files.iter().filter_map(|(target, files)| Some(download(target, files.archive.as_ref()?))));
+    let trees = files.iter().filter(|(_, files)| files.archive.is_none());
     if let Some(entrypoint) = &process.entrypoint {
         command.arguments.splice(..0, entrypoint.iter().cloned());
         (command.shell, command.value) = (Some(false), command.arguments.first().cloned());
@@ -31,7 +39,7 @@ pub(super) fn apply(
         working_dir: process.working_dir.clone(),
         stop_signal: process.stop_signal_number(),
         init: process.init,
-        file_trees: files.keys().copied().cloned().collect(),
+        file_trees: trees.map(|(target, _)| (*target).clone()).collect(),
         seeded_volumes: seeded.map(|(target, _)| target.clone()).collect(),
         awaits_session: process.awaits_session,
         unset_variables: process.unset_env.clone(),
@@ -61,8 +69,21 @@ fn mount(target: &str, read_only: bool) -> Volume {
     Volume { container_path: target.to_owned(), mode: mode as i32, ..Volume::default() }
 }
 
-/// The files are a secret's value, which the master neither keeps nor shows.
+/// The fetcher unpacks the archive into the sandbox, as the task's user.
+fn download(target: &str, archive: &MountArchive) -> Uri {
+    Uri {
+        value: shipping::uri(shipping::RELAY_SERVER, &archive.sha256),
+        output_file: Some(format!("{}.tar", unpacked_path(target))),
+        cache: Some(true),
+        ..Uri::default()
+    }
+}
+
 fn shipped((target, files): (&String, &ShippedMount)) -> Volume {
+    if files.archive.is_some() {
+        return Volume { host_path: Some(unpacked_path(target)), ..mount(target, true) };
+    }
+    // The files are a secret's value, which the master neither keeps nor shows.
     let value = files.decode().ok().map(|tree| secret::Value { data: tree.encode_to_vec() });
     let source = volume::Source {
         r#type: Some(volume::source::Type::Secret as i32),

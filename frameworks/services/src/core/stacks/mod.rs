@@ -45,7 +45,7 @@ pub(crate) use self::supervise::Promotion;
 use super::Timestamp;
 use super::spec::Spec;
 pub(crate) use crate::spec::SERVICES_MAX;
-use crate::spec::{PathId, length_of};
+use crate::spec::{PathId, ServiceSpec, length_of};
 use crate::stacks::{Action, Cause, RevisionState};
 
 /// The number of revisions that are kept, besides the last good revision and the previous release.
@@ -173,6 +173,11 @@ impl Stack {
     pub(crate) fn spec(&self, id: &PathId) -> Option<&Spec> {
         let leaving = || self.specs.get(id)?.get(&self.latest().removals.get(id)?.version);
         self.spec_in(self.latest(), id).or_else(leaving)
+    }
+
+    /// Returns the specs of all kept revisions.
+    pub(crate) fn kept_specs(&self) -> impl Iterator<Item = (&PathId, &ServiceSpec)> {
+        self.specs.iter().flat_map(|(id, versions)| versions.values().map(move |spec| (id, &*spec.written)))
     }
 
     /// Returns whether the latest revision has only suspended a template that has failed since the last good revision. That is

@@ -194,7 +194,7 @@ impl ServicesFixture {
                 _ if task.is_killed => Some(TaskState::TaskKilled),
                 ("hang", _) => None,
                 (_, TaskState::TaskStaging) => Some(TaskState::TaskRunning),
-                ("slow", _) if self.now.0 / 1000 % 20 == 0 => Some(TaskState::TaskFinished),
+                ("slow", _) if (self.now.0 / 1000).is_multiple_of(20) => Some(TaskState::TaskFinished),
                 ("finish", _) => Some(TaskState::TaskFinished),
                 (word, _) => (word == "crash").then_some(TaskState::TaskFailed),
             };

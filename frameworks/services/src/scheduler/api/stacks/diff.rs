@@ -34,7 +34,9 @@ pub(super) fn between(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
 
 /// Arrays of equal length are compared element by element. An absent field is null.
 pub(super) fn compare(path: &str, old: &Value, new: &Value, lines: &mut Vec<String>) {
-    let is_leaf = path.starts_with("env.") || path.starts_with(FILES) && (old.is_null() || new.is_null());
+    let has_no_entries = |files: &Value| files.is_null() || files.get("archive").is_some();
+    let is_leaf =
+        path.starts_with("env.") || path.starts_with(FILES) && [old, new].into_iter().any(has_no_entries);
     let empty = Map::new();
     let object = |value| if let &Value::Null = value { Some(&empty) } else { Value::as_object(value) };
     match (old, new, object(old).zip(object(new))) {
