@@ -3,7 +3,7 @@
 //! A file in the user's state directory names it from the start, so the next `mesos local` continues there even after a crash. The cluster's directory itself is
 //! not in the home directory, which other users cannot enter, and which may be on NFS.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -93,7 +93,12 @@ fn lock(directory: &Path, name: &str) -> io::Result<File> {
     fs::create_dir_all(directory)?;
     let file =
         File::options().read(true).write(true).create(true).truncate(false).open(directory.join(name))?;
-    file.try_lock()?;
+    if let Err(error) = file.try_lock() {
+        if matches!(error, TryLockError::WouldBlock) {
+            eprintln!("starting empty, because another `mesos local` is running");
+        }
+        return Err(error.into());
+    }
     Ok(file)
 }
 

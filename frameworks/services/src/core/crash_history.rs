@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::instance::instance_of;
 use super::{Instance, ManagedService, Services, Timestamp};
-use crate::spec::{PathId, Probe};
+use crate::spec::{Limit, PathId, Probe};
 
 const CRASHES_MAX: usize = 5;
 /// In characters. The answer to a check can be a whole page.
@@ -63,7 +63,15 @@ impl ManagedService {
         // The agent appends the statistics of the cgroup.
         let message = status.message().lines().next().unwrap_or(status.state().as_str_name());
         match status.reason() {
-            task_status::Reason::ContainerLimitationMemory => format!("out of memory ({message})"),
+            task_status::Reason::ContainerLimitationMemory => {
+                // The agent's figure includes the memory of the executor.
+                let template = &self.spec_of(instance).template;
+                match template.limits.mem {
+                    Some(Limit::Amount(limit)) => format!("out of memory at its limit of {limit} MB"),
+                    None => format!("out of memory at its limit of {} MB", template.resources.mem),
+                    Some(_) => format!("out of memory ({message})"),
+                }
+            }
             _ => message.to_owned(),
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use mesos_services_api::spec::parse_persistence_id;
 use mesos_services_api::stacks::Change;
 
@@ -24,6 +24,8 @@ pub(crate) struct Evacuation {
     target: String,
     /// The size in MB by path.
     volumes: BTreeMap<String, f64>,
+    /// These stay, because a copy runs in the image of a service.
+    unmounted: BTreeMap<String, f64>,
     /// The number of instances by ID.
     services: BTreeMap<String, usize>,
 }
@@ -55,26 +57,37 @@ impl Evacuation {
         let mut volumes = volumes_on(client, agents)?;
         let mut mounted = BTreeSet::new();
         let mut services = BTreeMap::new();
-        for row in Services::of(client).rows("")? {
-            if !row.volumes.iter().any(|path| volumes.contains_key(path)) {
-                continue;
-            }
-            // A one-off service has ended, or keeps the volume from moving until it has.
+        let mut stacks = BTreeSet::new();
+        let rows = Services::of(client).rows("")?;
+        for row in rows.iter().filter(|row| row.volumes.iter().any(|path| volumes.contains_key(path))) {
             if row.instances > 0 && !row.runs_once {
-                services.insert(row.id, row.instances);
+                services.insert(row.id.clone(), row.instances);
             }
-            mounted.extend(row.volumes);
+            stacks.insert(&row.stack);
+            mounted.extend(&row.volumes);
         }
-        volumes.retain(|path, _| mounted.contains(path));
-        Ok(Evacuation { target: target.host, volumes, services })
+        // A migration runs to its end, and may need any service of its stack.
+        if let Some(run) =
+            rows.iter().find(|row| row.runs_once && row.running > 0 && stacks.contains(&row.stack))
+        {
+            let id = &run.id;
+            bail!(CommandError::Conflict(format!(
+                "{id} is running, and may need the volumes; `mesos wait {id}` waits for its end"
+            )));
+        }
+        let unmounted = volumes.extract_if(.., |path, _| !mounted.contains(path)).collect();
+        Ok(Evacuation { target: target.host, volumes, unmounted, services })
     }
 
     /// Returns the clause for a confirmation prompt, with a leading `; `.
     pub(crate) fn clause(&self) -> String {
-        if self.volumes.is_empty() {
-            return String::new();
+        let mut clause = String::new();
+        if !self.unmounted.is_empty() {
+            clause += &format!("; {} stay, because no service mounts them", with_sizes(&self.unmounted));
         }
-        let mut clause = format!("; first {} move to {}", with_sizes(&self.volumes), self.target);
+        if !self.volumes.is_empty() {
+            clause += &format!("; first {} move to {}", with_sizes(&self.volumes), self.target);
+        }
         if !self.services.is_empty() {
             let services = Vec::from_iter(self.services.keys().map(String::as_str)).join(", ");
             clause += &format!(", during which {services} are stopped");
@@ -96,6 +109,12 @@ impl Evacuation {
             }
             Ok(())
         };
+        if !self.unmounted.is_empty() {
+            eprintln!(
+                "warning: {} stay on the machine, because no service mounts them",
+                with_sizes(&self.unmounted)
+            );
+        }
         for (id, instances) in &self.services {
             eprintln!(
                 "stopping {id}; if this command is interrupted, `mesos scale {id} {instances}` starts it again"

@@ -77,10 +77,13 @@ impl Call<'_, '_> {
                 }
             }
             Change::Scale(counts) => {
-                let scaled = counts.into_iter().map(|(service, instances)| {
-                    self.current(&service).map(|(id, spec)| (id, ServiceSpec { instances, ..spec }))
-                });
-                of(self.accept(scaled.collect::<Result<Vec<_>, _>>()?)?, Cause::Scale)
+                let mut scaled = Vec::new();
+                for (service, instances) in counts {
+                    let (id, spec) = self.current(&service)?;
+                    self.check_no_canaries(&id)?;
+                    scaled.push((id, ServiceSpec { instances, ..spec }));
+                }
+                of(self.accept(scaled)?, Cause::Scale)
             }
             Change::Restart(names) => {
                 of(names.iter().map(|it| self.restarted(it)).collect::<Result<_, _>>()?, Cause::Restart)
@@ -203,6 +206,17 @@ impl Call<'_, '_> {
         }
     }
 
+    /// A service with canaries runs two versions. Whatever starts or stops its instances would choose one of them for the user.
+    fn check_no_canaries(&self, id: &PathId) -> Result<(), ApiError> {
+        if self.scheduler.services.all.get(id).is_some_and(|managed| managed.n_canaries().is_some()) {
+            let why = format!(
+                "{id} has canaries. First choose its version, with `mesos promote {id}` or `mesos rollback {id}`"
+            );
+            return Err(ApiError::new(409, why));
+        }
+        Ok(())
+    }
+
     fn current(&self, name: &str) -> Result<(PathId, ServiceSpec), ApiError> {
         let id = parse_id(name)?;
         self.check_change(&id)?;
@@ -296,12 +310,7 @@ impl Call<'_, '_> {
             );
             return Err(ApiError::new(409, why));
         }
-        if self.scheduler.services.all.get(&id).is_some_and(|managed| managed.n_canaries().is_some()) {
-            let why = format!(
-                "{id} has canaries, so a restart would leave its other instances running. First run `mesos promote {id}` or `mesos rollback {id}`"
-            );
-            return Err(ApiError::new(409, why));
-        }
+        self.check_no_canaries(&id)?;
         if self.scheduler.services.spec(&id).is_some_and(|it| !it.is_resolved()) {
             return Err(not_pulled(&id));
         }
@@ -350,10 +359,23 @@ impl Call<'_, '_> {
         for id in request.services.iter().filter(|(_, it)| it.is_none()).map(|(id, _)| id) {
             services.spec(id).map_or(Ok(()), |it| self.check_rename(id, &it.written, &request))?;
         }
-        let applied = stack.revision(number).into_iter().flat_map(|revision| stack.one_offs_since(revision));
-        let warnings =
-            applied.map(|id| format!("{id} has run since revision {number}, and what it has changed stays"));
-        Ok(Proposal { request, warnings: warnings.collect(), ..Proposal::default() })
+        let mut warnings = Vec::new();
+        for id in stack.revision(number).into_iter().flat_map(|revision| stack.one_offs_since(revision)) {
+            warnings.push(format!("{id} has run since revision {number}, and what it has changed stays"));
+        }
+        for (id, restored) in &request.services {
+            if let Some(restored) = restored
+                && let Some(today) = services.current_spec(id)
+                && today.written.may_change_data()
+                && !restored.mode.is_once()
+                && today.written.template.image != restored.template.image
+            {
+                warnings.push(format!(
+                    "{id} gets its earlier image, but its volume keeps what the later one has written"
+                ));
+            }
+        }
+        Ok(Proposal { request, warnings, ..Proposal::default() })
     }
 
     /// Adds a one-off service beside `name`, with the spec that its instances run. It is a stack of its own, so that it neither

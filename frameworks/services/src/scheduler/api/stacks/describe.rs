@@ -298,6 +298,7 @@ fn other_writer(
         }
         for (other, managed) in services.users_of_volume(&path) {
             if !request.services.contains_key(other)
+                && !managed.latest_spec().mode.is_once()
                 && managed.latest_spec().written_volume_paths(other).contains(&path)
             {
                 let name = &mount.name;
