@@ -361,7 +361,7 @@ fn a_compose_project_is_deployed_run_and_pruned() {
     write("compose.yaml", &format!("name: My_Shop\nservices: {{job: {job}}}"));
     write(
         "compose.override.yaml",
-        "services: {old: {command: x, scale: 0, network_mode: host, cpu_shares: 512}}",
+        "services: {old: {command: 'sleep 1000', scale: 0, network_mode: host, cpu_shares: 512}}",
     );
     write(".env", "WORD=set");
     apps.check(&["deploy", path, "--strict"], 2, "services.old.cpu_shares: ignored");

@@ -141,6 +141,16 @@ pub fn is_withheld(root: &Path, name: &Path) -> Result<bool, ShipError> {
     Ok(is_withheld)
 }
 
+/// Returns whether a `.mesosignore` lists the entry at the absolute `path`.
+///
+/// # Errors
+/// `File` if a file of rules is unreadable.
+pub fn is_listed(path: &Path) -> Result<bool, ShipError> {
+    let Some(directory) = path.parent() else { return Ok(false) };
+    let rules = Rules::above(directory)?.enter(directory)?;
+    Ok(verdict(&rules.mesos, path, path.is_dir()) == Some(true))
+}
+
 /// Returns the pattern that matches exactly this path.
 pub fn escape_path(path: &Path) -> String {
     let mut pattern = String::new();

@@ -41,7 +41,7 @@ mod tree;
 mod unpack;
 
 pub use error::ShipError;
-pub use gitignore::{MESOSIGNORE, escape_path, is_git_directory, is_withheld};
+pub use gitignore::{MESOSIGNORE, escape_path, is_git_directory, is_listed, is_withheld};
 pub use hidden::{HIDDEN_SUFFIX, hidden_from_git};
 pub use input::{Digests, Input, Omission, PackCache, Selection};
 pub use layer::{Layer, Versions, Writer, digest};

@@ -8,7 +8,7 @@ use std::{fs, io};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesos_batch_shipping::mount::{self, MountFiles};
-use mesos_batch_shipping::{Input, MESOSIGNORE, Omission, Selection, ShipError, is_credential};
+use mesos_batch_shipping::{Input, MESOSIGNORE, Omission, Selection, ShipError, is_credential, is_listed};
 use mesos_services_api::spec::{
     MountArchive, SHIPPED_BYTES_MAX, SHIPPED_ENTRIES_MAX, ShippedFile, ShippedMount, unpacked_path,
 };
@@ -162,7 +162,7 @@ fn check_complete(
         match omitted.get(&path) {
             Some(Omission::Listed) => {}
             Some(_) => undecided.push(name),
-            None if path.ends_with(".git") => {}
+            None if path.ends_with(".git") || is_listed(&path).map_err(|error| node.diagnostic(error))? => {}
             None if is_credential(&path) => {
                 return Err(node.diagnostic(format!(
                     "`{name}` in it holds credentials, which are not shipped; list it in {MESOSIGNORE}, and use `secrets`"

@@ -141,7 +141,7 @@ fn only_the_revision_that_was_seen_is_promoted() {
 
     let mut promote = |revision| {
         let promotion = Promotion { revision: Some(revision), is_forced: false };
-        world.services.promote(&id("/s"), promotion, world.now)
+        world.services.promote(&id("/s/web"), promotion, world.now)
     };
     assert!(promote(2).is_err_and(|error| error != PromoteError::Unstable));
     promote(3).unwrap();
