@@ -121,7 +121,7 @@ fn a_stack_is_shown_logged_stopped_and_removed_as_one() {
     }
     shell.expect("stop NAME --yes", "shop", 0, "");
     assert_eq!(shell.expect("ps state:stopped -o name", "", 0, "").lines().count(), 2);
-    shell.expect("rollback NAME --yes", "shop", 0, "/shop/b: 1 running");
+    shell.expect("rollback NAME --yes", "shop", 6, "has no earlier good release");
     shell.expect("rm NAME --yes", "shop", 0, "/shop/b: removed");
 }
 

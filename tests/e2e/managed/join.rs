@@ -221,6 +221,7 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
         assert!(output.contains("are valid again"), "{output}");
     };
 
+    admin.ok(&["admin", "nodes", "stop", &dir_flag(dir)]);
     let keyless = cluster.machine_dir("m2");
     restore(&keyless);
     // The machine's agent has kept its keys.
@@ -241,7 +242,6 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     let refused = init();
     assert!(refused.code == Some(6) && refused.stderr.contains("were not encrypted with"), "{refused:?}");
 
-    admin.ok(&["admin", "nodes", "stop", &dir_flag(dir)]);
     fs::remove_dir_all(dir.join("master/registry")).unwrap();
     restore(dir);
     admin.ok(&["admin", "nodes", "start", &dir_flag(dir)]);
