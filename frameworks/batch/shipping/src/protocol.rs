@@ -262,7 +262,7 @@ impl<'de> Deserialize<'de> for Data {
     }
 }
 
-/// One request or reply as a framework message. A worker of 1.0.0, whose job runs on through an upgrade, sends no batches.
+/// One request or reply as a framework message. During an upgrade, the worker or the queue may be of 1.0.0, which has no batches.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Frame<T> {
     /// A reply has the number of its request.

@@ -322,7 +322,9 @@ impl JobScheduler {
         for effect in self.queue.take_effects() {
             match effect {
                 queue::Effect::Launch { placement, mut launch } => {
-                    (launch.access, launch.nonce) = (self.queue_access(), nonce());
+                    launch.access = self.queue_access();
+                    launch.nonce = nonce();
+                    launch.takes_batches = true;
                     for (index, grant) in placement.grants.into_iter().enumerate() {
                         launch.node_index = index;
                         launches

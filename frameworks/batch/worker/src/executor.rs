@@ -8,7 +8,7 @@ use mesos_api::try_eprintln;
 use mesos_api::v1::{AgentInfo, KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 use mesos_batch_api::protocol::{Launch, Report, ToWorker, check_version, with_version};
 use mesos_batch_shipping::batch::Batch;
-use mesos_batch_shipping::protocol::Reply;
+use mesos_batch_shipping::protocol::{Frame, Reply};
 use mesos_driver::{Executor, ExecutorCalls};
 
 use crate::attempts::{Cause, GRACE, STUCK};
@@ -85,7 +85,8 @@ impl Executor for Worker {
             // The queue kills this worker at its next report.
             Err(error) => return try_eprintln!("ignoring a message: {error}"),
         };
-        if let (Some(Batch { number, items }), Some(task)) = (Batch::decode(data), &mut self.task) {
+        let one_reply = || Frame::decode(data).map(|Frame { number, body }| Batch { number, items: vec![body] });
+        if let (Some(Batch { number, items }), Some(task)) = (Batch::decode(data).or_else(one_reply), &mut self.task) {
             if let Some((_, runner)) = task.transfer.take_if(|(expected, _)| *expected == number) {
                 // If the runner has just timed out, it repeats the request.
                 let _ = runner.try_send(items);

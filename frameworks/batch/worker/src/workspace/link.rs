@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use libprocess::Deferred;
 use mesos_batch_shipping::batch::Batch;
-use mesos_batch_shipping::protocol::{Hash, Operation, Reply, Request, StoreError, hash};
+use mesos_batch_shipping::protocol::{Frame, Hash, Operation, Reply, Request, StoreError, hash};
 use mesos_batch_shipping::{ShipError, Transport};
 use parking_lot::Mutex;
 
@@ -23,6 +23,8 @@ const SENT_CHUNKS_MAX: usize = 1 << 18;
 /// Sends requests as framework messages, which need neither credentials nor a route from the container to the masters.
 pub(super) struct QueueLink {
     events: Deferred<Event>,
+    /// See [`Launch::takes_batches`](mesos_batch_api::protocol::Launch::takes_batches).
+    takes_batches: bool,
     /// Held during a call, because the executor waits for one reply at a time.
     state: Mutex<State>,
 }
@@ -35,8 +37,8 @@ struct State {
 }
 
 impl QueueLink {
-    pub(super) fn new(events: Deferred<Event>) -> QueueLink {
-        QueueLink { events, state: Mutex::default() }
+    pub(super) fn new(events: Deferred<Event>, takes_batches: bool) -> QueueLink {
+        QueueLink { events, takes_batches, state: Mutex::default() }
     }
 
     /// Waits through any outage of the masters. Fails if the executor gives up.
@@ -44,11 +46,11 @@ impl QueueLink {
         let mut timeout = RESEND_MIN;
         loop {
             let (sender, replies) = sync_channel(1);
-            self.events.call(Event::Transfer {
-                number,
-                message: Batch::encode(number, requests),
-                reply: sender,
-            });
+            let message = match requests {
+                [first, ..] if !self.takes_batches => Frame { number, body: first.clone() }.encode(),
+                _ => Batch::encode(number, requests),
+            };
+            self.events.call(Event::Transfer { number, message, reply: sender });
             match replies.recv_timeout(timeout).map(Reply::until_unavailable) {
                 Ok(replies) if replies.is_empty() => sleep(RETRY_INTERVAL),
                 Ok(replies) => return Ok(replies),

@@ -84,7 +84,7 @@ impl Workspace {
         sandbox: &Path,
         events: Deferred<Event>,
     ) -> Result<Option<Workspace>, WorkerError> {
-        let Launch { job, program, nodes, node_index, .. } = launch;
+        let Launch { job, program, nodes, node_index, takes_batches, .. } = launch;
         let (Some(shipment), Output::Directory(results)) = (&job.spec.shipment, &program.output) else {
             return Ok(None);
         };
@@ -96,7 +96,8 @@ impl Workspace {
             program.output = Output::Directory(results.display().to_string());
             return Ok(None);
         }
-        let (root, link) = (sandbox.join(PARENT).join(Shipment::COPY), QueueLink::new(events));
+        let root = sandbox.join(PARENT).join(Shipment::COPY);
+        let link = QueueLink::new(events, *takes_batches);
         let remote = Remote::new(&link, shipment.id);
         // The masters would delete the results of a discarded shipment as soon as the job ends.
         if remote.has(DISCARDED)? || job.spec.runs_in_copy() && !remote.has(INPUT)? {
