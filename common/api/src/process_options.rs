@@ -46,8 +46,8 @@ pub struct ProcessOptions {
     /// The owner and the mode of secrets and of single shipped files, by `container_path`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub file_access: BTreeMap<String, FileAccess>,
-    /// Whether `/tmp` of a container without an image is a directory in its sandbox, like `PrivateTmp` of systemd.exec(5). So is
-    /// `/var/tmp`, except in a batch job. A directory stays shared if the sandbox, the program or a volume is in it.
+    /// Whether `/tmp` of a container without an image is a directory in its sandbox, like `PrivateTmp` of systemd.exec(5). It stays
+    /// shared if the sandbox, the program or a volume is in it. `/var/tmp` is always shared, because programs expect its files to outlive them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub private_tmp: bool,
     /// Set for the worker of a batch job. Out of memory then kills one process, instead of the container.

@@ -26,10 +26,9 @@ use crate::plan::{
 use crate::sandbox::volume_owner::admit_writer;
 use crate::sandbox::{SandboxError, make_sandbox, owner_of};
 
-/// The directories of [`ProcessOptions::private_tmp`], each with its name in the sandbox. The suffix keeps the agent from serving
-/// their files.
-const TMP: (&str, &str) = ("/tmp", ".tmp.mesos-private");
-const VAR_TMP: (&str, &str) = ("/var/tmp", ".var-tmp.mesos-private");
+const TMP: &str = "/tmp";
+/// The name of [`ProcessOptions::private_tmp`] in the sandbox. The suffix keeps the agent from serving its files.
+const PRIVATE_TMP: &str = ".tmp.mesos-private";
 
 #[derive(Clone)]
 pub(super) struct FilesystemLinux {
@@ -467,15 +466,12 @@ impl Isolator for FilesystemLinux {
                 })?);
             }
             if options.private_tmp && !has_image(config.container.as_ref()) {
-                // Jobs keep scratch data in `/var/tmp` for later jobs.
-                let directories: &[_] = if options.job.is_some() { &[TMP] } else { &[TMP, VAR_TMP] };
-                for (path, name) in directories {
-                    let is_needed = config.sandbox.starts_with(path)
-                        || Path::new(config.command.value()).starts_with(path)
-                        || mounts.iter().any(|mount| mount.target.starts_with(path));
-                    if !is_needed && Path::new(path).is_dir() {
-                        mounts.push(Mount::bind(sandbox_subdirectory(config, &config.sandbox, name)?, *path));
-                    }
+                let is_needed = config.sandbox.starts_with(TMP)
+                    || Path::new(config.command.value()).starts_with(TMP)
+                    || mounts.iter().any(|mount| mount.target.starts_with(TMP));
+                if !is_needed && Path::new(TMP).is_dir() {
+                    mounts
+                        .push(Mount::bind(sandbox_subdirectory(config, &config.sandbox, PRIVATE_TMP)?, TMP));
                 }
             }
             Ok(())

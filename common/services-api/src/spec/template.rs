@@ -11,7 +11,7 @@ use super::{
     ShippedMount, VolumeMount, is_default,
 };
 
-/// The label that is `true` if a service without an image has a `/tmp` and a `/var/tmp` of its own. The stacks API adds it to
+/// The label that is `true` if a service without an image has a `/tmp` of its own. The stacks API adds it to
 /// each new template of a team, unless the client has set it.
 pub const PRIVATE_TMP_LABEL: &str = "mesos.private-tmp";
 
