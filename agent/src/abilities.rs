@@ -127,7 +127,7 @@ pub(crate) struct TrialRunner {
 impl TrialRunner {
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let abilities = self.abilities.clone();
-        let ticked = ctx.blocking(move || {
+        let ticked = ctx.try_blocking(move || {
             abilities.tick();
             abilities.features()
         });

@@ -17,7 +17,7 @@ use mesos::api::v1::{
     AgentInfo, ContainerId, DrainConfig, FrameworkInfo, Task, TaskInfo, TaskState, TaskStatus,
 };
 use mesos::libprocess::http::{Method, Response, RouteOptions, StatusCode};
-use mesos::libprocess::{Context, Future, Message, Peer, Process, Upid};
+use mesos::libprocess::{Context, Future, HandlerResult, Message, Peer, Process, Upid};
 use mesos::master::{ClusterEvent, LeaderRequest, LocalMaster, OperatorRequest};
 use mesos::{Access, Claimant, Hook, Isolator, Mesos, Policy, Rank, StrictPriority};
 use serde::{Deserialize, Serialize};
@@ -44,26 +44,21 @@ struct Sensor {
 impl Process for Sensor {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         // Only masters may send this message, and only admins may use this route.
-        ctx.install_from(Self::measure);
+        ctx.install_async(Self::measure);
         ctx.route("/", |sensor, _, _| Response::json(mesos::api::json::to_vec(&sensor.latest)));
     }
 }
 
 impl Sensor {
-    fn measure(&mut self, controller: &Upid, Measure: Measure, ctx: &mut Context<Self>) {
-        ctx.pause_mailbox();
+    /// After an error the daemon restarts this actor, and `mesos status` says so if it keeps failing.
+    async fn measure(&mut self, Measure: Measure, ctx: &mut Context<Self>) -> HandlerResult {
         let file = std::env::var("SENSOR_FILE").unwrap_or("/sys/class/thermal/thermal_zone0/temp".to_owned());
-        let (controller, read) = (controller.clone(), ctx.blocking(|| std::fs::read_to_string(file).ok()));
-        ctx.then(read, |sensor, text, ctx| {
-            match text.ok().flatten().and_then(|text| text.trim().parse::<u32>().ok()) {
-                Some(millidegrees) => {
-                    sensor.latest = Some(millidegrees / 1000);
-                    ctx.send(controller, Reading(millidegrees / 1000));
-                }
-                // The daemon restarts this actor, and `mesos status` says so if it keeps failing.
-                None => ctx.fail("cannot read the temperature"),
-            }
-        });
+        let text = ctx.blocking(|| std::fs::read_to_string(file).ok()).await?;
+        let millidegrees: u32 =
+            text.and_then(|text| text.trim().parse().ok()).ok_or("cannot read the temperature")?;
+        self.latest = Some(millidegrees / 1000);
+        ctx.reply(Reading(millidegrees / 1000));
+        Ok(())
     }
 }
 

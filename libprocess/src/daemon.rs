@@ -8,7 +8,7 @@ use bytes::Bytes;
 pub use crate::actor::ask::CANCELLED as ASK_CANCELLED;
 use crate::actor::context::Context;
 pub use crate::actor::context::with_sender;
-use crate::actor::handlers::Registration;
+use crate::actor::handlers::{Registration, erased_raw};
 use crate::actor::process::Process;
 #[cfg(feature = "http")]
 use crate::actor::routes::Route;
@@ -34,7 +34,7 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
         handler: impl Fn(&mut P, &Upid, &str, Bytes, &mut Context<P>) + Send + 'static,
     ) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        ctx.installed.push(Registration::Raw { name: name.into(), handler: Box::new(handler) });
+        ctx.any.installed.push(Registration::Raw { name: name.into(), handler: erased_raw(handler) });
     }
 
     /// Installs `handler` for all messages that have no other handler or delegate. It receives the sender, the wire
@@ -44,14 +44,14 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
         handler: impl Fn(&mut P, &Upid, &str, Bytes, &mut Context<P>) + Send + 'static,
     ) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        ctx.installed.push(Registration::Fallback(Box::new(handler)));
+        ctx.any.installed.push(Registration::Fallback(erased_raw(handler)));
     }
 
     /// Forwards messages with the wire name `name` to the local process `to`, preserving the sender. An
     /// installed handler for the same name takes precedence.
     fn delegate(&mut self, name: impl Into<String>, to: &Upid) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        ctx.installed.push(Registration::Delegate { name: name.into(), to: to.clone() });
+        ctx.any.installed.push(Registration::Delegate { name: name.into(), to: to.clone() });
     }
 
     /// Sends a message on behalf of `from`, to forward it. Other nodes accept it only if `from` is on this
@@ -81,6 +81,15 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
         ctx.node().confined.get_or_init(|| id.to_owned());
     }
 
+    /// Makes the local process `process` fail if it ever spends `limit` on one message, as
+    /// [`RestartPolicy::stuck_after`](crate::RestartPolicy::stuck_after) does. Use it to write a custom supervisor.
+    fn fail_if_stuck(&mut self, process: &Upid, limit: std::time::Duration) {
+        let ctx: &mut Context<P> = self.borrow_mut();
+        if let Some(instance) = ctx.node().instance(process) {
+            instance.fail_if_stuck(limit);
+        }
+    }
+
     /// Reports that the process behind this proxy has exited. Pending `ask`s to the proxy fail and links to it fire,
     /// as if a supervisor had restarted the proxy. The proxy keeps running, and keeps its mailbox.
     fn report_exit(&mut self, reason: &ExitReason) {
@@ -101,14 +110,14 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
     /// Drops all further remote messages except those from `sender`. Local messages are unaffected.
     fn accept_only_from(&mut self, sender: &Upid) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        ctx.only_sender = Some(sender.clone());
+        ctx.any.only_sender = Some(sender.clone());
     }
 
     /// Takes the [`Delivery`] of the current message in a typed handler. Returns `None` if the message is
     /// local, came over a simulated network, or its `Delivery` was already taken.
     fn take_delivery(&mut self) -> Option<Delivery> {
         let ctx: &mut Context<P> = self.borrow_mut();
-        ctx.held.take().map(Delivery)
+        ctx.any.held.take().map(Delivery)
     }
 
     /// Declares that this process looks up the owners of its senders' sockets.
@@ -118,7 +127,7 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
     /// client closes the connection after each response.
     fn inspect_connections(&mut self) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        ctx.upid.mark_inspecting();
+        ctx.any.upid.mark_inspecting();
     }
 
     /// Returns whether `from`, the sender of a message, is the process that this one has linked to as `linked`.
@@ -157,7 +166,7 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
     /// Like `link`, but forces a new connection. Use it when the current connection may be half-open.
     fn link_reconnect(&mut self, to: impl AsRef<Upid>) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        ctx.node().link(&ctx.upid, to.as_ref(), true);
+        ctx.node().link(&ctx.any.upid, to.as_ref(), true);
     }
 
     /// Returns a summary of this node's stalls.
@@ -191,8 +200,8 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
     /// name.
     fn queue_gauge(&mut self, name: &str, kind: Queued) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        ctx.upid.mark_listed();
-        ctx.node().metrics().add_queue(name, &ctx.upid, kind);
+        ctx.any.upid.mark_listed();
+        ctx.node().metrics().add_queue(name, &ctx.any.upid, kind);
     }
 
     /// Allows cross-origin requests from the other nodes in this node's group, each given as `host:port`.
@@ -201,6 +210,14 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
     fn set_group_origins(&mut self, origins: Vec<String>) {
         let ctx: &mut Context<P> = self.borrow_mut();
         ctx.node().change_access(|access| access.group_origins = origins);
+    }
+
+    /// Declares that this node has a guard if its operator has asked for authentication. Without a guard, its routes are then served
+    /// whatever their realm, to the peers that its access policy trusts.
+    #[cfg(feature = "http")]
+    fn open_realms(&mut self) {
+        let ctx: &mut Context<P> = self.borrow_mut();
+        ctx.node().open_realms();
     }
 
     /// Proxies an HTTP request to another node and streams the response back, including a WebSocket upgrade
@@ -228,8 +245,8 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
     ) {
         let ctx: &mut Context<P> = self.borrow_mut();
         let route = Route { shared: Some(Arc::new(handler)), ..Route::of::<P>(options) };
-        ctx.upid.mark_listed();
-        ctx.node().add_route(ctx.upid.id(), &http::normalized(path), route);
+        ctx.any.upid.mark_listed();
+        ctx.node().add_route(ctx.any.upid.id(), &http::normalized(path), route);
     }
 
     /// Like [`Context::route_with`], for a path below the process `id`, so that several processes can serve one API. The route is
@@ -243,14 +260,14 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
         handler: impl Fn(&mut P, http::Request, &mut Context<P>) -> R + Send + 'static,
     ) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        if id == ctx.upid.id() {
+        if id == ctx.any.upid.id() {
             return ctx.route_with(path, options, handler);
         }
         let path = http::normalized(path);
         ctx.node().add_route(
             id,
             &path,
-            Route { served_by: Some(ctx.upid.clone()), ..Route::of::<P>(options) },
+            Route { served_by: Some(ctx.any.upid.clone()), ..Route::of::<P>(options) },
         );
         ctx.install_route(path, handler);
     }

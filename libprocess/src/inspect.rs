@@ -30,7 +30,7 @@ pub struct ProcessActivity {
     pub queued: Option<usize>,
     /// The messages to it that were [undeliverable](crate::Undeliverable) since it was spawned.
     pub dropped: u64,
-    /// The handler that it has been running for more than a second, if any.
+    /// The handler that has kept it from its next message for more than a second, if any.
     pub blocked_in: Option<String>,
 }
 

@@ -7,7 +7,7 @@
 //! 1. Parts that know nothing of processes: `base`, `codec`, `message`, `future`, `os`, `net`, `tls`, the types of `http`,
 //!    `instruments` and `inspect`.
 //! 2. `actor`: processes and their node. What it needs from a host is declared in `actor::hosting`.
-//! 3. What a process can use beyond that: `extensions`, `metrics`, `state`, `access` and `daemon`.
+//! 3. What a process can use beyond that: `extensions`, `metrics`, `state`, `access`, `daemon` and `macro_support`.
 //! 4. What drives a real node: `host`, `transport`, `server` and `builtin`.
 //! 5. `node` wires these into a `Node`. `sim` is the other host, with a transport of its own.
 // The core has hooks that only the transport or the simulation calls. The default build still reports dead code.
@@ -31,6 +31,8 @@ mod host;
 pub mod http;
 pub mod inspect;
 mod instruments;
+#[doc(hidden)]
+pub mod macro_support;
 mod message;
 pub mod metrics;
 mod net;
@@ -47,18 +49,21 @@ pub mod tls;
 #[cfg(feature = "http")]
 mod transport;
 
-pub use actor::ask::IntoReply;
+pub use actor::addr::{Addr, Handles, Recipient};
 pub use actor::context::{Context, Deferred, Rng};
 pub use actor::groups::GroupSync;
 pub use actor::mailbox::Mailbox;
 pub use actor::node::SpawnError;
 pub use actor::peer::Peer;
 pub use actor::process::Process;
+pub use actor::reply::IntoReply;
+pub use actor::stuck::{Busy, STUCK_AFTER};
 pub use actor::upid::{Id, ParseUpidError, Pid, Upid};
 pub use base::backoff::Backoff;
 pub use base::clock::{Stalls, Timer};
 pub use base::duration;
 pub use base::limiter::Limiter;
+pub use base::outcome::{HandlerError, HandlerResult, IntoResult};
 pub use base::quoted::{QUOTED_MAX, Quoted, quoted};
 pub use base::reason::{ExitReason, StopError, Undeliverable};
 pub use base::time::Time;
@@ -74,8 +79,8 @@ pub use codec::error::{DecodeError, EncodeError};
 pub use extensions::supervision::{RestartHistory, RestartPolicy, Supervised};
 pub use future::{Discarder, Future, FutureError, Promise};
 pub use host::runtime::{Runtime, RuntimeError};
-pub use libprocess_macros::Message;
-pub use message::{Ask, Message};
+pub use libprocess_macros::{Message, handlers};
+pub use message::{Ask, Message, ReplyFormat};
 pub use metrics::Metrics;
 pub use net::Address;
 #[cfg(feature = "http")]

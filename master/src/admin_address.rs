@@ -49,7 +49,7 @@ impl AdminAddresses {
             let names = leadership.masters.iter().chain([&named]);
             let masters: Vec<_> =
                 names.filter_map(|it| it.parse().ok()).chain([ctx.address().into()]).collect();
-            ctx.blocking(move || check(peer.ip(), &networks, &masters))
+            ctx.try_blocking(move || check(peer.ip(), &networks, &masters))
         })
     }
 }

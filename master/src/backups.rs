@@ -98,8 +98,9 @@ impl Backups {
     /// Replaces a backup that has been deleted or damaged, or whose disk has been unmounted, so that a recent one exists or a failure is reported.
     fn check_latest(&mut self, ctx: &mut Context<Self>) {
         let (latest, started) = (self.latest.clone(), ctx.now());
-        let lost = ctx
-            .blocking(move || latest.filter(|it| !fs::read(it).is_ok_and(|it| Backup::decode(&it).is_ok())));
+        let lost = ctx.try_blocking(move || {
+            latest.filter(|it| !fs::read(it).is_ok_and(|it| Backup::decode(&it).is_ok()))
+        });
         ctx.then(lost, move |this, lost, ctx| {
             if this.latest.take_if(|latest| lost.is_ok_and(|it| it.as_ref() == Some(latest))).is_some() {
                 (this.due, this.interim) = (None, None);
@@ -151,7 +152,7 @@ impl Backups {
         let slow = ctx.timeout(SLOW, move |this, _| this.set_failure(Some(hangs)));
         let (backed_up, replaced) = (backup.directory(), self.interim.clone());
         let regular = self.due.filter(|due| ctx.now() < *due);
-        let saved = ctx.blocking(move || save(&backup, &directory, keep, replaced));
+        let saved = ctx.try_blocking(move || save(&backup, &directory, keep, replaced));
         ctx.then(saved, move |this, saved, ctx| {
             slow.cancel();
             let saved = saved.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -185,7 +186,7 @@ impl Backups {
             let backup = this.master.registrar(|registrar, ctx| registrar.backup(ctx));
             ctx.and_then(backup.outcome(), move |_, backup, ctx| {
                 let Ok(Some(backup)) = backup else { return Future::ready(no_leader()) };
-                ctx.blocking(move || {
+                ctx.try_blocking(move || {
                     let response = Response::ok().header("Content-Type", "application/octet-stream");
                     response.header("Cache-Control", "no-store").body(backup.encode())
                 })

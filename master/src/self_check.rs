@@ -57,7 +57,7 @@ impl SelfCheck {
 
     fn check(&mut self, ctx: &mut Context<Self>) {
         let (Subject { registry, keyring, .. }, now) = (self.subject.clone(), Timestamp::of(ctx.wall_time()));
-        let faults = ctx.blocking(move || {
+        let faults = ctx.try_blocking(move || {
             [
                 (Fault::Disk, registry.and_then(|it| full_disk(&it))),
                 (Fault::Keys, keyring.as_ref().and_then(|it| Some(it.check_store().err()?.to_string()))),
@@ -72,7 +72,7 @@ impl SelfCheck {
 
     fn scrub(&mut self, ctx: &mut Context<Self>) {
         let (registry, started) = (self.subject.registry.clone(), ctx.now());
-        let damage = ctx.blocking(move || mesos_registry::scrub(&registry?));
+        let damage = ctx.try_blocking(move || mesos_registry::scrub(&registry?));
         ctx.then(damage, move |this, damage, ctx| {
             this.master.report(Fault::Log, damage.ok().flatten());
             ctx.delay(scrub_pause(ctx.now() - started), Self::scrub);

@@ -105,7 +105,7 @@ pub fn run<P: Journaled>(process: &mut P, ctx: &mut Context<P>) {
 type FailedWrites = Vec<(Write, CheckpointError)>;
 
 fn perform<P: Journaled>(disk: Arc<dyn Disk>, writes: Vec<Write>, ctx: &mut Context<P>) {
-    let done = ctx.blocking(move || {
+    let done = ctx.try_blocking(move || {
         let mut failed = FailedWrites::new();
         for write in writes {
             match disk.write(&write) {
@@ -269,7 +269,7 @@ mod tests {
         actor.call(|actor, ctx| {
             // Does what `run` does, with a write that panics.
             actor.journal.busy = true;
-            let done = ctx.blocking(|| -> FailedWrites { panic!("on purpose") });
+            let done = ctx.try_blocking(|| -> FailedWrites { panic!("on purpose") });
             ctx.then(done, written);
             record(actor, "behind", PathBuf::from("/"));
             run(actor, ctx);

@@ -16,7 +16,7 @@ pub(super) fn detached<P: Process, A: Send + 'static>(
     // The future is abandoned if the node shuts down.
     if let Ok(caller) = ctx.spawn(Id::prefix("extension-call"), Caller) {
         caller.call(|_, ctx| {
-            let answered = ctx.blocking(call);
+            let answered = ctx.try_blocking(call);
             ctx.then(answered, |_, answered, ctx| {
                 promise.complete(answered);
                 ctx.terminate_self();

@@ -226,7 +226,7 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) -> Future<SocketOwner> {
         let containerizer = self.containerizer();
-        ctx.blocking(move || {
+        ctx.try_blocking(move || {
             let holds = |processes: &[u32]| peer::is_held(processes, origin.peer, origin.local);
             let mut processes = Vec::new();
             for _ in 0..ATTEMPTS {

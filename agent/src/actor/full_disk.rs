@@ -69,7 +69,7 @@ impl Agent {
             agent.checkpoints.replaced_meanwhile = Some(BTreeSet::new());
             let (disk, meta) = (agent.journal.disk(), agent.workload.settings.layout.meta());
             let log = agent.task_log.clone();
-            let tried = ctx.blocking(move || {
+            let tried = ctx.try_blocking(move || {
                 let mut refusal = disk.probe(&meta).and_then(|()| log.admit(Vec::new())).err();
                 while refusal.is_none()
                     && let Some(write) = unwritten.first_entry()
@@ -131,7 +131,7 @@ impl Agent {
     ) {
         journal::wait(self, move |agent, ctx| {
             let log = agent.task_log.clone();
-            let done = ctx.blocking(move || write(&log));
+            let done = ctx.try_blocking(move || write(&log));
             ctx.map(done.outcome(), move |agent, done, ctx| match done {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {

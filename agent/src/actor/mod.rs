@@ -427,6 +427,7 @@ impl Process for Agent {
 
     /// Installs all message handlers and HTTP endpoints, then starts recovery.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.open_realms();
         (self.started, self.start_time) = (ctx.now(), ctx.wall_time());
         let settings = &mut self.workload.settings;
         settings.upid = ctx.upid().to_string();

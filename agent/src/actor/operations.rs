@@ -255,7 +255,7 @@ impl Agent {
                 let (launcher, paths) = (self.flags.launcher.clone(), [path.clone()]);
                 // If this fails, the write reports the missing permission.
                 journal::wait(self, move |_, ctx| {
-                    ctx.blocking(move || drop(leases::reclaim(&launcher, &paths)))
+                    ctx.try_blocking(move || drop(leases::reclaim(&launcher, &paths)))
                 });
             }
             self.write(match is_mount(volume) {

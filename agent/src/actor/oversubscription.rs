@@ -55,7 +55,7 @@ impl Agent {
             })
             .collect();
         let usages = containers.iter().map(|it| helpers.containerizer.usage(&it.id).outcome());
-        let (usages, system_load) = (Future::all(usages), ctx.blocking(SystemLoad::read));
+        let (usages, system_load) = (Future::all(usages), ctx.try_blocking(SystemLoad::read));
         ctx.then(usages, move |_, usages, ctx| {
             ctx.then(system_load, move |agent, system_load, ctx| {
                 let mut seen = Observation {

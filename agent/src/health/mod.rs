@@ -128,7 +128,7 @@ impl HealthMonitor {
         }
         let (disk, layout) = (self.links.disk.clone(), &self.links.layout);
         let directories = [layout.meta(), layout.frameworks(&self.subject.id)];
-        let probed = ctx.blocking(move || probe(&*disk, &directories));
+        let probed = ctx.try_blocking(move || probe(&*disk, &directories));
         ctx.then(probed, |monitor, probed, ctx| monitor.disk_probed(probed.unwrap_or_default(), ctx));
     }
 
@@ -153,7 +153,7 @@ impl HealthMonitor {
             return;
         };
         let (disk, layout) = (self.links.disk.clone(), self.links.layout.clone());
-        let checked = ctx.blocking(move || {
+        let checked = ctx.try_blocking(move || {
             let full = roots.iter().filter_map(|root| shortage(root, disk.space(root)?));
             (Vec::from_iter(full), absent(&*disk, &layout, volumes))
         });
@@ -194,7 +194,7 @@ impl HealthMonitor {
         let error = (termination.status != Some(0)).then_some(termination.message);
         let (disk, sandbox) = (self.links.disk.clone(), self.links.layout.test_sandbox(&self.subject.id));
         // If the removal fails, the next test launch reuses the sandbox.
-        let removed = ctx.blocking(move || disk.remove(&sandbox));
+        let removed = ctx.try_blocking(move || disk.remove(&sandbox));
         ctx.then(removed, |monitor, _, ctx| {
             monitor.update(|health| health.test_launch_finished(error));
             ctx.metrics().counter("slave/test_launches").inc();

@@ -113,7 +113,7 @@ fn authenticate_peer(
     // An executor may close the connection and exit right after sending its last update.
     let still = move |holder: &PeerSocket| holder.holds() || !peer::is_open(peer, to);
     let id = container_id.clone();
-    let found = ctx.blocking(move || {
+    let found = ctx.try_blocking(move || {
         if let Some(holder) = known.filter(still) {
             return Ok(holder);
         }

@@ -78,7 +78,7 @@ impl Routes {
             timer.cancel();
         }
         let (body, agent, reachability) = (self.queued.take(), self.agent.clone(), self.reachability.clone());
-        let done = ctx.blocking(move || {
+        let done = ctx.try_blocking(move || {
             let update = body.and_then(|body| {
                 TableUpdate::decode(&body)
                     .inspect_err(|error| tracing::warn!(%error, "ignoring a service table"))
@@ -109,7 +109,7 @@ impl Routes {
             return self.reachability.record(Vec::new());
         }
         let probes = self.probes.clone();
-        let silent = ctx.blocking(move || peers::probe(probes));
+        let silent = ctx.try_blocking(move || peers::probe(probes));
         ctx.then(silent, |routes, silent, ctx| {
             routes.reachability.record(silent.unwrap_or_default());
             ctx.delay(peers::INTERVAL, Self::probe);

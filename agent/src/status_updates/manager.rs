@@ -201,7 +201,7 @@ impl StatusUpdateManager {
         } else {
             self.is_writing = true;
             let (Batch { records, waiting }, log) = (batch, self.log.clone());
-            Self::wait_for(ctx.blocking(move || log.commit(records)), waiting, ctx);
+            Self::wait_for(ctx.try_blocking(move || log.commit(records)), waiting, ctx);
         }
     }
 
@@ -213,7 +213,7 @@ impl StatusUpdateManager {
                     if is_stale {
                         ctx.delay(RETRY_INTERVAL, |manager, ctx| {
                             let log = manager.log.clone();
-                            Self::wait_for(ctx.blocking(move || log.catch_up()), waiting, ctx);
+                            Self::wait_for(ctx.try_blocking(move || log.catch_up()), waiting, ctx);
                         });
                         return;
                     }

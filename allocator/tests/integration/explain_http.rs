@@ -20,6 +20,8 @@ fn node() -> Node {
     let (tell, told) = mpsc::channel();
     let process = AllocatorProcess::new(Options::default(), move |allocation| drop(tell.send(allocation)));
     let allocator = node.spawn("allocator", process).unwrap();
+    // A master does this.
+    allocator.dispatch(|_, ctx| libprocess::daemon::DaemonContext::open_realms(ctx)).wait(SOON).unwrap();
     allocator.call(|allocator, ctx| {
         let info = framework_info(&["framework", "f", "role=r/x"]);
         allocator.apply(ctx, |it, _| {

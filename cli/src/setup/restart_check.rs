@@ -79,7 +79,7 @@ impl Process for RestartCheck {
 impl RestartCheck {
     fn check(&mut self, ctx: &mut Context<Self>) {
         let start = self.start.clone();
-        let fault = ctx.blocking(move || start.fault());
+        let fault = ctx.try_blocking(move || start.fault());
         ctx.then(fault, |this, fault, ctx| {
             this.master.report(Fault::Settings, fault.ok().flatten());
             ctx.delay(INTERVAL, Self::check);

@@ -42,6 +42,10 @@ pub struct Reservation {
 
 impl Ask for ReleaseRequest {
     type Reply = ReleaseStatus;
+
+    fn reply_format() -> libprocess::ReplyFormat<ReleaseStatus> {
+        libprocess::ReplyFormat::message()
+    }
 }
 
 /// The progress of a [`ReleaseRequest`] by owner. It omits the owners whose agents are absent.

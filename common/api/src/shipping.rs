@@ -20,6 +20,10 @@ pub const RELAY_SERVER: &str = "master.invalid";
 
 impl libprocess::Ask for ReadProgramMessage {
     type Reply = ProgramChunkMessage;
+
+    fn reply_format() -> libprocess::ReplyFormat<ProgramChunkMessage> {
+        libprocess::ReplyFormat::message()
+    }
 }
 
 /// Returns the URI of the program with this SHA-256 `digest` on `server`, which is `host:port` and an optional path.

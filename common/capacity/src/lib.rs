@@ -54,6 +54,10 @@ pub struct CapacityRequest {
 
 impl Ask for CapacityRequest {
     type Reply = Capacity;
+
+    fn reply_format() -> libprocess::ReplyFormat<Capacity> {
+        libprocess::ReplyFormat::message()
+    }
 }
 
 /// The cluster without the tasks of the framework that asked.

@@ -133,7 +133,7 @@ impl Detector {
         if !matches!(followed, Masters::ZooKeeper(followed) if *followed == address) {
             return;
         }
-        let reading = ctx.blocking(move || (watch.next(), watch));
+        let reading = ctx.try_blocking(move || (watch.next(), watch));
         ctx.then(reading, |detector, reading, ctx| {
             let (leader, watch) = match reading {
                 Ok(read) => read,
@@ -169,7 +169,7 @@ impl Detector {
 
     fn read_file(&mut self, ctx: &mut Context<Self>) {
         let masters = self.masters.clone();
-        let read = ctx.blocking(move || masters.read());
+        let read = ctx.try_blocking(move || masters.read());
         ctx.then(read, |detector, result, ctx| {
             if let Ok(result) = result {
                 detector.file_read(result, ctx);
@@ -222,7 +222,7 @@ impl Detector {
             match step {
                 SearchAction::Resolve(host) => {
                     let asked = host.clone();
-                    let addresses = ctx.blocking(move || asked.resolve());
+                    let addresses = ctx.try_blocking(move || asked.resolve());
                     ctx.then(addresses, move |detector, addresses, ctx| {
                         let gone = |_| Err(std::io::Error::other("the DNS lookup was aborted"));
                         let (addresses, now) = (addresses.unwrap_or_else(gone), ctx.now());

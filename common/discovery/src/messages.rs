@@ -105,10 +105,18 @@ json_messages!(TableUpdate, TableStatus, RouterStatus, TableRequest, AgentFeatur
 
 impl Ask for TableUpdate {
     type Reply = TableStatus;
+
+    fn reply_format() -> libprocess::ReplyFormat<TableStatus> {
+        libprocess::ReplyFormat::message()
+    }
 }
 
 impl Ask for TableRequest {
     type Reply = TableUpdate;
+
+    fn reply_format() -> libprocess::ReplyFormat<TableUpdate> {
+        libprocess::ReplyFormat::message()
+    }
 }
 
 #[cfg(test)]

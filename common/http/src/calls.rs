@@ -77,13 +77,13 @@ pub fn answer<P: Process>(
             }
         },
         CommonCall::ListFiles { path } => {
-            return ctx.blocking(move || {
+            return ctx.try_blocking(move || {
                 let listed = files::browse(&readable, &path);
                 listed.map(CommonResponse::Files).map_err(|error| (error.status(), error.to_string()))
             });
         }
         CommonCall::ReadFile { path, offset, length } => {
-            return ctx.blocking(move || {
+            return ctx.try_blocking(move || {
                 let read = files::read(&readable, &path, offset, length);
                 let told = read.map(|(size, data)| CommonResponse::File { size, data });
                 told.map_err(|error| (error.status(), error.to_string()))

@@ -279,7 +279,7 @@ impl Files {
 
     fn debug(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         let (files, names) = (self.readable(&request), self.names.clone());
-        let answered: Future<Response> = ctx.blocking(move || {
+        let answered: Future<Response> = ctx.try_blocking(move || {
             let mut out = Vec::new();
             let mut object = Object::new(&mut out);
             for name in names() {
@@ -311,7 +311,7 @@ impl Files {
         };
         let files = self.readable(&request);
         let answered: Future<Response> =
-            ctx.blocking(move || f(&files, &request, &path).unwrap_or_else(|error| error.response()));
+            ctx.try_blocking(move || f(&files, &request, &path).unwrap_or_else(|error| error.response()));
         answered.into()
     }
 
@@ -374,7 +374,7 @@ impl Files {
             Err(refused) => return refused.into(),
         };
         let files = self.readable(&request);
-        let found = ctx.blocking(move || {
+        let found = ctx.try_blocking(move || {
             let real = locate(&files, &path)?;
             // Fails now, while the response can still say why, if the path is a directory or is not readable.
             let (size, _) = read(&files, &path, 0, Some(0))?;
@@ -447,7 +447,7 @@ fn send(path: PathBuf, rest: Range<u64>, body: BodyWriter, ctx: &mut Context<Fil
         return;
     }
     let Range { start, end } = rest;
-    let piece = ctx.blocking(move || {
+    let piece = ctx.try_blocking(move || {
         let piece = read_real(&path, start, CHUNK_SIZE.min(end - start));
         (path, body, piece)
     });

@@ -42,6 +42,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Request, Response};
 use libprocess::{Context, Future, FutureError, Pid, Process, SpawnError, Time, Upid};
 use mesos_api::store::{List, Store, StoreError};
@@ -339,7 +340,7 @@ impl<S: Hosted> Host<S> {
     /// Decodes the entries on a blocking thread, because the co-located master is busiest right after a
     /// failover.
     fn load(&mut self, mut list: List, kept: ScopedStore, ctx: &mut Context<Self>) {
-        let loaded = ctx.blocking(move || {
+        let loaded = ctx.try_blocking(move || {
             let pending_writes = PendingWrites::new(kept.clone(), &mut list);
             let (id, entries) = persistence::read(S::ID, list)?;
             Ok((id, S::load(entries, pending_writes)?))
@@ -474,10 +475,18 @@ fn exit_reason(ended: Result<Outcome, FutureError>) -> String {
     }
 }
 
+/// Returns the arguments of [`Hosted::set_masters`] as `HOST:PORT,…`, with this master first.
+pub fn master_list(own: std::net::SocketAddr, masters: &[String]) -> String {
+    let mut list = vec![own.to_string()];
+    list.extend(masters.iter().filter(|master| **master != own.to_string()).cloned());
+    list.join(",")
+}
+
 impl<S: Hosted> Process for Host<S> {
     const AUTHORIZES_REQUESTS: bool = true;
 
     fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.open_realms();
         add_routes::<S, _>(ctx, Self::answer);
         ctx.install_from(Self::leader_is);
         let contender = Upid::new(CONTENDER, ctx.address());

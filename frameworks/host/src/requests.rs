@@ -137,6 +137,7 @@ impl<S: Hosted> Process for Port<S> {
     const AUTHORIZES_REQUESTS: bool = true;
 
     fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.open_realms();
         add_routes::<S, _>(ctx, |port: &mut Port<S>, path, request, _| {
             port.0
                 .dispatch(move |host, ctx| host.handle_or_proxy(path, request, host.leader.clone(), ctx))

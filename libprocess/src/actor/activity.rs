@@ -2,55 +2,33 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
 use super::event::{Event, EventKind};
+use super::node::NodeInner;
 use super::upid::Upid;
 use crate::base::quoted::quoted;
 use crate::base::time::Time;
 
-/// Identifies a kind of handler. It is a number so that a worker can publish it with one store for each event.
+/// Names a kind of handler. It is one word, so that a worker can publish it with one store for each event.
 #[derive(Clone, Copy)]
-pub(crate) struct HandlerId(pub(crate) u32);
+pub(crate) struct HandlerName(pub(crate) fn() -> &'static str);
 
-#[derive(Default)]
-struct HandlerNames {
-    names: Vec<&'static str>,
-    ids: BTreeMap<&'static str, HandlerId>,
-}
+impl HandlerName {
+    pub(crate) const INITIALIZE: HandlerName = HandlerName(|| "(initialize)");
+    pub(crate) const START: HandlerName = HandlerName(|| "(start)");
+    pub(crate) const STOP: HandlerName = HandlerName(|| "(stop)");
+    pub(crate) const FINALIZE: HandlerName = HandlerName(|| "(finalize)");
+    pub(crate) const DISPATCH: HandlerName = HandlerName(|| "(dispatch)");
+    pub(crate) const EXITED: HandlerName = HandlerName(|| "(exited)");
+    pub(crate) const HTTP: HandlerName = HandlerName(|| "(http)");
+    pub(crate) const RAW: HandlerName = HandlerName(|| "(raw message)");
 
-static HANDLER_NAMES: LazyLock<RwLock<HandlerNames>> = LazyLock::new(RwLock::default);
-
-impl HandlerId {
-    const BUILT_IN: [&str; 6] =
-        ["(initialize)", "(finalize)", "(dispatch)", "(exited)", "(http)", "(raw message)"];
-    pub(crate) const FINALIZE: HandlerId = HandlerId(1);
-    pub(crate) const DISPATCH: HandlerId = HandlerId(2);
-    pub(crate) const EXITED: HandlerId = HandlerId(3);
-    pub(crate) const HTTP: HandlerId = HandlerId(4);
-    pub(crate) const RAW: HandlerId = HandlerId(5);
-
-    /// The ID for handlers of the message with this wire name.
-    pub(crate) fn of_message(name: &'static str) -> HandlerId {
-        if let Some(id) = HANDLER_NAMES.read().ids.get(name) {
-            return *id;
-        }
-        let HandlerNames { names, ids } = &mut *HANDLER_NAMES.write();
-        *ids.entry(name).or_insert_with(|| {
-            names.push(name);
-            HandlerId((Self::BUILT_IN.len() + names.len() - 1) as u32)
-        })
-    }
-
-    pub(crate) fn name(self) -> &'static str {
-        match (self.0 as usize).checked_sub(Self::BUILT_IN.len()) {
-            None => Self::BUILT_IN[self.0 as usize],
-            Some(index) => HANDLER_NAMES.read().names[index],
-        }
+    pub(crate) fn text(self) -> &'static str {
+        self.0()
     }
 }
 
@@ -70,11 +48,11 @@ impl Flow {
     pub(crate) fn of(to: &Upid, event: &Event) -> Flow {
         let Some((from, name)) = event.message() else {
             let handler = match event.kind() {
-                EventKind::Http => HandlerId::HTTP,
-                EventKind::Exited => HandlerId::EXITED,
-                _ => HandlerId::DISPATCH,
+                EventKind::Http => HandlerName::HTTP,
+                EventKind::Exited => HandlerName::EXITED,
+                _ => HandlerName::DISPATCH,
             };
-            return Flow { to: to.clone(), name: handler.name().to_owned(), from: None };
+            return Flow { to: to.clone(), name: handler.text().to_owned(), from: None };
         };
         Flow::between(from, to, name)
     }
@@ -94,19 +72,28 @@ thread_local! {
     static RECORDED: RefCell<Option<Upid>> = const { RefCell::new(None) };
 }
 
-/// Attributes this thread's dispatches to a process until it is dropped. A dispatch does not carry its sender.
-pub(crate) struct RecordedHandler(());
+/// Times a handler until it is dropped, and attributes this thread's dispatches to its process. A dispatch does not carry its sender.
+pub(crate) struct RecordedEvent<'a> {
+    node: &'a NodeInner,
+    flow: Flow,
+    started: Time,
+}
 
-impl RecordedHandler {
-    pub(crate) fn enter(process: &Upid) -> RecordedHandler {
+impl<'a> RecordedEvent<'a> {
+    /// Returns `None` unless somebody watches.
+    pub(crate) fn begin(node: &'a NodeInner, process: &Upid, event: &Event) -> Option<RecordedEvent<'a>> {
+        if !node.recorder.is_on() {
+            return None;
+        }
         RECORDED.set(Some(process.clone()));
-        RecordedHandler(())
+        Some(RecordedEvent { node, flow: Flow::of(process, event), started: node.environment().now() })
     }
 }
 
-impl Drop for RecordedHandler {
+impl Drop for RecordedEvent<'_> {
     fn drop(&mut self) {
         RECORDED.set(None);
+        self.node.recorder.record(&self.flow, self.started, self.node.environment().now());
     }
 }
 
@@ -123,7 +110,7 @@ pub(crate) fn record_dispatch(to: &Upid, type_name: &str) {
 /// Returns `flush` for `app::Writer<T>::flush::{{closure}}`.
 fn last_identifier(type_name: &str) -> &str {
     let mut words = type_name.rsplit(|c: char| !c.is_alphanumeric() && c != '_');
-    words.find(|word| !matches!(*word, "" | "closure")).unwrap_or(HandlerId::DISPATCH.name())
+    words.find(|word| !matches!(*word, "" | "closure")).unwrap_or(HandlerName::DISPATCH.text())
 }
 
 #[derive(Clone, Copy, Default)]

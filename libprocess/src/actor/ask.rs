@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::addr::Recipient;
 use super::context::Context;
 use super::event::Event;
 use super::node::NodeInner;
@@ -25,11 +26,14 @@ use crate::base::clock::Timer;
 use crate::base::panic::catch_panic;
 use crate::base::quoted::quoted;
 use crate::base::reason::{ExitReason, Undeliverable};
-use crate::future::{Future, FutureError, Promise};
-use crate::message::{Ask, Message};
+use crate::future::untyped::{self, AnyFuture, AnyPromise, Outcome};
+use crate::future::{Future, FutureError, unboxed};
+use crate::message::{AnyReplyFormat, Ask, Message, ReplyFormat};
 use crate::net::{Address, NOWHERE};
 
 pub(crate) const PREFIX: &str = "__ask__(";
+/// Marks a message whose sender [waits for room](Context::send_timeout). The sign does not change the value of the token.
+pub(crate) const OFFER_PREFIX: &str = "__ask__(+";
 /// The wire name of the message that follows a request whose asker has given up. It has the same sender, and no body. Only a
 /// [fallback handler](crate::daemon::DaemonContext::install_fallback) sees it.
 pub const CANCELLED: &str = "libprocess.AskCancelled";
@@ -52,8 +56,21 @@ impl Upid {
     pub(crate) fn post_cancellation(&self, cancellation: Event) -> bool {
         if let Some((rare, (from, _))) = self.make_rare().zip(cancellation.message()) {
             rare.cancelled.lock().insert(from.clone());
+            self.begin_screening();
+            if let Some(withdrawn) = self.mailbox().and_then(|mailbox| mailbox.withdraw(from)) {
+                self.drop_undelivered(Undeliverable::Cancelled, withdrawn);
+            }
         }
         self.post(cancellation)
+    }
+
+    /// Tells a sender that has waited for room that its message is accepted. Returns the process behind its `address`.
+    #[cold]
+    pub(crate) fn accept_offer(&self, address: &Upid) -> Upid {
+        if let Some(node) = self.node() {
+            node.send(self, address, ());
+        }
+        asker(address)
     }
 
     /// Returns whether a message that was just dequeued is a cancelled request.
@@ -66,60 +83,21 @@ impl Upid {
     }
 }
 
-/// What a handler of [`Context::install_ask`] returns: the reply `R`, or a [`Future`] for it.
-#[diagnostic::on_unimplemented(
-    message = "this handler returns `{Self}`, but the reply to its request is `{R}`",
-    note = "return `{R}`, or a `libprocess::Future<{R}>` to reply later",
-    note = "a handler cannot be `async`: return `ctx.spawn_task(async move {{ … }})`"
-)]
-pub trait IntoReply<R> {
-    #[doc(hidden)]
-    fn send<P: Process>(self, to: Upid, ctx: &mut Context<P>);
-}
-
-impl<R: Message> IntoReply<R> for R {
-    fn send<P: Process>(self, to: Upid, ctx: &mut Context<P>) {
-        ctx.send(to, self);
-    }
-}
-
-impl<R: Message> IntoReply<R> for Future<R> {
-    fn send<P: Process>(self, to: Upid, ctx: &mut Context<P>) {
-        let (upid, trace, job) = (ctx.upid().clone(), crate::actor::trace::current(), ctx.job());
-        self.on_complete(move |reply| match (reply, upid.node()) {
-            (Ok(reply), Some(node)) => {
-                // Sent from here, because the process may be about to exit.
-                crate::actor::trace::within(trace, || node.send(&upid, &to, reply));
-                drop(job);
-            }
-            // Sent by the process. If it has exited, the asker gets its exit reason instead.
-            (Err(error), _) if token(to.id()).is_some() => {
-                upid.post(Event::continuation::<P>(move |_, ctx| {
-                    ctx.send(to, Rejected::Failed(quoted(&error).to_string()));
-                    drop(job);
-                }));
-            }
-            _ => {}
-        });
-    }
-}
-
 /// Sent to a reply address if the request or its reply was dropped or has failed, so that the asker need not wait for the timeout.
 #[derive(Serialize, Deserialize, crate::Message)]
 #[message(crate = crate, name = "libprocess.AskRejected")]
-enum Rejected {
+pub(super) enum Rejected {
     Request(Undeliverable),
     Reply(Undeliverable),
     Failed(String),
 }
 
-type Complete = Box<dyn FnOnce(Result<Event, FutureError>) + Send>;
-
 struct Pending {
     reply_address: Upid,
     receiver: Upid,
     timer: Timer,
-    complete: Complete,
+    format: AnyReplyFormat,
+    promise: AnyPromise,
 }
 
 /// The requests of one node that wait for a reply.
@@ -145,57 +123,59 @@ impl<P: Process> Context<P> {
     /// [`Undeliverable`](FutureError::Undeliverable), [`NoReply`](FutureError::NoReply),
     /// [`ReplyFailed`](FutureError::ReplyFailed) or [`InvalidReply`](FutureError::InvalidReply). Only `Undeliverable` means that the
     /// request was not handled, except by a handler that forwarded it.
-    pub fn ask<M: Ask>(&mut self, to: impl AsRef<Upid>, request: M, timeout: Duration) -> Future<M::Reply> {
-        self.node().ask_for(self.upid().id(), to.as_ref(), request, timeout)
+    pub fn ask<M: Ask>(&mut self, to: impl Recipient<M>, request: M, timeout: Duration) -> Future<M::Reply> {
+        let to = to.recipient();
+        let reply = self.node().ask(self.upid().id(), to, request, timeout);
+        if to == self.upid() { Future::typed(reply.any.needs(self.upid().birth())) } else { reply }
     }
 
-    /// Like [`install`](Self::install), for a handler that returns the reply to its request, or a [`Future`] for it.
+    /// Like [`send`](Self::send), but waits for room instead of dropping the message or an older one. The future resolves when the
+    /// message has entered a [bounded mailbox](crate::Mailbox). With an unbounded mailbox, it resolves when the handler is called.
     ///
-    /// The future can come from [`spawn_task`](Self::spawn_task), [`blocking`](Self::blocking), [`ask`](Self::ask) or
-    /// [`map`](Self::map). To reply from another handler, return the future of a [`Promise`], and keep the promise. If the future
-    /// fails or the promise is dropped, the `ask` fails at once.
-    pub fn install_ask<M: Ask, R: IntoReply<M::Reply>>(
+    /// # Errors
+    ///
+    /// Fails like [`ask`](Self::ask). After `timeout`, a message that still waits is withdrawn.
+    pub fn send_timeout<M: Message>(
         &mut self,
-        handler: impl Fn(&mut P, M, &mut Context<P>) -> R + Send + 'static,
-    ) {
-        self.install(move |process, request, ctx| {
-            ctx.returns_reply = true;
-            let reply = handler(process, request, ctx);
-            ctx.returns_reply = false;
-            if let Some(asker) = ctx.sender.clone() {
-                reply.send(asker, ctx);
-            }
-        });
+        to: impl Recipient<M>,
+        message: M,
+        timeout: Duration,
+    ) -> Future<()> {
+        self.node().send_timeout(self.upid().id(), to.recipient(), message, timeout)
     }
 }
 
-impl NodeInner {
-    pub(crate) fn ask<M: Ask>(
-        self: &Arc<Self>,
-        to: &Upid,
-        request: M,
-        timeout: Duration,
-    ) -> Future<M::Reply> {
-        self.ask_for("", to, request, timeout)
-    }
+/// What the sender of a request waits for.
+#[derive(Clone, Copy)]
+enum Awaited {
+    Reply(AnyReplyFormat),
+    Room,
+}
 
-    fn ask_for<M: Ask>(
+impl NodeInner {
+    /// `asker` is the ID of a process of this node, or empty.
+    pub(crate) fn ask<M: Ask>(
         self: &Arc<Self>,
         asker: &str,
         to: &Upid,
         request: M,
         timeout: Duration,
     ) -> Future<M::Reply> {
-        let (promise, future) = Promise::new();
-        let token = self.next_ask_token();
-        let node = self.weak();
-        promise.on_discard(move || {
-            _ = node.upgrade().map(|node| node.finish_ask(token, Err(FutureError::Discarded)))
-        });
-        let complete = Box::new(move |reply: Result<Event, _>| promise.complete(reply.and_then(read_reply)));
-        let from = self.start_ask(token, asker, to, timeout, complete);
+        let (from, reply) = self.start_ask(asker, to, timeout, Awaited::Reply(M::reply_format().any));
         self.send(&from, to, request);
-        future
+        Future::typed(reply)
+    }
+
+    pub(crate) fn send_timeout(
+        self: &Arc<Self>,
+        asker: &str,
+        to: &Upid,
+        message: impl Message,
+        timeout: Duration,
+    ) -> Future<()> {
+        let (from, accepted) = self.start_ask(asker, to, timeout, Awaited::Room);
+        self.send(&from, to, message);
+        Future::typed(accepted)
     }
 
     fn next_ask_token(&self) -> u64 {
@@ -208,16 +188,25 @@ impl NodeInner {
         hasher.finish()
     }
 
-    /// Registers a request, and returns its reply address.
+    /// Registers a request. Returns its reply address, and the future for the reply.
     fn start_ask(
         self: &Arc<Self>,
-        token: u64,
         asker: &str,
         to: &Upid,
         timeout: Duration,
-        complete: Complete,
-    ) -> Upid {
-        let reply_address = Upid::new(format!("{PREFIX}{token:x}){asker}"), self.address());
+        awaited: Awaited,
+    ) -> (Upid, AnyFuture) {
+        let token = self.next_ask_token();
+        let (prefix, format) = match awaited {
+            Awaited::Reply(format) => (PREFIX, format),
+            Awaited::Room => (OFFER_PREFIX, ReplyFormat::<()>::message().any),
+        };
+        let reply_address = Upid::new(format!("{prefix}{token:x}){asker}"), self.address());
+        let (promise, future) = untyped::pair();
+        let node = self.weak();
+        promise.on_discard(Box::new(move || {
+            _ = node.upgrade().map(|node| node.finish_ask(token, Err(FutureError::Discarded)))
+        }));
         let node = self.weak();
         let expire = move || {
             _ = node.upgrade().map(|node| node.finish_ask(token, Err(FutureError::TimedOut(timeout))))
@@ -227,7 +216,13 @@ impl NodeInner {
             let timer = self.environment().schedule(timeout, None, Box::new(expire));
             asks.pending.insert(
                 token,
-                Pending { reply_address: reply_address.clone(), receiver: to.clone(), timer, complete },
+                Pending {
+                    reply_address: reply_address.clone(),
+                    receiver: to.clone(),
+                    timer,
+                    format,
+                    promise,
+                },
             );
             let is_new = !asks.by_receiver.contains_key(to);
             asks.by_receiver.entry(to.clone()).or_default().insert(token);
@@ -236,7 +231,7 @@ impl NodeInner {
         if is_new_receiver && let Some(transport) = self.transport().filter(|_| self.is_remote(to)) {
             transport.link(to, false);
         }
-        reply_address
+        (reply_address, future)
     }
 
     fn is_remote(&self, upid: &Upid) -> bool {
@@ -250,7 +245,8 @@ impl NodeInner {
         result: Result<Event, FutureError>,
     ) -> Option<Result<Event, FutureError>> {
         let mut asks = self.asks.lock();
-        let Some(Pending { reply_address, receiver, timer, complete }) = asks.pending.remove(&token) else {
+        let Some(Pending { reply_address, receiver, timer, format, promise }) = asks.pending.remove(&token)
+        else {
             return Some(result);
         };
         if let Some(tokens) = asks.by_receiver.get_mut(&receiver) {
@@ -264,7 +260,7 @@ impl NodeInner {
         if matches!(result, Err(FutureError::TimedOut(_) | FutureError::Discarded)) {
             self.send_encoded(&reply_address, &receiver, CANCELLED, Bytes::new(), None);
         }
-        complete(result);
+        promise.complete(result.and_then(|reply| read_reply(reply, format)));
         None
     }
 
@@ -325,31 +321,37 @@ impl NodeInner {
 }
 
 /// Runs on a connection's task or in the replying process, neither of which may be taken down by the reply's codec.
-fn read_reply<R: Message>(event: Event) -> Result<R, FutureError> {
+fn read_reply(event: Event, format: AnyReplyFormat) -> Outcome {
     if event.message().is_some_and(|(_, name)| name == Rejected::name()) {
-        return Err(match read::<Rejected>(event)? {
+        return Err(match unboxed(read(event, ReplyFormat::<Rejected>::message().any)?) {
             Rejected::Request(reason) => FutureError::Undeliverable(reason),
             Rejected::Reply(reason) => FutureError::InvalidReply(reason.to_string()),
             Rejected::Failed(why) => FutureError::ReplyFailed(why),
         });
     }
-    catch_panic(|| read(event)).unwrap_or_else(|panic| Err(panic.logged()))
+    catch_panic(|| read(event, format)).unwrap_or_else(|panic| Err(panic.logged()))
 }
 
-fn read<M: Message>(event: Event) -> Result<M, FutureError> {
+fn read(event: Event, format: AnyReplyFormat) -> Outcome {
     let invalid = |error: &dyn std::fmt::Display| FutureError::InvalidReply(quoted(error).to_string());
+    let expected = (format.name)();
     let name = event.message().map_or("", |(_, name)| name);
-    if name != M::name() {
-        return Err(invalid(&format_args!("expected `{}`, but got `{name}`", M::name())));
+    if name != expected {
+        return Err(invalid(&format_args!("expected `{expected}`, but got `{name}`")));
     }
-    let mut body = Vec::new();
-    match event.untraced().1 {
-        Event::Message { message, .. } if message.as_ref().type_id() == std::any::TypeId::of::<M>() => {
-            return message.into_any().downcast().map(|reply| *reply).map_err(|_| FutureError::Abandoned);
-        }
-        Event::Message { message, .. } => message.encode_into(&mut body).map_err(|error| invalid(&error))?,
-        Event::Wire(message) => return M::decode(&message.body).map_err(|error| invalid(&error)),
-        _ => {}
-    }
-    M::decode(&body).map_err(|error| invalid(&error))
+    let body = match event.untraced().1 {
+        Event::Message { message, .. } => match (format.unwrap)(message) {
+            Ok(reply) => return Ok(reply),
+            // Another version of the reply. It is read as if it came from another node.
+            Err(other) => {
+                let mut body = Vec::new();
+                other.encode_into(&mut body).map_err(|error| invalid(&error))?;
+                body.into()
+            }
+        },
+        Event::Wire(message) => message.body,
+        _ => Bytes::new(),
+    };
+    let message = (format.decode)(&body).map_err(|error| invalid(&error))?;
+    (format.unwrap)(message).map_err(|_| FutureError::Abandoned)
 }

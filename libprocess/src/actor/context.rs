@@ -2,126 +2,57 @@
 
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rand::SeedableRng;
 
-use super::event::Event;
-use super::handlers::Registration;
+use super::addr::Recipient;
+use super::any_context::AnyContext;
+use super::event::{self, Call};
+use super::handlers::{Registration, ReturnsNothing};
 use super::node::{NodeInner, SpawnError};
-use super::process::Process;
-use super::record::Writer;
+use super::process::{self, Process};
 #[cfg(feature = "http")]
 use super::routes::Route;
-use super::trace;
 use super::upid::{Id, Parent, Pid, Upid};
-use super::work::{Job, Pause, Running, Work};
-use crate::base::clock::{ProcessTimers, Timer};
+use crate::base::clock::Timer;
 use crate::base::reason::ExitReason;
 use crate::base::time::Time;
-use crate::future::{Future, FutureError, Promise};
+use crate::future::{Future, FutureError, boxed, unboxed};
 #[cfg(feature = "http")]
 use crate::http;
 use crate::message::Message;
 use crate::net::Address;
-use crate::net::unhandled::BackpressureGuard;
 
 /// The random number generator of a process. A real host seeds it randomly, a simulation from its own seed.
 pub type Rng = rand_xoshiro::Xoshiro256PlusPlus;
 
-type OnTimeout<P> = Box<dyn FnOnce(&mut P, &mut Context<P>) + Send>;
-
 /// A process's handle to the runtime, passed to every handler. Use it to send messages, link, spawn, set
 /// timers, register metrics and serve HTTP.
+#[repr(transparent)]
 pub struct Context<P: Process> {
-    pub(crate) upid: Upid,
-    node: Arc<NodeInner>,
-    /// Where a reply to the current message goes.
-    pub(crate) sender: Option<Upid>,
-    /// Whether the running handler replies by returning a value.
-    pub(crate) returns_reply: bool,
-    /// The backpressure guard of the current message, if it arrived over TCP.
-    pub(crate) held: Option<BackpressureGuard>,
-    /// The only remote process whose messages are accepted. `None` accepts all.
-    pub(crate) only_sender: Option<Upid>,
-    pub(crate) installed: Vec<Registration<P>>,
-    rng: Option<Box<Rng>>,
-    timers: ProcessTimers,
-    pub(crate) work: Work,
-    /// Set once the state has been loaded.
-    pub(crate) state: Option<Arc<Writer>>,
-    /// Set when this process has decided to exit.
-    pub(crate) ending: Option<Box<ExitReason>>,
-    /// Set while [`Process::exited`] runs.
-    pub(crate) exit_reason: Option<Box<ExitReason>>,
+    pub(crate) any: AnyContext,
     process: PhantomData<fn(P)>,
 }
 
 impl<P: Process> Context<P> {
-    pub(crate) fn new(upid: Upid, node: Arc<NodeInner>) -> Context<P> {
-        Context {
-            upid,
-            node,
-            sender: None,
-            returns_reply: false,
-            held: None,
-            only_sender: None,
-            installed: Vec::new(),
-            rng: None,
-            timers: ProcessTimers::default(),
-            work: Work::default(),
-            state: None,
-            ending: None,
-            exit_reason: None,
-            process: PhantomData,
-        }
-    }
-
     pub(crate) fn node(&self) -> &Arc<NodeInner> {
-        &self.node
-    }
-
-    /// Returns the job of the current event.
-    pub(crate) fn job(&mut self) -> Arc<Job> {
-        self.work.job(&self.upid)
-    }
-
-    pub(crate) fn pause(&mut self) -> Pause {
-        self.work.pause(&self.upid)
-    }
-
-    pub(crate) fn running(&mut self) -> Arc<Running> {
-        self.work.running(&self.upid)
-    }
-
-    pub(crate) fn take_installed(&mut self) -> Option<Vec<Registration<P>>> {
-        (!self.installed.is_empty()).then(|| std::mem::take(&mut self.installed))
-    }
-
-    /// Returns whether to accept a message from the remote sender `from`.
-    pub(crate) fn accepts_from(&mut self, from: &Upid) -> bool {
-        let Some(only_sender) = &self.only_sender else { return true };
-        let accepted = self.node.is_same_process(from, only_sender);
-        if accepted && from.claimed_from().is_some() {
-            self.only_sender = Some(from.clone());
-        }
-        accepted
+        &self.any.node
     }
 
     /// Returns this process's typed PID.
     pub fn pid(&self) -> Pid<P> {
-        Pid::new(self.upid.clone())
+        Pid::new(self.any.upid.clone())
     }
 
     /// Returns this process's untyped PID.
     pub fn upid(&self) -> &Upid {
-        &self.upid
+        &self.any.upid
     }
 
     /// Returns this node's advertised address.
     pub fn address(&self) -> Address {
-        self.node.address()
+        self.any.node.address()
     }
 
     /// Installs `handler` for local and remote messages of the type in its signature. Replaces any previous
@@ -130,8 +61,11 @@ impl<P: Process> Context<P> {
     /// # Panics
     ///
     /// This process panics when the current handler returns if it handles another type with the same wire name.
-    pub fn install<M: Message>(&mut self, handler: impl Fn(&mut P, M, &mut Context<P>) + Send + 'static) {
-        self.installed.push(Registration::typed(handler));
+    pub fn install<M: Message>(
+        &mut self,
+        handler: impl Fn(&mut P, M, &mut Context<P>) + ReturnsNothing<P, M> + Send + 'static,
+    ) {
+        self.any.installed.push(Registration::synchronous(handler));
     }
 
     /// Like [`install`](Self::install), for a handler that also takes the PID to which it can send an answer. For an
@@ -146,36 +80,37 @@ impl<P: Process> Context<P> {
     /// Returns the process that has sent or asked the current message, or `None` outside a message handler. Its ID is empty if the
     /// message comes from outside any process.
     pub fn sender(&self) -> Option<Upid> {
-        self.sender.as_ref().map(crate::actor::ask::asker)
+        self.any.sender.as_ref().map(crate::actor::ask::asker)
     }
 
     /// Sends a message. Local messages are moved; remote messages are encoded.
     ///
     /// Delivery is at most once: a message may be lost, or be [undeliverable](crate::Undeliverable), and the sender
     /// is not told. Messages from one sender to one receiver arrive in order.
-    pub fn send(&mut self, to: impl AsRef<Upid>, message: impl Message) {
-        self.node.send(&self.upid, to.as_ref(), message);
+    pub fn send<M: Message>(&mut self, to: impl Recipient<M>, message: M) {
+        self.any.node.send(&self.any.upid, to.recipient(), message);
     }
 
     /// Sends a message to the sender of the current message.
     ///
     /// # Panics
     ///
-    /// Panics unless it is called by a handler given to [`install`](Self::install) or [`install_from`](Self::install_from). To reply
+    /// Panics unless it is called by a handler given to [`install`](Self::install), [`install_from`](Self::install_from) or
+    /// [`install_async`](Self::install_async). To reply
     /// from a continuation, return a future from a handler given to [`install_ask`](Self::install_ask).
     #[track_caller]
     pub fn reply(&mut self, message: impl Message) {
         assert!(
-            !self.returns_reply,
+            !self.any.returns_reply,
             "`ctx.reply` was called by a handler of `install_ask`; return the reply instead"
         );
-        let Some(sender) = &self.sender else {
+        let Some(sender) = &self.any.sender else {
             panic!(
                 "`ctx.reply` was called outside a message handler, where there is no sender; to reply later, \
                  return a future from a handler of `install_ask`"
             )
         };
-        self.node.send(&self.upid, sender, message);
+        self.any.node.send(&self.any.upid, sender, message);
     }
 
     /// Runs `f` on another local process, as one event. The future is abandoned if that process exits first.
@@ -195,14 +130,12 @@ impl<P: Process> Context<P> {
         future: Future<T>,
         f: impl FnOnce(&mut P, Result<T, FutureError>, &mut Context<P>) + Send + 'static,
     ) {
-        let (upid, trace, job) = (self.upid.clone(), trace::current(), self.job());
-        future.on_complete(move |result| {
-            let event = Event::continuation::<P>(move |process, ctx| {
-                ctx.work.job = Some(job);
-                f(process, result, ctx);
-            });
-            upid.post(event.traced(trace));
-        });
+        self.any.then(
+            future.any,
+            Box::new(move |process, outcome, ctx| {
+                f(process::typed(process), outcome.map(unboxed), ctx.typed())
+            }),
+        );
     }
 
     /// Like [`then`](Self::then), and returns a future for the result of `f`. If `future` fails or the result is discarded, `f` does
@@ -212,12 +145,12 @@ impl<P: Process> Context<P> {
         future: Future<T>,
         f: impl FnOnce(&mut P, T, &mut Context<P>) -> U + Send + 'static,
     ) -> Future<U> {
-        let (promise, mapped) = Promise::new();
-        promise.forward_discard(future.discarder());
-        self.then(future, move |process, result, ctx| {
-            promise.complete(result.map(|value| f(process, value, ctx)))
-        });
-        mapped
+        Future::typed(self.any.map(
+            future.any,
+            Box::new(move |process, value, ctx| {
+                boxed(f(process::typed(process), unboxed(value), ctx.typed()))
+            }),
+        ))
     }
 
     /// Like [`map`](Self::map), for a continuation that returns another future.
@@ -235,11 +168,11 @@ impl<P: Process> Context<P> {
         f: impl Fn(&mut P, A, &mut Context<P>) + Send + Sync + 'static,
     ) -> Deferred<A> {
         let f = Arc::new(f);
-        let event = move |argument| {
+        let bind = move |argument| {
             let f = f.clone();
-            Event::call::<P>(move |process, ctx| f(process, argument, ctx))
+            event::erased(move |process, ctx| f(process, argument, ctx))
         };
-        Deferred { process: self.upid.clone(), event: Arc::new(event) }
+        Deferred { process: self.any.upid.clone(), bind: Arc::new(bind) }
     }
 
     /// Runs `f` on this process once `after` has elapsed on this node's clock. If the process exits first,
@@ -249,12 +182,7 @@ impl<P: Process> Context<P> {
         after: Duration,
         f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static,
     ) -> Timer {
-        let upid = self.upid.clone();
-        let thunk = Box::new(move || {
-            upid.post(Event::continuation::<P>(f));
-        });
-        let environment = self.node.environment();
-        self.timers.start(|owner| environment.schedule(after, Some(owner), thunk))
+        self.any.delay(after, event::erased(f))
     }
 
     /// Like [`delay`](Self::delay), for a deadline that a peer, a child process or the disk has to meet.
@@ -267,41 +195,24 @@ impl<P: Process> Context<P> {
         after: Duration,
         f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static,
     ) -> Timer {
-        let pending = Arc::new(AtomicBool::new(true));
-        let mut timer = self.start_timeout(after, pending.clone(), Box::new(f));
-        timer.pending = Some(pending);
-        timer
-    }
-
-    fn start_timeout(&mut self, after: Duration, pending: Arc<AtomicBool>, f: OnTimeout<P>) -> Timer {
-        let stalled_before = self.node.environment().stalls().total;
-        self.delay(after, move |process, ctx| {
-            let extension = ctx.node.environment().stalls().total.saturating_sub(stalled_before).min(after);
-            if extension.is_zero() {
-                if pending.swap(false, Ordering::Relaxed) {
-                    f(process, ctx);
-                }
-            } else if pending.load(Ordering::Relaxed) {
-                ctx.start_timeout(extension, pending, f);
-            }
-        })
+        self.any.timeout(after, event::erased(f))
     }
 
     /// Links to a process, so that [`Process::exited`] is called when it exits, or immediately if it does not
     /// exist. For a remote process, see also [`Process::connection_lost`] and [`Process::unresponsive`].
     pub fn link(&mut self, to: impl AsRef<Upid>) {
-        self.node.link(&self.upid, to.as_ref(), false);
+        self.any.node.link(&self.any.upid, to.as_ref(), false);
     }
 
     /// Removes this process's link to `to`, if it has one. A notification that is already queued is still delivered.
     pub fn unlink(&mut self, to: impl AsRef<Upid>) {
-        self.node.unlink(&self.upid, to.as_ref());
+        self.any.node.unlink(&self.any.upid, to.as_ref());
     }
 
     /// Returns why the other process has exited, in [`Process::exited`] and [`Process::connection_lost`]. Returns
     /// `None` in all other handlers.
     pub fn exit_reason(&self) -> Option<&ExitReason> {
-        self.exit_reason.as_deref()
+        self.any.exit_reason.as_deref()
     }
 
     /// Spawns a process on this node. It outlives this process, unlike a [child](Self::spawn_child). Below an actor that
@@ -311,12 +222,12 @@ impl<P: Process> Context<P> {
     ///
     /// Fails if the ID is invalid, reserved or in use, or if the node is shutting down.
     pub fn spawn<Q: Process>(&mut self, id: impl Into<Id>, process: Q) -> Result<Pid<Q>, SpawnError> {
-        self.node.spawn_child(self.parent_of_spawned(), id.into().checked()?, process)
+        self.any.node.spawn_child(self.parent_of_spawned(), id.into().checked()?, process)
     }
 
     fn parent_of_spawned(&self) -> Option<Parent> {
-        let confined = self.node.confined.get()?;
-        let mut lineage = std::iter::successors(Some(&self.upid), |process| process.parent());
+        let confined = self.any.node.confined.get()?;
+        let mut lineage = std::iter::successors(Some(&self.any.upid), |process| process.parent());
         let upid = lineage.find(|process| process.id() == confined)?.clone();
         Some(Parent { upid, is_notified: false })
     }
@@ -334,7 +245,7 @@ impl<P: Process> Context<P> {
         id: impl Into<Id>,
         process: Q,
     ) -> Result<Pid<Q>, SpawnError> {
-        self.node.spawn_dedicated(thread, self.parent_of_spawned(), id.into().checked()?, process)
+        self.any.node.spawn_dedicated(thread, self.parent_of_spawned(), id.into().checked()?, process)
     }
 
     /// Stops a local process gracefully. The future resolves when it has exited.
@@ -342,8 +253,9 @@ impl<P: Process> Context<P> {
     /// 1. It handles the messages that are in its queue now, and refuses later ones, except from itself and its descendants.
     /// 2. It finishes the work that its handlers have started: blocking work, tasks, continuations and replies. Timers, streams
     ///    and the work of [`Process::initialize`] are not waited for.
-    /// 3. Its children are stopped in the same way, the newest first. [`Process::exited`] is not called for them.
-    /// 4. [`Process::finalize`] runs.
+    /// 3. [`Process::on_stop`] runs, and its work is finished too.
+    /// 4. Its children are stopped in the same way, the newest first. [`Process::exited`] is not called for them.
+    /// 5. [`Process::finalize`] runs.
     ///
     /// After `timeout`, whatever is left is [terminated](Self::terminate).
     ///
@@ -352,42 +264,42 @@ impl<P: Process> Context<P> {
     /// The future fails with [`FutureError::Stop`] if a message or work was dropped, or a process failed or panicked, at most 1 s
     /// after `timeout`. It does not wait for messages to other nodes to arrive; use [`ask`](Self::ask) for that.
     pub fn stop(&mut self, upid: impl AsRef<Upid>, timeout: Duration) -> Future<()> {
-        self.node.stop(upid.as_ref(), timeout)
+        self.any.node.stop(upid.as_ref(), timeout)
     }
 
-    /// Terminates a local process before its next event. Its queue is dropped, and its tasks are cancelled.
+    /// Terminates a local process before its next event. Its queue is dropped. Its tasks, and an async handler that awaits, are cancelled.
     pub fn terminate(&mut self, upid: impl AsRef<Upid>) {
-        self.node.terminate(upid.as_ref());
+        self.any.node.terminate(upid.as_ref());
     }
 
-    /// [Terminates](Self::terminate) this process when the current handler returns.
+    /// [Terminates](Self::terminate) this process when the current handler and then [`Process::on_stop`] have returned.
     pub fn terminate_self(&mut self) {
-        self.ending.get_or_insert_with(|| Box::new(ExitReason::Finished));
+        self.any.ending.get_or_insert(ExitReason::Finished);
     }
 
     /// Terminates this process with [`ExitReason::Failed`] when the current handler returns. The failure is logged,
     /// and a [supervisor](Self::supervise) restarts the process. Unlike after a panic, `finalize` runs.
     pub fn fail(&mut self, reason: impl std::fmt::Display) {
-        self.ending = Some(Box::new(ExitReason::Failed(reason.to_string())));
+        self.any.fail(reason.to_string());
     }
 
     /// Reads this node's monotonic clock, for timeouts, leases and backoff. It never runs backwards, and does not
     /// follow when the system time is set. A reading has no meaning on another node or after a restart.
     pub fn now(&self) -> Time {
-        self.node.environment().now()
+        self.any.node.environment().now()
     }
 
     /// Reads this node's wall clock, for timestamps and schedules. It steps forward or back when the system time is
     /// set, and timers do not follow: to wait for a date, read it again at intervals.
     pub fn wall_time(&self) -> Time {
-        self.node.environment().wall_time()
+        self.any.node.environment().wall_time()
     }
 
     /// This process's random number generator.
     pub fn rng(&mut self) -> &mut Rng {
-        let node = &self.node;
-        let upid = &self.upid;
-        self.rng.get_or_insert_with(|| Box::new(Rng::seed_from_u64(node.environment().seed(upid))))
+        let node = &self.any.node;
+        let upid = &self.any.upid;
+        self.any.rng.get_or_insert_with(|| Box::new(Rng::seed_from_u64(node.environment().seed(upid))))
     }
 
     /// Generates a random (version 4) UUID from this process's RNG.
@@ -417,35 +329,35 @@ impl<P: Process> Context<P> {
         handler: impl Fn(&mut P, http::Request, &mut Context<P>) -> R + Send + 'static,
     ) {
         let path = http::normalized(path);
-        self.upid.mark_listed();
-        self.node.add_route(self.upid.id(), &path, Route::of::<P>(options));
+        self.any.upid.mark_listed();
+        self.any.node.add_route(self.any.upid.id(), &path, Route::of::<P>(options));
         self.install_route(path, handler);
     }
 
-    #[cfg(feature = "http")]
     pub(crate) fn install_route<R: Into<http::Answer>>(
         &mut self,
         path: String,
         handler: impl Fn(&mut P, http::Request, &mut Context<P>) -> R + Send + 'static,
     ) {
-        let handler = Box::new(move |process: &mut P, request, ctx: &mut Context<P>| {
-            handler(process, request, ctx).into()
+        self.any.installed.push(Registration::Route {
+            path,
+            handler: Box::new(move |process, request, ctx| {
+                handler(process::typed(process), request, ctx.typed()).into()
+            }),
         });
-        self.installed.push(Registration::Route { path, handler });
     }
 }
 
 /// A callback that runs on the process that created it. Calls from one thread run in order.
 pub struct Deferred<A> {
     process: Upid,
-    event: Arc<dyn Fn(A) -> Event + Send + Sync>,
+    bind: Arc<dyn Fn(A) -> Call + Send + Sync>,
 }
 
 impl<A> Deferred<A> {
     /// Enqueues the call. Returns false if the process has exited.
     pub fn call(&self, argument: A) -> bool {
-        crate::actor::activity::record_dispatch(&self.process, std::any::type_name::<A>());
-        self.process.post((self.event)(argument).in_current_trace())
+        self.process.post_call((self.bind)(argument), std::any::type_name::<A>())
     }
 
     pub(crate) fn is_alive(&self) -> bool {
@@ -455,7 +367,7 @@ impl<A> Deferred<A> {
 
 impl<A> Clone for Deferred<A> {
     fn clone(&self) -> Self {
-        Deferred { process: self.process.clone(), event: self.event.clone() }
+        Deferred { process: self.process.clone(), bind: self.bind.clone() }
     }
 }
 
@@ -464,7 +376,7 @@ pub fn with_sender<P: Process, M: Message>(
     handler: impl Fn(&mut P, &Upid, M, &mut Context<P>) + Send + 'static,
 ) -> impl Fn(&mut P, M, &mut Context<P>) + Send + 'static {
     move |process, message, ctx| {
-        let from = ctx.sender.clone().unwrap_or_else(Upid::anonymous);
+        let from = ctx.any.sender.clone().unwrap_or_else(Upid::anonymous);
         handler(process, &from, message, ctx);
     }
 }

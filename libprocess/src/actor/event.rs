@@ -5,18 +5,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::any_context::AnyContext;
 use super::context::Context;
 use super::peer::Peer;
-use super::process::Process;
+use super::process::{self, Process};
 use super::trace::{self, TraceContext};
 use super::upid::Upid;
 use crate::base::reason::ExitReason;
 use crate::future::Promise;
+use crate::future::untyped::Thunk;
 use crate::message::AnyMessage;
 use crate::net::unhandled::BackpressureGuard;
 
-/// A closure that runs on one process. It gets the process and its context as `Any`.
-pub(crate) type Call = Box<dyn FnOnce(&mut dyn Any, &mut dyn Any) + Send>;
+/// A closure that runs on one process.
+pub(crate) type Call = Box<dyn FnOnce(&mut dyn Any, &mut AnyContext) + Send>;
 
 /// A message from another node.
 pub(crate) struct WireMessage {
@@ -44,6 +46,10 @@ pub(crate) enum Event {
     Call(Call),
     /// A continuation or a timer.
     Continuation(Call),
+    /// A timer that needs the process's thread, but not the process. It also runs while an async handler awaits.
+    Alarm(Thunk),
+    /// An async handler can continue.
+    Wake,
     /// A pause or the last job has ended.
     Resume,
     /// Begins or continues a stop. See [`Work::drain`](crate::actor::work::Work::drain).
@@ -75,18 +81,6 @@ pub(crate) enum EventKind {
 }
 
 impl Event {
-    /// An event that runs `f` on a process of type `P`. It does nothing on another type.
-    pub(crate) fn call<P: Process>(f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) -> Event {
-        Event::Call(erased(f))
-    }
-
-    /// Like [`call`](Self::call), for an event that does not wait for a paused mailbox.
-    pub(crate) fn continuation<P: Process>(
-        f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static,
-    ) -> Event {
-        Event::Continuation(erased(f))
-    }
-
     /// Returns whether this is an HTTP request whose client has given up.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
@@ -97,7 +91,15 @@ impl Event {
     }
 
     pub(crate) fn waits_for_pause(&self) -> bool {
-        !matches!(self.content(), Event::Continuation(_) | Event::Resume | Event::Names(_) | Event::Terminate)
+        !matches!(
+            self.content(),
+            Event::Continuation(_)
+                | Event::Alarm(_)
+                | Event::Wake
+                | Event::Resume
+                | Event::Names(_)
+                | Event::Terminate
+        )
     }
 
     pub(crate) fn exited(upid: &Upid, reason: ExitReason) -> Event {
@@ -142,12 +144,25 @@ impl Event {
         }
     }
 
+    /// If this is a message whose sender waits for room, makes it an ordinary message. Returns the address to tell.
+    pub(crate) fn accept_offer(&mut self) -> Option<Upid> {
+        let from = match self {
+            Event::Traced(traced) => return traced.1.accept_offer(),
+            Event::Message { from, .. } => from,
+            Event::Wire(message) => &mut message.from,
+            _ => return None,
+        };
+        from.is_offer().then(|| std::mem::replace(from, super::ask::asker(from)))
+    }
+
     pub(crate) fn kind(&self) -> EventKind {
         match self {
             Event::Traced(traced) => traced.1.kind(),
             Event::Message { .. } | Event::Wire(_) | Event::Mailbox => EventKind::Message,
             Event::Call(_)
             | Event::Continuation(_)
+            | Event::Alarm(_)
+            | Event::Wake
             | Event::Resume
             | Event::Drain(_)
             | Event::Names(_)
@@ -161,12 +176,8 @@ impl Event {
     }
 }
 
-fn erased<P: Process>(f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) -> Call {
-    Box::new(move |process, ctx| {
-        if let (Some(process), Some(ctx)) = (process.downcast_mut(), ctx.downcast_mut()) {
-            f(process, ctx);
-        }
-    })
+pub(crate) fn erased<P: Process>(f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) -> Call {
+    Box::new(move |process, ctx| f(process::typed(process), ctx.typed()))
 }
 
 /// What waits in a process's queue.

@@ -111,7 +111,7 @@ impl<P: Process> Context<P> {
         self.node().groups.lock().set_member(group, self.upid(), true);
         let announce = self.node().groups.lock().announce.clone();
         if let Some(announce) = announce {
-            let (pause, (promise, confirmed)) = (self.pause(), Promise::new());
+            let (pause, (promise, confirmed)) = (self.any.pause(), Promise::new());
             announce.call(Some(promise));
             confirmed.on_complete(move |_| drop(pause));
         }

@@ -1,84 +1,131 @@
 //! The handler tables of a process: which function handles which event.
 
-use std::any::TypeId;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::any::{Any, TypeId};
+use std::collections::{BTreeSet, HashMap};
 use std::marker::PhantomData;
 
 use bytes::Bytes;
 
-use super::activity::HandlerId;
+use super::activity::HandlerName;
+use super::any_context::AnyContext;
 use super::context::Context;
 use super::peer::Peer;
-use super::process::Process;
+use super::process::{self, Process};
 use super::undeliverable::Header;
 use super::upid::Upid;
+use crate::base::loan::Borrower;
+use crate::base::outcome::HandlerResult;
 use crate::base::reason::Undeliverable;
-use crate::codec::error::DecodeError;
 #[cfg(feature = "http")]
 use crate::future::Promise;
 #[cfg(feature = "http")]
 use crate::http;
-use crate::message::{AnyMessage, Message};
+use crate::message::{self, AnyMessage, Message};
 use crate::net::unhandled::BackpressureGuard;
 
-/// A handler with an erased message type.
-trait Installed<P: Process>: Send {
-    fn typed(&self, process: &mut P, from: Upid, message: Box<dyn AnyMessage>, ctx: &mut Context<P>);
-    fn wire(&self, process: &mut P, from: Upid, body: &[u8], ctx: &mut Context<P>)
-    -> Result<(), DecodeError>;
+/// Holds for every handler that [`Context::install`] accepts. It exists for the message that the compiler prints for any other.
+pub trait ReturnsNothing<P, M> {}
+
+impl<P: Process, M, R: Nothing, F: Fn(&mut P, M, &mut Context<P>) -> R> ReturnsNothing<P, M> for F {}
+
+#[diagnostic::on_unimplemented(
+    message = "`install` takes a handler that returns nothing, but this one returns `{Self}`",
+    note = "install an `async` handler with `install_async`",
+    note = "to reply with the value, use `install_ask` or `install_ask_async`"
+)]
+pub trait Nothing {}
+
+impl Nothing for () {}
+
+/// A handler whose types of process and message are erased. An async one returns its future.
+trait AnyHandler: Send {
+    fn call<'a>(
+        &'a self,
+        process: &'a mut dyn Any,
+        message: Box<dyn AnyMessage>,
+        ctx: &'a mut AnyContext,
+    ) -> Option<Borrower<'a>>;
 }
 
-struct Typed<F, M>(F, PhantomData<fn(M)>);
+struct Synchronous<F, P, M>(F, PhantomData<fn(P, M)>);
 
-impl<F, M> Typed<F, M> {
-    #[inline]
-    fn call<P: Process>(&self, process: &mut P, from: Upid, message: M, ctx: &mut Context<P>)
-    where
-        F: Fn(&mut P, M, &mut Context<P>),
-    {
-        ctx.sender = Some(from);
-        self.0(process, message, ctx);
-        ctx.sender = None;
+impl<P: Process, M: Message, F: Fn(&mut P, M, &mut Context<P>) + Send> AnyHandler for Synchronous<F, P, M> {
+    fn call<'a>(
+        &'a self,
+        process: &'a mut dyn Any,
+        message: Box<dyn AnyMessage>,
+        ctx: &'a mut AnyContext,
+    ) -> Option<Borrower<'a>> {
+        let message: Box<dyn Any> = message;
+        let message = *message.downcast::<M>().ok()?;
+        self.0(process::typed(process), message, ctx.typed());
+        None
     }
 }
 
-impl<P: Process, M: Message, F: Fn(&mut P, M, &mut Context<P>) + Send> Installed<P> for Typed<F, M> {
-    fn typed(&self, process: &mut P, from: Upid, message: Box<dyn AnyMessage>, ctx: &mut Context<P>) {
-        if let Ok(message) = message.into_any().downcast::<M>() {
-            self.call(process, from, *message, ctx);
-        }
-    }
+struct Asynchronous<F, P, M>(F, PhantomData<fn(P, M)>);
 
-    fn wire(
-        &self,
-        process: &mut P,
+impl<P: Process, M: Message, F> AnyHandler for Asynchronous<F, P, M>
+where
+    F: AsyncFn(&mut P, M, &mut Context<P>) -> HandlerResult + Send,
+{
+    fn call<'a>(
+        &'a self,
+        process: &'a mut dyn Any,
+        message: Box<dyn AnyMessage>,
+        ctx: &'a mut AnyContext,
+    ) -> Option<Borrower<'a>> {
+        let message: Box<dyn Any> = message;
+        let message = *message.downcast::<M>().ok()?;
+        Some(Box::pin(self.0(process::typed(process), message, ctx.typed())))
+    }
+}
+
+/// The handler of one type of message.
+pub(crate) struct Typed {
+    kind: TypeId,
+    name: &'static str,
+    handler_name: HandlerName,
+    type_name: fn() -> &'static str,
+    decode: message::Decode,
+    handler: Box<dyn AnyHandler>,
+}
+
+impl Typed {
+    #[inline(always)]
+    fn call<'a>(
+        &'a self,
+        process: &'a mut dyn Any,
         from: Upid,
-        body: &[u8],
-        ctx: &mut Context<P>,
-    ) -> Result<(), DecodeError> {
-        self.call(process, from, M::decode(body)?, ctx);
-        Ok(())
+        message: Box<dyn AnyMessage>,
+        ctx: &'a mut AnyContext,
+    ) -> Option<Borrower<'a>> {
+        ctx.upid.set_handler(self.handler_name);
+        ctx.sender = Some(if from.is_offer() { ctx.upid.accept_offer(&from) } else { from });
+        self.handler.call(process, message, ctx)
     }
 }
 
-type Raw<P> = Box<dyn Fn(&mut P, &Upid, &str, Bytes, &mut Context<P>) + Send>;
+pub(crate) type Raw = Box<dyn Fn(&mut dyn Any, &Upid, &str, Bytes, &mut AnyContext) + Send>;
 #[cfg(feature = "http")]
-type Route<P> = Box<dyn Fn(&mut P, http::Request, &mut Context<P>) -> http::Answer + Send>;
+pub(crate) type Route = Box<dyn Fn(&mut dyn Any, http::Request, &mut AnyContext) -> http::Answer + Send>;
+
+pub(crate) fn erased_raw<P: Process>(
+    handler: impl Fn(&mut P, &Upid, &str, Bytes, &mut Context<P>) + Send + 'static,
+) -> Raw {
+    Box::new(move |process, from, name, body, ctx| {
+        handler(process::typed(process), from, name, body, ctx.typed())
+    })
+}
 
 /// A pending handler registration, applied when the current handler returns.
-pub(crate) enum Registration<P: Process> {
-    Typed {
-        kind: TypeId,
-        name: &'static str,
-        type_name: &'static str,
-        handler: AnyHandler<P>,
-    },
+pub(crate) enum Registration {
+    Typed(Typed),
     Raw {
         name: String,
-        handler: Raw<P>,
+        handler: Raw,
     },
-    Fallback(Raw<P>),
+    Fallback(Raw),
     Open {
         name: String,
         peers: &'static [Peer],
@@ -90,132 +137,114 @@ pub(crate) enum Registration<P: Process> {
     #[cfg(feature = "http")]
     Route {
         path: String,
-        handler: Route<P>,
+        handler: Route,
     },
 }
 
-pub(crate) struct AnyHandler<P: Process>(Box<dyn Installed<P>>);
-
-impl<P: Process> Registration<P> {
+impl Registration {
     /// Returns the wire name of the message that this handles.
     pub(crate) fn name(&self) -> Option<String> {
         match self {
-            Registration::Typed { name, .. } => Some((*name).to_owned()),
+            Registration::Typed(typed) => Some(typed.name.to_owned()),
             Registration::Raw { name, .. } | Registration::Delegate { name, .. } => Some(name.clone()),
             _ => None,
         }
     }
 
-    pub(crate) fn typed<M: Message>(
+    pub(crate) fn synchronous<P: Process, M: Message>(
         handler: impl Fn(&mut P, M, &mut Context<P>) + Send + 'static,
-    ) -> Registration<P> {
-        Registration::Typed {
+    ) -> Registration {
+        Registration::typed::<M>(Box::new(Synchronous(handler, PhantomData)))
+    }
+
+    pub(crate) fn asynchronous<P: Process, M: Message>(
+        handler: impl AsyncFn(&mut P, M, &mut Context<P>) -> HandlerResult + Send + 'static,
+    ) -> Registration {
+        Registration::typed::<M>(Box::new(Asynchronous(handler, PhantomData)))
+    }
+
+    fn typed<M: Message>(handler: Box<dyn AnyHandler>) -> Registration {
+        Registration::Typed(Typed {
             kind: TypeId::of::<M>(),
             name: M::name(),
-            type_name: std::any::type_name::<M>(),
-            handler: AnyHandler(Box::new(Typed(handler, PhantomData))),
-        }
-    }
-}
-
-/// Uses a `TypeId` as its own hash, because it already is one.
-#[derive(Default)]
-struct TypeIdHasher(u64);
-
-impl Hasher for TypeIdHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-    fn write(&mut self, bytes: &[u8]) {
-        for &byte in bytes {
-            self.0 = self.0.rotate_left(8) ^ u64::from(byte);
-        }
-    }
-    fn write_u64(&mut self, value: u64) {
-        self.0 = value;
+            handler_name: HandlerName(M::name),
+            type_name: std::any::type_name::<M>,
+            decode: message::decode::<M>,
+            handler,
+        })
     }
 }
 
 /// The handler tables of a process. For a wire name, typed handlers come first, then raw ones, then delegates, then the fallback.
-pub(crate) struct Handlers<P: Process> {
-    typed: HashMap<TypeId, usize, BuildHasherDefault<TypeIdHasher>>,
-    named: BTreeMap<&'static str, usize>,
-    handlers: Vec<(HandlerId, Box<dyn Installed<P>>)>,
+#[derive(Default)]
+pub(crate) struct Handlers {
+    /// Sorted by `kind`. A process has too few to be worth a map, which each spawn would have to build.
+    typed: Vec<Typed>,
     /// Boxed, because most processes have none of these and there may be many processes.
-    others: Option<Box<Others<P>>>,
+    others: Option<Box<Others>>,
 }
 
-struct Others<P: Process> {
-    raw: HashMap<String, Raw<P>>,
+#[derive(Default)]
+struct Others {
+    raw: HashMap<String, Raw>,
     delegates: HashMap<String, Upid>,
-    fallback: Option<Raw<P>>,
+    fallback: Option<Raw>,
     /// By wire name, who may send a message apart from trusted peers.
     open: HashMap<String, &'static [Peer]>,
     #[cfg(feature = "http")]
-    routes: HashMap<String, Route<P>>,
+    routes: HashMap<String, Route>,
 }
 
-impl<P: Process> Default for Others<P> {
-    fn default() -> Self {
-        Others {
-            raw: HashMap::default(),
-            delegates: HashMap::default(),
-            fallback: None,
-            open: HashMap::default(),
-            #[cfg(feature = "http")]
-            routes: HashMap::default(),
-        }
-    }
-}
-
-impl<P: Process> Default for Handlers<P> {
-    fn default() -> Self {
-        Handlers { typed: HashMap::default(), named: BTreeMap::new(), handlers: Vec::new(), others: None }
-    }
-}
-
-impl<P: Process> Handlers<P> {
+impl Handlers {
     /// # Panics
     ///
     /// Panics if two types have the same wire name, because a remote message could then reach the wrong handler.
-    pub(crate) fn extend(&mut self, additions: Vec<Registration<P>>) {
+    pub(crate) fn extend(&mut self, process_type: &str, additions: Vec<Registration>) {
+        self.typed.reserve_exact(additions.len());
         for addition in additions {
             match addition {
-                Registration::Typed { kind, name, type_name, handler } => {
-                    let index = *self.typed.entry(kind).or_insert(self.handlers.len());
-                    match self.handlers.get_mut(index) {
-                        Some((_, installed)) => *installed = handler.0,
-                        None => self.handlers.push((HandlerId::of_message(name), handler.0)),
-                    }
-                    if self.named.insert(name, index).is_some_and(|before| before != index) {
-                        name_collision(std::any::type_name::<P>(), type_name, name);
-                    }
-                }
-                Registration::Raw { name, handler } => {
-                    self.others.get_or_insert_default().raw.insert(name, handler);
-                }
-                Registration::Fallback(handler) => {
-                    self.others.get_or_insert_default().fallback = Some(handler)
-                }
-                Registration::Open { name, peers } => {
-                    self.others.get_or_insert_default().open.insert(name, peers);
-                }
-                Registration::Delegate { name, to } => {
-                    self.others.get_or_insert_default().delegates.insert(name, to);
-                }
+                Registration::Typed(typed) => self.insert(process_type, typed),
+                Registration::Raw { name, handler } => _ = self.others().raw.insert(name, handler),
+                Registration::Fallback(handler) => self.others().fallback = Some(handler),
+                Registration::Open { name, peers } => _ = self.others().open.insert(name, peers),
+                Registration::Delegate { name, to } => _ = self.others().delegates.insert(name, to),
                 #[cfg(feature = "http")]
-                Registration::Route { path, handler } => {
-                    self.others.get_or_insert_default().routes.insert(path, handler);
-                }
+                Registration::Route { path, handler } => _ = self.others().routes.insert(path, handler),
             }
         }
+    }
+
+    fn others(&mut self) -> &mut Others {
+        self.others.get_or_insert_default()
+    }
+
+    fn insert(&mut self, process_type: &str, new: Typed) {
+        match self.position(new.kind) {
+            Ok(index) => self.typed[index] = new,
+            Err(_) if self.named(new.name).is_some() => panic!(
+                "`{process_type}` cannot install a handler for `{}`, because it already handles another type with the \
+                 wire name `{}`; give one of them another name with `#[message(name = \"…\")]`",
+                (new.type_name)(),
+                new.name
+            ),
+            Err(index) => self.typed.insert(index, new),
+        }
+    }
+
+    #[inline]
+    fn position(&self, kind: TypeId) -> Result<usize, usize> {
+        self.typed.binary_search_by(|typed| typed.kind.cmp(&kind))
+    }
+
+    fn named(&self, name: &str) -> Option<&Typed> {
+        self.typed.iter().find(|typed| typed.name == name)
     }
 
     /// The wire names of all messages that are handled or forwarded, sorted.
     pub(crate) fn names(&self) -> Vec<String> {
         let others = self.others.iter().flat_map(|others| others.raw.keys().chain(others.delegates.keys()));
         let names: BTreeSet<String> =
-            self.named.keys().map(|&name| name.to_owned()).chain(others.cloned()).collect();
+            self.typed.iter().map(|typed| typed.name.to_owned()).chain(others.cloned()).collect();
         names.into_iter().collect()
     }
 
@@ -225,110 +254,112 @@ impl<P: Process> Handlers<P> {
         peer == Peer::Trusted || declared().is_some_and(|peers| peers.contains(&peer))
     }
 
-    fn raw(&self, name: &str) -> Option<&Raw<P>> {
+    fn raw(&self, name: &str) -> Option<&Raw> {
         let others = self.others.as_ref()?;
-        others
-            .raw
-            .get(name)
-            .or_else(|| others.fallback.as_ref().filter(|_| !others.delegates.contains_key(name)))
+        match others.raw.get(name) {
+            None if !others.delegates.contains_key(name) => others.fallback.as_ref(),
+            raw => raw,
+        }
     }
 
     fn delegate(&self, name: &str) -> Option<&Upid> {
         self.others.as_ref()?.delegates.get(name)
     }
 
-    pub(crate) fn message(
-        &self,
-        process: &mut P,
+    /// Dispatches a local message. Returns the future of an async handler.
+    #[inline(always)]
+    pub(crate) fn message<'a>(
+        &'a self,
+        process: &'a mut dyn Any,
         from: Upid,
         message: Box<dyn AnyMessage>,
-        ctx: &mut Context<P>,
-    ) {
+        ctx: &'a mut AnyContext,
+    ) -> Option<Borrower<'a>> {
         // `as_ref` is needed, because the box itself also has a type id.
-        let kind = message.as_ref().type_id();
-        if let Some(&index) = self.typed.get(&kind) {
-            let (id, handler) = &self.handlers[index];
-            ctx.upid().set_handler(*id);
-            return handler.typed(process, from, message, ctx);
-        }
-        let name = message.wire_name();
-        if self.named.contains_key(name) || self.raw(name).is_some() {
-            // A raw handler, or another version of the message. It gets what it would get from another node.
-            let mut body = Vec::new();
-            match message.encode_into(&mut body) {
-                Ok(()) => self.wire(process, from, name, body.into(), None, ctx),
-                Err(error) => {
-                    let header = Header { from: &from, to: ctx.upid(), name };
-                    ctx.node().undeliverable(Undeliverable::Unencodable, header, Some(&error));
-                }
-            }
-        } else if let Some(to) = self.delegate(name) {
-            ctx.node().send_any(&from, to, message);
-        } else {
-            ctx.node().undeliverable(
-                Undeliverable::NoHandler,
-                Header { from: &from, to: ctx.upid(), name },
-                None,
-            );
+        match self.position(message.as_ref().type_id()) {
+            Ok(index) => self.typed[index].call(process, from, message, ctx),
+            Err(_) => self.message_of_other_type(process, from, message, ctx),
         }
     }
 
+    #[inline(never)]
+    fn message_of_other_type<'a>(
+        &'a self,
+        process: &'a mut dyn Any,
+        from: Upid,
+        message: Box<dyn AnyMessage>,
+        ctx: &'a mut AnyContext,
+    ) -> Option<Borrower<'a>> {
+        let name = message.wire_name();
+        if self.named(name).is_some() || self.raw(name).is_some() {
+            // A raw handler, or another version of the message. It gets what it would get from another node.
+            let mut body = Vec::new();
+            match message.encode_into(&mut body) {
+                Ok(()) => return self.wire(process, from, name, body.into(), None, ctx),
+                Err(error) => {
+                    let header = Header { from: &from, to: &ctx.upid, name };
+                    ctx.node.undeliverable(Undeliverable::Unencodable, header, Some(&error));
+                }
+            }
+        } else if let Some(to) = self.delegate(name) {
+            ctx.node.send_any(&from, to, message);
+        } else {
+            ctx.node.undeliverable(
+                Undeliverable::NoHandler,
+                Header { from: &from, to: &ctx.upid, name },
+                None,
+            );
+        }
+        None
+    }
+
     /// Dispatches a remote message. `held` counts it for backpressure until it is handled, also if it is
-    /// forwarded.
-    pub(crate) fn wire(
-        &self,
-        process: &mut P,
+    /// forwarded. Returns the future of an async handler.
+    pub(crate) fn wire<'a>(
+        &'a self,
+        process: &'a mut dyn Any,
         from: Upid,
         name: &str,
         body: Bytes,
         held: Option<BackpressureGuard>,
-        ctx: &mut Context<P>,
-    ) {
-        if let Some(&index) = self.named.get(name) {
-            ctx.held = held;
-            self.decoded(index, process, from, name, &body, ctx);
-            ctx.held = None;
+        ctx: &'a mut AnyContext,
+    ) -> Option<Borrower<'a>> {
+        if let Some(typed) = self.named(name) {
+            ctx.upid.set_handler(typed.handler_name);
+            match (typed.decode)(&body) {
+                Ok(message) => {
+                    ctx.held = held;
+                    return typed.call(process, from, message, ctx);
+                }
+                Err(error) => {
+                    let header = Header { from: &from, to: &ctx.upid, name };
+                    ctx.node.undeliverable(Undeliverable::Undecodable, header, Some(&error.reason));
+                }
+            }
         } else if let Some(raw) = self.raw(name) {
-            ctx.upid().set_handler(HandlerId::RAW);
+            ctx.upid.set_handler(HandlerName::RAW);
             ctx.sender = Some(from.clone());
             raw(process, &from, name, body, ctx);
-            ctx.sender = None;
         } else if let Some(to) = self.delegate(name) {
-            ctx.node().send_encoded(&from, to, name, body, held);
+            ctx.node.send_encoded(&from, to, name, body, held);
         } else {
-            ctx.node().undeliverable(
+            ctx.node.undeliverable(
                 Undeliverable::NoHandler,
-                Header { from: &from, to: ctx.upid(), name },
+                Header { from: &from, to: &ctx.upid, name },
                 None,
             );
         }
-    }
-
-    fn decoded(
-        &self,
-        index: usize,
-        process: &mut P,
-        from: Upid,
-        name: &str,
-        body: &[u8],
-        ctx: &mut Context<P>,
-    ) {
-        let (id, handler) = &self.handlers[index];
-        ctx.upid().set_handler(*id);
-        if let Err(error) = handler.wire(process, from.clone(), body, ctx) {
-            let header = Header { from: &from, to: ctx.upid(), name };
-            ctx.node().undeliverable(Undeliverable::Undecodable, header, Some(&error.reason));
-        }
+        None
     }
 
     #[cfg(feature = "http")]
     pub(crate) fn http(
         &self,
-        process: &mut P,
+        process: &mut dyn Any,
         request: http::Request,
         route: &str,
         promise: Promise<http::Response>,
-        ctx: &mut Context<P>,
+        ctx: &mut AnyContext,
     ) {
         match self.others.as_ref().and_then(|others| others.routes.get(route)) {
             Some(handler) => match handler(process, request, ctx) {
@@ -344,12 +375,4 @@ impl<P: Process> Handlers<P> {
             None => promise.set(http::Response::new(http::StatusCode::NOT_FOUND)),
         }
     }
-}
-
-#[cold]
-fn name_collision(process: &str, message: &str, name: &str) -> ! {
-    panic!(
-        "`{process}` cannot install a handler for `{message}`, because it already handles another type with the \
-         wire name `{name}`; give one of them another name with `#[message(name = \"…\")]`"
-    )
 }

@@ -3,15 +3,17 @@
 //! Both hosts store processes in [`Arena`]s and provide an [`Environment`]. All other code is shared.
 
 use std::any::Any;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::event::Event;
-use super::process::AnyCell;
+use super::instance::Instance;
 use super::trace::TraceContext;
 use super::undeliverable::Header;
 use super::upid::Upid;
-use crate::base::clock::{Owner, Stalls, Timer};
+use crate::base::clock::{Owner, Stalls, Timer, TimerTable};
 use crate::base::reason::{ExitReason, Undeliverable};
 use crate::base::time::Time;
 use crate::future::{Future, Promise};
@@ -37,7 +39,7 @@ pub(crate) trait Arena: Send + Sync {
     fn reserve(&self) -> u64;
 
     /// Adds a process. It is initialized before its first event.
-    fn adopt(&self, key: u64, cell: Box<dyn AnyCell>);
+    fn adopt(&self, key: u64, instance: Box<Instance>);
 
     /// Appends an event to a process's queue, or drops the event if the process has exited.
     fn post(&self, key: u64, event: Event);
@@ -47,6 +49,14 @@ pub(crate) trait Arena: Send + Sync {
 
     /// Returns whether a slow handler blocks this arena.
     fn is_blocked(&self) -> bool {
+        false
+    }
+
+    /// Reports that a handler which blocks this arena was abandoned. A dedicated thread is then replaced for new processes.
+    fn retire(&self) {}
+
+    /// Returns whether the handler that has [retired](Self::retire) this arena still blocks it.
+    fn is_lost(&self) -> bool {
         false
     }
 
@@ -63,6 +73,8 @@ pub(crate) trait Environment: Send + Sync {
     fn stalls(&self) -> Stalls;
     /// Runs `thunk` once `after` has elapsed, unless the timer or all of its owner's timers are cancelled.
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer;
+    /// The table that holds those timers.
+    fn timer_table(&self) -> Weak<Mutex<TimerTable>>;
     /// Cancels all timers, because the node shuts down.
     fn cancel_timers(&self) {}
     /// Returns the seed for a process's RNG.

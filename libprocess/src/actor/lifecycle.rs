@@ -142,7 +142,7 @@ impl NodeInner {
         self: &Arc<Self>,
         upid: &Upid,
         reason: ExitReason,
-        returned: Option<Future<Option<ExitReason>>>,
+        returned: Option<Future<()>>,
     ) {
         match &reason {
             ExitReason::Panicked(panic) => {
@@ -159,10 +159,11 @@ impl NodeInner {
         }
         let children = self.wait_or_abandon(children);
         let (node, upid) = (self.weak(), upid.clone());
-        let late_failure = children.map(|()| returned.unwrap_or_else(|| Future::ready(None))).flatten();
-        late_failure.on_complete(move |late_failure| {
-            if let Some((node, late_failure)) = node.upgrade().zip(late_failure.ok()) {
-                node.unregister(&upid, late_failure.filter(|_| reason.is_normal()).unwrap_or(reason));
+        let returned = children.map(|()| returned.unwrap_or_else(|| Future::ready(()))).flatten();
+        returned.on_complete(move |returned| {
+            if let (Some(node), Ok(())) = (node.upgrade(), returned) {
+                // Its last work may have failed after the exit.
+                node.unregister(&upid, upid.failure_or(reason));
             }
         });
     }
@@ -186,7 +187,7 @@ impl NodeInner {
     }
 
     /// Waits for terminated processes to exit, and abandons those that are stuck.
-    fn wait_or_abandon(self: &Arc<Self>, processes: Vec<Upid>) -> Future<()> {
+    pub(super) fn wait_or_abandon(self: &Arc<Self>, processes: Vec<Upid>) -> Future<()> {
         let (exited, node) = (self.wait_for_instances(&processes), self.weak());
         if processes.is_empty() {
             return exited.map(drop);
@@ -201,10 +202,16 @@ impl NodeInner {
         for upid in processes.iter().filter(|upid| self.is_instance_registered(upid)) {
             tracing::error!(process = %upid, "a terminated process has not exited after {EXIT_TIMEOUT:?}, and is abandoned");
             upid.report_to_stops(&StopError::Stuck);
+            if let Some(local) = upid.local()
+                && local.arena.is_blocked()
+            {
+                local.arena.retire();
+            }
             upid.mark_exited();
-            self.unlist(upid, &ExitReason::Terminated);
+            let reason = upid.failure_or(ExitReason::Terminated);
+            self.unlist(upid, &reason);
             self.abandon(&self.children_of(upid));
-            self.unregister(upid, ExitReason::Terminated);
+            self.unregister(upid, reason);
         }
     }
 

@@ -1,6 +1,6 @@
 //! A node: processes with unique ids that share one address.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -8,19 +8,21 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 
 use super::activity::Recorder;
+use super::any_context::AnyContext;
 use super::ask::Asks;
-use super::context::Context;
 use super::groups::Groups;
 use super::hosting::{Arena, Environment, Transport};
+use super::instance::Instance;
 use super::links::Links;
 use super::mailbox::Mailbox;
 use super::metric_table::MetricTable;
-use super::process::{AnyCell, Process, ProcessCell};
+use super::process::Process;
+use super::process_table::ProcessTable;
 #[cfg(feature = "http")]
 use super::routes::HttpState;
 use super::store::StateStore;
 use super::undeliverable::Tally;
-use super::upid::{ById, Id, Local, Parent, Pid, Upid, UpidMap};
+use super::upid::{Id, Local, Parent, Pid, Upid, UpidMap};
 use crate::base::reason::Undeliverable;
 use crate::future::{Future, Promise};
 use crate::net::Address;
@@ -56,8 +58,7 @@ pub(crate) struct NodeInner {
     pub(super) environment: Arc<dyn Environment>,
     arenas: Vec<Arc<dyn Arena>>,
     next_arena: AtomicUsize,
-    pub(super) processes: RwLock<HashSet<ById>>,
-    prefixes: Mutex<BTreeMap<String, u64>>,
+    pub(super) processes: RwLock<ProcessTable>,
     pub(super) links: Mutex<Links>,
     pub(super) waiting: Mutex<UpidMap<Vec<Promise<()>>>>,
     /// The children of each process that has spawned some, by [birth](Upid::birth).
@@ -96,7 +97,6 @@ impl NodeInner {
             arenas,
             next_arena: AtomicUsize::new(0),
             processes: RwLock::default(),
-            prefixes: Mutex::default(),
             links: Mutex::default(),
             waiting: Mutex::default(),
             children: Mutex::default(),
@@ -159,7 +159,7 @@ impl NodeInner {
 
     /// All processes of this node, sorted.
     pub(crate) fn processes(&self) -> Vec<Upid> {
-        let mut all: Vec<Upid> = self.processes.read().iter().map(|process| process.0.clone()).collect();
+        let mut all: Vec<Upid> = self.processes.read().iter().cloned().collect();
         all.sort();
         all
     }
@@ -176,9 +176,10 @@ impl NodeInner {
     ) -> Result<Pid<P>, SpawnError> {
         let next = self.next_turn();
         let arena = |offset: usize| &self.arenas[next.wrapping_add(offset) % self.arenas.len()];
-        // A restarted child must not queue behind a predecessor that is stuck.
-        let free =
-            parent.as_ref().and_then(|_| (0..self.arenas.len()).map(arena).find(|it| !it.is_blocked()));
+        // A restarted child must not queue behind a predecessor that is stuck. Other spawns skip that test, which reads the clock.
+        let is_usable =
+            |arena: &&Arc<dyn Arena>| if parent.is_some() { !arena.is_blocked() } else { !arena.is_lost() };
+        let free = (0..self.arenas.len()).map(arena).find(is_usable);
         self.adopt(free.unwrap_or(arena(0)).clone(), parent, id, process)
     }
 
@@ -216,11 +217,8 @@ impl NodeInner {
         process: P,
     ) -> Result<Pid<P>, SpawnError> {
         let mut process = Some(process);
-        let mut cell = |upid| {
-            let cell = ProcessCell::new(process.take()?, Context::new(upid, self.clone()));
-            Some(Box::new(cell) as Box<dyn AnyCell>)
-        };
-        self.register(arena, parent, id, P::MAILBOX, &mut cell).map(Pid::new)
+        self.register(arena, parent, id, P::MAILBOX, &mut |ctx| Some(Instance::new(process.take()?, ctx)))
+            .map(Pid::new)
     }
 
     /// The part of spawning that does not depend on the process's type.
@@ -230,51 +228,52 @@ impl NodeInner {
         parent: Option<Parent>,
         id: Id,
         mailbox: Mailbox,
-        cell: &mut dyn FnMut(Upid) -> Option<Box<dyn AnyCell>>,
+        instantiate: &mut dyn FnMut(AnyContext) -> Option<Box<Instance>>,
     ) -> Result<Upid, SpawnError> {
-        // Locked until the arena has the process, so that every process in the table can receive events.
+        let upid = self.enter(&arena, parent, id, mailbox)?;
+        // Not under the table's lock: this may wake the worker, whose exiting processes need that lock.
+        if let Some(local) = upid.local()
+            && let Some(instance) = instantiate(AnyContext::new(upid.clone(), self.clone()))
+        {
+            arena.adopt(local.key, instance);
+        }
+        Ok(upid)
+    }
+
+    /// Enters a new process into the tables. From then on, it can receive events.
+    fn enter(
+        self: &Arc<Self>,
+        arena: &Arc<dyn Arena>,
+        parent: Option<Parent>,
+        id: Id,
+        mailbox: Mailbox,
+    ) -> Result<Upid, SpawnError> {
         let mut processes = self.processes.write();
         // Checked under the lock, so that `shut_down` finds every process that was spawned.
         if self.closing.load(Ordering::Acquire) {
             return Err(SpawnError::ShuttingDown);
         }
         let id = match id {
-            Id::Fixed(id) if processes.contains(id.as_str()) => return Err(SpawnError::IdInUse(id)),
+            Id::Fixed(id) if processes.contains(&id) => return Err(SpawnError::IdInUse(id)),
             Id::Fixed(id) => id,
-            Id::Prefix(prefix) => {
-                let mut prefixes = self.prefixes.lock();
-                let n = match prefixes.get_mut(&prefix) {
-                    Some(n) => n,
-                    None => prefixes.entry(prefix.clone()).or_insert(0),
-                };
-                loop {
-                    *n += 1;
-                    let id = format!("{prefix}({n})");
-                    // A process may already have this text as its fixed id.
-                    if !processes.contains(id.as_str()) {
-                        break id;
-                    }
-                }
-            }
+            Id::Prefix(prefix) => processes.next_id(&prefix),
         };
         let local = Local::new(Arc::downgrade(self), arena.clone(), mailbox, parent);
-        let key = local.key;
         let upid = Upid::spawned(id, self.address, local);
-        if let Some(parent) = upid.local().and_then(|local| local.parent.as_ref()) {
-            parent.upid.mark_listed();
-            self.children.lock().entry(parent.upid.clone()).or_default().insert(upid.birth(), upid.clone());
+        if let Some(parent) = upid.parent() {
+            parent.mark_listed();
+            self.children.lock().entry(parent.clone()).or_default().insert(upid.birth(), upid.clone());
         }
-        cell(upid.clone()).into_iter().for_each(|cell| arena.adopt(key, cell));
-        processes.insert(ById(upid.clone()));
+        processes.insert(upid.clone());
         Ok(upid)
     }
 
     /// The process with this id.
     pub(crate) fn find(&self, id: &str) -> Option<Upid> {
-        self.processes.read().get(id).map(|process| process.0.clone())
+        self.processes.read().get(id).cloned()
     }
 
-    /// Returns a future that resolves after `duration`. Unlike [`Context::sleep`], it needs no worker.
+    /// Returns a future that resolves after `duration`. Unlike [`Context::sleep`](crate::Context::sleep), it needs no worker.
     pub(crate) fn sleep(&self, duration: Duration) -> Future<()> {
         let (promise, future) = Promise::new();
         let (elapsed, source) = Promise::new();

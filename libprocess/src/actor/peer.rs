@@ -19,9 +19,10 @@ impl<P: Process> Context<P> {
     /// Lets `peers` send the messages whose handlers `install` installs. All other messages to this process are accepted only from
     /// its own node and from [trusted](Peer::Trusted) peers. The reply to an [`ask`](Self::ask) needs no permission.
     pub fn open_to(&mut self, peers: &'static [Peer], install: impl FnOnce(&mut Self)) {
-        let n_before = self.installed.len();
+        let n_before = self.any.installed.len();
         install(self);
-        let names: Vec<String> = self.installed[n_before..].iter().filter_map(Registration::name).collect();
-        self.installed.extend(names.into_iter().map(|name| Registration::Open { name, peers }));
+        let names: Vec<String> =
+            self.any.installed[n_before..].iter().filter_map(Registration::name).collect();
+        self.any.installed.extend(names.into_iter().map(|name| Registration::Open { name, peers }));
     }
 }

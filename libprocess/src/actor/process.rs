@@ -1,26 +1,21 @@
-//! The `Process` trait that every actor implements, and the cell that a host keeps it in.
+//! The `Process` trait that every actor implements.
 //!
 //! A handler has effects only through its `Context`, so both hosts run the same actor code.
 
 use std::any::Any;
 
-use super::activity::{self, HandlerId};
+use super::any_context::AnyContext;
 use super::context::Context;
-use super::event::{Event, WireMessage};
-use super::handlers::Handlers;
 use super::mailbox::Mailbox;
-use super::node::NodeInner;
-use super::trace;
-use super::undeliverable::Header;
 use super::upid::Upid;
-use super::work::{Phase, Remains, Work};
-use crate::base::panic::catch_panic;
-use crate::base::reason::{ExitReason, Undeliverable};
+use crate::base::loan::Borrower;
+use crate::base::outcome::HandlerResult;
 
 /// An actor: it owns its state and handles one event at a time.
 ///
-/// Handlers run to completion and must not block. Offload slow work through the [`Context`], which delivers
-/// the result as another event. A panic in a handler terminates only that process.
+/// A handler must not block its thread. An async handler awaits slow work, and keeps `&mut self` meanwhile. A synchronous handler
+/// starts it through the [`Context`], which delivers the result as another event. A panic in a handler, or in the work that it has
+/// started, terminates only that process.
 #[diagnostic::on_unimplemented(note = "add `impl libprocess::Process for {Self} {{}}`")]
 pub trait Process: Sized + Send + 'static {
     /// The capacity of this process's mailbox.
@@ -36,8 +31,31 @@ pub trait Process: Sized + Send + 'static {
         let _ = ctx;
     }
 
-    /// Called when the process is stopped or terminated. Not called after a panic. A stop waits for its blocking work and
-    /// [`save_state`](Context::save_state). Its tasks and continuations never run.
+    /// Runs after [`initialize`](Self::initialize). No message, timer or continuation is handled until it has returned.
+    ///
+    /// # Errors
+    ///
+    /// An error [fails](Context::fail) the process.
+    fn on_start(&mut self, ctx: &mut Context<Self>) -> impl Future<Output = HandlerResult> {
+        let _ = ctx;
+        Done
+    }
+
+    /// Cleans up when the process is [stopped](Context::stop) or [ends itself](Context::terminate_self). Its children still run. It
+    /// is not called if the process fails or is terminated, and the deadline of a stop cancels it.
+    ///
+    /// # Errors
+    ///
+    /// An error [fails](Context::fail) the process, and so the stop.
+    fn on_stop(&mut self, ctx: &mut Context<Self>) -> impl Future<Output = HandlerResult> {
+        let _ = ctx;
+        Done
+    }
+
+    /// Called last, unless the process has panicked. A stop waits for its blocking work and [`save_state`](Context::save_state).
+    /// Its continuations never run, and a task fails the stop: cleanup that awaits belongs in [`on_stop`](Self::on_stop).
+    ///
+    /// If an async handler was cancelled, the state may be half changed, so it can no longer be saved.
     fn finalize(&mut self, ctx: &mut Context<Self>) {
         let _ = ctx;
     }
@@ -74,208 +92,72 @@ pub trait Process: Sized + Send + 'static {
     }
 }
 
-/// Whether a process continues after an event.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Flow {
-    Continue,
-    Terminate,
-}
+/// A future that is ready. It has no size, so boxing it allocates nothing.
+struct Done;
 
-/// A type-erased process with its context and handlers.
-pub(crate) trait AnyCell: Send {
-    fn upid(&self) -> &Upid;
-    fn initialize(&mut self) -> Flow;
-    /// See [`Work::admit`].
-    fn admit(&mut self, event: Event) -> Option<Event>;
-    /// Handles an event that was admitted.
-    fn serve(&mut self, event: Event) -> Flow;
-    fn admit_and_serve(&mut self, event: Event) -> Flow;
-    /// Cancels the tasks of a process that has exited.
-    fn end_work(&mut self) -> Remains;
-    /// Returns why the process exits.
-    fn finalize(&mut self) -> ExitReason;
-    /// The process itself, for tests that run a simulation.
-    fn process(&mut self) -> &mut dyn Any;
-}
+impl Future for Done {
+    type Output = HandlerResult;
 
-pub(crate) struct ProcessCell<P: Process> {
-    process: P,
-    ctx: Context<P>,
-    handlers: Handlers<P>,
-}
-
-impl<P: Process> ProcessCell<P> {
-    pub(crate) fn new(process: P, ctx: Context<P>) -> ProcessCell<P> {
-        ProcessCell { process, ctx, handlers: Handlers::default() }
-    }
-
-    /// Returns whether `event` needs neither [`observe`] nor a check for a cancellation.
-    #[inline]
-    fn is_plain(&self, event: &Event) -> bool {
-        !matches!(event, Event::Traced(_) | Event::Mailbox)
-            && !trace::is_enabled()
-            && !self.ctx.node().recorder.is_on()
-            && self.ctx.upid().rare().is_none()
-    }
-
-    fn handle(&mut self, event: Event) -> Flow {
-        if !matches!(event, Event::Message { .. } | Event::Wire(_)) {
-            self.ctx.upid().set_handler(HandlerId::DISPATCH);
-        }
-        match event {
-            Event::Message { from, message } => {
-                self.handlers.message(&mut self.process, from, message, &mut self.ctx);
-            }
-            Event::Wire(message) => {
-                let WireMessage { from, peer, name, body, held } = *message;
-                if !self.handlers.is_open_to(peer, &name) || !self.ctx.accepts_from(&from) {
-                    let header = Header { from: &from, to: self.ctx.upid(), name: &name };
-                    self.ctx.node().undeliverable(Undeliverable::SenderRefused, header, None);
-                    return self.after_step();
-                }
-                self.handlers.wire(&mut self.process, from, &name, body, held, &mut self.ctx);
-            }
-            Event::Call(call) | Event::Continuation(call) => {
-                let process: &mut dyn Any = &mut self.process;
-                call(process, &mut self.ctx);
-            }
-            Event::Drain(drained) => self.ctx.work.drain(&self.ctx.upid, drained),
-            Event::Resume => {}
-            Event::Names(answer) => answer.set(self.handlers.names()),
-            Event::Exited(pid, reason) => {
-                self.ctx.upid().set_handler(HandlerId::EXITED);
-                let notify =
-                    if *reason == ExitReason::ConnectionLost { P::connection_lost } else { P::exited };
-                self.ctx.exit_reason = Some(reason);
-                notify(&mut self.process, &pid, &mut self.ctx);
-                self.ctx.exit_reason = None;
-            }
-            Event::Unresponsive(pid) => self.process.unresponsive(&pid, &mut self.ctx),
-            Event::Responsive(pid) => self.process.responsive(&pid, &mut self.ctx),
-            #[cfg(feature = "http")]
-            Event::Http { .. } if event.is_abandoned() => {}
-            #[cfg(feature = "http")]
-            Event::Http { request, route, answer } => {
-                self.ctx.upid().set_handler(HandlerId::HTTP);
-                self.handlers.http(&mut self.process, *request, &route, answer, &mut self.ctx);
-            }
-            // `observe` has unwrapped these.
-            Event::Traced(_) | Event::Mailbox => {}
-            Event::Terminate => return Flow::Terminate,
-        }
-        self.after_step()
-    }
-
-    #[inline]
-    fn after_step(&mut self) -> Flow {
-        if let Some(installed) = self.ctx.take_installed() {
-            self.handlers.extend(installed);
-        }
-        if self.ctx.ending.is_some() {
-            return Flow::Terminate;
-        }
-        self.ctx.work.after_event();
-        Flow::Continue
+    fn poll(
+        self: std::pin::Pin<&mut Self>,
+        _: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<HandlerResult> {
+        std::task::Poll::Ready(Ok(()))
     }
 }
 
-impl<P: Process> AnyCell for ProcessCell<P> {
-    fn upid(&self) -> &Upid {
-        self.ctx.upid()
+/// A [`Process`] of any type.
+pub(crate) trait AnyProcess: Any + Send {
+    fn type_name(&self) -> &'static str;
+    fn initialize(&mut self, ctx: &mut AnyContext);
+    fn on_start<'a>(&'a mut self, ctx: &'a mut AnyContext) -> Borrower<'a>;
+    fn on_stop<'a>(&'a mut self, ctx: &'a mut AnyContext) -> Borrower<'a>;
+    fn finalize(&mut self, ctx: &mut AnyContext);
+    fn notify(&mut self, news: LinkNews, pid: &Upid, ctx: &mut AnyContext);
+}
+
+/// What a process can learn about one that it has linked to.
+#[derive(Clone, Copy)]
+pub(crate) enum LinkNews {
+    Exited,
+    ConnectionLost,
+    Unresponsive,
+    Responsive,
+}
+
+impl<P: Process> AnyProcess for P {
+    fn type_name(&self) -> &'static str {
+        std::any::type_name::<P>()
     }
 
-    fn initialize(&mut self) -> Flow {
-        self.process.initialize(&mut self.ctx);
-        self.ctx.work.phase = Phase::Running;
-        self.after_step()
+    fn initialize(&mut self, ctx: &mut AnyContext) {
+        Process::initialize(self, ctx.typed());
     }
 
-    #[inline]
-    fn admit(&mut self, event: Event) -> Option<Event> {
-        self.ctx.work.admit(event)
+    fn on_start<'a>(&'a mut self, ctx: &'a mut AnyContext) -> Borrower<'a> {
+        Box::pin(Process::on_start(self, ctx.typed()))
     }
 
-    fn end_work(&mut self) -> Remains {
-        self.ctx.work.end()
+    fn on_stop<'a>(&'a mut self, ctx: &'a mut AnyContext) -> Borrower<'a> {
+        Box::pin(Process::on_stop(self, ctx.typed()))
     }
 
-    fn admit_and_serve(&mut self, event: Event) -> Flow {
-        if self.ctx.work.is_unused() && self.is_plain(&event) {
-            return self.handle(event);
+    fn finalize(&mut self, ctx: &mut AnyContext) {
+        Process::finalize(self, ctx.typed());
+    }
+
+    fn notify(&mut self, news: LinkNews, pid: &Upid, ctx: &mut AnyContext) {
+        match news {
+            LinkNews::Exited => self.exited(pid, ctx.typed()),
+            LinkNews::ConnectionLost => self.connection_lost(pid, ctx.typed()),
+            LinkNews::Unresponsive => self.unresponsive(pid, ctx.typed()),
+            LinkNews::Responsive => self.responsive(pid, ctx.typed()),
         }
-        self.admit(event).map_or(Flow::Continue, |event| self.serve(event))
-    }
-
-    fn serve(&mut self, event: Event) -> Flow {
-        if self.ctx.work.phase < Phase::Stopping && self.is_plain(&event) {
-            return self.handle(event);
-        }
-        let (node, upid) = (self.ctx.node().clone(), self.ctx.upid().clone());
-        observe(&node, &upid, event, &mut |event| match screen(&upid, &mut self.ctx.work, event) {
-            Some(event) => self.handle(event),
-            None => self.after_step(),
-        })
-    }
-
-    fn finalize(&mut self) -> ExitReason {
-        if self.ctx.upid().has_exited() {
-            // It was stuck and has been abandoned, so its successor may be running.
-            return ExitReason::Terminated;
-        }
-        self.ctx.upid().set_handler(HandlerId::FINALIZE);
-        // Set first, so that `fail` can still change the reason, but `terminate_self` cannot.
-        self.ctx.ending.get_or_insert_with(|| Box::new(ExitReason::Terminated));
-        match catch_panic(|| self.process.finalize(&mut self.ctx)) {
-            Ok(()) => self.ctx.ending.take().map_or(ExitReason::Terminated, |reason| *reason),
-            Err(panic) => panic.into(),
-        }
-    }
-
-    fn process(&mut self) -> &mut dyn Any {
-        &mut self.process
     }
 }
 
-/// Drops a request that its asker has cancelled, and the events that a stopping process no longer takes. Returns any other event.
-fn screen(upid: &Upid, work: &mut Work, event: Event) -> Option<Event> {
-    let is_stopping = work.phase >= Phase::Stopping;
-    let refusal = match event.message() {
-        Some((from, name)) if upid.is_cancelled(from, name) => Some(Undeliverable::Cancelled),
-        Some((from, _)) if is_stopping && !upid.stops_with(from) => Some(Undeliverable::NoProcess),
-        _ => None,
-    };
-    if let Some(reason) = refusal {
-        upid.drop_undelivered(reason, event);
-        return None;
-    }
-    match event {
-        Event::Exited(child, _) if work.phase == Phase::StoppingChildren && child.parent() == Some(upid) => {
-            None
-        }
-        #[cfg(feature = "http")]
-        Event::Http { answer, .. } if is_stopping => {
-            answer.set(crate::http::Response::new(crate::http::StatusCode::SERVICE_UNAVAILABLE));
-            None
-        }
-        // A dispatch has no sender, so it may come from this process or from a child.
-        Event::Message { .. } | Event::Wire(_) | Event::Call(_) if is_stopping => {
-            work.extend_stop(upid);
-            Some(event)
-        }
-        event => Some(event),
-    }
-}
-
-/// Handles an event that is traced or recorded, or that comes from a bounded mailbox.
-fn observe(node: &NodeInner, upid: &Upid, event: Event, handle: &mut dyn FnMut(Event) -> Flow) -> Flow {
-    let (parent, event) = upid.open(event).untraced();
-    let _scope = trace::Scope::enter(upid, &event, parent);
-    let recorded =
-        node.recorder.is_on().then(|| (activity::Flow::of(upid, &event), node.environment().now()));
-    let _handler = recorded.is_some().then(|| activity::RecordedHandler::enter(upid));
-    let flow = handle(event);
-    if let Some((flow, started)) = recorded {
-        node.recorder.record(&flow, started, node.environment().now());
-    }
-    flow
+/// Restores the type of a process for a handler that its own context has erased.
+#[inline]
+pub(crate) fn typed<P: Process>(process: &mut dyn Any) -> &mut P {
+    process.downcast_mut().unwrap_or_else(|| unreachable!("a handler has the type of its process"))
 }

@@ -24,8 +24,10 @@ pub(crate) enum StateError {
         "state is stored by process ID, and a generated ID may name another process next time; use a fixed ID"
     )]
     GeneratedId,
-    #[error("call `load_state` first, and wait for its continuation")]
+    #[error("load it first, with `load_state` or `saved_state`")]
     NotLoaded,
+    #[error("an async handler was cancelled, and may have changed only a part of it")]
+    Interrupted,
     #[error("it has {0} bytes, and the limit is 1 MiB")]
     TooLarge(usize),
     #[error("a newer instance has loaded it")]

@@ -1,6 +1,7 @@
 //! What a node knows about HTTP: the routes of its processes, and the hooks and the policy that its server applies.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
@@ -37,6 +38,8 @@ pub(super) struct HttpState {
     serving: Mutex<Vec<http::ServerHandle>>,
     clients: Arc<http::Clients>,
     guard: OnceLock<http::Guard>,
+    /// See [`open_realms`](crate::daemon::DaemonContext::open_realms).
+    are_realms_open: AtomicBool,
     response_filter: OnceLock<http::ResponseFilter>,
     observer: OnceLock<http::Observer>,
     /// True while requests must wait. See `NodeBuilder::hold_requests`.
@@ -61,6 +64,14 @@ impl NodeInner {
         if self.http.guard.set(guard).is_err() {
             tracing::error!("this node already has a guard; ignoring the new one");
         }
+    }
+
+    pub(crate) fn open_realms(&self) {
+        self.http.are_realms_open.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn are_realms_open(&self) -> bool {
+        self.http.are_realms_open.load(Ordering::Acquire)
     }
 
     pub(crate) fn set_response_filter(&self, filter: http::ResponseFilter) {

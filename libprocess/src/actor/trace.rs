@@ -75,6 +75,24 @@ impl Scope {
     }
 }
 
+/// The span and the trace context of an async handler that waits.
+pub(crate) struct Suspended {
+    span: tracing::Span,
+    trace: Option<TraceContext>,
+}
+
+impl Suspended {
+    pub(crate) fn current() -> Suspended {
+        let span = if is_enabled() { tracing::Span::current() } else { tracing::Span::none() };
+        Suspended { span, trace: current() }
+    }
+
+    pub(crate) fn resume(&self) -> Scope {
+        CURRENT.set(self.trace);
+        Scope { _span: Some(self.span.clone().entered()) }
+    }
+}
+
 impl Drop for Scope {
     fn drop(&mut self) {
         CURRENT.set(None);

@@ -1,33 +1,37 @@
 //! References to processes: [`Upid`] for a process on any node, [`Pid`] for a typed process on this node.
 
-use std::borrow::Borrow;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher};
 use std::marker::PhantomData;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::num::NonZeroU64;
 use std::str::FromStr;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use crossbeam_utils::atomic::AtomicCell;
+use futures_util::task::{ArcWake, WakerRef, waker_ref};
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::activity::{HandlerId, record_dispatch};
+use super::activity::{HandlerName, record_dispatch};
+use super::any_context::AnyContext;
 use super::ask;
 use super::context::Context;
-use super::event::{Event, EventKind, QueueContents};
+use super::event::{self, Call, Event, QueueContents};
 use super::hosting::Arena;
 use super::mailbox::{BoundedMailbox, Mailbox};
 use super::node::{NodeInner, SpawnError};
-use super::process::{AnyCell, Process};
+use super::process::{self, Process};
 use super::stop::StopReport;
-use super::work::Remains;
+use super::stuck::Waits;
+use super::work;
 use crate::base::panic::{catch_panic, discard};
-use crate::base::reason::{ExitReason, StopError, Undeliverable};
-use crate::future::{Future, Promise};
+use crate::base::reason::{ExitReason, Undeliverable};
+use crate::future::untyped::{self, AnyFuture, Value};
+use crate::future::{Future, Promise, boxed};
 use crate::net::unhandled::Origin;
 use crate::net::{Address, NOWHERE, is_alias};
 
@@ -48,6 +52,7 @@ pub struct Upid(Arc<Inner>);
 /// message changes.
 #[repr(C)]
 struct Inner {
+    is_offer: bool,
     id: Box<str>,
     address: Address,
     claimed_from: Option<IpAddr>,
@@ -82,10 +87,11 @@ pub(crate) struct Local {
     pub(crate) listed: AtomicBool,
     /// See [`inspect_connections`](crate::daemon::DaemonContext::inspect_connections).
     inspects: AtomicBool,
-    /// The [`HandlerId`] of the latest handler.
-    handler: AtomicU32,
+    needs_screening: AtomicBool,
+    /// The latest handler.
+    handler: AtomicCell<HandlerName>,
     n_drops: AtomicU64,
-    /// The number of events that wait for a paused mailbox.
+    /// The number of events that wait for a pause or an async handler to end.
     n_stashed: AtomicUsize,
     mailbox: Option<Box<BoundedMailbox>>,
     pub(crate) parent: Option<Parent>,
@@ -98,6 +104,18 @@ pub(crate) struct Rare {
     /// The reply addresses of requests whose cancellation is in the queue.
     pub(crate) cancelled: Mutex<UpidSet>,
     pub(crate) stops: Mutex<Vec<Arc<StopReport>>>,
+    pub(crate) waits: Mutex<Waits>,
+    failure: OnceLock<ExitReason>,
+}
+
+impl ArcWake for Inner {
+    fn wake_by_ref(process: &Arc<Inner>) {
+        if let Some(local) = &process.local
+            && !local.exited.load(Ordering::Relaxed)
+        {
+            local.arena.post(local.key, Event::Wake);
+        }
+    }
 }
 
 /// The process whose exit terminates a child.
@@ -114,7 +132,7 @@ impl Local {
         mailbox: Mailbox,
         parent: Option<Parent>,
     ) -> Local {
-        static BIRTHS: AtomicU64 = AtomicU64::new(0);
+        static BIRTHS: AtomicU64 = AtomicU64::new(1);
         let no = || AtomicBool::new(false);
         Local {
             node,
@@ -126,7 +144,8 @@ impl Local {
             gone: no(),
             listed: no(),
             inspects: no(),
-            handler: AtomicU32::new(0),
+            needs_screening: AtomicBool::new(mailbox != Mailbox::Unbounded),
+            handler: AtomicCell::new(HandlerName::INITIALIZE),
             n_drops: AtomicU64::new(0),
             mailbox: BoundedMailbox::new(mailbox),
             parent,
@@ -157,9 +176,12 @@ impl Upid {
         // The same in every run, so that a map with a fixed hasher iterates in the same order. A map that peers
         // fill must use a random hasher, as `HashMap` does by default.
         let mut hasher = DefaultHasher::new();
-        (&id, address, claimed_from).hash(&mut hasher);
+        hasher.write(id.as_bytes());
+        // Each write to this hasher is slow, so the parts of the address are combined first.
+        hasher.write_u64(foldhash::fast::FixedState::default().hash_one((address, claimed_from)));
         let hash = hasher.finish();
         Upid(Arc::new(Inner {
+            is_offer: id.starts_with(ask::OFFER_PREFIX),
             id,
             address,
             claimed_from,
@@ -199,6 +221,7 @@ impl Upid {
         let Inner { address, claimed_from, hash, .. } = *self.0;
         let (id, resolved) = (self.0.id.clone(), OnceLock::new());
         Upid(Arc::new(Inner {
+            is_offer: id.starts_with(ask::OFFER_PREFIX),
             id,
             address,
             claimed_from,
@@ -290,6 +313,7 @@ impl Upid {
         self.0.address == other.0.address && self.0.claimed_from == other.0.claimed_from
     }
 
+    #[inline]
     pub(crate) fn local(&self) -> Option<&Local> {
         self.0.local.as_ref()
     }
@@ -328,7 +352,7 @@ impl Upid {
             Some(local) if !local.exited.load(Ordering::Relaxed) => {
                 match &local.mailbox {
                     None => local.arena.post(local.key, message),
-                    Some(mailbox) => self.post_bounded(local, mailbox, message),
+                    Some(mailbox) => self.post_bounded(mailbox, message),
                 }
                 Ok(())
             }
@@ -336,11 +360,30 @@ impl Upid {
         }
     }
 
-    #[inline(never)]
-    fn post_bounded(&self, local: &Local, mailbox: &BoundedMailbox, message: Event) {
-        if let Some(dropped) = mailbox.push(message, || local.arena.post(local.key, Event::Mailbox)) {
-            self.drop_undelivered(Undeliverable::MailboxFull, dropped);
-        }
+    /// Queues a dispatch. `type_name` names its closure or its argument. Returns false if the process has exited.
+    pub(crate) fn post_call(&self, call: Call, type_name: &str) -> bool {
+        record_dispatch(self, type_name);
+        self.post(work::dispatch_event(self, call).in_current_trace())
+    }
+
+    /// See [`Pid::dispatch`].
+    fn dispatch(&self, f: Dispatched, type_name: &str) -> AnyFuture {
+        let (promise, future) = untyped::pair();
+        let call: Call = Box::new(move |process, ctx| match catch_panic(|| f(process, ctx)) {
+            Ok(value) => promise.complete(Ok(value)),
+            Err(panic) => {
+                promise.complete(Err(panic.clone().into()));
+                panic.resume()
+            }
+        });
+        self.post_call(call, type_name);
+        future.needs(self.birth())
+    }
+
+    /// Returns the waker of this process's async handlers.
+    #[inline]
+    pub(crate) fn waker(&self) -> WakerRef<'_> {
+        waker_ref(&self.0)
     }
 
     pub(crate) fn drop_undelivered(&self, reason: Undeliverable, event: Event) {
@@ -381,11 +424,18 @@ impl Upid {
     }
 
     #[inline]
-    pub(crate) fn set_handler(&self, handler: HandlerId) {
+    pub(crate) fn set_handler(&self, handler: HandlerName) {
         // A needless store would take the cache line away from senders on other threads.
-        if let Some(local) = self.local().filter(|local| local.handler.load(Ordering::Relaxed) != handler.0) {
-            local.handler.store(handler.0, Ordering::Relaxed);
+        if let Some(local) = self.local()
+            && !std::ptr::fn_addr_eq(local.handler.load().0, handler.0)
+        {
+            local.handler.store(handler);
         }
+    }
+
+    /// The latest handler of this local process.
+    pub(crate) fn handler(&self) -> HandlerName {
+        self.local().map_or(HandlerName::INITIALIZE, |local| local.handler.load())
     }
 
     /// If a handler of this local process is running, returns its name and how long its worker has been in this process.
@@ -393,7 +443,7 @@ impl Upid {
     pub fn running_handler(&self) -> Option<(&'static str, Duration)> {
         let local = self.local().filter(|_| !self.has_exited())?;
         let elapsed = local.arena.running_for(local.key)?;
-        Some((HandlerId(local.handler.load(Ordering::Relaxed)).name(), elapsed))
+        Some((self.handler().text(), elapsed))
     }
 
     pub(crate) fn runs_on(&self, arena: &dyn Arena) -> bool {
@@ -442,34 +492,43 @@ impl Upid {
         self.0.local.as_ref().is_some_and(|local| local.listed.load(Ordering::Acquire))
     }
 
-    /// Drops an exited process and the rest of its queue, and notifies the node. Called by the host.
-    pub(crate) fn clean_up(
-        &self,
-        mut process: Box<dyn AnyCell>,
-        queue: impl Iterator<Item = Event>,
-        reason: ExitReason,
-    ) {
-        self.mark_exited();
-        let Remains { stash, n_jobs, mut was_stopping, returned } = process.end_work();
-        let mut n_queued = 0;
-        // Queued events are dropped first, so that their promises are abandoned before linked processes are notified.
-        let bounded = std::iter::from_fn(|| self.mailbox()?.pop());
-        for event in stash.into_iter().chain(queue).map(|event| self.open(event)).chain(bounded) {
-            was_stopping |= matches!(event, Event::Drain(_));
-            // What others sent after the stop would have been refused anyway. A sender within the stop reports its own loss.
-            n_queued += usize::from(match event.message() {
-                Some((from, name)) => name != ask::CANCELLED && !was_stopping && !self.stops_with(from),
-                None => !was_stopping && event.kind() == EventKind::Http,
-            });
-            self.drop_undelivered(Undeliverable::NoProcess, event);
+    /// Terminates this instance with `reason`, from any thread. If it is already exiting normally, the reason replaces that.
+    pub(crate) fn fail(&self, reason: ExitReason) {
+        if let Some(rare) = self.make_rare() {
+            _ = rare.failure.set(reason);
         }
-        if n_queued + n_jobs > 0 {
-            self.report_to_stops(&StopError::Unfinished { n_queued, n_started: n_jobs });
+        self.terminate();
+    }
+
+    /// The first reason that was passed to [`fail`](Self::fail).
+    pub(crate) fn failure(&self) -> Option<&ExitReason> {
+        self.rare()?.failure.get()
+    }
+
+    /// Returns why this instance has exited, if it has given `reason` itself.
+    pub(crate) fn failure_or(&self, reason: ExitReason) -> ExitReason {
+        match self.failure() {
+            Some(failure) if reason.is_normal() => failure.clone(),
+            _ => reason,
         }
-        discard(process);
-        if let Some(node) = self.node() {
-            node.process_exited(self, reason, returned);
+    }
+
+    /// Returns whether this process has a bounded mailbox, or has ever had a request cancelled.
+    #[inline]
+    pub(crate) fn needs_screening(&self) -> bool {
+        self.local().is_some_and(|local| local.needs_screening.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn begin_screening(&self) {
+        if let Some(local) = self.local() {
+            local.needs_screening.store(true, Ordering::Release);
         }
+    }
+
+    /// Returns whether this is the address of a sender that [waits for room](Context::send_timeout).
+    #[inline]
+    pub(crate) fn is_offer(&self) -> bool {
+        self.0.is_offer
     }
 
     /// Terminates this instance before its next event.
@@ -484,7 +543,8 @@ impl Upid {
         Some(&self.local()?.parent.as_ref()?.upid)
     }
 
-    /// Orders local processes by the time of their spawn.
+    /// Numbers the local processes of this program from 1, in the order of their spawn.
+    #[inline]
     pub(crate) fn birth(&self) -> u64 {
         self.local().map_or(0, |local| local.birth)
     }
@@ -506,6 +566,7 @@ impl Upid {
         self.local().into_iter().for_each(|local| local.n_stashed.store(n, Ordering::Relaxed));
     }
 
+    #[inline]
     pub(crate) fn is_terminating(&self) -> bool {
         self.0.local.as_ref().is_some_and(|local| local.terminating.load(Ordering::Relaxed))
     }
@@ -636,28 +697,19 @@ impl<P: Process> Pid<P> {
         &self,
         f: impl FnOnce(&mut P, &mut Context<P>) -> R + Send + 'static,
     ) -> Future<R> {
-        let (promise, future) = Promise::new();
-        record_dispatch(&self.upid, std::any::type_name_of_val(&f));
-        self.post_call(move |process, ctx| match catch_panic(|| f(process, ctx)) {
-            Ok(value) => promise.set(value),
-            Err(panic) => {
-                promise.complete(Err(panic.clone().into()));
-                panic.resume()
-            }
-        });
-        future
+        let name = std::any::type_name_of_val(&f);
+        let f: Dispatched = Box::new(move |process, ctx| boxed(f(process::typed(process), ctx.typed())));
+        Future::typed(self.upid.dispatch(f, name))
     }
 
     /// Like [`dispatch`](Self::dispatch), without a result.
     pub fn call(&self, f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) {
-        record_dispatch(&self.upid, std::any::type_name_of_val(&f));
-        self.post_call(f);
-    }
-
-    fn post_call(&self, f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) {
-        self.upid.post(Event::call(f).in_current_trace());
+        let name = std::any::type_name_of_val(&f);
+        self.upid.post_call(event::erased(f), name);
     }
 }
+
+type Dispatched = Box<dyn FnOnce(&mut dyn std::any::Any, &mut AnyContext) -> Value + Send>;
 
 impl<P> Clone for Pid<P> {
     fn clone(&self) -> Pid<P> {
@@ -723,6 +775,12 @@ impl From<&str> for Id {
     }
 }
 
+impl From<&String> for Id {
+    fn from(id: &String) -> Id {
+        Id::Fixed(id.clone())
+    }
+}
+
 impl From<String> for Id {
     fn from(id: String) -> Id {
         Id::Fixed(id)
@@ -731,26 +789,3 @@ impl From<String> for Id {
 
 pub(crate) type UpidMap<V> = HashMap<Upid, V>;
 pub(crate) type UpidSet = HashSet<Upid>;
-
-/// A process that is compared and hashed by its id alone.
-pub(crate) struct ById(pub(crate) Upid);
-
-impl Borrow<str> for ById {
-    fn borrow(&self) -> &str {
-        self.0.id()
-    }
-}
-
-impl Hash for ById {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.id().hash(state);
-    }
-}
-
-impl PartialEq for ById {
-    fn eq(&self, other: &ById) -> bool {
-        self.0.id() == other.0.id()
-    }
-}
-
-impl Eq for ById {}

@@ -2,26 +2,53 @@
 //!
 //! 1. Everything that the handler of one event starts through its context is one [`Job`]. A continuation belongs to the job that
 //!    registered it. A timer or a stream belongs to no job.
-//! 2. While a [`Pause`] exists, the process's mailbox waits. Its continuations and timers still run.
+//! 2. While a [`Pause`] exists, the process's mailbox waits. Its continuations and timers still run. During an async handler they do
+//!    not: see [`cell`](super::cell).
 //! 3. A drain is complete when every earlier event has been handled, and every job is finished. It ignores the job of
-//!    `initialize`, and jobs that timers start after a stop has begun, because those need never end. A stop drains until a drain is
+//!    `initialize` and `on_start`, and jobs that timers start after a stop has begun, because those need never end. A stop drains until a drain is
 //!    quiet.
 //! 4. An exit cancels tasks and continuations. The process keeps its ID while any code that it started is still [`Running`].
 
-use std::collections::VecDeque;
+use std::cell::RefCell;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use super::context::Context;
-use super::event::{Event, EventKind};
+use super::event::{Call, Event};
 use super::process::Process;
+use super::stash::Stash;
+use super::stuck::Wait;
 use super::upid::Upid;
-use crate::base::reason::ExitReason;
 use crate::future::{Discarder, Future, Promise};
 
-/// The number of HTTP requests after which a stash is pruned.
-const PRUNE_INTERVAL: usize = 16;
+thread_local! {
+    /// The job whose handler has started the task that this thread is polling.
+    static TASK_ORIGIN: RefCell<Weak<Job>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Runs `poll` as a task of `job`. It must not panic.
+pub(crate) fn as_task_of<R>(job: &Weak<Job>, poll: impl FnOnce() -> R) -> R {
+    let outer = TASK_ORIGIN.replace(job.clone());
+    let result = poll();
+    TASK_ORIGIN.set(outer);
+    result
+}
+
+/// Returns the event for a dispatch to `process`. If it comes from the task of a handler that has paused that process, it is a
+/// continuation of that handler, because the pause would never end otherwise.
+pub(crate) fn dispatch_event(process: &Upid, call: Call) -> Event {
+    let origin = TASK_ORIGIN.try_with(|origin| origin.borrow().upgrade()).ok().flatten();
+    match origin {
+        Some(job) if job.pause.get().is_some() && job.counts.process.birth() == process.birth() => {
+            Event::Continuation(Box::new(move |process, ctx| {
+                ctx.work.job = Some(job);
+                call(process, ctx);
+            }))
+        }
+        _ => Event::Call(call),
+    }
+}
 
 /// Counts the jobs and pauses of one process. They can end on any thread.
 struct Counts {
@@ -54,6 +81,7 @@ pub(crate) struct Pause(Arc<Counts>);
 impl Drop for Pause {
     fn drop(&mut self) {
         if self.0.n_pauses.fetch_sub(1, SeqCst) == 1 {
+            self.0.process.end_wait(Wait::Pause);
             self.0.process.post(Event::Resume);
         }
     }
@@ -61,15 +89,13 @@ impl Drop for Pause {
 
 /// Shared by a process and all code that runs for it outside its handlers. The last drop completes the exit.
 pub(crate) struct Running {
-    returned: Option<Promise<Option<ExitReason>>>,
-    /// A failure that happened too late to fail the process.
-    pub(crate) failure: OnceLock<ExitReason>,
+    returned: Option<Promise<()>>,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
         if let Some(returned) = self.returned.take() {
-            returned.set(self.failure.take());
+            returned.set(());
         }
     }
 }
@@ -89,12 +115,12 @@ pub(crate) enum Phase {
 #[derive(Default)]
 pub(crate) struct Remains {
     /// The events that waited for a pause to end.
-    pub(crate) stash: VecDeque<Event>,
+    pub(crate) stash: Stash,
     pub(crate) n_jobs: usize,
     /// Whether it has handled all messages that were sent before a stop.
     pub(crate) was_stopping: bool,
     /// Resolves when nothing is [`Running`] any more.
-    pub(crate) returned: Option<Future<Option<ExitReason>>>,
+    pub(crate) returned: Option<Future<()>>,
 }
 
 /// The work of one process.
@@ -110,13 +136,13 @@ pub(crate) struct Work {
 struct State {
     counts: Arc<Counts>,
     running: Arc<Running>,
-    returned: Future<Option<ExitReason>>,
+    returned: Future<()>,
     tasks: Vec<Discarder>,
-    stash: VecDeque<Event>,
+    stash: Stash,
     /// Whether the current event came from the stash.
     is_unstashing: bool,
-    n_stashed_requests: usize,
     drains: Vec<Promise<bool>>,
+    cut_short: Option<Arc<Job>>,
     /// Whether nothing has happened since the last drain that could have sent this process a message.
     is_quiet: bool,
 }
@@ -131,38 +157,30 @@ impl State {
                 n_pauses: AtomicUsize::new(0),
                 is_draining: AtomicBool::new(false),
             }),
-            running: Arc::new(Running { returned: Some(promise), failure: OnceLock::new() }),
+            running: Arc::new(Running { returned: Some(promise) }),
             returned,
             tasks: Vec::new(),
-            stash: VecDeque::new(),
+            stash: Stash::default(),
             is_unstashing: false,
-            n_stashed_requests: 0,
             drains: Vec::new(),
+            cut_short: None,
             is_quiet: false,
         })
     }
 
     fn admit(&mut self, event: Event) -> Option<Event> {
         let is_paused = self.counts.n_pauses.load(SeqCst) > 0;
-        let admitted = match event {
+        match event {
             Event::Resume if !is_paused && !self.stash.is_empty() => {
                 self.is_unstashing = true;
-                self.stash.pop_front()
+                self.stash.pop(&self.counts.process)
             }
             event if (is_paused || !self.stash.is_empty()) && event.waits_for_pause() => {
-                // No mailbox limit and no backpressure bounds the requests of clients that have disconnected.
-                self.n_stashed_requests += usize::from(event.kind() == EventKind::Http);
-                if self.n_stashed_requests == PRUNE_INTERVAL {
-                    self.n_stashed_requests = 0;
-                    self.stash.retain(|event| !event.is_abandoned());
-                }
-                self.stash.push_back(event);
+                self.stash.push(&self.counts.process, event);
                 None
             }
-            event => return Some(event),
-        };
-        self.counts.process.set_n_stashed(self.stash.len());
-        admitted
+            event => Some(event),
+        }
     }
 
     fn after_event(&mut self, phase: &mut Phase) {
@@ -234,7 +252,9 @@ impl Work {
 
     pub(crate) fn pause(&mut self, process: &Upid) -> Pause {
         let counts = self.state(process).counts.clone();
-        counts.n_pauses.fetch_add(1, SeqCst);
+        if counts.n_pauses.fetch_add(1, SeqCst) == 0 {
+            process.begin_wait(Wait::Pause);
+        }
         Pause(counts)
     }
 
@@ -260,6 +280,17 @@ impl Work {
         state.drains.push(drained);
     }
 
+    /// Returns whether a drain that began now would be quiet.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.is_quiet && state.counts.n_jobs.load(SeqCst) == 0)
+    }
+
+    /// Keeps the job of a cancelled handler unfinished, so that [`end`](Self::end) counts it.
+    pub(crate) fn cut_short(&mut self, process: &Upid) {
+        let job = self.job(process);
+        self.state(process).cut_short = Some(job);
+    }
+
     /// Cancels the tasks of a process that has exited.
     pub(crate) fn end(&mut self) -> Remains {
         let was_stopping = self.phase >= Phase::Stopping;
@@ -280,12 +311,14 @@ impl Drop for Work {
 
 impl<P: Process> Context<P> {
     /// Makes the mailbox wait until the current handler's work is finished: its blocking work, tasks, continuations and reply,
-    /// and whatever those continuations start. Like `AtomicResponse` in actix, or an `await` in ractor and kameo.
+    /// and whatever those continuations start. Unlike with an [async handler](Self::install_async), timers and other continuations
+    /// still run meanwhile.
     ///
-    /// Messages, HTTP requests, dispatches and link notifications wait, in order. Continuations and timers still run, and replies
-    /// to [`ask`](Self::ask) still arrive. The work must not depend on a message to this process, or it never finishes. Messages
-    /// that wait still count for the backpressure of their connection, behind which a reply may be queued.
+    /// Messages, HTTP requests, dispatches and link notifications wait, in order. Replies to [`ask`](Self::ask) still arrive, and so do
+    /// the dispatches and stream items of the handler's own tasks. The work must not depend on a message to this process, or the
+    /// process is [stuck](Upid::busy_with). Messages that wait still count for the backpressure of their connection, behind which a
+    /// reply may be queued.
     pub fn pause_mailbox(&mut self) {
-        self.job().pause.get_or_init(|| self.pause());
+        self.any.job().pause.get_or_init(|| self.any.pause());
     }
 }

@@ -121,13 +121,9 @@ pub(crate) fn run(thunk: Thunk) {
 pub(crate) struct ProcessTimers(Option<Box<(Owner, Weak<Mutex<TimerTable>>)>>);
 
 impl ProcessTimers {
-    /// Starts a timer by calling `start` with this process's `Owner`.
-    pub(crate) fn start(&mut self, start: impl FnOnce(Owner) -> Timer) -> Timer {
-        let owner = self.0.as_ref().map_or_else(Owner::next, |own| own.0);
-        let timer = start(owner);
-        // Always the same table, because a process has one node.
-        self.0.get_or_insert_with(|| Box::new((owner, timer.table.clone())));
-        timer
+    /// Returns the owner to give to this process's timers. `table` returns the table that they will be in.
+    pub(crate) fn owner(&mut self, table: impl FnOnce() -> Weak<Mutex<TimerTable>>) -> Owner {
+        self.0.get_or_insert_with(|| Box::new((Owner::next(), table()))).0
     }
 }
 
@@ -263,6 +259,10 @@ impl ClockInner {
             self.changed.notify_one();
         }
         Timer::new(&self.timers, key)
+    }
+
+    pub(crate) fn timer_table(&self) -> Weak<Mutex<TimerTable>> {
+        Arc::downgrade(&self.timers)
     }
 
     /// Runs all timers that are due.

@@ -5,6 +5,8 @@ pub(crate) mod clock;
 pub mod duration;
 pub(crate) mod entropy;
 pub(crate) mod limiter;
+pub(crate) mod loan;
+pub(crate) mod outcome;
 pub(crate) mod panic;
 pub(crate) mod quoted;
 pub(crate) mod reason;

@@ -14,6 +14,7 @@ use crate::actor::context::Context;
 use crate::actor::event::{QueueContents, QueuedEvent};
 use crate::actor::node::NodeInner;
 use crate::actor::process::Process;
+use crate::actor::stuck::Busy;
 use crate::actor::upid::Upid;
 use crate::base::quoted::quoted;
 use crate::daemon::DaemonContext;
@@ -77,7 +78,7 @@ fn list(node: Arc<NodeInner>, request: Request) -> Answer {
         let events: Vec<Value> = queue.iter().flat_map(|queue| &queue.oldest).map(event).collect();
         let mut process =
             json!({ "id": upid.id(), "events": events, "queued": queue.map(|queue| queue.total()) });
-        if let Some((handler, elapsed)) = blocking_handler(&upid) {
+        if let Some(Busy { handler, elapsed }) = blocking_handler(&upid) {
             process["blocked"] = json!({ "handler": handler, "seconds": elapsed.as_secs_f64() });
         }
         process
@@ -87,8 +88,8 @@ fn list(node: Arc<NodeInner>, request: Request) -> Answer {
     queues(&node, MAX_LISTED).map(respond).into()
 }
 
-fn blocking_handler(upid: &Upid) -> Option<(&'static str, Duration)> {
-    upid.running_handler().filter(|(_, elapsed)| *elapsed >= WORKER_TIMEOUT)
+fn blocking_handler(upid: &Upid) -> Option<Busy> {
+    upid.busy_with().filter(|busy| busy.elapsed >= WORKER_TIMEOUT)
 }
 
 fn activity(node: Arc<NodeInner>, request: Request) -> Answer {
@@ -118,7 +119,7 @@ fn activity(node: Arc<NodeInner>, request: Request) -> Answer {
                 id: upid.id().to_owned(),
                 queued: queue.map(|queue| queue.total()),
                 dropped: upid.n_drops(),
-                blocked_in: blocking_handler(&upid).map(|(handler, _)| handler.to_owned()),
+                blocked_in: blocking_handler(&upid).map(|busy| busy.handler.to_owned()),
             };
             let flows = recording.flows.into_iter().map(|(flow, totals)| FlowActivity {
                 from: flow.from.map(|from| quoted(&from).to_string()),

@@ -34,6 +34,8 @@
 pub mod bincode;
 mod de;
 pub(crate) mod error;
+#[doc(hidden)]
+pub mod local;
 mod ser;
 
 use error::{DecodeError, EncodeError};

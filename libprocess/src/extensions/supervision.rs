@@ -1,15 +1,25 @@
 //! Child processes, and supervisors that restart them. Modelled on Erlang/OTP's `one_for_one` supervisor.
 
+use std::any::{TypeId, type_name};
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+
+use crate::actor::addr::Addr;
 use crate::actor::context::Context;
 use crate::actor::event::Event;
 use crate::actor::node::{NodeInner, SpawnError};
 use crate::actor::process::Process;
 use crate::actor::upid::{Id, Parent, Pid, Upid};
 use crate::base::backoff::Backoff;
+use crate::base::outcome::{HandlerResult, with_causes};
+use crate::base::panic::Panic;
 use crate::base::reason::{ExitReason, StopError};
 use crate::base::time::Time;
 
@@ -25,12 +35,21 @@ pub struct RestartPolicy {
     pub max_restarts: usize,
     /// The default is one minute.
     pub window: Duration,
+    /// The process fails, and so is restarted, if it spends this long on [one message](Upid::busy_with). An async handler is cancelled.
+    /// A handler that blocks its thread cannot be: it is abandoned after another 10 s. By default, a stuck process is only reported.
+    pub stuck_after: Option<Duration>,
 }
 
 impl Default for RestartPolicy {
     fn default() -> RestartPolicy {
         let backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(10));
-        RestartPolicy { always: false, backoff, max_restarts: 5, window: Duration::from_secs(60) }
+        RestartPolicy {
+            always: false,
+            backoff,
+            max_restarts: 5,
+            window: Duration::from_secs(60),
+            stuck_after: None,
+        }
     }
 }
 
@@ -73,12 +92,29 @@ impl RestartHistory {
 pub struct Supervised {
     process: Upid,
     supervisor: Upid,
+    process_type: TypeId,
 }
 
 impl Supervised {
     /// The supervised process.
     pub fn upid(&self) -> &Upid {
         &self.process
+    }
+
+    /// Returns the reference that accepts only the messages that the process declares.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the process is not a `P`.
+    #[track_caller]
+    pub fn addr<P: Process>(&self) -> Addr<P> {
+        assert!(
+            self.process_type == TypeId::of::<P>(),
+            "`{}` is not a `{}`",
+            self.process.id(),
+            type_name::<P>()
+        );
+        Addr::new(&self.process)
     }
 
     /// The supervisor. [Stop](Context::stop) it to stop the process for good. During the backoff after a failure, the stop reports
@@ -136,15 +172,29 @@ impl<P: Process> Context<P> {
         policy: RestartPolicy,
         create: impl FnMut() -> Q + Send + 'static,
     ) -> Result<Supervised, SpawnError> {
+        self.node().supervise(Some(self.as_owner()), None, id.into(), policy, create)
+    }
+
+    /// Like [`supervise`](Self::supervise), for a child whose creation awaits. See [`Node::supervise_async`](crate::Node::supervise_async).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the first call of `create` does, and in the same cases as [`spawn`](Self::spawn).
+    pub async fn supervise_async<Q: Process>(
+        &mut self,
+        id: impl Into<Id>,
+        policy: RestartPolicy,
+        create: impl AsyncFnMut() -> HandlerResult<Q> + Send + 'static,
+    ) -> HandlerResult<Supervised> {
+        self.node().supervise_async(Some(self.as_owner()), id.into(), policy, create).await
+    }
+
+    fn as_owner(&self) -> Owner {
         let pid = self.pid();
-        let escalate = Box::new(move |why: String| pid.call(move |_, ctx| ctx.fail(why)));
-        self.node().supervise(
-            Some(Owner { upid: self.upid().clone(), escalate }),
-            None,
-            id.into(),
-            policy,
-            create,
-        )
+        Owner {
+            upid: self.upid().clone(),
+            escalate: Box::new(move |why| pid.call(move |_, ctx| ctx.fail(why))),
+        }
     }
 }
 
@@ -154,8 +204,58 @@ pub(crate) struct Owner {
     escalate: Box<dyn Fn(String) + Send>,
 }
 
-/// Spawns a new instance with this ID, as a child of the given supervisor.
-type Respawn = Box<dyn FnMut(&Arc<NodeInner>, &Upid, Id) -> Result<Upid, SpawnError> + Send>;
+/// Spawns a value that was just created, as a child of the given supervisor.
+type Spawn = Box<dyn FnOnce(&Arc<NodeInner>, Option<&str>, Parent, Id) -> Result<Upid, SpawnError>>;
+
+fn spawner<P: Process>(process: P) -> Spawn {
+    Box::new(move |node, thread, parent, id| {
+        let spawned = match thread {
+            Some(thread) => node.spawn_dedicated(thread, Some(parent), id, process)?,
+            None => node.spawn_child(Some(parent), id, process)?,
+        };
+        Ok(spawned.upid().clone())
+    })
+}
+
+/// Creates the instances of a process of any type.
+trait Factory: Send {
+    fn process_type(&self) -> TypeId;
+    fn create(&mut self) -> LocalBoxFuture<'_, HandlerResult<Spawn>>;
+}
+
+impl<P: Process, F: AsyncFnMut() -> HandlerResult<P> + Send> Factory for F {
+    fn process_type(&self) -> TypeId {
+        TypeId::of::<P>()
+    }
+
+    fn create(&mut self) -> LocalBoxFuture<'_, HandlerResult<Spawn>> {
+        Box::pin(async { self().await.map(spawner) })
+    }
+}
+
+/// Where and how the instances of a supervised process run.
+#[derive(Clone)]
+struct Placement {
+    thread: Option<String>,
+    stuck_after: Option<Duration>,
+}
+
+impl Placement {
+    fn spawn(
+        &self,
+        spawn: Spawn,
+        node: &Arc<NodeInner>,
+        supervisor: &Upid,
+        id: Id,
+    ) -> Result<Upid, SpawnError> {
+        let parent = Parent { upid: supervisor.clone(), is_notified: true };
+        let instance = spawn(node, self.thread.as_deref(), parent, id)?;
+        if let Some(limit) = self.stuck_after {
+            instance.clone().fail_if_stuck(limit);
+        }
+        Ok(instance)
+    }
+}
 
 impl NodeInner {
     pub(crate) fn supervise<P: Process>(
@@ -166,29 +266,49 @@ impl NodeInner {
         policy: RestartPolicy,
         mut create: impl FnMut() -> P + Send + 'static,
     ) -> Result<Supervised, SpawnError> {
-        let spawn = move |node: &Arc<NodeInner>, supervisor: &Upid, id, process: P| {
-            let parent = Some(Parent { upid: supervisor.clone(), is_notified: true });
-            match &thread {
-                Some(thread) => node.spawn_dedicated(thread, parent, id, process),
-                None => node.spawn_child(parent, id, process),
-            }
-        };
-        let (id, first, spawn_first) = (id.checked()?, create(), spawn.clone());
-        let respawn: Respawn =
-            Box::new(move |node, supervisor, id| Ok(spawn(node, supervisor, id, create())?.upid().clone()));
+        let id = id.checked()?;
+        let first = spawner(create());
+        self.start_supervisor(owner, thread, id, policy, first, Box::new(async move || Ok(create())))
+    }
+
+    pub(crate) async fn supervise_async<P: Process>(
+        self: &Arc<Self>,
+        owner: Option<Owner>,
+        id: Id,
+        policy: RestartPolicy,
+        mut create: impl AsyncFnMut() -> HandlerResult<P> + Send + 'static,
+    ) -> HandlerResult<Supervised> {
+        let id = id.checked()?;
+        let first = spawner(create().await?);
+        Ok(self.start_supervisor(owner, None, id, policy, first, Box::new(create))?)
+    }
+
+    fn start_supervisor(
+        self: &Arc<Self>,
+        owner: Option<Owner>,
+        thread: Option<String>,
+        id: Id,
+        policy: RestartPolicy,
+        first: Spawn,
+        factory: Box<dyn Factory>,
+    ) -> Result<Supervised, SpawnError> {
+        let process_type = factory.process_type();
+        let placement = Placement { thread, stuck_after: policy.stuck_after };
         let parent = owner.as_ref().map(|owner| Parent { upid: owner.upid.clone(), is_notified: false });
-        let supervisor = Supervisor { owner, respawn, history: RestartHistory::new(policy), failure: None };
+        let history = RestartHistory::new(policy);
+        let supervisor = Supervisor { owner, factory, placement: placement.clone(), history, failure: None };
         let supervisor = self.spawn_child(parent, Id::prefix("__supervisor__"), supervisor)?.upid().clone();
-        let spawned = spawn_first(self, &supervisor, id, first);
-        let spawned = spawned.inspect_err(|_| supervisor.terminate())?;
+        let spawned =
+            placement.spawn(first, self, &supervisor, id).inspect_err(|_| supervisor.terminate())?;
         // Without its instance, so that `terminate` also finds a restarted process.
-        Ok(Supervised { process: spawned.upid().sibling(spawned.upid().id()), supervisor })
+        Ok(Supervised { process: spawned.sibling(spawned.id()), supervisor, process_type })
     }
 }
 
 struct Supervisor {
     owner: Option<Owner>,
-    respawn: Respawn,
+    factory: Box<dyn Factory>,
+    placement: Placement,
     history: RestartHistory,
     /// Set while a process that has failed waits for its restart.
     failure: Option<StopError>,
@@ -206,16 +326,31 @@ impl Supervisor {
         tracing::warn!(process = %child, ?delay, "restarting a process that {reason}");
         self.failure = (!reason.is_normal())
             .then(|| StopError::Failed { process: child.id().to_owned(), reason: reason.clone() });
-        ctx.delay(delay, move |supervisor, ctx| supervisor.restart(child, ctx));
+        ctx.delay(delay, |_, ctx| {
+            ctx.run_async(async |supervisor, ctx| supervisor.restart(child, ctx).await)
+        });
     }
 
-    fn restart(&mut self, child: Upid, ctx: &mut Context<Self>) {
-        let respawn = || (self.respawn)(ctx.node(), ctx.upid(), child.id().into());
-        match crate::base::panic::catch_panic(respawn) {
-            Ok(Ok(_)) => self.failure = None,
-            Ok(Err(SpawnError::ShuttingDown)) => ctx.terminate_self(),
-            Ok(Err(error)) => self.give_up(format!("could not restart {child}: {error}"), ctx),
-            Err(panic) => self.restart_later(child, &panic.into(), ctx),
+    async fn restart(&mut self, child: Upid, ctx: &mut Context<Self>) {
+        let limit = self.history.policy.stuck_after;
+        let mut expired = limit.map(|limit| ctx.sleep(limit));
+        let mut creation = AssertUnwindSafe(self.factory.create()).catch_unwind();
+        let created = poll_fn(move |cx| match expired.as_mut().map(|expired| expired.poll_unpin(cx)) {
+            Some(Poll::Ready(_)) => Poll::Ready(Ok(Err("it was stuck while being created".into()))),
+            _ => creation.poll_unpin(cx),
+        });
+        let created = created.await;
+        let spawn = match created {
+            Ok(Ok(spawn)) => spawn,
+            Ok(Err(error)) => {
+                return self.restart_later(child, &ExitReason::Failed(with_causes(&error)), ctx);
+            }
+            Err(payload) => return self.restart_later(child, &Panic::caught(payload).into(), ctx),
+        };
+        match self.placement.spawn(spawn, ctx.node(), ctx.upid(), child.id().into()) {
+            Ok(_) => self.failure = None,
+            Err(SpawnError::ShuttingDown) => ctx.terminate_self(),
+            Err(error) => self.give_up(format!("could not restart {child}: {error}"), ctx),
         }
     }
 

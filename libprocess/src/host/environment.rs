@@ -1,15 +1,16 @@
 //! The [`Environment`] of a node on the real host.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::RngExt as _;
 
 use super::runtime::Runtime;
 use super::worker;
 use crate::actor::hosting::{Arena, Environment, SubprocessRun, Task};
 use crate::actor::upid::Upid;
-use crate::base::clock::{ClockInner, Owner, Stalls, Timer};
+use crate::base::clock::{ClockInner, Owner, Stalls, Timer, TimerTable};
 use crate::base::entropy::os_rng;
 use crate::base::time::Time;
 use crate::future::Promise;
@@ -39,6 +40,10 @@ impl Environment for RealEnvironment {
 
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer {
         self.clock.schedule(after, owner, thunk)
+    }
+
+    fn timer_table(&self) -> Weak<Mutex<TimerTable>> {
+        self.clock.timer_table()
     }
 
     fn cancel_timers(&self) {

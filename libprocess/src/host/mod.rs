@@ -2,6 +2,7 @@
 //! [`hosting`](crate::actor::hosting), as the simulation does.
 
 pub(crate) mod environment;
+mod inbox;
 pub(crate) mod runtime;
 mod spin;
 mod watchdog;

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
 
 use actix_rt::{Arbiter, ArbiterHandle, System, SystemRunner};
 use parking_lot::Mutex;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::watchdog;
 use super::worker::{Worker, WorkerShared};
 use crate::actor::node::NodeInner;
-use crate::future::{Future, FutureError};
+use crate::future::{Future, FutureError, Promise};
 
 /// A pool of arbiters, each a thread with an event loop and one worker. Nodes can share a runtime, and most
 /// programs use only the [global](Runtime::global) one.
@@ -135,7 +138,9 @@ impl Runtime {
     /// Returns the named dedicated worker. Its thread starts on first use and runs until the program exits.
     pub(crate) fn dedicated_worker(&self, name: &str) -> Result<Arc<WorkerShared>, RuntimeError> {
         let mut dedicated = self.0.dedicated.lock();
-        if let Some(worker) = dedicated.get(name) {
+        if let Some(worker) = dedicated.get(name)
+            && !worker.is_retired.load(Ordering::Relaxed)
+        {
             return Ok(worker.clone());
         }
         let worker = Runtime::start(name, 1, false)?.workers()[0].clone();
@@ -173,6 +178,19 @@ impl Runtime {
 
     pub(super) fn nodes(&self) -> Vec<Arc<NodeInner>> {
         self.0.nodes.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Catches SIGTERM and SIGINT from now on. The future resolves at the first one.
+    pub(crate) fn termination_signal(&self) -> std::io::Result<Future<()>> {
+        let _inside = self.0.blocking.enter();
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let (promise, signalled) = Promise::new();
+        self.control().spawn(async move {
+            futures_util::future::select(pin!(terminate.recv()), pin!(interrupt.recv())).await;
+            promise.set(());
+        });
+        Ok(signalled)
     }
 
     pub(crate) fn blocking(&self, work: Box<dyn FnOnce() + Send>) {

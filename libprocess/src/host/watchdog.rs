@@ -35,7 +35,7 @@ fn report(runtime: &Runtime, worker: &WorkerShared) {
                 %process,
                 handler,
                 ?elapsed,
-                "a handler is blocking its worker; move slow work to `ctx.blocking` or `ctx.spawn_task`"
+                "a handler is blocking its worker; await slow work, or move it to `ctx.blocking`"
             );
         }
     }

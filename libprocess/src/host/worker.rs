@@ -8,8 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future as _;
 use std::pin::{Pin, pin};
-use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock, Weak};
 use std::task::{Context as TaskContext, Poll};
 use std::time::{Duration, Instant};
@@ -19,10 +18,12 @@ use actix_rt::ArbiterHandle;
 use crossbeam_queue::SegQueue;
 use futures_util::task::AtomicWaker;
 
+use super::inbox::Inbox;
 use super::spin::{MAX_SPIN, SpinPolicy};
+use crate::actor::cell::{Cell as ProcessCell, Flow};
 use crate::actor::event::Event;
 use crate::actor::hosting::{Arena, QueueReader};
-use crate::actor::process::{AnyCell, Flow};
+use crate::actor::instance::Instance;
 use crate::actor::upid::Upid;
 use crate::base::clock::STALL_MIN;
 use crate::base::panic::{catch_panic, discard};
@@ -46,9 +47,8 @@ const MAX_SPARE_CAPACITY: usize = 4096;
 
 /// The part of a worker that other threads use.
 pub(crate) struct WorkerShared {
-    id: usize,
     /// Events from other threads, in order.
-    inbox: SegQueue<(u64, InboxItem)>,
+    inbox: Inbox<(u64, InboxItem)>,
     /// Whether the worker will read its inbox without being woken.
     awake: AtomicBool,
     /// Wakes the worker. An actix message would allocate on every wake-up, and a fast worker is woken for
@@ -63,6 +63,8 @@ pub(crate) struct WorkerShared {
     /// The number of time slices so far, for `ClockHandle::settle`.
     n_slices: AtomicU64,
     progress: Progress,
+    /// See [`Arena::retire`].
+    pub(super) is_retired: AtomicBool,
 }
 
 /// What a worker is running. It has its own cache line, because it changes often and senders do not read it.
@@ -83,7 +85,7 @@ fn timestamp(instant: Instant) -> u64 {
 
 enum InboxItem {
     Event(Event),
-    Adopt(Box<dyn AnyCell>),
+    Adopt(Box<Instance>),
     ReadQueue(QueueReader),
 }
 
@@ -95,7 +97,7 @@ fn index_and_generation(key: u64) -> (usize, u32) {
 struct Slot {
     generation: u32,
     queue: VecDeque<Event>,
-    cell: Option<Box<dyn AnyCell>>,
+    cell: Option<ProcessCell>,
     /// Whether the slot is in the run queue.
     scheduled: bool,
     initialized: bool,
@@ -110,8 +112,8 @@ struct WorkerLocal {
     shared: Weak<WorkerShared>,
     slots: RefCell<Vec<Slot>>,
     runnable: RefCell<VecDeque<usize>>,
-    /// A reusable empty queue, swapped in while a process's queue is being handled.
-    spare: Cell<VecDeque<Event>>,
+    /// The items that were taken from the inbox, until they are in their queues. Dropping one can drain the inbox again.
+    incoming: RefCell<VecDeque<(u64, InboxItem)>>,
     /// Whether a time slice is running or scheduled, in which case a local event needs no wake-up.
     awake: Cell<bool>,
     /// The start of the current time slice.
@@ -141,14 +143,14 @@ impl WorkerLocal {
 
 /// Returns how slow handlers have stalled the worker of this thread.
 pub(crate) fn blocked() -> Blocked {
-    LOCAL.with_borrow(|local| local.as_deref().map(WorkerLocal::blocked).unwrap_or_default())
+    LOCAL.get().map(WorkerLocal::blocked).unwrap_or_default()
 }
 
 thread_local! {
-    static CURRENT: Cell<usize> = const { Cell::new(0) };
     /// The number of events that this thread has posted to other workers since its own worker was last idle.
     static N_POSTED: Cell<u32> = const { Cell::new(0) };
-    static LOCAL: RefCell<Option<Rc<WorkerLocal>>> = const { RefCell::new(None) };
+    /// A worker runs until the program exits, so this is never freed.
+    static LOCAL: Cell<Option<&'static WorkerLocal>> = const { Cell::new(None) };
 }
 
 /// Tracks how much of a worker's time slice has been used.
@@ -189,16 +191,16 @@ fn now() -> Instant {
 
 pub(crate) struct Worker {
     shared: Arc<WorkerShared>,
-    local: Rc<WorkerLocal>,
+    local: &'static WorkerLocal,
     spin: SpinPolicy,
+    /// The events of the running process. It is swapped with the process's queue, and empty in between.
+    batch: VecDeque<Event>,
 }
 
 impl Worker {
     pub(crate) fn start_on(arbiter: &ArbiterHandle) -> Arc<WorkerShared> {
-        static IDS: AtomicUsize = AtomicUsize::new(1);
         let shared = Arc::new(WorkerShared {
-            id: IDS.fetch_add(1, Ordering::Relaxed),
-            inbox: SegQueue::new(),
+            inbox: Inbox::new(),
             awake: AtomicBool::new(false),
             waker: AtomicWaker::new(),
             address: OnceLock::new(),
@@ -206,14 +208,15 @@ impl Worker {
             next_slot: AtomicU32::new(0),
             n_slices: AtomicU64::new(0),
             progress: Progress::default(),
+            is_retired: AtomicBool::new(false),
         });
         let mine = shared.clone();
         let address = Worker::start_in_arbiter(arbiter, move |_| {
-            let local = Rc::new(WorkerLocal { shared: Arc::downgrade(&mine), ..WorkerLocal::default() });
-            CURRENT.set(mine.id);
+            let local = WorkerLocal { shared: Arc::downgrade(&mine), ..WorkerLocal::default() };
+            let local: &WorkerLocal = Box::leak(Box::new(local));
             FLUSH_INBOX.set(Some(flush_inbox));
-            LOCAL.with(|slot| *slot.borrow_mut() = Some(local.clone()));
-            Worker { shared: mine, local, spin: SpinPolicy::default() }
+            LOCAL.set(Some(local));
+            Worker { shared: mine, local, spin: SpinPolicy::default(), batch: VecDeque::new() }
         });
         let _ = shared.address.set(address);
         shared
@@ -233,7 +236,9 @@ impl Worker {
 
     fn run_until_expired(&mut self, time_slice: &mut TimeSlice) -> bool {
         while !time_slice.is_expired() {
-            self.shared.drain_inbox(&self.local);
+            if !self.shared.inbox.is_empty() {
+                self.shared.drain_inbox(self.local);
+            }
             let next = self.local.runnable.borrow_mut().pop_front();
             let Some(index) = next else {
                 if !self.spin_for_reply() && self.fall_asleep() {
@@ -283,7 +288,6 @@ impl Worker {
         self.shared.awake.store(false, Ordering::SeqCst);
         // A sender fills the inbox and then reads `awake`. The worker clears `awake` and then reads the inbox. So at
         // least one of them notices the other.
-        fence(Ordering::SeqCst);
         if !self.shared.inbox.is_empty() && !self.shared.awake.swap(true, Ordering::SeqCst) {
             return false;
         }
@@ -295,7 +299,7 @@ impl Worker {
     /// slice. Returns the number handled. With a smaller batch, a sender on this thread would outrun the
     /// process.
     fn run(&mut self, index: usize, time_slice: &mut TimeSlice) -> usize {
-        let (mut cell, mut batch, initialized) = {
+        let (mut cell, initialized) = {
             let mut slots = self.local.slots.borrow_mut();
             let slot = &mut slots[index];
             slot.scheduled = false;
@@ -305,10 +309,9 @@ impl Worker {
                 .progress
                 .key
                 .store(u64::from(slot.generation) << 32 | index as u64, Ordering::Relaxed);
-            let batch = std::mem::replace(&mut slot.queue, self.local.spare.take());
-            (cell, batch, std::mem::replace(&mut slot.initialized, true))
+            std::mem::swap(&mut slot.queue, &mut self.batch);
+            (cell, std::mem::replace(&mut slot.initialized, true))
         };
-        let upid = cell.upid().clone();
         let (mut served, began_slice) = (0, time_slice.n_served == 0);
         // One panic guard covers the whole batch, because a panic terminates the process.
         let outcome = catch_panic(|| {
@@ -321,10 +324,10 @@ impl Worker {
                 }
             }
             while !time_slice.is_expired() {
-                if upid.is_terminating() {
+                if cell.upid().is_terminating() {
                     return Flow::Terminate;
                 }
-                let Some(event) = batch.pop_front() else { return Flow::Continue };
+                let Some(event) = cell.next_event(&mut self.batch) else { return Flow::Continue };
                 served += 1;
                 time_slice.count_event();
                 if cell.admit_and_serve(event) == Flow::Terminate {
@@ -334,27 +337,22 @@ impl Worker {
             Flow::Continue
         });
         match outcome {
-            Ok(Flow::Continue) => self.local.put_back(index, cell, batch, began_slice),
+            Ok(Flow::Continue) => self.local.put_back(index, cell, &mut self.batch, began_slice),
             Ok(Flow::Terminate) => {
                 let reason = cell.finalize();
-                self.clean_up_process(index, cell, batch, &upid, reason);
+                self.clean_up_process(index, cell, reason);
             }
-            Err(panic) => self.clean_up_process(index, cell, batch, &upid, panic.into()),
+            Err(panic) => self.clean_up_process(index, cell, panic.into()),
         }
+        release_after_burst(&mut self.batch);
         served
     }
 
-    fn clean_up_process(
-        &mut self,
-        index: usize,
-        cell: Box<dyn AnyCell>,
-        mut batch: VecDeque<Event>,
-        upid: &Upid,
-        reason: ExitReason,
-    ) {
+    fn clean_up_process(&mut self, index: usize, cell: ProcessCell, reason: ExitReason) {
+        let upid = cell.upid();
         // A stop must also count what other threads have sent during the last handler.
         if upid.is_being_stopped() {
-            self.shared.drain_inbox(&self.local);
+            self.shared.drain_inbox(self.local);
         }
         let queue = {
             let mut slots = self.local.slots.borrow_mut();
@@ -365,8 +363,7 @@ impl Worker {
             self.shared.free_keys.push(u64::from(slot.generation) << 32 | index as u64);
             std::mem::take(&mut slot.queue)
         };
-        upid.clean_up(cell, batch.drain(..).chain(queue), reason);
-        self.local.keep(batch);
+        cell.clean_up(&mut self.batch.drain(..).chain(queue), reason);
     }
 }
 
@@ -375,20 +372,19 @@ impl WorkerLocal {
     fn post(&self, key: u64, event: Event) {
         let (index, generation) = index_and_generation(key);
         let mut slots = self.slots.borrow_mut();
-        if slots.len() <= index {
-            // The process itself is still in the inbox.
-            slots.resize_with(index + 1, Slot::default);
-        }
-        let Some(slot) = slots.get_mut(index).filter(|slot| slot.generation == generation) else {
+        // The process itself may still be in the inbox.
+        let slot = slot_at(&mut slots, index);
+        if slot.generation != generation {
             // Release the borrow first: dropping the event abandons its promises, which can post new events.
-            let previous = slots[index].previous.clone();
+            let previous = slot.previous.clone();
             drop(slots);
             return drop_stale(previous, key, event);
-        };
+        }
         slot.queue.push_back(event);
         self.schedule(slot, index);
     }
 
+    #[inline]
     fn schedule(&self, slot: &mut Slot, index: usize) {
         if !slot.scheduled && !slot.running && slot.cell.is_some() {
             slot.scheduled = true;
@@ -396,45 +392,35 @@ impl WorkerLocal {
         }
     }
 
-    fn adopt(&self, key: u64, cell: Box<dyn AnyCell>) {
+    fn adopt(&self, key: u64, instance: Box<Instance>) {
         let (index, generation) = index_and_generation(key);
         let mut slots = self.slots.borrow_mut();
-        if slots.len() <= index {
-            slots.resize_with(index + 1, Slot::default);
-        }
-        let slot = &mut slots[index];
+        let slot = slot_at(&mut slots, index);
         slot.generation = generation;
-        slot.cell = Some(cell);
+        slot.cell = Some(ProcessCell::new(instance));
         slot.initialized = false;
         self.schedule(slot, index);
     }
 
     /// Returns a process to its slot. The rest of its batch stays ahead of newer events.
-    fn put_back(&self, index: usize, cell: Box<dyn AnyCell>, mut batch: VecDeque<Event>, began_slice: bool) {
+    #[inline]
+    fn put_back(&self, index: usize, cell: ProcessCell, batch: &mut VecDeque<Event>, began_slice: bool) {
         let mut slots = self.slots.borrow_mut();
         let slot = &mut slots[index];
+        let has_backlog = cell.has_backlog();
         slot.running = false;
         slot.cell = Some(cell);
-        if batch.is_empty() {
-            self.keep(batch);
-        } else {
+        if !batch.is_empty() {
             batch.append(&mut slot.queue);
-            slot.queue = batch;
+            std::mem::swap(&mut slot.queue, batch);
             // Run it first in the next time slice. Otherwise it might only ever get the tail of a slice.
             if !began_slice {
                 slot.scheduled = true;
                 self.runnable.borrow_mut().push_front(index);
             }
         }
-        if !slot.queue.is_empty() {
+        if has_backlog || !slot.queue.is_empty() {
             self.schedule(slot, index);
-        }
-    }
-
-    /// Keeps an empty queue for reuse. Idle processes have none.
-    fn keep(&self, queue: VecDeque<Event>) {
-        if queue.capacity() <= MAX_SPARE_CAPACITY {
-            self.spare.set(queue);
         }
     }
 
@@ -443,6 +429,27 @@ impl WorkerLocal {
         let slots = self.slots.borrow();
         let slot = slots.get(index).filter(|slot| slot.generation == generation);
         read(&mut slot.into_iter().flat_map(|slot| &slot.queue))
+    }
+}
+
+/// Returns a slot, which is created on first use.
+#[inline]
+fn slot_at(slots: &mut Vec<Slot>, index: usize) -> &mut Slot {
+    #[cold]
+    fn grow(slots: &mut Vec<Slot>, len: usize) {
+        slots.resize_with(len, Slot::default);
+    }
+    if slots.len() <= index {
+        grow(slots, index + 1);
+    }
+    &mut slots[index]
+}
+
+/// Frees an empty queue that has grown large.
+#[inline]
+fn release_after_burst<T>(queue: &mut VecDeque<T>) {
+    if queue.capacity() > MAX_SPARE_CAPACITY {
+        queue.shrink_to_fit();
     }
 }
 
@@ -457,9 +464,9 @@ fn drop_stale(previous: Option<Upid>, key: u64, event: Event) {
 impl WorkerShared {
     #[inline(always)]
     fn deliver(&self, key: u64, item: InboxItem) {
-        self.inbox.push((key, item));
-        fence(Ordering::SeqCst);
-        self.wake();
+        if self.inbox.push((key, item)) {
+            self.wake();
+        }
     }
 
     fn wake(&self) {
@@ -476,24 +483,32 @@ impl WorkerShared {
         }
     }
 
+    /// Drains only the events present now, or one busy sender could starve the processes.
     fn drain_inbox(&self, local: &WorkerLocal) {
-        // Drain only the events present now, or one busy sender could starve the processes.
-        for _ in 0..self.inbox.len() {
-            let Some((key, item)) = self.inbox.pop() else { break };
+        if !self.inbox.is_empty() {
+            self.inbox.take_all(&mut local.incoming.borrow_mut());
+        }
+        loop {
+            let Some((key, item)) = local.incoming.borrow_mut().pop_front() else { break };
             match item {
                 InboxItem::Event(event) => local.post(key, event),
-                InboxItem::Adopt(cell) => local.adopt(key, cell),
+                InboxItem::Adopt(instance) => local.adopt(key, instance),
                 InboxItem::ReadQueue(read) => local.read_queue(key, read)(),
             }
         }
+        release_after_burst(&mut local.incoming.borrow_mut());
     }
 
-    fn is_this_thread(&self) -> bool {
-        CURRENT.get() == self.id
+    /// Returns the other part of this worker, if this is its thread.
+    #[inline]
+    fn local(&self) -> Option<&'static WorkerLocal> {
+        LOCAL.get().filter(|local| std::ptr::eq(local.shared.as_ptr(), self))
     }
 
-    fn local<R>(&self, f: impl FnOnce(&WorkerLocal) -> R) -> Option<R> {
-        LOCAL.with(|local| local.borrow().as_deref().map(f))
+    #[inline(never)]
+    fn post_from_afar(&self, key: u64, event: Event) {
+        N_POSTED.set(N_POSTED.get().saturating_add(1));
+        self.deliver(key, InboxItem::Event(event));
     }
 
     /// Identifies the current time slice. 0 if none is running.
@@ -522,19 +537,17 @@ impl WorkerShared {
 /// Moves the events that other threads have posted to this thread's worker into their queues. An event that is posted
 /// on this thread bypasses the inbox, so call this first if it must not overtake them.
 pub(crate) fn flush_inbox() {
-    LOCAL.with_borrow(|local| {
-        if let Some((local, shared)) =
-            local.as_deref().and_then(|local| Some((local, local.shared.upgrade()?)))
-        {
-            shared.drain_inbox(local);
-            shared.wake_if_asleep(local);
-        }
-    });
+    if let Some(local) = LOCAL.get()
+        && let Some(shared) = local.shared.upgrade()
+    {
+        shared.drain_inbox(local);
+        shared.wake_if_asleep(local);
+    }
 }
 
 /// Returns whether the current thread is a worker thread.
 pub(crate) fn is_worker_thread() -> bool {
-    CURRENT.get() != 0
+    LOCAL.get().is_some()
 }
 
 impl Arena for WorkerShared {
@@ -543,29 +556,23 @@ impl Arena for WorkerShared {
         self.free_keys.pop().unwrap_or_else(unused)
     }
 
-    fn adopt(&self, key: u64, cell: Box<dyn AnyCell>) {
-        if self.is_this_thread() {
-            let mut cell = Some(cell);
-            self.local(|local| {
-                if let Some(cell) = cell.take() {
-                    local.adopt(key, cell);
-                    self.wake_if_asleep(local);
-                }
-            });
-        } else {
-            self.deliver(key, InboxItem::Adopt(cell));
+    fn adopt(&self, key: u64, instance: Box<Instance>) {
+        match self.local() {
+            Some(local) => {
+                local.adopt(key, instance);
+                self.wake_if_asleep(local);
+            }
+            None => self.deliver(key, InboxItem::Adopt(instance)),
         }
     }
 
     fn post(&self, key: u64, event: Event) {
-        if self.is_this_thread() {
-            self.local(|local| {
+        match self.local() {
+            Some(local) => {
                 local.post(key, event);
                 self.wake_if_asleep(local);
-            });
-        } else {
-            N_POSTED.set(N_POSTED.get().saturating_add(1));
-            self.deliver(key, InboxItem::Event(event));
+            }
+            None => self.post_from_afar(key, event),
         }
     }
 
@@ -575,6 +582,14 @@ impl Arena for WorkerShared {
 
     fn is_blocked(&self) -> bool {
         WorkerShared::is_blocked(self)
+    }
+
+    fn retire(&self) {
+        self.is_retired.store(true, Ordering::Relaxed);
+    }
+
+    fn is_lost(&self) -> bool {
+        self.is_retired.load(Ordering::Relaxed) && self.is_blocked()
     }
 
     fn running_for(&self, key: u64) -> Option<Duration> {

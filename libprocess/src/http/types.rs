@@ -229,7 +229,7 @@ pub struct RouteOptions {
     pub methods: Vec<Method>,
     /// For the route `/` only: whether it also serves subpaths that no other route of the process matches.
     pub catch_all: bool,
-    /// The authentication realm. A route without a realm is public, and so is every route of a node without a
+    /// The authentication realm. A route without a realm is public. A route with a realm gets a 403 on a node without a
     /// [guard](super::Guard).
     pub realm: Option<Realm>,
     /// Whether the handler authenticates clients itself. The route then serves every peer that may send

@@ -114,16 +114,16 @@ impl std::fmt::Debug for Metrics {
 impl<P: Process> Context<P> {
     /// Returns this node's metrics. Metrics added through this handle are removed when this process exits.
     pub fn metrics(&self) -> Metrics {
-        self.upid.mark_listed();
-        Metrics::new(self.node().metrics().clone(), Some(self.upid.clone()))
+        self.any.upid.mark_listed();
+        Metrics::new(self.node().metrics().clone(), Some(self.any.upid.clone()))
     }
 
     /// Adds a gauge that is sampled by calling `f` on this process for each snapshot. Replaces any metric
     /// with the same name.
     pub fn pull_gauge(&mut self, name: &str, f: impl Fn(&P) -> f64 + Send + Sync + 'static) {
-        self.upid.mark_listed();
+        self.any.upid.mark_listed();
         let pull = move |process: &dyn Any| process.downcast_ref().map_or(f64::NAN, &f);
-        self.node().metrics().add_pull(name, &self.upid, Arc::new(pull));
+        self.node().metrics().add_pull(name, &self.any.upid, Arc::new(pull));
     }
 }
 

@@ -99,9 +99,13 @@ impl<A: Actor> ActixBridge<A> {
                 if !bridge.accepts(from, M::name(), ctx) {
                     return;
                 }
-                let (from, reply) = (from.clone(), ctx.spawn_task(bridge.address.send(request)));
+                let reply = ctx.spawn_task(bridge.address.send(request));
+                let asker = from.clone();
                 ctx.then(reply, move |_, reply, ctx| match reply {
-                    Ok(Ok(reply)) => ctx.send(&from, reply),
+                    Ok(Ok(reply)) => {
+                        let reply = (M::reply_format().any.wrap)(crate::future::boxed(reply));
+                        ctx.node().send_any(ctx.upid(), &asker, reply);
+                    }
                     Ok(Err(error)) => ctx.fail(format_args!("the actix actor did not reply: {error}")),
                     Err(error) => ctx.fail(error),
                 });

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::NodeBuilder;
+use crate::actor::addr::Recipient;
 use crate::actor::event::Event;
 use crate::actor::node::{NodeInner, SpawnError};
 use crate::actor::process::Process;
 use crate::actor::upid::{Id, Pid, Upid};
 use crate::base::clock::ClockInner;
+use crate::base::outcome::HandlerResult;
 use crate::base::reason::Undeliverable;
 use crate::base::time::Time;
 #[cfg(feature = "http")]
@@ -161,6 +163,21 @@ impl Node {
         self.running()?.supervise(None, None, id.into(), policy, create)
     }
 
+    /// Like [`supervise`](Self::supervise), for a process whose creation awaits, for example to connect to a database. During a restart,
+    /// an error from `create` counts as another failure.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the first call of `create` does, and in the same cases as `spawn`.
+    pub async fn supervise_async<P: Process>(
+        &self,
+        id: impl Into<Id>,
+        policy: RestartPolicy,
+        create: impl AsyncFnMut() -> HandlerResult<P> + Send + 'static,
+    ) -> HandlerResult<Supervised> {
+        self.running()?.supervise_async(None, id.into(), policy, create).await
+    }
+
     /// Like [`supervise`](Self::supervise), on a [dedicated thread](crate::Context::spawn_dedicated).
     ///
     /// # Errors
@@ -203,13 +220,23 @@ impl Node {
     }
 
     /// Sends a message from outside any process. Its sender is [anonymous](Upid::anonymous).
-    pub fn send(&self, to: impl AsRef<Upid>, message: impl Message) {
-        self.inner.send(&Upid::anonymous(), to.as_ref(), message);
+    pub fn send<M: Message>(&self, to: impl Recipient<M>, message: M) {
+        self.inner.send(&Upid::anonymous(), to.recipient(), message);
     }
 
     /// Sends a request from outside any process. See [`Context::ask`](crate::Context::ask).
-    pub fn ask<M: Ask>(&self, to: impl AsRef<Upid>, request: M, timeout: Duration) -> Future<M::Reply> {
-        self.inner.ask(to.as_ref(), request, timeout)
+    pub fn ask<M: Ask>(&self, to: impl Recipient<M>, request: M, timeout: Duration) -> Future<M::Reply> {
+        self.inner.ask("", to.recipient(), request, timeout)
+    }
+
+    /// Waits for room in a mailbox, from outside any process. See [`Context::send_timeout`](crate::Context::send_timeout).
+    pub fn send_timeout<M: Message>(
+        &self,
+        to: impl Recipient<M>,
+        message: M,
+        timeout: Duration,
+    ) -> Future<()> {
+        self.inner.send_timeout("", to.recipient(), message, timeout)
     }
 
     /// Returns the members of a group. See [`Context::join`](crate::Context::join).
@@ -279,6 +306,26 @@ impl Node {
     /// The future fails like that of `stop` if anything was left after `timeout`. The node is shut down even then.
     pub fn shutdown_gracefully(&self, timeout: Duration) -> Future<()> {
         self.inner.shutdown_gracefully(timeout)
+    }
+
+    /// [Shuts the node down gracefully](Self::shutdown_gracefully) when the program gets SIGTERM or SIGINT. The future resolves when
+    /// that is complete. From now on, these signals no longer end the program.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the operating system refuses the signal handlers.
+    pub fn shutdown_on_signal(&self, timeout: Duration) -> Future<()> {
+        let node = self.clone();
+        self.termination_signal().map(move |()| node.shutdown_gracefully(timeout)).flatten()
+    }
+
+    /// Resolves when the program gets SIGTERM or SIGINT. From now on, these signals no longer end the program.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the operating system refuses the signal handlers.
+    pub fn termination_signal(&self) -> Future<()> {
+        self.runtime.termination_signal().expect("SIGTERM and SIGINT can be caught")
     }
 
     /// Shuts the node down, and cancels the work that its processes have started. The future resolves when that is complete. To

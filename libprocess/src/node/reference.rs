@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::actor::addr::Recipient;
+use crate::actor::context::Context;
 use crate::actor::node::{NodeInner, SpawnError};
 use crate::actor::process::Process;
 use crate::actor::upid::{Id, Pid, Upid};
@@ -17,6 +19,13 @@ use crate::state::StateStore;
 /// [`Node::reference`](super::Node::reference) and `Simulation::reference` return one.
 #[derive(Clone)]
 pub struct NodeRef(pub(crate) Arc<NodeInner>);
+
+impl<P: Process> Context<P> {
+    /// Returns a handle with which a [task](Self::spawn_task) can send and ask. Its messages are anonymous.
+    pub fn node_ref(&self) -> NodeRef {
+        NodeRef(self.node().clone())
+    }
+}
 
 impl NodeRef {
     /// Returns the node's advertised address.
@@ -43,16 +52,26 @@ impl NodeRef {
     }
 
     /// See [`Node::send`](super::Node::send).
-    pub fn send(&self, to: impl AsRef<Upid>, message: impl Message) {
-        self.0.send(&Upid::anonymous(), to.as_ref(), message);
+    pub fn send<M: Message>(&self, to: impl Recipient<M>, message: M) {
+        self.0.send(&Upid::anonymous(), to.recipient(), message);
     }
 
     /// See [`Node::ask`](super::Node::ask).
-    pub fn ask<M: Ask>(&self, to: impl AsRef<Upid>, request: M, timeout: Duration) -> Future<M::Reply> {
-        self.0.ask(to.as_ref(), request, timeout)
+    pub fn ask<M: Ask>(&self, to: impl Recipient<M>, request: M, timeout: Duration) -> Future<M::Reply> {
+        self.0.ask("", to.recipient(), request, timeout)
     }
 
-    /// See [`Context::stop`](crate::Context::stop).
+    /// Waits for room in a mailbox, from outside any process. See [`Context::send_timeout`].
+    pub fn send_timeout<M: Message>(
+        &self,
+        to: impl Recipient<M>,
+        message: M,
+        timeout: Duration,
+    ) -> Future<()> {
+        self.0.send_timeout("", to.recipient(), message, timeout)
+    }
+
+    /// See [`Context::stop`].
     pub fn stop(&self, upid: impl AsRef<Upid>, timeout: Duration) -> Future<()> {
         self.0.stop(upid.as_ref(), timeout)
     }
@@ -109,7 +128,7 @@ impl NodeRef {
         future
     }
 
-    /// Returns the store of [`Context::load_state`](crate::Context::load_state), if this node has one.
+    /// Returns the store of [`Context::load_state`], if this node has one.
     pub fn state_store(&self) -> Option<Arc<dyn StateStore>> {
         self.0.state_store()
     }

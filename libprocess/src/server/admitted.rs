@@ -4,19 +4,34 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use crate::actor::node::NodeInner;
+use crate::actor::upid::Id;
 use crate::base::panic::catch_panic;
 use crate::base::time::Time;
-use crate::http::{HeaderMap, Method, Principal, Realm, RequestInfo, Response};
+use crate::http::{HeaderMap, Method, Principal, Realm, RequestInfo, Response, StatusCode};
 
 impl NodeInner {
-    /// Authenticates a request with the node's guard. Without a guard, rejects untrusted peers.
+    /// Authenticates a request with the node's guard. Without a guard, rejects untrusted peers, and routes that name a realm.
     pub(super) fn identify(&self, request: &RequestInfo<'_>) -> Result<Option<Principal>, Response> {
         match (self.guard(), request.untrusted) {
             (Some(guard), _) => guard(request),
             (None, Some(why)) => Err(crate::access::refusal(why)),
+            (None, None)
+                if request.realm.is_some() && !self.are_realms_open() && !is_built_in(request.path) =>
+            {
+                Err(Response::text(StatusCode::FORBIDDEN, NO_GUARD))
+            }
             (None, None) => Ok(None),
         }
     }
+}
+
+const NO_GUARD: &str =
+    "This route requires authentication, and this node has no guard that could authenticate a client.";
+
+/// A built-in process names realms for the guard that its node may have. Without a guard, the access policy protects it.
+fn is_built_in(path: &str) -> bool {
+    let process = path.trim_start_matches('/').split('/').next().unwrap_or_default();
+    Id::from(process).checked().is_err()
 }
 
 /// A request that the guard has authenticated, kept for rechecks.

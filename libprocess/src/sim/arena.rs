@@ -1,17 +1,20 @@
 //! The simulation's `Arena` and `Environment`: one node's processes, and its clock, timers and work.
 
 use std::io;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::task::Wake;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::tasks::SimTask;
 use super::world::World;
+use crate::actor::cell::Cell;
 use crate::actor::event::Event;
 use crate::actor::hosting::{Arena, Environment, QueueReader, SubprocessRun, Task};
-use crate::actor::process::AnyCell;
+use crate::actor::instance::Instance;
 use crate::actor::upid::Upid;
-use crate::base::clock::{Owner, Stalls, Timer};
+use crate::base::clock::{Owner, Stalls, Timer, TimerTable};
 use crate::base::time::Time;
 use crate::future::Promise;
 use crate::os::subprocess::Subprocess;
@@ -27,9 +30,9 @@ impl Arena for SimArena {
         self.world.upgrade().map_or(0, |world| world.reserve(self.node))
     }
 
-    fn adopt(&self, key: u64, cell: Box<dyn AnyCell>) {
+    fn adopt(&self, key: u64, instance: Box<Instance>) {
         if let Some(world) = self.world.upgrade() {
-            world.adopt(key, cell);
+            world.adopt(key, Cell::new(instance));
         }
     }
 
@@ -76,6 +79,10 @@ impl Environment for SimEnvironment {
             }
         };
         world.schedule_for(owner, world.world_duration(node, after), Box::new(due))
+    }
+
+    fn timer_table(&self) -> Weak<Mutex<TimerTable>> {
+        self.world.upgrade().map_or_else(Weak::new, |world| Arc::downgrade(&world.timers))
     }
 
     fn seed(&self, upid: &Upid) -> u64 {

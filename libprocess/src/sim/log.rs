@@ -79,12 +79,14 @@ impl Log {
             }
             Event::Call(_)
             | Event::Continuation(_)
+            | Event::Alarm(_)
             | Event::Resume
             | Event::Names(_)
             | Event::Mailbox
             | Event::Traced(_) => {
                 write!(self.line, "{at:?} {upid} dispatch")
             }
+            Event::Wake => write!(self.line, "{at:?} {upid} wake"),
             Event::Drain(_) => write!(self.line, "{at:?} {upid} drain"),
             Event::Terminate => write!(self.line, "{at:?} {upid} terminate"),
         };

@@ -35,6 +35,7 @@ pub use network::Network;
 use rand::RngExt as _;
 use world::World;
 
+use crate::actor::addr::Recipient;
 use crate::actor::context::Context;
 use crate::actor::node::SpawnError;
 use crate::actor::process::Process;
@@ -230,12 +231,12 @@ impl Simulation {
     pub fn ask<M: Ask>(
         &mut self,
         node: SimNode,
-        to: impl AsRef<Upid>,
+        to: impl Recipient<M>,
         request: M,
         timeout: Duration,
     ) -> Result<M::Reply, FutureError> {
         let reply =
-            self.world.inner(node.0).ok_or(FutureError::Abandoned)?.ask(to.as_ref(), request, timeout);
+            self.world.inner(node.0).ok_or(FutureError::Abandoned)?.ask("", to.recipient(), request, timeout);
         self.wait(reply, timeout)
     }
 
@@ -261,9 +262,9 @@ impl Simulation {
     }
 
     /// Sends a message to a process of this node. Its sender is [anonymous](Upid::anonymous).
-    pub fn send(&mut self, node: SimNode, to: impl AsRef<Upid>, message: impl Message) {
+    pub fn send<M: Message>(&mut self, node: SimNode, to: impl Recipient<M>, message: M) {
         if let Some(inner) = self.world.inner(node.0) {
-            inner.send(&Upid::anonymous(), to.as_ref(), message);
+            inner.send(&Upid::anonymous(), to.recipient(), message);
         }
     }
 

@@ -1,6 +1,5 @@
 //! The whole state of a simulation, and the step that advances it.
 
-use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +15,12 @@ use super::log::Log;
 use super::machine::Machine;
 use super::network::NetworkState;
 use super::transport::SimTransport;
+use crate::actor::cell::{Cell, Flow};
 use crate::actor::context::Rng;
 use crate::actor::event::Event;
 use crate::actor::hosting::QueueReader;
 use crate::actor::node::NodeInner;
-use crate::actor::process::{AnyCell, Flow, Process};
+use crate::actor::process::Process;
 use crate::actor::undeliverable::Header;
 use crate::actor::upid::Upid;
 use crate::base::clock::{self, Owner, Timer, TimerTable};
@@ -42,7 +42,7 @@ const STEPS_AT_ONE_INSTANT: u64 = 10_000_000;
 pub(super) struct World {
     seed: u64,
     pub(super) state: Mutex<State>,
-    timers: Arc<Mutex<TimerTable>>,
+    pub(super) timers: Arc<Mutex<TimerTable>>,
 }
 
 pub(super) struct State {
@@ -78,7 +78,7 @@ struct Slot {
     node: usize,
     upid: Option<Upid>,
     queue: VecDeque<Event>,
-    cell: Option<Box<dyn AnyCell>>,
+    cell: Option<Cell>,
     initialized: bool,
     runnable: bool,
 }
@@ -278,7 +278,7 @@ impl World {
         key
     }
 
-    pub(super) fn adopt(&self, key: u64, cell: Box<dyn AnyCell>) {
+    pub(super) fn adopt(&self, key: u64, cell: Cell) {
         let mut state = self.state.lock();
         if let Some(slot) = state.processes.get_mut(&key) {
             slot.upid = Some(cell.upid().clone());
@@ -339,8 +339,7 @@ impl World {
     pub(super) fn with<P: Process, R>(&self, upid: &Upid, f: impl FnOnce(&mut P) -> R) -> Option<R> {
         let key = upid.local()?.key;
         let mut cell = self.state.lock().processes.get_mut(&key)?.cell.take()?;
-        let process: &mut dyn Any = cell.process();
-        let result = process.downcast_mut::<P>().map(f);
+        let result = cell.process().and_then(|process| process.downcast_mut::<P>()).map(f);
         let mut state = self.state.lock();
         if let Some(slot) = state.processes.get_mut(&key) {
             slot.cell = Some(cell);
@@ -411,9 +410,9 @@ impl World {
                 // The queue is left as it is, so that its messages are reported as undeliverable.
                 true if upid.is_terminating() => Some(Event::Terminate),
                 true => {
-                    let admitted = slot.queue.pop_front().and_then(|event| cell.admit(event));
+                    let admitted = cell.next_event(&mut slot.queue).and_then(|event| cell.admit(event));
                     let Some(event) = admitted else {
-                        let has_more = !slot.queue.is_empty();
+                        let has_more = cell.has_backlog() || !slot.queue.is_empty();
                         slot.cell = Some(cell);
                         if has_more {
                             state.make_runnable(key);
@@ -441,8 +440,9 @@ impl World {
                 let mut state = self.state.lock();
                 match state.processes.get_mut(&key) {
                     Some(slot) => {
+                        let has_more = cell.has_backlog() || !slot.queue.is_empty();
                         slot.cell = Some(cell);
-                        if !slot.queue.is_empty() {
+                        if has_more {
                             state.make_runnable(key);
                         }
                     }
@@ -461,14 +461,14 @@ impl World {
         true
     }
 
-    fn clean_up_process(&self, key: u64, cell: Box<dyn AnyCell>, upid: &Upid, reason: ExitReason) {
+    fn clean_up_process(&self, key: u64, cell: Cell, upid: &Upid, reason: ExitReason) {
         let slot = {
             let mut state = self.state.lock();
             let now = state.now;
             state.log.exit(now, upid, &reason);
             state.processes.remove(&key)
         };
-        upid.clean_up(cell, slot.into_iter().flat_map(|slot| slot.queue), reason);
+        cell.clean_up(&mut slot.into_iter().flat_map(|slot| slot.queue), reason);
     }
 }
 

@@ -1,6 +1,6 @@
 //! State that survives a process: one bounded value for each process ID.
 //!
-//! [`Context::load_state`] reads the value and takes it over, and [`Context::save_state`] replaces it. The value is kept in the
+//! [`Context::saved_state`] reads the value and takes it over, and [`Context::save_state`] replaces it. The value is kept in the
 //! node's [`StateStore`]: in [files](crate::NodeBuilder::state_dir), or on the disk of a simulated machine.
 //!
 //! The stored record carries an epoch, which each load increments with a compare-and-set. An instance writes only while the record has
@@ -16,11 +16,13 @@ pub(crate) use files::{FileStore, RealDisk};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::actor::any_context::{AnyContext, Saving};
 use crate::actor::context::Context;
 use crate::actor::event::Event;
 use crate::actor::process::Process;
 use crate::actor::record::{Claim, StateError, Writer};
 pub use crate::actor::store::{StateStore, StoreError, Versioned};
+use crate::base::outcome::HandlerResult;
 use crate::base::reason::ExitReason;
 use crate::codec;
 use crate::future::{Future, Promise};
@@ -33,31 +35,32 @@ fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, StateError> {
 }
 
 impl<P: Process> Context<P> {
-    /// Loads the state that was last [saved](Self::save_state) under this process's ID, and runs `f` with it, or with `None`. From
-    /// then on, earlier instances cannot save. Call it in [`Process::initialize`]. The mailbox waits until `f` has run.
+    /// Returns the state that was last [saved](Self::save_state) under this process's ID, or `None`. From then on, earlier instances
+    /// cannot save. Await it in [`Process::on_start`]. An unavailable store is retried.
     ///
-    /// An unavailable store is retried. This process [fails](Self::fail) if the node has no store, the ID is
-    /// [generated](crate::Id::Prefix), or the stored value is damaged or is not a `T`.
+    /// # Errors
+    ///
+    /// Fails if the node has no store, the ID is [generated](crate::Id::Prefix), or the stored value is damaged or is not a `T`.
+    pub async fn saved_state<T: DeserializeOwned>(&mut self) -> HandlerResult<Option<T>> {
+        let not_loaded = |error| format!("could not load its state: {error}");
+        let (claim, value) = Claim::take(self.upid().clone()).await.map_err(not_loaded)?;
+        let state = value.as_deref().map(decode).transpose().map_err(not_loaded)?;
+        let check = |value: &[u8]| decode::<T>(value).map(drop);
+        self.any.saving =
+            Saving::Allowed(Arc::new(Writer { claim: Ok(claim).into(), unsaved: None.into(), check }));
+        Ok(state)
+    }
+
+    /// Runs `f` with the [`saved_state`](Self::saved_state). Call it in [`Process::initialize`]. No message, timer or continuation is
+    /// handled until `f` has run. If the state cannot be loaded, this process [fails](Self::fail).
     pub fn load_state<T: DeserializeOwned>(
         &mut self,
         f: impl FnOnce(&mut P, Option<T>, &mut Context<P>) + Send + 'static,
     ) {
-        let pause = self.pause();
-        let loaded = self.spawn_task(Claim::take(self.upid().clone()));
-        self.then(loaded, move |process, loaded, ctx| {
-            let Ok(loaded) = loaded else { return ctx.fail("could not load its state: the store panicked") };
-            let decoded =
-                loaded.and_then(|(claim, value)| Ok((claim, value.as_deref().map(decode).transpose()?)));
-            match decoded {
-                Ok((claim, state)) => {
-                    let check = |value: &[u8]| decode::<T>(value).map(drop);
-                    ctx.state =
-                        Some(Arc::new(Writer { claim: Ok(claim).into(), unsaved: None.into(), check }));
-                    f(process, state, ctx);
-                }
-                Err(error) => ctx.fail(format_args!("could not load its state: {error}")),
-            }
-            drop(pause);
+        self.run_async(async move |process, ctx| -> HandlerResult {
+            let state = ctx.saved_state().await?;
+            f(process, state, ctx);
+            Ok(())
         });
     }
 
@@ -70,41 +73,49 @@ impl<P: Process> Context<P> {
     pub fn save_state(&mut self, state: &impl Serialize) -> Future<()> {
         let mut value = Vec::new();
         let encoded = codec::encode(state, &mut value).map_err(|error| StateError::Codec(error.to_string()));
+        self.any.save(encoded.map(|()| value))
+    }
+}
+
+impl AnyContext {
+    fn save(&mut self, encoded: Result<Vec<u8>, StateError>) -> Future<()> {
         let (promise, saved) = Promise::new();
-        let writer = encoded.and_then(|()| match value.len() {
-            size if size > MAX_BYTES => Err(StateError::TooLarge(size)),
-            _ => self.state.clone().ok_or(StateError::NotLoaded),
-        });
-        let writer = writer.and_then(|writer| (writer.check)(&value).map(|()| writer));
-        let why = |error| format!("could not save its state: {error}");
-        let writer = match writer {
+        let not_saved = |error| ExitReason::Failed(format!("could not save its state: {error}"));
+        let writer = match encoded.and_then(|value| self.stage_for_saving(value)) {
             Ok(writer) => writer,
             Err(error) => {
-                // In `finalize`, an earlier failure is the cause, and must not be hidden.
-                self.ending.take_if(|reason| reason.is_normal());
-                self.ending.get_or_insert_with(|| Box::new(ExitReason::Failed(why(error))));
+                self.upid.fail(not_saved(error));
                 return saved;
             }
         };
-        *writer.unsaved.lock() = Some(value);
-        let (upid, running, held) = (self.upid().clone(), self.running(), (self.job(), self.pause()));
+        let upid = self.upid.clone();
+        let running = self.running();
+        let held = (self.job(), self.pause());
         // Not cancelled by an exit, so that `finalize` can save.
-        self.node().environment().spawn_task(Box::pin(async move {
-            let flushed = writer.flush().await.map_err(why);
-            if let Err(why) = &flushed {
-                _ = running.failure.set(ExitReason::Failed(why.clone()));
+        self.node.environment().spawn_task(Box::pin(async move {
+            match writer.flush().await {
+                Ok(()) => promise.set(()),
+                Err(error) => upid.fail(not_saved(error)),
             }
-            let failure = flushed.clone().err();
             // Posted behind the continuations of `saved`, which therefore run before the next message.
-            let finish = Event::continuation::<P>(move |_, ctx| {
-                failure.into_iter().for_each(|why| ctx.fail(why));
-                drop(held);
-            });
-            if flushed.is_ok() {
-                promise.set(());
-            }
-            upid.post(finish);
+            upid.post(Event::Continuation(Box::new(move |_, _| drop(held))));
+            drop(running);
         }));
         saved
+    }
+
+    /// Checks an encoded value, and makes it the next one to be written.
+    fn stage_for_saving(&self, value: Vec<u8>) -> Result<Arc<Writer>, StateError> {
+        if value.len() > MAX_BYTES {
+            return Err(StateError::TooLarge(value.len()));
+        }
+        let writer = match &self.saving {
+            Saving::Allowed(writer) => writer.clone(),
+            Saving::NotLoaded => return Err(StateError::NotLoaded),
+            Saving::Interrupted => return Err(StateError::Interrupted),
+        };
+        (writer.check)(&value)?;
+        *writer.unsaved.lock() = Some(value);
+        Ok(writer)
     }
 }

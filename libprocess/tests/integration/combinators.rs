@@ -16,11 +16,22 @@ fn bug<T>() -> T {
 #[test]
 fn a_panic_reaches_the_waiting_caller() {
     let panicked = Err(FutureError::Panicked("a bug".to_owned()));
-    let idle = Node::local().unwrap().spawn("idle", Idle).unwrap();
-    assert_eq!(idle.dispatch(|_, ctx| ctx.blocking(bug::<()>)).flatten().wait(SOON), panicked);
-    assert_eq!(idle.dispatch(|_, ctx| ctx.spawn_task(async { bug::<()>() })).flatten().wait(SOON), panicked);
+    // Most of these panics terminate their process.
+    let idle = || Node::local().unwrap().spawn("idle", Idle).unwrap();
+    assert_eq!(idle().dispatch(|_, ctx| ctx.blocking(bug::<()>)).flatten().wait(SOON), panicked);
+    assert_eq!(
+        idle().dispatch(|_, ctx| ctx.spawn_task(async { bug::<()>() })).flatten().wait(SOON),
+        panicked
+    );
+    let survivor = idle();
+    assert_eq!(survivor.dispatch(|_, ctx| ctx.try_blocking(bug::<()>)).flatten().wait(SOON), panicked);
+    assert_eq!(
+        survivor.dispatch(|_, ctx| ctx.try_spawn_task(async { bug::<()>() })).flatten().wait(SOON),
+        panicked
+    );
+    assert_eq!(survivor.dispatch(|_, _| ()).wait(SOON), Ok(()));
     assert_eq!(Future::ready(()).map(|()| bug::<()>()).map(|()| ()).wait(SOON), panicked);
-    assert_eq!(idle.dispatch(|_, _| bug::<()>()).wait(SOON), panicked);
+    assert_eq!(idle().dispatch(|_, _| bug::<()>()).wait(SOON), panicked);
 }
 
 #[test]

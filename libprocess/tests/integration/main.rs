@@ -7,6 +7,7 @@ mod apache_wire;
 mod arriving;
 mod ask;
 mod async_rust;
+mod awaiting;
 mod check;
 mod codec;
 mod combinators;

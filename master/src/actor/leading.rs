@@ -69,7 +69,7 @@ impl Master {
     /// Reloads the whitelist on a blocking thread, now and periodically.
     fn watch_whitelist(&mut self, ctx: &mut Context<Self>) {
         let Some(path) = self.whitelist.path.clone() else { return };
-        let read = ctx.blocking(move || whitelist::read(&path));
+        let read = ctx.try_blocking(move || whitelist::read(&path));
         ctx.then(read, |master, read, ctx| {
             if let Ok(read) = read
                 && let Some(hosts) = master.whitelist.take(read)

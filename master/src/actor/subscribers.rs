@@ -192,7 +192,7 @@ impl Subscribers {
             }
         }
         self.is_encoding = true;
-        let made = ctx.blocking(move || {
+        let made = ctx.try_blocking(move || {
             let make = |(media, permissions): (Media, Permissions)| {
                 let seen = snapshot.clone().limited_to(permissions.clone());
                 let event = state::subscribed(&seen, HEARTBEAT.as_secs_f64(), media);

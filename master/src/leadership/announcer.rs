@@ -80,7 +80,7 @@ impl Announcer {
     /// Closes the session for good, which deletes the znode, and then sets `done`.
     pub(crate) fn withdraw(&mut self, done: Promise<()>, ctx: &mut Context<Self>) {
         match self.children.take() {
-            Some(children) => done.follow(ctx.blocking(move || drop(children))),
+            Some(children) => done.follow(ctx.try_blocking(move || drop(children))),
             None => self.withdrawn = Some(done),
         }
     }
@@ -95,7 +95,7 @@ impl Announcer {
             ctx.delay(WATCH_TIMEOUT, Self::poll);
             return;
         }
-        let done = ctx.blocking(move || {
+        let done = ctx.try_blocking(move || {
             let result = children.update(wanted.as_ref());
             (children, result)
         });

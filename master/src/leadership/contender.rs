@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{
     Context, Future, Id, Message, Peer, Pid, Process, Promise, RestartPolicy, SpawnError, Upid, quoted,
 };
@@ -456,6 +457,7 @@ fn spread(n_agents: usize) -> u64 {
 impl Process for Contender {
     /// Installs all of this actor's handlers and gauges.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.open_realms();
         ctx.open_to(&[Peer::Member, Peer::Anonymous], |ctx| {
             ctx.install_from(Self::watch_leader);
             ctx.install_from(Self::lineage_refused);

@@ -90,7 +90,7 @@ impl Viewer {
         let (scope, version) = (permissions.scope(), whole.version);
         self.limited.0.entry(scope.clone()).or_default().making = Some((version, readers));
         let limits = permissions.clone();
-        let snapshot = ctx.blocking(move || Arc::new(Arc::unwrap_or_clone(whole).limited_to(limits)));
+        let snapshot = ctx.try_blocking(move || Arc::new(Arc::unwrap_or_clone(whole).limited_to(limits)));
         ctx.then(snapshot, move |viewer, snapshot, ctx| {
             let made = viewer.limited.0.entry(scope.clone()).or_default();
             // On failure the promises are dropped, so the waiting clients get an error.

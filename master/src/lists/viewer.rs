@@ -140,7 +140,7 @@ impl Viewer {
     ) -> Future<Response> {
         let seen = self.view_snapshot(snapshot, permissions, ctx);
         ctx.and_then(seen, move |_, seen, ctx| {
-            ctx.blocking(move || match document(&wanted, &seen) {
+            ctx.try_blocking(move || match document(&wanted, &seen) {
                 Ok(document) => request.json(document),
                 Err(why) => Response::text(StatusCode::BAD_REQUEST, why.to_string()),
             })
@@ -184,8 +184,8 @@ impl Viewer {
                 ctx.delay(skew::ROUND, |viewer, _| viewer.yield_to_a_better_clock());
                 viewer.poll_standbys(&seen, ctx);
                 let now = seen.monotonic;
-                let sampled =
-                    ctx.blocking(move || (Point::of(&seen), problems::keys(&seen), problems::gauges(&seen)));
+                let sampled = ctx
+                    .try_blocking(move || (Point::of(&seen), problems::keys(&seen), problems::gauges(&seen)));
                 ctx.then(sampled, move |viewer, sampled, ctx| {
                     let Ok((point, keys, gauges)) = sampled else { return };
                     viewer.gauges.replace(&ctx.metrics(), gauges);
@@ -298,7 +298,7 @@ impl Viewer {
                         if work.is_empty() {
                             return;
                         }
-                        let changes = ctx.blocking(move || work.changes(&seen));
+                        let changes = ctx.try_blocking(move || work.changes(&seen));
                         ctx.then(changes, |viewer, changes, _| viewer.tabs.send(changes.unwrap_or_default()));
                     });
                 }

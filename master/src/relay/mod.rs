@@ -308,7 +308,7 @@ impl Relay {
         if self.settings.security.managed.is_none() {
             outgoing.headers.insert(header::AUTHORIZATION, self.account(&request, ctx));
         }
-        let resolved = ctx.blocking(move || master.resolve());
+        let resolved = ctx.try_blocking(move || master.resolve());
         let answered = ctx.and_then(resolved, move |_, resolved, ctx| match resolved.as_deref() {
             Ok([address, ..]) => ctx.forward(*address, outgoing).map(sanitize_response),
             _ => Future::ready(Response::text(

@@ -57,11 +57,11 @@ impl Checker {
                 executor.call(CheckCommand { command, timeout, done });
             }
             (probe, ProbeLocation::Nested(_)) => {
-                drop(ctx.blocking(move || done.set(probe_network(&probe, timeout))))
+                drop(ctx.try_blocking(move || done.set(probe_network(&probe, timeout))))
             }
             (probe, ProbeLocation::Docker(shim)) => {
                 let shim = shim.clone();
-                drop(ctx.blocking(move || docker::probe(&shim, &probe, timeout).map(|it| done.set(it))));
+                drop(ctx.try_blocking(move || docker::probe(&shim, &probe, timeout).map(|it| done.set(it))));
             }
         }
         ctx.then(result, move |checker, result, ctx| {

@@ -17,7 +17,7 @@ pub fn on_own_thread<P: Process, T: Send + 'static>(
     if let Err(error) = std::thread::Builder::new().spawn(move || handed.into_iter().for_each(|work| work()))
     {
         tracing::warn!(%error, "cannot start a thread; using the shared pool");
-        return ctx.blocking(work);
+        return ctx.try_blocking(work);
     }
     let (promise, done) = Promise::new();
     // If this fails, the future is abandoned.

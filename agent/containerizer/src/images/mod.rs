@@ -235,7 +235,7 @@ impl Images {
             Err(error) => return Future::ready(Err(PruneError::ExcludedImage(error))),
         };
         let store = self.store.clone();
-        ctx.blocking(move || store.prune(excluded))
+        ctx.try_blocking(move || store.prune(excluded))
     }
 
     /// Checks the disk at the interval of `--image_gc_config`.
@@ -243,7 +243,7 @@ impl Images {
         let Some(gc) = self.store.settings.gc.clone() else { return };
         ctx.delay(gc.interval(), move |images, ctx| {
             let store = images.store.clone();
-            let checked = ctx.blocking(move || {
+            let checked = ctx.try_blocking(move || {
                 if gc.is_due(&store.settings.store) {
                     store.prune_or_warn();
                 }
@@ -261,7 +261,7 @@ impl Process for Images {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         pull_timer(ctx);
         let store = self.store.clone();
-        drop(ctx.blocking(move || store.clear_staging()));
+        drop(ctx.try_blocking(move || store.clear_staging()));
         self.watch_disk(ctx);
     }
 }

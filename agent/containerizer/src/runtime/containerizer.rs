@@ -410,7 +410,7 @@ impl Containers {
             false => launch_failed(message),
         };
         let (settings, isolation, container) = (self.settings.clone(), entry.isolation.clone(), id.clone());
-        let cleaned = ctx.blocking(move || {
+        let cleaned = ctx.try_blocking(move || {
             settings.supervisor.kill_and_wait(&container.to_string());
             isolation.cleanup()
         });

@@ -219,7 +219,7 @@ impl Cache {
         // Not in the user's directory, where the user could put a symlink in its place. The name is random, because a
         // previous agent's fetcher may have left a directory behind.
         let config = self.config_of(&key, uri, &format!(":extracted-{}", ctx.uuid()));
-        let delete = ctx.defer(|_, path: PathBuf, ctx| drop(ctx.blocking(move || clear(&path))));
+        let delete = ctx.defer(|_, path: PathBuf, ctx| drop(ctx.try_blocking(move || clear(&path))));
         let tree = Some(Tree { archive: archive.clone(), delete });
         let (tree, archive) = (CachedFile { path: config.sandbox.clone(), tree }, Some(archive.clone()));
         self.fill(key, config, tree, ctx, move |settings, config| {
@@ -244,11 +244,11 @@ impl Cache {
         let (promise, future) = Promise::new();
         self.entries.insert(key.clone(), CacheEntry::Pending(vec![promise]));
         let settings = self.settings.clone();
-        let started = ctx.blocking(move || spawn(&settings, &config));
+        let started = ctx.try_blocking(move || spawn(&settings, &config));
         ctx.then(started, move |cache, started, ctx| match started {
             Ok(Ok(exit)) => {
                 ctx.then(exit, move |_, exit, ctx| {
-                    let size = ctx.blocking(move || {
+                    let size = ctx.try_blocking(move || {
                         let size = file.size().filter(|_| matches!(exit, Ok(Exit { status: 0, .. })));
                         if size.is_none() {
                             // Free the space before the containers fetch the file themselves.
@@ -275,7 +275,7 @@ impl Cache {
         size: TreeSize,
         ctx: &mut Context<Self>,
     ) -> Future<CacheResult> {
-        let found = ctx.blocking(move || (file.size() == Some(size)).then_some(file));
+        let found = ctx.try_blocking(move || (file.size() == Some(size)).then_some(file));
         ctx.map(found.outcome(), move |cache, found, _| {
             let found = found.ok().flatten();
             if found.is_none()

@@ -77,7 +77,7 @@ pub(super) fn take_all<P: Process>(
     while left.peek().is_some() {
         let part: Vec<_> = left.by_ref().take(size).collect();
         let (n, supervisor) = (part.len(), supervisor.clone());
-        let taken = ctx.blocking(move || part.into_iter().map(|it| it?.take(&supervisor, now)).collect());
+        let taken = ctx.try_blocking(move || part.into_iter().map(|it| it?.take(&supervisor, now)).collect());
         parts.push(taken.outcome().map(move |taken| taken.unwrap_or_else(|_| vec![None; n])));
     }
     Future::all(parts).map(|parts| parts.into_iter().flatten().collect())

@@ -40,7 +40,7 @@ pub(super) fn refresh<P: Process>(mut isolators: Vec<Arc<dyn Isolator>>, ctx: &m
         return;
     }
     let metrics = ctx.metrics();
-    let done = ctx.blocking(move || {
+    let done = ctx.try_blocking(move || {
         isolators.retain(|isolator| isolator.set_metrics(&metrics));
         isolators
     });

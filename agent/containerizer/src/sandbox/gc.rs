@@ -209,7 +209,7 @@ impl GarbageCollector {
     fn remove(&mut self, path: PathBuf, ctx: &mut Context<Self>) {
         let (disk, target) = (self.disk.clone(), path.clone());
         let reclaimer = self.reclaimer.clone();
-        let removed = ctx.blocking(move || match (disk.remove(&target), reclaimer) {
+        let removed = ctx.try_blocking(move || match (disk.remove(&target), reclaimer) {
             (Err(error), Some(launcher)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
                 leases::reclaim(&launcher, std::slice::from_ref(&target)).and_then(|()| disk.remove(&target))
             }
@@ -256,7 +256,7 @@ impl GarbageCollector {
     fn watch(&mut self, ctx: &mut Context<Self>) {
         ctx.delay(self.watch_interval, |collector, ctx| {
             let disk = collector.disk.clone();
-            let usage = ctx.blocking(move || disk.usage());
+            let usage = ctx.try_blocking(move || disk.usage());
             ctx.then(usage, |collector, usage, ctx| {
                 if let Ok(Some(usage)) = usage {
                     collector.prune(usage, ctx);

@@ -202,7 +202,7 @@ impl DefaultExecutor {
         let Some(member) = self.tasks.get(&task_id) else { return };
         let link = Path::new("tasks").join(task_id.as_str());
         let target = Path::new("../containers").join(&member.container_id.value);
-        let linked = calls.context().blocking(move || {
+        let linked = calls.context().try_blocking(move || {
             std::fs::create_dir_all("tasks")?;
             // An earlier task may have had the same ID.
             let _ = std::fs::remove_file(&link);

@@ -34,7 +34,7 @@ impl DockerExecutor {
     /// Kills the container if `force` is true. Otherwise sends it the stop signal.
     pub(super) fn terminate(&self, force: bool, calls: &mut ExecutorCalls<'_, Self>) {
         let shim = self.shim.clone();
-        drop(calls.context().blocking(move || if force { shim.kill() } else { shim.request_stop() }));
+        drop(calls.context().try_blocking(move || if force { shim.kill() } else { shim.request_stop() }));
     }
 
     /// Starts the task, and arranges for its termination to be reported.
@@ -124,7 +124,7 @@ fn start_in_docker(
     let started = calls.defer(move |executor: &mut DockerExecutor, (), calls| {
         executor.started_in_docker(&of_start, calls);
     });
-    let ended = calls.context().blocking(move || -> Result<Exit, RunError> {
+    let ended = calls.context().try_blocking(move || -> Result<Exit, RunError> {
         let (container, output) = shim.start(&description)?;
         started.call(());
         Ok(container.follow(output))

@@ -344,7 +344,7 @@ impl Session {
             }
             SessionInput::End => input.close(),
             SessionInput::Size(size) => match input.remote_resize() {
-                Some(resize) => return ctx.blocking(move || resize(size)),
+                Some(resize) => return ctx.try_blocking(move || resize(size)),
                 None => input.resize(size),
             },
         }
@@ -360,7 +360,7 @@ impl Session {
         offset: Option<u64>,
         ctx: &mut Context<Self>,
     ) -> Future<Result<(), Refused>> {
-        let attached = ctx.blocking(move || match console {
+        let attached = ctx.try_blocking(move || match console {
             Console::Terminal(directory) => terminal::attach(&directory, offset),
             Console::Docker(socket, id) => docker::attach(&socket, &id, sees).map_err(std::io::Error::other),
         });

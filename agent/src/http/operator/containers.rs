@@ -136,7 +136,7 @@ fn wait(
     // The message of a check's container is the end of its output.
     if let Some(output) = agent.take_check_output(id) {
         ended = ctx.and_then(ended, move |_, ended, ctx| {
-            let line = ctx.blocking(move || output.into_line());
+            let line = ctx.try_blocking(move || output.into_line());
             line.map(move |line| response::WaitContainer { message: Some(line), ..ended })
         });
     }

@@ -36,7 +36,7 @@ pub(super) fn read(
         }
     };
     let readable = Readable { places: agent.path_resolver(), may_read: agent.may_read(), client };
-    ctx.blocking(move || {
+    ctx.try_blocking(move || {
         let read = |path: String, offset| match files::read(&readable, &path, offset, asked.length) {
             Ok((size, data)) => Ok(response::read_log::Data { size, data }),
             Err(error) => Err((error.status(), error.to_string())),

@@ -116,7 +116,7 @@ impl Writer {
         let Some(files) = self.files.clone().filter(|_| self.writing.is_none()) else { return };
         self.writing = Some(take(&mut self.waiting));
         let mut batch = take(&mut self.buffers);
-        let written = ctx.blocking(move || {
+        let written = ctx.try_blocking(move || {
             let mut error = None;
             batch
                 .retain(|stream, lines| files.append(*stream, lines).map_err(|it| error = Some(it)).is_err());
@@ -182,7 +182,7 @@ impl Writer {
         };
         let flushed = self.flush(ctx);
         let answer = ctx.and_then(flushed, move |_, (), ctx| {
-            ctx.blocking(move || match files.latest(filter.limit, |it| filter.matches(it)) {
+            ctx.try_blocking(move || match files.latest(filter.limit, |it| filter.matches(it)) {
                 Ok(entries) => Response::json(json::to_vec(&entries)),
                 Err(error) => Response::text(
                     StatusCode::INTERNAL_SERVER_ERROR,

@@ -56,7 +56,7 @@ impl Files {
             return;
         };
         let files = self.readable(&request);
-        let done = ctx.blocking(move || promise.set(respond(&files, &request)));
+        let done = ctx.try_blocking(move || promise.set(respond(&files, &request)));
         ctx.then(done, |files, _, ctx| files.search_next(ctx));
     }
 }

@@ -58,7 +58,7 @@ impl Files {
             Err(refused) => return refused.into(),
         };
         let files = self.readable(&request);
-        let listed = ctx.blocking(move || {
+        let listed = ctx.try_blocking(move || {
             let prefix = format!("{}/", path.trim_end_matches('/'));
             browse(&files, &path).map(|entries| Walk {
                 files,
@@ -84,7 +84,7 @@ fn send(mut walk: Walk, body: BodyWriter, ctx: &mut Context<Files>) {
         ctx.delay(PAUSE, move |_, ctx| send(walk, body, ctx));
         return;
     }
-    let piece = ctx.blocking(move || {
+    let piece = ctx.try_blocking(move || {
         let piece = walk.next_piece();
         (walk, body, piece)
     });

@@ -128,7 +128,7 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
         work: impl FnOnce() -> T + Send + 'static,
         f: impl FnOnce(&mut E, T, &mut ExecutorCalls<'_, E>) + Send + 'static,
     ) {
-        let done = self.ctx.blocking(work);
+        let done = self.ctx.try_blocking(work);
         self.then(done, move |executor, result, calls| match result {
             Ok(result) => f(executor, result, calls),
             Err(error) => calls.abort(Some(format!("blocking work failed: {error}"))),

@@ -269,7 +269,7 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         work: impl FnOnce() -> T + Send + 'static,
         f: impl FnOnce(&mut S, T, &mut SchedulerCalls<'_, S>) + Send + 'static,
     ) {
-        let done = self.ctx.blocking(work);
+        let done = self.ctx.try_blocking(work);
         self.then(done, f);
     }
 

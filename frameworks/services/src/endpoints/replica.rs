@@ -66,7 +66,7 @@ impl NameReplica {
         self.server.set_replica(self.names.clone());
         let Some(file) = self.file.clone() else { return Self::poll_later(ctx) };
         let replica = std::mem::take(&mut self.replica);
-        let saved = ctx.blocking(move || {
+        let saved = ctx.try_blocking(move || {
             replica.save(&file);
             replica
         });

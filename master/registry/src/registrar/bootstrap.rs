@@ -351,7 +351,7 @@ impl Registrar {
         tracing::info!(masters = ?members.by_id.values(), "all masters are ready; bootstrapping the group");
         let Open { member, mut disk } = *open;
         let id = member.id();
-        let founded = ctx.blocking(move || {
+        let founded = ctx.try_blocking(move || {
             let stored = bootstrap_group(&members, id, &mut *disk);
             stored.map(|stored| (disk, stored, None))
         });

@@ -153,7 +153,7 @@ impl Registrar {
         let State::Open(open) = &mut self.state else { return };
         let began = ctx.now();
         let job = open.disk.submit(write);
-        let written = ctx.blocking(job);
+        let written = ctx.try_blocking(job);
         self.disk_access += 1;
         let (access, at_most) = (self.disk_access, self.store_timeout);
         // The disk may hang. A master that cannot write must fail rather than appear healthy.
@@ -181,7 +181,7 @@ impl Registrar {
     }
 
     fn make_snapshot(job: SnapshotJob, ctx: &mut Context<Self>) {
-        let made = ctx.blocking(move || job.make());
+        let made = ctx.try_blocking(move || job.make());
         ctx.then(made, move |this, made, ctx| {
             let State::Open(open) = &mut this.state else { return };
             match made {

@@ -92,7 +92,7 @@ impl Registrar {
             self.conflicts_changed(ctx);
         }
         let name = master.clone();
-        let resolved = ctx.blocking(move || name.resolve().unwrap_or_default());
+        let resolved = ctx.try_blocking(move || name.resolve().unwrap_or_default());
         ctx.then(resolved, move |this, addresses, ctx| {
             let Some(state) = this.member().map(|member| member.state_machine()) else { return };
             for address in addresses.unwrap_or_default() {
@@ -121,7 +121,7 @@ impl Registrar {
         {
             self.become_fenced(lineage, ctx);
             let storage = self.storage.clone();
-            drop(ctx.blocking(move || {
+            drop(ctx.try_blocking(move || {
                 if let Err(error) = storage.record_fence(lineage) {
                     tracing::error!(%error, "cannot record the fence; do not restart this master with its registry");
                 }

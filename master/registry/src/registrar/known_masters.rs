@@ -106,7 +106,7 @@ impl Registrar {
             return;
         }
         let name = master.clone();
-        let resolved = ctx.blocking(move || name.resolve());
+        let resolved = ctx.try_blocking(move || name.resolve());
         ctx.then(resolved, move |this, resolved, ctx| {
             this.known_masters.resolving.remove(&master);
             let addresses = resolved.ok().and_then(Result::ok).unwrap_or_default();

@@ -22,7 +22,7 @@ impl Registrar {
         let (storage, own) = (self.storage.clone(), self.own_address(ctx));
         let is_alone = self.initial_group.masters().iter().all(|master| master.to_string() == own);
         let bootstraps = is_alone && self.may_bootstrap;
-        let opened = ctx.blocking(move || {
+        let opened = ctx.try_blocking(move || {
             let (mut disk, mut stored) = storage.open(id)?;
             if bootstraps && stored.is_unused() {
                 let id = stored.snapshot.member_id;

@@ -164,7 +164,7 @@ impl Registrar {
             return;
         }
         let state_machine = Arc::clone(open.member.state_machine());
-        drop(ctx.blocking(move || {
+        drop(ctx.try_blocking(move || {
             let mut registry = state_machine.registry.to_proto();
             for agent in registry.slaves.iter_mut().flat_map(|it| &mut it.slaves) {
                 agent.info.resources.iter_mut().for_each(mesos_api::resources::to_endpoint);

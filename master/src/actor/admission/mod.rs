@@ -83,7 +83,7 @@ impl Master {
             let load = Load { n_agents: batch.len(), n_bytes };
             self.admission.decoding = self.admission.decoding + load;
             self.admission.n_batches += 1;
-            let read = ctx.blocking(move || {
+            let read = ctx.try_blocking(move || {
                 let read =
                     |(from, QueuedMessage { body, arrived })| (from, arrived, Reregistration::read(&body));
                 batch.into_iter().map(read).collect::<Vec<_>>()

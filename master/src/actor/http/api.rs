@@ -67,7 +67,7 @@ impl Master {
                 return answer(Ok(Some(read(&Snapshot { permissions, ..snapshot }))), media).into();
             }
             return ctx
-                .blocking(move || answer(Ok(Some(read(&snapshot.limited_to(permissions)))), media))
+                .try_blocking(move || answer(Ok(Some(read(&snapshot.limited_to(permissions)))), media))
                 .into();
         }
         let status: fn(&OperatorError) -> StatusCode = match kind {
@@ -94,7 +94,7 @@ impl Master {
         };
         let (places, may_read) = (self.setup.places.clone(), may_read(&self.setup.security));
         let files = Readable { places, may_read, client: request.principal };
-        let read = ctx.blocking(move || {
+        let read = ctx.try_blocking(move || {
             let read = mesos_http::files::read(&files, "/master/log", asked.offset(), asked.length);
             let said = read.map(|(size, data)| Said {
                 r#type: Some(response::Type::ReadLog.into()),

@@ -29,7 +29,7 @@ pub(crate) fn install(dir: Option<PathBuf>, ctx: &mut Context<Master>) {
         Some(dir) => {
             let read = move |_: &mut Master, request: Request, ctx: &mut Context<Master>| -> Answer {
                 let dir = dir.clone();
-                ctx.blocking(move || serve_from_dir(&dir, &request.rest)).into()
+                ctx.try_blocking(move || serve_from_dir(&dir, &request.rest)).into()
             };
             ctx.route_with("/", page, read.clone());
             ctx.route_with("/assets", files, read);

@@ -87,7 +87,7 @@ impl Master {
             return elsewhere.into();
         }
         let (snapshot, permissions) = (self.snapshot(), self.permissions(&request));
-        ctx.blocking(move || request.json(render(&snapshot.limited_to(permissions)))).into()
+        ctx.try_blocking(move || request.json(render(&snapshot.limited_to(permissions)))).into()
     }
 
     /// Responds with a document, from the cache if possible.
@@ -133,7 +133,7 @@ impl Master {
         let size = made.ready.take().map_or(1024, |(_, body)| body.len() + body.len() / 8);
         made.making = Some((version, readers));
         let limits = permissions.clone();
-        let body = ctx.blocking(move || {
+        let body = ctx.try_blocking(move || {
             let snapshot = snapshot.limited_to(limits);
             match document.write {
                 Write::Whole(write) => write(&snapshot),

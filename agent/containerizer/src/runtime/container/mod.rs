@@ -186,7 +186,7 @@ impl Container {
     ) -> Future<T> {
         let (settings, config) = (self.shared.settings.clone(), self.config.clone());
         let (isolation, alive) = (self.isolation.clone(), self.alive.clone());
-        ctx.blocking(move || {
+        ctx.try_blocking(move || {
             let started = start(&settings, &config, &isolation);
             drop(alive);
             started

@@ -131,7 +131,7 @@ impl RunningProbe {
         match (ended.program, ended.status) {
             (Some(ProgramEnd::NotExecuted(why)), _) => done.set(ProbeResult::Inconclusive(why)),
             (Some(ProgramEnd::Exited { .. }), Some(status)) if status != Signal::SIGKILL as i32 => {
-                drop(ctx.blocking(move || done.set(session::result(&probe, status, output.into_line()))));
+                drop(ctx.try_blocking(move || done.set(session::result(&probe, status, output.into_line()))));
             }
             _ if has_timed_out => done.set(ProbeResult::timed_out(timeout)),
             _ => {

@@ -241,7 +241,7 @@ impl ShipmentStore {
     fn resolve(&self, ctx: &mut Context<Self>) {
         for name in self.masters.keys() {
             let (own, host) = (ctx.address(), name.parse::<HostPort>().ok());
-            let found = ctx.blocking(move || {
+            let found = ctx.try_blocking(move || {
                 host?.resolve().ok()?.into_iter().min_by_key(|it| (*it != own, it.is_ipv4() != own.is_ipv4()))
             });
             let name = name.clone();
@@ -332,7 +332,7 @@ impl ShipmentStore {
             self.pass = next;
             let link = |peer: &Peer| PeerLink { store: ctx.pid(), address: peer.address };
             let masters = self.masters.iter().map(|(name, peer)| (name.clone(), link(peer))).collect();
-            let lagging = ctx.blocking(move || repair::repair(&masters));
+            let lagging = ctx.try_blocking(move || repair::repair(&masters));
             ctx.then(lagging, move |store, lagging, ctx| {
                 store.repaired = (next, lagging.unwrap_or_else(|_| store.masters.keys().cloned().collect()));
                 ctx.delay(REPAIR_PAUSE, |store, _| store.is_repairing = false);
